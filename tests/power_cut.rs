@@ -16,7 +16,7 @@ use std::time::Duration;
 use polyarch_client::KeyspaceKind;
 use support::Cluster;
 use support::disk::Disk;
-use support::history::Ledger;
+use support::history::WriteHistory;
 use support::writers::{Rng, Writers, size};
 
 const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 4\ncheckpoint_log_mib = 2\n";
@@ -54,7 +54,7 @@ impl CutCluster {
     }
 
     /// Runs load through `cuts` power cuts, each of one node or of all, and returns the clients' history.
-    async fn suffer(&mut self, cuts: u64, rng: &mut Rng, seed: u64) -> Ledger {
+    async fn run_with_cuts(&mut self, cuts: u64, rng: &mut Rng, seed: u64) -> WriteHistory {
         let ids = self.cluster.server_ids();
         let clients: Vec<_> = ids.iter().map(|id| self.cluster.client_of(*id)).collect();
         let writers = Writers::start(&clients, 4, "k", seed);
@@ -78,14 +78,14 @@ async fn no_acknowledged_write_is_lost_when_the_power_is_cut() {
     let mut machines = CutCluster::start(3, "");
     machines.cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     machines.cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(20));
-    let ledger = machines.suffer(cuts, &mut rng, seed).await;
+    let history = machines.run_with_cuts(cuts, &mut rng, seed).await;
     machines.cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(60));
     for id in 1..=3 {
-        let breaches = ledger.breaches(&machines.cluster.client_of(id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&machines.cluster.client_of(id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {id}:\n{}", violations.join("\n"));
     }
-    println!("{cuts} cuts, {} writes acknowledged, {} unknown", ledger.acked_len(), ledger.unknown_len());
-    assert!(ledger.acked_len() as u64 > cuts * 10, "there was hardly any load");
+    println!("{cuts} cuts, {} writes acknowledged, {} unknown", history.acked_len(), history.unknown_len());
+    assert!(history.acked_len() as u64 > cuts * 10, "there was hardly any load");
     machines.cluster.stop();
 }
 
@@ -101,13 +101,13 @@ async fn a_node_that_omits_the_sync_is_detected() {
     machine.disks[0].cut_power();
     machine.cluster.node(1).kill();
     machine.disks[0].power_on();
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     // Either the node cannot start, or it has lost acknowledged writes.
     let lost = match machine.cluster.node(1).try_serve() {
         false => vec!["the node does not start".to_owned()],
         true => match machine.cluster.client_of(1).keyspaces().await.is_ok_and(|all| all.is_empty()) {
             true => vec!["the keyspace is lost".to_owned()],
-            false => ledger.breaches(&machine.cluster.client_of(1), "k").await,
+            false => history.violations(&machine.cluster.client_of(1), "k").await,
         },
     };
     println!("found: {}", lost.first().map_or("nothing", String::as_str));

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::history::Ledger;
+use crate::support::history::WriteHistory;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually};
 use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
 
 /// How long a restored node may take to catch up.
-const REGAINED_MAX: Duration = Duration::from_secs(60);
+const RECOVERED_WITHIN: Duration = Duration::from_secs(60);
 /// Enough data that a backup can be interrupted.
 const LARGE_VALUES: u64 = 100;
 const LARGE_VALUE_BYTES: usize = 512 << 10;
@@ -39,7 +39,7 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     assert!(made["log_end"].as_str().is_some_and(|end| end.contains(':')), "{made}");
 
     cluster.node(3).kill();
-    let mut ledger = writers.finish().await;
+    let mut history = writers.finish().await;
     fs::remove_dir_all(cluster.node(3).data_dir()).expect("its disk is gone");
     restore(&mut cluster, 3, &directory.with_file_name("none")).exits(2);
     corrupt_backups_are_rejected(&mut cluster, &directory);
@@ -51,12 +51,12 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     cluster.polyarch([Path::new("verify"), &data]).ok();
 
     cluster.node(3).serve();
-    cluster.wait_until_linked(REGAINED_MAX);
+    cluster.wait_until_linked(RECOVERED_WITHIN);
     // The only writes that may be lost are those that node 3 had not replicated before it was killed.
     let applied = cluster.client_of(1).status().await.expect("node 1 answers").applied;
-    let lost = ledger.take_lost(&applied);
+    let lost = history.take_lost(&applied);
     assert!(lost.iter().all(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3)), "{lost:?}");
-    check(&cluster, &ledger, &[1, 2, 3], seed).await;
+    check(&cluster, &history, &[1, 2, 3], seed).await;
     cluster.client_of(3).put("k", "again", "v").await.expect("node 3 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
     cluster.stop();
@@ -127,7 +127,7 @@ async fn all_nodes_are_restored_from_backups_of_different_ages() {
     for server_id in 1..=3 {
         cluster.node(server_id).serve();
     }
-    cluster.wait_until_linked(REGAINED_MAX);
+    cluster.wait_until_linked(RECOVERED_WITHIN);
     let shown = |server_id: u32, key: &str| {
         let read = cluster.polyarch(["get", "k", key, "--node", &cluster.address(server_id)]);
         (read.code, read.text())
@@ -287,10 +287,10 @@ fn cluster_name(cluster: &mut Cluster) -> Value {
     json!(identity["cluster"].as_str())
 }
 
-async fn check(cluster: &Cluster, ledger: &Ledger, server_ids: &[u32], seed: u64) {
+async fn check(cluster: &Cluster, history: &WriteHistory, server_ids: &[u32], seed: u64) {
     for server_id in server_ids {
-        let breaches = ledger.breaches(&cluster.client_of(*server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(*server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
 }
 

@@ -27,13 +27,13 @@ async fn nodes_converge_after_partitions_and_lose_nothing() {
         tokio::time::sleep(Duration::from_millis(rng.below(2_000))).await;
         cuts += 1;
     }
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(5));
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
-    println!("{cuts} cuts, {} writes acknowledged, {} unknown", ledger.acked_len(), ledger.unknown_len());
+    println!("{cuts} cuts, {} writes acknowledged, {} unknown", history.acked_len(), history.unknown_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }

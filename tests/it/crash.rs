@@ -35,14 +35,14 @@ async fn kill_under_load(backend: &str) {
         cluster.node(victim).kill();
         cluster.node(victim).serve();
     }
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(60));
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
-    println!("{kills} kills, {} writes acknowledged, {} unknown", ledger.acked_len(), ledger.unknown_len());
-    assert!(ledger.acked_len() as u64 > kills * 10, "there was hardly any load");
+    println!("{kills} kills, {} writes acknowledged, {} unknown", history.acked_len(), history.unknown_len());
+    assert!(history.acked_len() as u64 > kills * 10, "there was hardly any load");
     cluster.stop();
     cluster.verify_equal_histories();
 }

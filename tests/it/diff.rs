@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// A checkpoint after each MiB, so that the state store has the records to alter.
 const SMALL: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
-const TOLD_MAX: Duration = Duration::from_secs(30);
+const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
 fn keys_altered_on_disk_are_named_by_an_alarm_and_listed_by_diff() {
@@ -41,7 +41,7 @@ fn keys_altered_on_disk_are_named_by_an_alarm_and_listed_by_diff() {
         let buckets = format!("member {peer} differs in 1 of 4,096 buckets of the digest: {bucket}");
         let keys = format!("member {peer} differs in 1 key: notes/k7 ({held})");
         for text in [&buckets, &keys] {
-            eventually(text, TOLD_MAX, || alarms(&cluster, at).iter().any(|told| told == text).then_some(()));
+            eventually(text, REPORTED_WITHIN, || alarms(&cluster, at).iter().any(|told| told == text).then_some(()));
         }
     }
     let said = diff(&cluster, "3 --json").exits(1).json_lines();
@@ -66,7 +66,9 @@ fn keys_altered_on_disk_are_named_by_an_alarm_and_listed_by_diff() {
     for key in ["k3", "k7"] {
         cluster.polyarch(["put", "notes", key, "new", "--node", &at_1]).ok();
     }
-    eventually("all records to be equal", TOLD_MAX, || (diff(&cluster, "3 --all").code == Some(0)).then_some(()));
+    eventually("all records to be equal", REPORTED_WITHIN, || {
+        (diff(&cluster, "3 --all").code == Some(0)).then_some(())
+    });
 }
 
 fn fill_until_checkpointed(cluster: &Cluster, at: u32) {

@@ -58,17 +58,17 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
         cluster.node(server_id).serve();
         outages.push(Outage { server_id, killed, back: Instant::now() });
     }
-    let mut ledger = writers.finish().await;
-    let acked = ledger.acked_len();
+    let mut history = writers.finish().await;
+    let acked = history.acked_len();
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(20));
     let applied = cluster.client_of(1).status().await.expect("node 1 answers").applied;
-    let lost = ledger.take_lost(&applied);
+    let lost = history.take_lost(&applied);
     for write in &lost {
         assert!(outages.iter().any(|outage| outage.excuses(write)), "seed {seed}: {write:?} was lost");
     }
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
     println!("{KILLS} kills, {acked} writes acknowledged, {} of them lost", lost.len());
     assert!(acked as u64 > KILLS * 100, "there was hardly any load");
@@ -152,13 +152,13 @@ async fn segments_that_every_member_has_are_removed_and_nothing_is_lost() {
     cluster.node(3).serve();
     wait_until_removed(&mut cluster, last);
     filler.finish().await;
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(20));
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
-    println!("{} writes acknowledged, {last} segments gone", ledger.acked_len());
+    println!("{} writes acknowledged, {last} segments gone", history.acked_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }

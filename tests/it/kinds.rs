@@ -23,7 +23,7 @@ const LEDGER_ENTRIES: usize = 12_000;
 /// The number of elements that are added individually and timed.
 const ONE_BY_ONE: u64 = 200;
 /// The maximum number of changes in one write.
-const AT_ONCE: u64 = 4_000;
+const CHANGES_PER_WRITE_MAX: u64 = 4_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn adding_to_a_large_set_costs_what_it_costs_in_a_small_one() {
@@ -34,8 +34,8 @@ async fn adding_to_a_large_set_costs_what_it_costs_in_a_small_one() {
     client.create_keyspace("tags", KeyspaceKind::Set).await.expect("it is new");
     let small = add_one_by_one(&client, "small").await;
     let begun = Instant::now();
-    for first in (0..elements).step_by(AT_ONCE as usize) {
-        let some = (first..elements.min(first + AT_ONCE)).map(|number| format!("element-{number:08}"));
+    for first in (0..elements).step_by(CHANGES_PER_WRITE_MAX as usize) {
+        let some = (first..elements.min(first + CHANGES_PER_WRITE_MAX)).map(|number| format!("element-{number:08}"));
         client.add("tags", "large", some).await.expect("it is writable");
     }
     let filled = begun.elapsed();
@@ -193,10 +193,10 @@ async fn values_that_exceed_one_response_are_reported_and_restored() {
     (1..=3).for_each(|server_id| cluster.heal(server_id));
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
 
-    assert_all_told(&clients[1], ConflictState::Merged, &values).await;
+    assert_all_reported(&clients[1], ConflictState::Merged, &values).await;
     clients[2].put("s", "k", "another").await.expect("it is writable");
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
-    assert_all_told(&clients[0], ConflictState::Settled, &values).await;
+    assert_all_reported(&clients[0], ConflictState::Settled, &values).await;
     clients[1].restore("s", "k", None, writes[0]).await.expect("the node has it");
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
     for client in &clients {
@@ -231,7 +231,7 @@ async fn the_newest_conflicts_are_found_anywhere_in_a_long_ledger() {
 }
 
 /// Asserts that the key has one conflict in this state, and that the node returns all values, ordered by writer.
-async fn assert_all_told(client: &Client, state: ConflictState, values: &[Vec<u8>]) {
+async fn assert_all_reported(client: &Client, state: ConflictState, values: &[Vec<u8>]) {
     let conflicts = client.conflicts_of("s", "k").await.expect("it is readable");
     assert_eq!(conflicts.iter().map(|conflict| conflict.state).collect::<Vec<_>>(), [state]);
     let known = conflicts[0].values.iter().map(|value| value.known.as_ref().map(|(_, value)| &value[..]));

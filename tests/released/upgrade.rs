@@ -37,7 +37,7 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
     let clients: Vec<_> = (1..=3).map(|server_id| cluster.client_of(server_id)).collect();
-    let mut ledger = Writers::start(&clients, 1, "k", seed).finish().await;
+    let mut history = Writers::start(&clients, 1, "k", seed).finish().await;
     for upgraded in 1..=3 {
         let writers = Writers::start(&clients, 1, "k", seed.wrapping_add(upgraded.into()));
         let node = cluster.node(upgraded);
@@ -46,20 +46,20 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
         node.serve();
         // The writers continue meanwhile.
         cluster.wait_for_links(UPGRADED_WITHIN);
-        ledger.merge(writers.finish().await);
+        history.merge(writers.finish().await);
         cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
     }
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
         let events = cluster.polyarch(["events", "--alarms", "--node", &cluster.address(server_id)]).ok().text();
         let misunderstood = ["does not know", "does not support", "stopped", "quarantined", "digests differ"]
             .iter()
             .any(|words| events.contains(words));
         assert!(!misunderstood, "node {server_id}:\n{events}");
     }
-    println!("{} writes acknowledged, 3 nodes upgraded from {}", ledger.acked_len(), older.display());
-    assert!(ledger.acked_len() > 100, "there was hardly any load");
+    println!("{} writes acknowledged, 3 nodes upgraded from {}", history.acked_len(), older.display());
+    assert!(history.acked_len() > 100, "there was hardly any load");
     cluster.stop();
     cluster.verify_equal_histories();
 }

@@ -53,7 +53,7 @@ impl Disk {
     }
 
     /// Fills the disk with a ballast file, leaving `bytes` bytes free.
-    pub(crate) fn take_all_but(&self, bytes: u64) {
+    pub(crate) fn fill_leaving(&self, bytes: u64) {
         let said = Command::new("stat").args(["-f", "-c", "%a %S", text(&self.mounted_at)]).output();
         let said = String::from_utf8(said.expect("every Linux has stat").stdout).expect("it is text");
         let numbers: Vec<u64> = said.split_whitespace().filter_map(|number| number.parse().ok()).collect();
@@ -65,7 +65,7 @@ impl Disk {
     }
 
     /// Removes the ballast durably, so that a power cut does not bring it back.
-    pub(crate) fn give_back(&self) {
+    pub(crate) fn remove_ballast(&self) {
         let _ = fs::remove_file(self.ballast());
         let root = File::open(&self.mounted_at).expect("the mount point can be opened");
         root.sync_all().expect("the disk works");

@@ -10,7 +10,7 @@ use polyarch_client::{Client, Dot};
 
 /// All requests and their outcomes.
 #[derive(Default)]
-pub(crate) struct Ledger {
+pub(crate) struct WriteHistory {
     acked: Vec<Write>,
     unknown: Vec<Write>,
     /// How long each acknowledged write took.
@@ -35,7 +35,7 @@ pub(crate) struct Write {
     pub(crate) acked_at: Option<Instant>,
 }
 
-impl Ledger {
+impl WriteHistory {
     /// Records an acknowledged write.
     pub(crate) fn acked(&mut self, write: Write) {
         self.acked.push(Write { acked_at: Some(Instant::now()), ..write });
@@ -53,7 +53,7 @@ impl Ledger {
         self.unknown.push(write);
     }
 
-    pub(crate) fn merge(&mut self, other: Ledger) {
+    pub(crate) fn merge(&mut self, other: WriteHistory) {
         self.acked.extend(other.acked);
         self.unknown.extend(other.unknown);
         self.took.extend(other.took);
@@ -75,7 +75,7 @@ impl Ledger {
     }
 
     /// Reads a keyspace, compares it with the history, and describes each violation.
-    pub(crate) async fn breaches(&self, client: &Client, keyspace: &str) -> Vec<String> {
+    pub(crate) async fn violations(&self, client: &Client, keyspace: &str) -> Vec<String> {
         let mut shown: BTreeMap<String, BTreeMap<Dot, String>> = BTreeMap::new();
         let mut scan = client.scan(keyspace, "");
         while let Some((key, record)) = scan.next().await.expect("the node answers") {
@@ -88,22 +88,24 @@ impl Ledger {
 
     /// Like `violations`, for contents that were already read: the siblings of each key, by GTID.
     pub(crate) fn compare(&self, shown: &BTreeMap<String, BTreeMap<Dot, String>>) -> Vec<String> {
-        let mut breaches = Vec::new();
+        let mut violations = Vec::new();
         let nothing = BTreeMap::new();
         let (surely_gone, perhaps_gone) = (named(&self.acked), named(&self.unknown));
         let mut expected: BTreeMap<Dot, &Write> = BTreeMap::new();
         for write in &self.acked {
             let (Some(gtid), Some(value)) = (write.gtid, &write.value) else { continue };
             if let Some(other) = expected.insert(gtid, write) {
-                breaches.push(format!("{gtid} was given to two writes: {other:?} and {write:?}"));
+                violations.push(format!("{gtid} was given to two writes: {other:?} and {write:?}"));
             }
             let place = (write.key.as_str(), gtid);
             match shown.get(&write.key).unwrap_or(&nothing).get(&gtid) {
-                Some(_) if surely_gone.contains(&place) => breaches.push(format!("{write:?} was replaced and is back")),
-                Some(found) if found != value => breaches.push(format!("{write:?} is shown as {found:?}")),
+                Some(_) if surely_gone.contains(&place) => {
+                    violations.push(format!("{write:?} was replaced and is back"))
+                }
+                Some(found) if found != value => violations.push(format!("{write:?} is shown as {found:?}")),
                 Some(_) => {}
                 None if surely_gone.contains(&place) || perhaps_gone.contains(&place) => {}
-                None => breaches.push(format!("{write:?} was acknowledged, and is lost")),
+                None => violations.push(format!("{write:?} was acknowledged, and is lost")),
             }
         }
         let perhaps: BTreeSet<(&String, &String)> =
@@ -112,11 +114,11 @@ impl Ledger {
             for (gtid, value) in siblings {
                 let is_known = expected.contains_key(gtid) || perhaps.contains(&(key, value));
                 if !is_known {
-                    breaches.push(format!("{key} shows {value:?} of {gtid}, which nobody wrote"));
+                    violations.push(format!("{key} shows {value:?} of {gtid}, which nobody wrote"));
                 }
             }
         }
-        breaches
+        violations
     }
 }
 

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use polyarch_client::{Client, Supersede};
 use tokio::task::JoinSet;
 
-use super::history::{Ledger, Write};
+use super::history::{Write, WriteHistory};
 
 /// The running writers.
 pub(crate) struct Writers {
-    tasks: JoinSet<Ledger>,
+    tasks: JoinSet<WriteHistory>,
     stop: Arc<AtomicBool>,
 }
 
@@ -55,11 +55,11 @@ impl Writers {
     }
 
     /// Waits for the current request of each writer, and returns their combined history.
-    pub(crate) async fn finish(mut self) -> Ledger {
+    pub(crate) async fn finish(mut self) -> WriteHistory {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = Ledger::default();
-        while let Some(ledger) = self.tasks.join_next().await {
-            all.merge(ledger.expect("a writer does not panic"));
+        let mut all = WriteHistory::default();
+        while let Some(history) = self.tasks.join_next().await {
+            all.merge(history.expect("a writer does not panic"));
         }
         all
     }
@@ -72,8 +72,8 @@ async fn work(
     mut rng: Rng,
     stop: Arc<AtomicBool>,
     pace: Pace,
-) -> Ledger {
-    let mut ledger = Ledger::default();
+) -> WriteHistory {
+    let mut history = WriteHistory::default();
     let mut count = 0;
     while !stop.load(Ordering::Relaxed) {
         if !pace.every.is_zero() {
@@ -88,7 +88,7 @@ async fn work(
             true => None,
             false => match client.get(keyspace, &key).await {
                 Ok(read) => {
-                    ledger.reads += 1;
+                    history.reads += 1;
                     read
                 }
                 Err(_) => continue,
@@ -108,15 +108,15 @@ async fn work(
         match done {
             Ok(written) => {
                 write.gtid = written.dot;
-                ledger.took.push(begun.elapsed());
-                ledger.acked(write);
+                history.took.push(begun.elapsed());
+                history.acked(write);
             }
             // The write was rejected without effect, or never sent.
-            Err(error) if !error.is_outcome_unknown() => ledger.refused += 1,
-            Err(_) => ledger.unknown(write),
+            Err(error) if !error.is_outcome_unknown() => history.refused += 1,
+            Err(_) => history.unknown(write),
         }
     }
-    ledger
+    history
 }
 
 /// SplitMix64 (Steele, Lea, Flood 2014).

@@ -26,7 +26,7 @@ const LAYERS: &[(&str, u8)] = &[
 ];
 
 /// Each confined external library, and the crates that may depend on it.
-const WORLDS: &[(&str, &[&str])] = &[
+const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("crdts", &["polyarch-crdt"]),
     ("criterion", &["polyarch-bench"]),
     ("openraft", &["polyarch-certify"]),
@@ -80,11 +80,11 @@ fn check_layers(manifests: &[Manifest]) -> Vec<String> {
     violations
 }
 
-fn check_worlds(manifests: &[Manifest]) -> Vec<String> {
+fn check_confined_libraries(manifests: &[Manifest]) -> Vec<String> {
     let mut violations = Vec::new();
     for manifest in manifests {
         for dependency in manifest.dependencies() {
-            if let Some((world, owners)) = WORLDS.iter().find(|(world, _)| *world == dependency.name)
+            if let Some((world, owners)) = CONFINED_LIBRARIES.iter().find(|(world, _)| *world == dependency.name)
                 && !owners.contains(&manifest.package.as_str())
             {
                 violations.push(format!("{}: `{world}` is named only by {}", manifest.path, owners.join(", ")));
@@ -101,7 +101,7 @@ fn a_crate_depends_only_on_crates_of_lower_layers() {
 
 #[test]
 fn each_confined_library_is_used_only_by_its_crates() {
-    assert_clean(&check_worlds(&Manifest::all()));
+    assert_clean(&check_confined_libraries(&Manifest::all()));
 }
 
 #[test]
@@ -122,5 +122,5 @@ fn a_dependency_on_a_higher_or_equal_layer_is_detected() {
 #[test]
 fn a_confined_library_in_another_crate_is_detected() {
     let body = "[package]\nname='polyarch-node'\n[dev-dependencies]\nrcgen.workspace=true\ntokio.workspace=true";
-    assert_objects(&check_worlds(&[Manifest::parse("x/Cargo.toml", body)]), "rcgen");
+    assert_objects(&check_confined_libraries(&[Manifest::parse("x/Cargo.toml", body)]), "rcgen");
 }

@@ -4,7 +4,7 @@ use crate::tree::{Manifest, read};
 use crate::{assert_clean, assert_objects};
 
 /// The minimum acceptable version of a crate.
-const FLOORS: &[(&str, &str)] =
+const MINIMUM_VERSIONS: &[(&str, &str)] =
     &[("quinn-proto", "0.11.15"), ("rustls-webpki", "0.103.13"), ("aws-lc-sys", "0.39.0"), ("bytes", "1.11.1")];
 
 /// Crates whose disk format is tied to one version. No other version has been tested to read it.
@@ -45,11 +45,11 @@ fn version_order(version: &str) -> (Vec<u64>, bool) {
     (numbers.collect(), is_release)
 }
 
-fn check_floors(lock: &[Locked]) -> Vec<String> {
+fn check_minimum_versions(lock: &[Locked]) -> Vec<String> {
     let mut violations = Vec::new();
     for package in lock {
         let found = format!("{} {}", package.name, package.version);
-        if let Some((_, floor)) = FLOORS.iter().find(|(name, _)| *name == package.name)
+        if let Some((_, floor)) = MINIMUM_VERSIONS.iter().find(|(name, _)| *name == package.name)
             && version_order(&package.version) < version_order(floor)
         {
             violations.push(format!("{found} has a known hole; {floor} is the first without"));
@@ -101,7 +101,7 @@ fn no_locked_version_is_below_its_minimum() {
             "{name} is not in Cargo.lock: remove it from the table"
         );
     }
-    assert_clean(&check_floors(&lock));
+    assert_clean(&check_minimum_versions(&lock));
 }
 
 #[test]
@@ -119,12 +119,12 @@ fn everything_comes_from_the_crates_index_or_is_ours() {
 fn a_version_below_its_minimum_is_detected() {
     let locked =
         |name: &str, version: &str| parse_lock(&format!("[[package]]\nname = '{name}'\nversion = '{version}'"));
-    assert_objects(&check_floors(&locked("quinn-proto", "0.11.9")), "0.11.15");
-    assert_objects(&check_floors(&locked("rustls-webpki", "0.103.13-alpha.1")), "0.103.13");
-    assert_objects(&check_floors(&locked("bytes", "1.10.9")), "1.11.1");
-    assert_objects(&check_floors(&locked("sled", "1.0.0-alpha.125")), "alpha.124");
-    assert_clean(&check_floors(&locked("rustls-webpki", "0.104.0")));
-    assert_clean(&check_floors(&locked("bytes", "1.11.1+build")));
+    assert_objects(&check_minimum_versions(&locked("quinn-proto", "0.11.9")), "0.11.15");
+    assert_objects(&check_minimum_versions(&locked("rustls-webpki", "0.103.13-alpha.1")), "0.103.13");
+    assert_objects(&check_minimum_versions(&locked("bytes", "1.10.9")), "1.11.1");
+    assert_objects(&check_minimum_versions(&locked("sled", "1.0.0-alpha.125")), "alpha.124");
+    assert_clean(&check_minimum_versions(&locked("rustls-webpki", "0.104.0")));
+    assert_clean(&check_minimum_versions(&locked("bytes", "1.11.1+build")));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use polyarch_store::memtable::{Entry, Memtable};
 use polyarch_store::state::{MemoryOpener, MemoryState};
 use polyarch_store::{Store, StoreConfig};
 
-use crate::null_directory::Nowhere;
+use crate::null_directory::NullDirectory;
 use crate::{Case, Run};
 
 /// All cases. Rename a case when its work changes, because its count is no longer comparable with the old one.
@@ -198,8 +198,8 @@ fn put(record: &mut Record, dot: Dot, path: &str, value: &Bytes) {
     let _outcome = record.apply(dot, Hlc::new(NOW.wall_ms, 0), &change, &AppliedSet::new());
 }
 
-fn log() -> Log<Nowhere> {
-    Log::open(Nowhere, LogConfig::default(), None).expect("nothing fails").0
+fn log() -> Log<NullDirectory> {
+    Log::open(NullDirectory, LogConfig::default(), None).expect("nothing fails").0
 }
 
 /// A memtable with 1,024 records, over a state store that is never read.
@@ -215,10 +215,10 @@ fn memtable() -> (Memtable<()>, Vec<Entry>) {
 }
 
 /// The shipped store.
-type MemoryStore = Store<Nowhere, MemoryState>;
+type MemoryStore = Store<NullDirectory, MemoryState>;
 
 fn store() -> (MemoryStore, Frontier) {
-    let opened = MemoryStore::open(Nowhere, MemoryOpener::default(), &StoreConfig::default());
+    let opened = MemoryStore::open(NullDirectory, MemoryOpener::default(), &StoreConfig::default());
     let (store, frontier, _) = opened.expect("nothing fails");
     (store, frontier)
 }

@@ -4,9 +4,9 @@ use polyarch_store::files::{Files, LogFile};
 
 /// A directory that accepts every write immediately and stores nothing. Log readers find the last frames in memory.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Nowhere;
+pub(crate) struct NullDirectory;
 
-impl Files for Nowhere {
+impl Files for NullDirectory {
     type File = Self;
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -34,7 +34,7 @@ impl Files for Nowhere {
     }
 }
 
-impl LogFile for Nowhere {
+impl LogFile for NullDirectory {
     fn len(&self) -> io::Result<u64> {
         Ok(0)
     }

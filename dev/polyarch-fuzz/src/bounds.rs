@@ -68,15 +68,15 @@ pub fn check(name: &str, bound: MemoryBound, target: fn(&[u8]), data: &[u8]) -> 
 }
 
 fn measured(work: impl FnOnce()) -> Cost {
-    let (before, began) = (LIVE.get(), processor_time());
+    let (before, began) = (LIVE.get(), cpu_time());
     PEAK.set(before);
     work();
     let peak_bytes = usize::try_from(PEAK.get() - before).unwrap_or(0);
-    Cost { peak_bytes, left_bytes: LIVE.get() - before, time: processor_time().saturating_sub(began) }
+    Cost { peak_bytes, left_bytes: LIVE.get() - before, time: cpu_time().saturating_sub(began) }
 }
 
 /// The CPU time of this thread.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     let mut time = MaybeUninit::<libc::timespec>::uninit();
     // SAFETY: the structure is as long as the call writes.
     let status = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, time.as_mut_ptr()) };
@@ -164,8 +164,8 @@ mod tests {
     #[test]
     fn time_beyond_the_bound_is_detected_and_waiting_is_not_counted() {
         let busy = |_: &[u8]| {
-            let began = processor_time();
-            while processor_time() - began <= TIME_MAX {}
+            let began = cpu_time();
+            while cpu_time() - began <= TIME_MAX {}
         };
         assert!(outcome(NOTHING, busy, &[]).unwrap_err().contains("for an input of 0 bytes, at most 1s"));
         let waits = |_: &[u8]| std::thread::sleep(TIME_MAX);

@@ -135,7 +135,7 @@ fn keep(target: &Target, file: &Path, name: &str) -> io::Result<bool> {
 }
 
 /// The paths of a target's files.
-struct Places {
+struct TargetPaths {
     /// The committed inputs, unpacked for libFuzzer.
     corpus: PathBuf,
     /// The inputs that libFuzzer has found, kept between runs.
@@ -145,7 +145,7 @@ struct Places {
     log: PathBuf,
 }
 
-impl Places {
+impl TargetPaths {
     fn of(target: &Target) -> io::Result<Self> {
         let place = |what: &str| fuzz_directory().join(what).join(target.name);
         let places = Self {
@@ -205,7 +205,7 @@ fn run(targets: &[&'static Target], seconds: u32, jobs: usize) -> io::Result<boo
 }
 
 fn fuzz(program: &Path, target: &'static Target, seconds: u32) -> io::Result<Outcome> {
-    let places = Places::of(target)?;
+    let places = TargetPaths::of(target)?;
     let log = File::create(&places.log).map_err(|error| named(&places.log, &error))?;
     let mut artifact_prefix = places.artifacts.clone().into_os_string();
     artifact_prefix.push("/");
@@ -260,7 +260,7 @@ fn explain(outcome: &Outcome) -> io::Result<()> {
 fn minimise(targets: &[&'static Target]) -> io::Result<bool> {
     let program = build()?;
     for target in targets {
-        let places = Places::of(target)?;
+        let places = TargetPaths::of(target)?;
         let chosen = chosen_inputs(&merged(&program, target, &places)?);
         let path = Corpus::path(target.name);
         let corpus = minimised(&Corpus::read(&path)?, &chosen)?;
@@ -291,7 +291,7 @@ fn is_named(name: &str) -> bool {
 }
 
 /// Runs a libFuzzer merge, and returns its control file with the coverage of each input.
-fn merged(program: &Path, target: &Target, places: &Places) -> io::Result<String> {
+fn merged(program: &Path, target: &Target, places: &TargetPaths) -> io::Result<String> {
     let directory = fuzz_directory().join("merged").join(target.name);
     let control = fuzz_directory().join(format!("{}.merge", target.name));
     for path in [&directory, &control] {

@@ -104,7 +104,7 @@ impl SegmentWriter {
     }
 
     /// Adds bytes that are not a frame.
-    pub fn rubbish(&mut self, bytes: &[u8]) {
+    pub fn garbage(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.pad();
     }

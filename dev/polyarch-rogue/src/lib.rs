@@ -27,7 +27,7 @@ pub const BOTH_USES: [ExtendedKeyUsagePurpose; 2] =
 
 /// A connection's close frame is sent once, and again in response to each packet. Without keep-alives, a caller that
 /// does not read would probably miss it, and detect the close only by its idle timeout.
-const SAY_SOMETHING_EVERY: Duration = Duration::from_millis(20);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A certificate and its key.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ pub fn raw_client(config: rustls::ClientConfig) -> quinn::Endpoint {
     let mut endpoint = quinn::Endpoint::client(loopback()).expect("loopback has ports");
     let crypto = QuicClientConfig::try_from(config).expect("it speaks TLS 1.3");
     let (mut config, mut transport) = (quinn::ClientConfig::new(Arc::new(crypto)), quinn::TransportConfig::default());
-    transport.keep_alive_interval(Some(SAY_SOMETHING_EVERY));
+    transport.keep_alive_interval(Some(KEEP_ALIVE_INTERVAL));
     config.transport_config(Arc::new(transport));
     endpoint.set_default_client_config(config);
     endpoint

@@ -5,7 +5,7 @@
 //!
 //! A case file also describes the events, so that it can be read without running it. The description is not parsed. If
 //! a change of the simulator generates other events at the same positions, it is a different case, which
-//! [`CaseFile::tells`] detects.
+//! [`CaseFile::matches_script`] detects.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -30,7 +30,7 @@ pub struct Case {
     /// The enabled bug.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
-    /// Overrides the generated number of nodes. The events are then generated anew for that number.
+    /// Overrides the generated number of nodes. The events are then generated again for that number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<usize>,
     /// The time at which all faults end, in microseconds. By default they end after the generated number of operations
@@ -86,9 +86,9 @@ impl Case {
         if let Some(nodes) = self.nodes {
             leave_nodes(&mut scenario, nodes);
         }
-        self.quiet.iter().for_each(|quiet| quiet.calm(&mut scenario));
+        self.quiet.iter().for_each(|quiet| quiet.disable(&mut scenario));
         if self.judges_alone {
-            scenario.leave_to_judges();
+            scenario.check_only_history();
         }
         scenario
     }
@@ -214,7 +214,7 @@ impl CaseFile {
 
     /// Whether a run has exactly the recorded description, up to the violation. If not, the simulator generates other
     /// events at the same positions, and the case tests nothing.
-    pub fn tells(&self, script: &str) -> bool {
+    pub fn matches_script(&self, script: &str) -> bool {
         let told = self.script.lines().filter(|line| !line.contains("  BREAKS "));
         told.zip(script.lines().map(Some).chain(std::iter::repeat(None))).all(|(told, now)| Some(told) == now)
     }
@@ -234,9 +234,9 @@ mod tests {
             script: broken.into(),
             case: Case::default(),
         };
-        assert!(file.tells(broken));
-        assert!(file.tells("a world\n  1 ms  fault 1: Kill\n  9 ms  all is well\n"));
-        assert!(!file.tells("a world\n  1 ms  fault 1: Pause\n  9 ms  all is well\n"));
-        assert!(!file.tells("a world\n"));
+        assert!(file.matches_script(broken));
+        assert!(file.matches_script("a world\n  1 ms  fault 1: Kill\n  9 ms  all is well\n"));
+        assert!(!file.matches_script("a world\n  1 ms  fault 1: Pause\n  9 ms  all is well\n"));
+        assert!(!file.matches_script("a world\n"));
     }
 }

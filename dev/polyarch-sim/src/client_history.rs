@@ -110,9 +110,9 @@ pub struct Value {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
     /// It sent this request.
-    Asks(usize),
+    Sends(usize),
     /// It received the response.
-    Hears(usize),
+    Receives(usize),
     /// It abandoned its session and began another.
     BeginsSession(usize),
 }
@@ -128,25 +128,25 @@ pub struct ClientHistory {
 
 impl ClientHistory {
     /// Records a request, and returns its number.
-    pub fn asks(&mut self, operation: Operation) -> usize {
+    pub fn record_request(&mut self, operation: Operation) -> usize {
         let number = self.operations.len();
         match &operation.asked {
             Asked::Get(key) | Asked::Increment(key) => _ = self.keys.insert(key.clone()),
             Asked::Write(changes) => self.keys.extend(changes.iter().map(|change| change.key.clone())),
         }
         self.operations.push(operation);
-        self.moments.push(Moment::Asks(number));
+        self.moments.push(Moment::Sends(number));
         number
     }
 
     /// Records a response. If it has a context, a later write can use that to replace the values.
-    pub fn hears(&mut self, number: usize, answer: Answer, has_context: bool) {
+    pub fn record_response(&mut self, number: usize, answer: Answer, has_context: bool) {
         let operation = &mut self.operations[number];
         operation.answer = answer;
         if let (Asked::Get(key), true) = (&operation.asked, has_context) {
             self.with_context.entry(key.clone()).or_default().push(number);
         }
-        self.moments.push(Moment::Hears(number));
+        self.moments.push(Moment::Receives(number));
     }
 
     /// Records that a client begins a new session.

@@ -17,7 +17,7 @@ const ALIGNMENT: u64 = 8;
 /// What is known of one node's disk.
 #[derive(Debug, Clone, Default)]
 pub struct Evidence {
-    log: BTreeMap<Dot, Place>,
+    log: BTreeMap<Dot, FramePosition>,
     /// The segments that were corrupted before their first frame.
     headers: BTreeSet<u64>,
     /// The position of the last checkpoint that a marker file records.
@@ -40,7 +40,7 @@ pub struct Evidence {
 
 /// The position of a write set in a log.
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct FramePosition {
     begins: u64,
     end: LogPosition,
     /// The log's synced position when this write set was appended.
@@ -55,10 +55,10 @@ pub struct Waiting {
     pub written: Rc<Written>,
     /// The salvaged copy is corrupt, so the node need not apply it.
     pub is_damaged: bool,
-    place: Place,
+    place: FramePosition,
 }
 
-impl Place {
+impl FramePosition {
     fn new(bytes: usize, end: LogPosition, synced: LogPosition) -> Self {
         let frame_bytes = (FRAME_HEADER_BYTES + bytes as u64).next_multiple_of(ALIGNMENT);
         Self { begins: end.offset.saturating_sub(frame_bytes), end, synced, is_damaged: false }
@@ -72,7 +72,7 @@ impl Place {
 impl Evidence {
     /// Records that a write set of `bytes` bytes was appended to the log.
     pub fn appended(&mut self, dot: Dot, bytes: usize, end: LogPosition, synced: LogPosition) {
-        self.log.insert(dot, Place::new(bytes, end, synced));
+        self.log.insert(dot, FramePosition::new(bytes, end, synced));
     }
 
     /// Records that the node started with these write sets. All others are no longer in its log.
@@ -107,7 +107,7 @@ impl Evidence {
 
     /// Records a corruption in a segment of the log.
     pub fn log_damaged(&mut self, segment: u64, bytes: &Range<u64>) {
-        let of_segment = |place: &&mut Place| place.end.segment == segment;
+        let of_segment = |place: &&mut FramePosition| place.end.segment == segment;
         let first = self.log.values().filter(|place| place.end.segment == segment).map(|place| place.begins).min();
         if first.is_none_or(|first| bytes.start < first) {
             self.headers.insert(segment);
@@ -159,7 +159,7 @@ impl Evidence {
 
     /// Whether the frame at `place`, or the header of its segment, shows that an earlier frame was synced. A frame is
     /// valid independently of its segment's header, and a header is written only after all earlier segments are synced.
-    fn is_witness(&self, place: &Place, earlier: &Place) -> bool {
+    fn is_witness(&self, place: &FramePosition, earlier: &FramePosition) -> bool {
         let by_frame = !place.is_damaged && place.synced >= earlier.end;
         let by_header = place.end.segment > earlier.end.segment && !self.headers.contains(&place.end.segment);
         by_frame || by_header
@@ -189,7 +189,7 @@ impl Evidence {
     /// Records a repair. The new log continues after the kept state, or is empty, and `waiting` is the salvage.
     pub fn repaired(&mut self, keeps_state: bool, waiting: impl IntoIterator<Item = (Rc<Written>, LogPosition)>) {
         let waiting = waiting.into_iter().map(|(written, end)| {
-            let place = Place::new(written.bytes.len(), end, LogPosition::default());
+            let place = FramePosition::new(written.bytes.len(), end, LogPosition::default());
             (written.dot, Waiting { written, is_damaged: false, place })
         });
         *self = Self { waiting: waiting.collect(), is_cut_off: keeps_state, ..Self::default() };

@@ -6,7 +6,7 @@ use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::catalog::{self, KeyspaceKind, MemberStatus, SystemRecord};
 use polyarch_protocol::{ChainHash, ChainHeads, Change, Durability, KeyspaceId, RecordKey, Topology, WriteSet};
 
-use crate::invariants::no_resurrection::Graves;
+use crate::invariants::no_resurrection::Supersessions;
 use crate::invariants::{
     Checked, Violation, acked_is_durable, applied_once_and_in_order, causal_order, gtid_never_two_payloads,
     interval_loses_a_suffix, own_stamps_rise, supersedes_what_was_shown,
@@ -24,7 +24,7 @@ pub struct History {
     /// The writes that were lost in crashes of nodes with interval durability.
     lost: BTreeSet<Dot>,
     /// The writes that superseded each value.
-    pub graves: Graves,
+    pub supersessions: Supersessions,
 }
 
 /// One node's part of the history.
@@ -121,7 +121,7 @@ impl History {
             None => {
                 let written = Rc::new(self.nodes[at].meant(&decoded, bytes, intent)?);
                 own_stamps_rise::check(dot, written.hlc, self.nodes[at].stamps.get(&server_id).copied())?;
-                self.graves.note(&written);
+                self.supersessions.note(&written);
                 self.writes.insert(dot, Rc::clone(&written));
                 self.nodes[at].own.push(dot);
                 written
@@ -215,7 +215,7 @@ impl History {
         acked_is_durable::check_recovered(server_id, node.durable.seen(), &recovered)?;
         let order = node.order.iter().map(|written| written.dot);
         let len = applied_once_and_in_order::check_prefix(server_id, order, &recovered)?;
-        self.take_back(at, server_id, durability, &recovered)?;
+        self.record_lost_writes(at, server_id, durability, &recovered)?;
         let node = &mut self.nodes[at];
         if len < node.order.len() {
             node.order.truncate(len);
@@ -229,7 +229,7 @@ impl History {
     }
 
     /// Records the writes that did not survive their process.
-    fn take_back(&mut self, at: usize, server_id: u32, durability: Durability, recovered: &Seen) -> Checked {
+    fn record_lost_writes(&mut self, at: usize, server_id: u32, durability: Durability, recovered: &Seen) -> Checked {
         // Whatever was recovered must be kept from now on. An image may also have writes that the disk lost later.
         self.excused.retain(|dot| !recovered.includes(*dot));
         if std::mem::take(&mut self.nodes[at].is_set_back) {

@@ -13,7 +13,7 @@ use commands::exhaust::{ExhaustArguments, exhaust};
 use commands::run::{Seeds, run};
 use commands::{clear_progress, processors, show_progress};
 use polyarch_sim::bugs::{self, BUGS, Bug};
-use polyarch_sim::run::{first_judged, run_seeds, take_panics};
+use polyarch_sim::run::{capture_panics, first_checker_failure, run_seeds};
 use polyarch_sim::topologies::{self, Count};
 
 /// A deterministic simulator of Polyarch clusters. Without a command, it runs a short example scenario.
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
         Some(Command::Topologies { nodes, json }) => count_topologies(&nodes, json),
         Some(Command::Certify(arguments)) => certify(&arguments),
         Some(Command::Exhaust(arguments)) => exhaust(&arguments),
-        Some(Command::Bugs { seeds, judges_alone: true, .. }) => judge_bugs(seeds),
+        Some(Command::Bugs { seeds, judges_alone: true, .. }) => check_bugs_by_history(seeds),
         Some(Command::Bugs { seeds, jobs, near, .. }) => catch_bugs(seeds, jobs, near),
     }
 }
@@ -144,12 +144,12 @@ fn count_topologies(nodes: &[u64], json: bool) -> ExitCode {
 }
 
 /// Prints which history checker, if any, detects each bug.
-fn judge_bugs(seeds: u64) -> ExitCode {
-    take_panics();
+fn check_bugs_by_history(seeds: u64) -> ExitCode {
+    capture_panics();
     println!("{:<32} {:<36} after seeds", "bug", "judged by");
     // Only replication scenarios have history checkers.
     for bug in BUGS.into_iter().filter(|bug| bug.seeds_begin() == 0) {
-        match first_judged(0..seeds, Some(bug)) {
+        match first_checker_failure(0..seeds, Some(bug)) {
             Some((after, violation)) => println!("{:<32} {:<36} {after}", bug.name, violation.invariant),
             None => println!("{:<32} {:<36} {seeds}", bug.name, "nobody"),
         }
@@ -159,7 +159,7 @@ fn judge_bugs(seeds: u64) -> ExitCode {
 
 fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
     // A panic is one way to detect a bug, and its message is in the table.
-    take_panics();
+    capture_panics();
     println!("{:<32} {:<36} after seeds", "bug", "caught by");
     let mut missed = 0;
     for bug in BUGS {

@@ -68,7 +68,7 @@ impl Quiet {
     ];
 
     /// Disables the property in a scenario.
-    pub fn calm(self, scenario: &mut Scenario) {
+    pub fn disable(self, scenario: &mut Scenario) {
         let nodes = scenario.nodes;
         match self {
             Self::LateJoin => scenario.joins_late_us = None,

@@ -11,12 +11,12 @@ use std::thread;
 
 use crate::bugs::{self, Bug};
 use crate::case::Case;
-use crate::checkers::JUDGES;
+use crate::checkers::CHECKERS;
 use crate::coverage::Coverage;
 use crate::invariants::{Violation, replays_exactly};
 use crate::scenario::Act;
 use crate::trace::Sink;
-use crate::world::{Happening, Report, SnapshotReport, World};
+use crate::world::{RecordedEvent, Report, SnapshotReport, World};
 
 /// A seed whose run violated an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub struct Run {
     /// The statistics of the run.
     pub report: Report,
     /// The events that a case could omit.
-    pub happened: Vec<Happening>,
+    pub happened: Vec<RecordedEvent>,
     /// When all faults ended, if the run got that far.
     pub healed_at_us: Option<u64>,
     /// When it ended.
@@ -73,7 +73,7 @@ pub struct Run {
 
 /// Runs seeds with only the [history checkers](crate::checkers) until one fails. Returns the number of seeds and the
 /// violation.
-pub fn first_judged(seeds: Range<u64>, bug: Option<Bug>) -> Option<(u64, Violation)> {
+pub fn first_checker_failure(seeds: Range<u64>, bug: Option<Bug>) -> Option<(u64, Violation)> {
     seeds.clone().find_map(|seed| {
         let case = Case { judges_alone: true, ..Case::of_seed(seed, bug) };
         let violation = run_case(&case, bug, Sink::Nowhere).violation?;
@@ -92,7 +92,7 @@ pub fn run_case(case: &Case, bug: Option<Bug>, sink: Sink) -> Run {
         Ok(Err(violation)) => Some(violation),
         Err(panic) => Some(Violation::new(NO_PANIC, message(&*panic))),
     };
-    let counts = |violation: &Violation| !case.judges_alone || JUDGES.contains(&violation.invariant);
+    let counts = |violation: &Violation| !case.judges_alone || CHECKERS.contains(&violation.invariant);
     let violation = violation.filter(counts);
     Run {
         report: world.finished_report(),
@@ -111,7 +111,7 @@ thread_local! {
 }
 
 /// Suppresses the output of panics from now on. Each panic becomes a violation that includes its location.
-pub fn take_panics() {
+pub fn capture_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let location = panic.location().map(|at| format!(" ({}:{})", at.file(), at.line()));
         PANICKED_AT.with_borrow_mut(|at| *at = location.unwrap_or_default());
@@ -255,7 +255,7 @@ pub struct Plan<'a> {
     /// One in this many seeds is run twice and compared. 0 disables that.
     pub twice_each: u64,
     /// Returns whether to start another seed.
-    pub goes_on: &'a (dyn Fn() -> bool + Sync),
+    pub should_continue: &'a (dyn Fn() -> bool + Sync),
     /// Called after each seed.
     pub progress: &'a (dyn Fn(&Totals) + Sync),
 }
@@ -267,7 +267,7 @@ impl Plan<'_> {
         let (seeds, coverage) = (self.seeds.start..self.seeds.start, Coverage::required_from(self.seeds.start));
         let totals = Mutex::new(Totals { seeds, coverage, ..Totals::default() });
         let work = || {
-            while !is_enough.load(Ordering::Relaxed) && (self.goes_on)() {
+            while !is_enough.load(Ordering::Relaxed) && (self.should_continue)() {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if seed >= self.seeds.end {
                     return;
@@ -319,5 +319,6 @@ pub fn run_seeds(
     progress: &(dyn Fn(u64) + Sync),
 ) -> Totals {
     let progress = |totals: &Totals| progress(totals.count());
-    Plan { seeds, jobs, bug, failures_max, twice_each: TWICE_EACH, goes_on: &|| true, progress: &progress }.run()
+    Plan { seeds, jobs, bug, failures_max, twice_each: TWICE_EACH, should_continue: &|| true, progress: &progress }
+        .run()
 }

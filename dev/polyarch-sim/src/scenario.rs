@@ -169,7 +169,7 @@ pub struct Scenario {
     /// The maximum number of inputs that share a sync.
     pub inputs_max: u64,
     /// The idle timeout of a link.
-    pub link_patience_us: u64,
+    pub link_timeout_us: u64,
     /// Steps of the wall clocks, in milliseconds.
     pub clock_step_ms: u64,
     /// How far wall clocks are off from the start, in milliseconds.
@@ -217,7 +217,7 @@ pub struct Scenario {
     /// The workloads, with weights. Each client runs one of them throughout.
     pub workloads: Vec<(Workload, u64)>,
     /// Whether only the history checkers run, and no invariant inspects the nodes.
-    pub judges_are_alone: bool,
+    pub checks_only_history: bool,
     /// The settings of a coordination scenario.
     pub coordination: Option<coordination::Settings>,
     /// The settings of an ownership scenario.
@@ -285,7 +285,7 @@ impl Scenario {
             slow_links: None,
             sync_us: rng.weighted(&[((100, 400), 4), ((1_000, 10_000), 4), ((100, 60_000), 3)]),
             inputs_max: rng.weighted(&[(1, 1), (4, 2), (64, 6)]),
-            link_patience_us: rng.between((300_000, 3_000_000)),
+            link_timeout_us: rng.between((300_000, 3_000_000)),
             clock_step_ms: rng.weighted(&[(1, 3), (10, 2), (100, 3), (1_000, 2)]),
             clock_offset_ms: rng.weighted(&[(0, 3), (20, 2), (2_000, 2), (1_700_000, 1)]),
             checkpoint_gap_us: rng.weighted(&checkpoint_gaps),
@@ -324,7 +324,7 @@ impl Scenario {
             },
             base_epochs_min: rng.weighted(&[(16, 2), (4, 3), (1, 3)]),
             workloads: swarm(rng, &WORKLOADS, 400),
-            judges_are_alone: false,
+            checks_only_history: false,
             coordination: None,
             ownership: None,
             redis: None,
@@ -356,8 +356,8 @@ impl Scenario {
 
     /// Restricts the run to the history checkers. Only the invariants can determine what a fault destroyed, so all
     /// faults that destroy data are disabled.
-    pub(crate) fn leave_to_judges(&mut self) {
-        self.judges_are_alone = true;
+    pub(crate) fn check_only_history(&mut self) {
+        self.checks_only_history = true;
         self.fault_kinds.retain(|(kind, _)| !kind.may_destroy());
         self.durability.fill(Durability::Sync);
         self.has_clones = false;
@@ -407,7 +407,7 @@ impl Scenario {
             events_max: EVENTS_MAX,
             sync_us: (200, 400),
             inputs_max: 16,
-            link_patience_us: 500_000,
+            link_timeout_us: 500_000,
             clock_step_ms: 1,
             clock_offset_ms: 0,
             checkpoint_gap_us: (200_000, 400_000),
@@ -431,7 +431,7 @@ impl Scenario {
             lost_permille: 0,
             base_epochs_min: Limits::default().base_epochs_min,
             workloads: vec![(Workload::Anything, 1)],
-            judges_are_alone: false,
+            checks_only_history: false,
             coordination: None,
             ownership: None,
             redis: None,

@@ -24,7 +24,7 @@ const HEALS_AFTER_US: u64 = 200_000;
 
 /// The result of shrinking.
 #[derive(Debug)]
-pub struct Shrunken {
+pub struct ShrunkCase {
     /// The reduced case.
     pub case: Case,
     /// Its run.
@@ -57,17 +57,18 @@ impl Size {
     }
 }
 
-/// Shrinks a case while `goes_on` returns `true` for the number of runs. Returns `None` if the case does not fail.
-pub fn shrink(case: &Case, bug: Option<Bug>, goes_on: &dyn Fn(usize) -> bool) -> Option<Shrunken> {
+/// Shrinks a case while `should_continue` returns `true` for the number of runs. Returns `None` if the case does not fail.
+pub fn shrink(case: &Case, bug: Option<Bug>, should_continue: &dyn Fn(usize) -> bool) -> Option<ShrunkCase> {
     let run = run_case(case, bug, Sink::Nowhere);
     let violation = run.violation.clone()?;
     let before = Size::of(case, &run);
-    let mut shrinker = Shrinker { bug, goes_on, runs: 1, symptom: symptom(&violation), case: case.clone(), run };
+    let mut shrinker =
+        Shrinker { bug, should_continue, runs: 1, symptom: symptom(&violation), case: case.clone(), run };
     shrinker.shrink();
     let Shrinker { case, run, runs, .. } = shrinker;
     let violation = run.violation.clone()?;
     let after = Size::of(&case, &run);
-    Some(Shrunken { case, run, violation, runs, before, after })
+    Some(ShrunkCase { case, run, violation, runs, before, after })
 }
 
 /// What two runs have in common that fail in the same way.
@@ -81,7 +82,7 @@ fn symptom(violation: &Violation) -> String {
 
 struct Shrinker<'a> {
     bug: Option<Bug>,
-    goes_on: &'a dyn Fn(usize) -> bool,
+    should_continue: &'a dyn Fn(usize) -> bool,
     runs: usize,
     symptom: String,
     /// The smallest failing case so far.
@@ -99,9 +100,9 @@ impl Shrinker<'_> {
             self.leave_out_clients();
             self.leave_out(|drawn| !matches!(drawn, Drawn::Step(_)));
             self.leave_out(|drawn| matches!(drawn, Drawn::Step(_)));
-            self.calm();
+            self.disable();
             let is_smaller = self.case != case || self.run.happened.len() < happened;
-            if !is_smaller || !(self.goes_on)(self.runs) {
+            if !is_smaller || !(self.should_continue)(self.runs) {
                 return;
             }
         }
@@ -109,7 +110,7 @@ impl Shrinker<'_> {
 
     /// Adopts a case if it fails in the same way.
     fn attempt(&mut self, case: Case) -> bool {
-        if case == self.case || !(self.goes_on)(self.runs) {
+        if case == self.case || !(self.should_continue)(self.runs) {
             return false;
         }
         self.runs += 1;
@@ -176,7 +177,7 @@ impl Shrinker<'_> {
                     true => kept = without,
                     false => at = end,
                 }
-                if !(self.goes_on)(self.runs) {
+                if !(self.should_continue)(self.runs) {
                     return;
                 }
             }
@@ -184,7 +185,7 @@ impl Shrinker<'_> {
         }
     }
 
-    fn calm(&mut self) {
+    fn disable(&mut self) {
         for quiet in Quiet::ALL {
             let mut case = self.case.clone();
             if case.quiet.insert(quiet) {
@@ -212,7 +213,7 @@ pub fn tell(case: &Case, run: &Run) -> String {
     let scenario = case.scenario();
     let mut text = String::new();
     let mut line = |words: std::fmt::Arguments<'_>| writeln!(text, "{words}").expect("a string takes all");
-    line(format_args!("{}", world_in_words(&scenario)));
+    line(format_args!("{}", describe_scenario(&scenario)));
     let is_before_heal = |at_us: u64| run.healed_at_us.is_none_or(|healed_at_us| at_us <= healed_at_us);
     run.happened.iter().filter(|happening| is_before_heal(happening.at_us)).for_each(|h| line(format_args!("{h}")));
     if let Some(at_us) = run.healed_at_us {
@@ -226,7 +227,7 @@ pub fn tell(case: &Case, run: &Run) -> String {
     text
 }
 
-fn world_in_words(scenario: &Scenario) -> String {
+fn describe_scenario(scenario: &Scenario) -> String {
     let nodes = (0..scenario.nodes).map(|at| {
         let (durability, version) = (scenario.durability[at], scenario.versions[at]);
         format!("{} ({durability:?}, {version:?})", at + 1)

@@ -473,7 +473,7 @@ fn the_printed_commands_of_a_kept_demo_work(parent: &Path) {
     let told = finish(demo, b"").ok().text();
     let (_, told) = told.split_once("To try it:\n").expect("it says how to go on");
     let (play, end) = told.split_once("To stop it:\n").expect("it says how to end it");
-    let end = EndOfPlay(end.to_owned());
+    let end = DemoCleanup(end.to_owned());
     let played = run_shell(&format!("set -e\n{play}"), &[]).ok().text();
     assert!(played.contains("all 3 members have converged"), "{played}");
     assert!(played.contains("\"context\":"), "{played}");
@@ -487,9 +487,9 @@ fn the_printed_commands_of_a_kept_demo_work(parent: &Path) {
 }
 
 /// Stops the processes that a demo left running, with the command that it printed.
-struct EndOfPlay(String);
+struct DemoCleanup(String);
 
-impl Drop for EndOfPlay {
+impl Drop for DemoCleanup {
     fn drop(&mut self) {
         let ended = run_shell(&self.0, &[]);
         assert!(std::thread::panicking() || ended.code == Some(0), "{ended:?}");

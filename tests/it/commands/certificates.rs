@@ -55,17 +55,17 @@ async fn every_certificate_and_then_the_ca_is_replaced_under_load_without_a_lost
     await_files(&cluster);
     old_client(&cluster).exits(3).says("rejected this client's certificate");
 
-    let ledger = writers.finish().await;
-    println!("{} writes were acknowledged", ledger.acked_len());
-    assert_eq!((ledger.refused, ledger.unknown_len()), (0, 0));
-    assert!(ledger.acked_len() > 0);
+    let history = writers.finish().await;
+    println!("{} writes were acknowledged", history.acked_len());
+    assert_eq!((history.refused, history.unknown_len()), (0, 0));
+    assert!(history.acked_len() > 0);
     assert_eq!(link_events(&cluster), links_before);
 
     // A restarted node links to the others with the new certificates, and its client reconnects with the new files.
     cluster.node(2).stop();
     cluster.node(2).serve();
     cluster.wait_until_linked(EQUAL_MAX);
-    assert_eq!(ledger.breaches(&clients[1], "load").await, Vec::<String>::new());
+    assert_eq!(history.violations(&clients[1], "load").await, Vec::<String>::new());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -33,10 +33,10 @@ async fn a_quiesce_under_load_proves_that_all_members_are_equal() {
         }
         cluster.at(2, "quiesce --release").ok();
     }
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.converge();
-    assert!(ledger.refused > 0);
-    assert_eq!(ledger.breaches(&clients[3], "k").await, [""; 0]);
+    assert!(history.refused > 0);
+    assert_eq!(history.violations(&clients[3], "k").await, [""; 0]);
 }
 
 #[test]

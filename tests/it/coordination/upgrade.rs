@@ -51,8 +51,8 @@ async fn gated_features_are_rejected_until_every_member_takes_part_in_upgrade_fi
     cluster.at(1, "upgrade finish").ok().says("already");
     GATED.iter().for_each(|command| _ = cluster.at(3, command).ok());
 
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&MEMBERS, WITHIN);
-    assert!(ledger.acked_len() > 0);
-    assert_eq!(ledger.breaches(&clients[2], "k").await, [""; 0]);
+    assert!(history.acked_len() > 0);
+    assert_eq!(history.violations(&clients[2], "k").await, [""; 0]);
 }

@@ -106,7 +106,7 @@ async fn a_watcher_that_moves_100_times_gets_each_change_once_or_a_reset() {
         }
         follower.visit(&cluster.client_of(id), 1 + rng.below(60) as usize, Duration::from_millis(50)).await;
     }
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.converge();
     let last = cluster.client_of(1).put("k", "last", "v").await.expect("the node responds").dot.expect("it is written");
     let deadline = Instant::now() + WITHIN;
@@ -116,7 +116,7 @@ async fn a_watcher_that_moves_100_times_gets_each_change_once_or_a_reset() {
     }
     assert!(follower.values == scan(&cluster.client_of(1)).await, "the copy differs from a scan");
     assert!(!follower.resets.is_empty() && follower.seen.len() > 200, "{} writes", follower.seen.len());
-    for gtid in ledger.all_acked().iter().filter_map(|write| write.gtid).filter(|gtid| !follower.seen.contains(gtid)) {
+    for gtid in history.all_acked().iter().filter_map(|write| write.gtid).filter(|gtid| !follower.seen.contains(gtid)) {
         let is_reset = follower.resets.iter().any(|(before, after)| !before.includes(gtid) && after.includes(gtid));
         assert!(is_reset, "{gtid} was skipped without a reset");
     }

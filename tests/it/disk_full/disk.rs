@@ -36,7 +36,7 @@ impl SmallDisk {
     }
 
     /// Fills the disk, and then frees `bytes` bytes.
-    pub(crate) fn take_all_but(&self, bytes: u64) {
+    pub(crate) fn fill_leaving(&self, bytes: u64) {
         let mut ballast = self.open();
         for piece in PIECES {
             let piece = vec![b'b'; piece];
@@ -53,7 +53,7 @@ impl SmallDisk {
     }
 
     /// Removes all ballast.
-    pub(crate) fn give_back(&self) {
+    pub(crate) fn remove_ballast(&self) {
         fs::remove_file(&self.ballast).expect("there is ballast");
     }
 

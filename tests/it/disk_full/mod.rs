@@ -10,11 +10,11 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::support::history::{Ledger, Write};
+use crate::support::history::{Write, WriteHistory};
 use crate::support::writers::{Rng, Writers, size};
 use crate::support::{Cluster, bytes_of, eventually};
 use disk::SmallDisk;
-use namespace::{run_apart, run_apart_with};
+use namespace::{run_isolated, run_isolated_with};
 use polyarch_client::{Client, Error, KeyspaceKind, Supersede};
 use polyarch_protocol::client::Refusal;
 use serde_json::Value;
@@ -42,18 +42,18 @@ const SPREAD_BATCH: usize = 50;
 const SPREAD_LEFT: u64 = 13 << 20;
 
 /// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
-fn run_apart_on_each_backend(test: &str, story: impl AsyncFnOnce()) {
-    run_apart_with(test, &[&[("POLYARCH_STATE_BACKEND", "sled")], &[("POLYARCH_STATE_BACKEND", "fjall")]], story);
+fn run_isolated_on_each_backend(test: &str, body: impl AsyncFnOnce()) {
+    run_isolated_with(test, &[&[("POLYARCH_STATE_BACKEND", "sled")], &[("POLYARCH_STATE_BACKEND", "fjall")]], body);
 }
 
 /// A cluster of two whose first node has a small disk.
-struct Crowded {
+struct SmallDiskCluster {
     // Dropped first, because it is mounted in the cluster's directory, which is removed with the cluster.
     disk: Arc<SmallDisk>,
     cluster: Cluster,
 }
 
-impl Crowded {
+impl SmallDiskCluster {
     async fn start(disk_mib: u64, storage: &str) -> Self {
         let mut cluster = Cluster::prepare(2);
         let disk = Arc::new(SmallDisk::under(&mut cluster, 1, disk_mib));
@@ -70,10 +70,10 @@ impl Crowded {
     }
 
     /// Writes to one key of node 1 until a write is rejected, and records all acknowledged writes.
-    async fn fill(&self, rng: &mut Rng, ledger: &mut Ledger) -> Refusal {
+    async fn fill(&self, rng: &mut Rng, history: &mut WriteHistory) -> Refusal {
         let deadline = Instant::now() + WITHIN;
         while Instant::now() < deadline {
-            if let Some(refusal) = self.fill_up_to(1, rng, ledger).await {
+            if let Some(refusal) = self.fill_up_to(1, rng, history).await {
                 return refusal;
             }
         }
@@ -81,10 +81,10 @@ impl Crowded {
     }
 
     /// Like `fill`, but stops after `writes` writes. Returns the first rejection, if any.
-    async fn fill_up_to(&self, writes: u64, rng: &mut Rng, ledger: &mut Ledger) -> Option<Refusal> {
+    async fn fill_up_to(&self, writes: u64, rng: &mut Rng, history: &mut WriteHistory) -> Option<Refusal> {
         let client = self.cluster.client_of(1);
         for _ in 0..writes {
-            match replace(&client, "filler", noise(rng), ledger).await {
+            match replace(&client, "filler", noise(rng), history).await {
                 Ok(()) => {}
                 Err(Error::Refused(refusal)) => return Some(refusal),
                 Err(error) => panic!("node 1 answers, but {error}"),
@@ -94,21 +94,21 @@ impl Crowded {
     }
 
     /// Waits until node 1 accepts a write.
-    async fn wait_until_writable(&self, ledger: &mut Ledger) {
+    async fn wait_until_writable(&self, history: &mut WriteHistory) {
         let client = self.cluster.client_of(1);
         let deadline = Instant::now() + WITHIN;
-        while let Err(error) = replace(&client, "room", "there is".to_owned(), ledger).await {
+        while let Err(error) = replace(&client, "room", "there is".to_owned(), history).await {
             assert!(Instant::now() < deadline, "node 1 does not take writes: {error}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Checks that neither node has lost an acknowledged write, that both are equal, and that their files are intact.
-    async fn check(mut self, ledger: &Ledger) {
+    async fn check(mut self, history: &WriteHistory) {
         self.cluster.wait_until_equal(&[1, 2], WITHIN);
         for id in [1, 2] {
-            let breaches = ledger.breaches(&self.cluster.client_of(id), "k").await;
-            assert!(breaches.is_empty(), "node {id}:\n{}", breaches.join("\n"));
+            let violations = history.violations(&self.cluster.client_of(id), "k").await;
+            assert!(violations.is_empty(), "node {id}:\n{}", violations.join("\n"));
         }
         self.cluster.stop();
         self.cluster.verify_equal_histories();
@@ -126,40 +126,40 @@ impl Crowded {
 
 #[test]
 fn a_full_disk_stops_writes_and_nothing_else() {
-    run_apart_on_each_backend("disk_full::a_full_disk_stops_writes_and_nothing_else", async || {
+    run_isolated_on_each_backend("disk_full::a_full_disk_stops_writes_and_nothing_else", async || {
         let (seed, mut rng) = Rng::from_environment();
-        let mut crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
-        crowded.disk.take(16);
-        let pid = crowded.cluster.node(1).pid();
-        let clients = [crowded.cluster.client_of(1), crowded.cluster.client_of(2)];
-        let mut ledger = Writers::start(&clients, 2, "k", seed).finish().await;
-        let refusal = crowded.fill(&mut rng, &mut ledger).await;
+        let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
+        fixture.disk.take(16);
+        let pid = fixture.cluster.node(1).pid();
+        let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
+        let mut history = Writers::start(&clients, 2, "k", seed).finish().await;
+        let refusal = fixture.fill(&mut rng, &mut history).await;
         assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-        let node = crowded.cluster.address(1);
+        let node = fixture.cluster.address(1);
         let said = refusal.to_string();
-        crowded.cluster.polyarch(["put", "k", "key", "value", "--node", &node]).exits(3).says(&said);
-        let status = crowded.cluster.status(1).expect("it answers");
+        fixture.cluster.polyarch(["put", "k", "key", "value", "--node", &node]).exits(3).says(&said);
+        let status = fixture.cluster.status(1).expect("it answers");
         assert_eq!(status["writes_refused"], said);
-        let alarms = crowded.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
+        let alarms = fixture.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
         assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
 
         // Node 2 accepts writes, which node 1 cannot store.
         let writers = Writers::start(&clients[1..], 2, "k", seed.wrapping_add(1));
         // The lag must be large enough to affect many keys, because several of these writes go to one key.
         let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() > Some(400);
-        eventually("node 1 to fall behind", WITHIN, || crowded.cluster.status(1).filter(is_behind));
-        ledger.merge(writers.finish().await);
+        eventually("node 1 to fall behind", WITHIN, || fixture.cluster.status(1).filter(is_behind));
+        history.merge(writers.finish().await);
         assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
-        assert!(ledger.breaches(&clients[0], "k").await.len() > 100, "it took what it had no room for");
+        assert!(history.violations(&clients[0], "k").await.len() > 100, "it took what it had no room for");
 
-        crowded.disk.give_back();
-        crowded.wait_until_writable(&mut ledger).await;
-        crowded.cluster.wait_until_equal(&[1, 2], WITHIN);
-        assert_eq!((crowded.cluster.node(1).is_running(), crowded.cluster.node(1).pid()), (true, pid));
-        let alarms = crowded.cluster.polyarch(["events", "--alarms", "--node", &node]).ok().text();
+        fixture.disk.remove_ballast();
+        fixture.wait_until_writable(&mut history).await;
+        fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+        assert_eq!((fixture.cluster.node(1).is_running(), fixture.cluster.node(1).pid()), (true, pid));
+        let alarms = fixture.cluster.polyarch(["events", "--alarms", "--node", &node]).ok().text();
         assert_eq!(alarms.matches("the disk is full").count(), 1, "{alarms}");
-        println!("{} writes acknowledged, seed {seed}", ledger.acked_len());
-        crowded.check(&ledger).await;
+        println!("{} writes acknowledged, seed {seed}", history.acked_len());
+        fixture.check(&history).await;
     });
 }
 
@@ -208,75 +208,76 @@ async fn a_failed_state_store_raises_an_alarm_until_a_restart_even_if_the_cause_
 #[test]
 #[ignore = "long; .ci/long runs it"]
 fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
-    run_apart_on_each_backend("disk_full::a_full_disk_has_space_again_once_a_peer_has_the_log", async || {
+    run_isolated_on_each_backend("disk_full::a_full_disk_has_space_again_once_a_peer_has_the_log", async || {
         let (_, mut rng) = Rng::from_environment();
-        let mut ledger = Ledger::default();
-        let crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
-        crowded.disk.take(16);
-        crowded.cluster.isolate(1);
-        let refusal = crowded.fill(&mut rng, &mut ledger).await;
+        let mut history = WriteHistory::default();
+        let fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"members\"\n").await;
+        fixture.disk.take(16);
+        fixture.cluster.isolate(1);
+        let refusal = fixture.fill(&mut rng, &mut history).await;
         assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-        let before = crowded.checkpoints();
-        crowded.cluster.heal(1);
-        crowded.wait_until_writable(&mut ledger).await;
+        let before = fixture.checkpoints();
+        fixture.cluster.heal(1);
+        fixture.wait_until_writable(&mut history).await;
         println!(
             "{} writes acknowledged, {} checkpoints made room",
-            ledger.acked_len(),
-            crowded.checkpoints() - before
+            history.acked_len(),
+            fixture.checkpoints() - before
         );
-        crowded.check(&ledger).await;
+        fixture.check(&history).await;
     });
 }
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
 fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
-    run_apart_on_each_backend(
+    run_isolated_on_each_backend(
         "disk_full::a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies",
         async || {
             let (seed, mut rng) = Rng::from_environment();
-            let mut ledger = Ledger::default();
-            let mut crowded = Crowded::start(DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
-            let clients = [crowded.cluster.client_of(1), crowded.cluster.client_of(2)];
+            let mut history = WriteHistory::default();
+            let mut fixture =
+                SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
+            let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
             let mut served = 0;
             let rounds = size("POLYARCH_FULL_ROUNDS", 1);
             for round in 0..rounds {
                 let writers = Writers::start(&clients, 2, "k", seed.wrapping_add(round));
-                assert_eq!(crowded.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut ledger).await, None);
+                assert_eq!(fixture.fill_up_to(rng.below(FILLED_MAX), &mut rng, &mut history).await, None);
                 // Fill the disk while the node writes checkpoints continuously.
-                let (disk, left) = (Arc::clone(&crowded.disk), rng.below(LEFT_MAX) * rng.below(2));
-                let taken = tokio::task::spawn_blocking(move || disk.take_all_but(left));
-                let refusal = crowded.fill(&mut rng, &mut ledger).await;
+                let (disk, left) = (Arc::clone(&fixture.disk), rng.below(LEFT_MAX) * rng.below(2));
+                let taken = tokio::task::spawn_blocking(move || disk.fill_leaving(left));
+                let refusal = fixture.fill(&mut rng, &mut history).await;
                 taken.await.expect("the ballast is written");
                 assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
                 assert!(clients[0].get("k", "filler").await.expect("it is read").is_some());
 
-                crowded.cluster.node(1).kill();
-                ledger.merge(writers.finish().await);
-                if crowded.cluster.node(1).try_serve() {
+                fixture.cluster.node(1).kill();
+                history.merge(writers.finish().await);
+                if fixture.cluster.node(1).try_serve() {
                     served += 1;
-                    let refusal = crowded.fill(&mut rng, &mut ledger).await;
+                    let refusal = fixture.fill(&mut rng, &mut history).await;
                     assert!(matches!(refusal, Refusal::DiskFull { .. }), "{refusal}");
-                    crowded.disk.give_back();
+                    fixture.disk.remove_ballast();
                 } else {
-                    let log = std::fs::read_to_string(crowded.cluster.node(1).log()).expect("it said why");
+                    let log = std::fs::read_to_string(fixture.cluster.node(1).log()).expect("it said why");
                     let said = &log[log.len() - 400..];
                     assert!(said.contains("free space on the disk"), "{said}");
-                    crowded.disk.give_back();
-                    crowded.cluster.node(1).serve();
+                    fixture.disk.remove_ballast();
+                    fixture.cluster.node(1).serve();
                 }
-                crowded.wait_until_writable(&mut ledger).await;
+                fixture.wait_until_writable(&mut history).await;
                 // Cause checkpoints, after which the log is truncated.
-                assert_eq!(crowded.fill_up_to(FILLED_MAX / 2, &mut rng, &mut ledger).await, None);
-                let log = crowded.cluster.node(1).data_dir().join("log");
+                assert_eq!(fixture.fill_up_to(FILLED_MAX / 2, &mut rng, &mut history).await, None);
+                let log = fixture.cluster.node(1).data_dir().join("log");
                 eventually("the log to be cut", WITHIN, || (bytes_of(&log) < DISK_MIB << 18).then_some(()));
             }
             println!(
                 "{} writes acknowledged, {} unknown; {served} of {rounds} starts without room, seed {seed}",
-                ledger.acked_len(),
-                ledger.unknown_len()
+                history.acked_len(),
+                history.unknown_len()
             );
-            crowded.check(&ledger).await;
+            fixture.check(&history).await;
         },
     );
 }
@@ -286,38 +287,39 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
 #[test]
 #[ignore = "takes 14 s, and depends on how the state came to lie"]
 fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
-    run_apart("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
+    run_isolated("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
         let (seed, mut rng) = Rng::from_environment();
-        let mut ledger = Ledger::default();
-        let mut crowded = Crowded::start(2 * DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
-        let client = crowded.cluster.client_of(1);
+        let mut history = WriteHistory::default();
+        let mut fixture =
+            SmallDiskCluster::start(2 * DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
+        let client = fixture.cluster.client_of(1);
         for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
-            spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut ledger).await;
+            spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;
         }
-        let log = crowded.cluster.node(1).data_dir().join("log");
+        let log = fixture.cluster.node(1).data_dir().join("log");
         eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
-        crowded.disk.take_all_but(SPREAD_LEFT);
-        let has_stopped = |crowded: &mut Crowded| crowded.node_log().contains("accepts no checkpoints");
+        fixture.disk.fill_leaving(SPREAD_LEFT);
+        let has_stopped = |fixture: &mut SmallDiskCluster| fixture.node_log().contains("accepts no checkpoints");
         for key in (0..SPREAD_KEYS).step_by(SPREAD_STEP).chain((1..SPREAD_KEYS).step_by(SPREAD_STEP)) {
             let written =
-                replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut ledger).await;
+                replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut history).await;
             match written {
                 // After that failure, the node cannot read records that are not in memory.
-                Err(error) if has_stopped(&mut crowded) => {
+                Err(error) if has_stopped(&mut fixture) => {
                     println!("{error}");
                     break;
                 }
                 written => written.expect("node 1 takes writes"),
             }
         }
-        eventually("the state to find the disk full", WITHIN, || has_stopped(&mut crowded).then_some(()));
-        assert!(crowded.cluster.status(1).is_some(), "it goes on");
-        println!("{} writes acknowledged, seed {seed}", ledger.acked_len());
-        crowded.disk.give_back();
-        crowded.cluster.node(1).kill();
-        crowded.cluster.node(1).serve();
-        crowded.wait_until_writable(&mut ledger).await;
-        crowded.check(&ledger).await;
+        eventually("the state to find the disk full", WITHIN, || has_stopped(&mut fixture).then_some(()));
+        assert!(fixture.cluster.status(1).is_some(), "it goes on");
+        println!("{} writes acknowledged, seed {seed}", history.acked_len());
+        fixture.disk.remove_ballast();
+        fixture.cluster.node(1).kill();
+        fixture.cluster.node(1).serve();
+        fixture.wait_until_writable(&mut history).await;
+        fixture.check(&history).await;
     });
 }
 
@@ -326,7 +328,7 @@ fn spread_key(number: usize) -> String {
 }
 
 /// Writes a range of new small records.
-async fn spread(client: &Client, numbers: Range<usize>, rng: &mut Rng, ledger: &mut Ledger) {
+async fn spread(client: &Client, numbers: Range<usize>, rng: &mut Rng, history: &mut WriteHistory) {
     let mut puts = JoinSet::new();
     for number in numbers {
         let (client, key, value) = (client.clone(), spread_key(number), noise(rng)[..SPREAD_BYTES].to_owned());
@@ -335,23 +337,23 @@ async fn spread(client: &Client, numbers: Range<usize>, rng: &mut Rng, ledger: &
             Write { key, value: Some(value), shown: Vec::new(), gtid, acked_at: None }
         });
     }
-    puts.join_all().await.into_iter().for_each(|write| ledger.acked(write));
+    puts.join_all().await.into_iter().for_each(|write| history.acked(write));
 }
 
 /// Replaces the values of a key.
-async fn replace(client: &Client, key: &str, value: String, ledger: &mut Ledger) -> Result<(), Error> {
+async fn replace(client: &Client, key: &str, value: String, history: &mut WriteHistory) -> Result<(), Error> {
     let read = client.get("k", key).await?;
     let shown = read.iter().flat_map(|record| record.siblings()).map(|sibling| sibling.dot).collect();
     let mut write = Write { key: key.to_owned(), value: Some(value.clone()), shown, gtid: None, acked_at: None };
     match client.put_with("k", key, value, read.map_or(Supersede::Nothing, |record| record.shown())).await {
         Ok(written) => {
             write.gtid = written.dot;
-            ledger.acked(write);
+            history.acked(write);
             Ok(())
         }
         Err(error) => {
             if error.is_outcome_unknown() {
-                ledger.unknown(write);
+                history.unknown(write);
             }
             Err(error)
         }

@@ -16,15 +16,15 @@ const WAYS: [&[&str]; 2] = [&["--user", "--map-root-user", "--mount"], &["--moun
 
 /// Reruns this test in a new process and mount namespace, and runs `body` there. The mounts disappear with the process,
 /// however it ends.
-pub(crate) fn run_apart(test: &str, story: impl AsyncFnOnce()) {
-    run_apart_with(test, &[&[]], story);
+pub(crate) fn run_isolated(test: &str, body: impl AsyncFnOnce()) {
+    run_isolated_with(test, &[&[]], body);
 }
 
 /// Like `run_isolated`, with one concurrent process for each set of environment variables.
-pub(crate) fn run_apart_with(test: &str, environments: &[&[(&str, &str)]], story: impl AsyncFnOnce()) {
+pub(crate) fn run_isolated_with(test: &str, environments: &[&[(&str, &str)]], body: impl AsyncFnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-        return runtime.expect("a runtime can be made").block_on(story());
+        return runtime.expect("a runtime can be made").block_on(body());
     }
     if std::env::var_os(SKIP).is_some() {
         eprintln!("NOT RUN, as {SKIP} says: {test}");

@@ -6,7 +6,7 @@ use std::time::Instant;
 use polyarch_client::{Client, Dot, Hlc, Origin, Record};
 
 use crate::fault_injection::checks::Held;
-use crate::fault_injection::roaming::Wanderer;
+use crate::fault_injection::roaming::RoamingSession;
 use crate::fault_injection::tally::{Outcome, Tally};
 use crate::support::writers::Rng;
 
@@ -84,11 +84,11 @@ impl Batches {
 
 /// Reads the keys of a group in sequence. A batch that is visible in one key must be visible in the others.
 pub(crate) struct SumReader {
-    at: Wanderer,
+    at: RoamingSession,
 }
 
 impl SumReader {
-    pub(crate) fn new(at: Wanderer) -> Self {
+    pub(crate) fn new(at: RoamingSession) -> Self {
         Self { at }
     }
 
@@ -100,7 +100,7 @@ impl SumReader {
             tally.read();
             let stamp = record.as_ref().and_then(stamp);
             if stamp < seen {
-                tally.breach(format!("a session that saw {seen:?} of group {group} is shown {record:?}"));
+                tally.violation(format!("a session that saw {seen:?} of group {group} is shown {record:?}"));
             }
             seen = stamp;
         }
@@ -128,7 +128,7 @@ impl Winners {
         writers: &mut [Batches],
         lost: &BTreeSet<Dot>,
     ) -> Vec<String> {
-        let mut breaches = [whole(pairs), whole(sums)].concat();
+        let mut violations = [check_atomicity(pairs), check_atomicity(sums)].concat();
         for group in 0..GROUPS {
             let of_group = |sent: &&Sent| sent.group == group && sent.gtid.is_none_or(|gtid| !lost.contains(&gtid));
             let acked = writers.iter().flat_map(|writer| &writer.acked).filter(of_group);
@@ -136,14 +136,14 @@ impl Winners {
             let greatest = stamps.max();
             let shown = sums.get(&key(group, 0)).and_then(|siblings| siblings.iter().next());
             let Some((gtid, sibling)) = shown else {
-                breaches.extend(greatest.map(|stamp| format!("group {group} shows nothing after {stamp:?}")));
+                violations.extend(greatest.map(|stamp| format!("group {group} shows nothing after {stamp:?}")));
                 continue;
             };
             let winner = (sibling.hlc, gtid.origin);
             let mut unknown = writers.iter().flat_map(|writer| &writer.unknown).filter(of_group);
             let is_unknown = unknown.any(|sent| sibling.value.split(' ').next() == Some(sent.id.as_str()));
             if Some(winner) < greatest || (Some(winner) > greatest && !is_unknown) {
-                breaches.push(format!("group {group} shows {sibling:?} of {gtid} after {greatest:?}"));
+                violations.push(format!("group {group} shows {sibling:?} of {gtid} after {greatest:?}"));
             }
             self.0.insert(group, winner);
         }
@@ -151,19 +151,19 @@ impl Winners {
             writer.acked.clear();
             writer.gtids.clear();
         }
-        breaches
+        violations
     }
 }
 
 /// Describes each violation of atomicity: all keys of a group must have the same batches, and each batch must sum to
 /// zero.
-fn whole(held: &Held) -> Vec<String> {
-    let mut breaches = Vec::new();
+fn check_atomicity(held: &Held) -> Vec<String> {
+    let mut violations = Vec::new();
     let nothing = BTreeMap::new();
     for group in 0..GROUPS {
         let keys: Vec<_> = (0..KEYS).map(|at| held.get(&key(group, at)).unwrap_or(&nothing)).collect();
         if keys.windows(2).any(|pair| !pair[0].keys().eq(pair[1].keys())) {
-            breaches.push(format!("group {group} shows parts of batches: {keys:?}"));
+            violations.push(format!("group {group} shows parts of batches: {keys:?}"));
             continue;
         }
         for gtid in keys[0].keys() {
@@ -171,9 +171,9 @@ fn whole(held: &Held) -> Vec<String> {
             let ids: BTreeSet<&str> = parts.clone().map(|(id, _)| id).collect();
             let sum: i64 = parts.map(|(_, number)| number.parse().unwrap_or(i64::MAX / 8)).sum();
             if ids.len() != 1 || sum != 0 {
-                breaches.push(format!("the batch of {gtid} in group {group} has {ids:?}, sum {sum}"));
+                violations.push(format!("the batch of {gtid} in group {group} has {ids:?}, sum {sum}"));
             }
         }
     }
-    breaches
+    violations
 }

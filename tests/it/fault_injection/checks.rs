@@ -49,22 +49,22 @@ pub(crate) struct Payloads {
 impl Payloads {
     /// Records the payloads and describes each violation.
     pub(crate) fn note(&mut self, keyspace: &str, held: &Held) -> Vec<String> {
-        let mut breaches = Vec::new();
+        let mut violations = Vec::new();
         for (key, siblings) in held {
             for (gtid, sibling) in siblings {
                 let payload = hash(&(&sibling.hlc, &sibling.value));
                 let known = *self.seen.entry((*gtid, format!("{keyspace}/{key}"))).or_insert(payload);
                 if known != payload {
-                    breaches.push(format!("{gtid} has two payloads; one is {sibling:?} of {keyspace}/{key}"));
+                    violations.push(format!("{gtid} has two payloads; one is {sibling:?} of {keyspace}/{key}"));
                 }
                 self.stamps.insert(*gtid, sibling.hlc);
             }
         }
-        breaches
+        violations
     }
 
     /// Checks that the timestamps of an origin increase with its write sets.
-    pub(crate) fn stamps_rise(&self) -> Vec<String> {
+    pub(crate) fn timestamps_increase(&self) -> Vec<String> {
         let pairs = self.stamps.iter().zip(self.stamps.iter().skip(1));
         let falls = |((one, was), (next, is)): &((&Dot, &Hlc), (&Dot, &Hlc))| one.origin == next.origin && is <= was;
         pairs.filter(falls).map(|((one, was), (next, is))| format!("{one} is stamped {was}, {next} {is}")).collect()
@@ -77,22 +77,22 @@ pub(crate) async fn chains(
     applied: &[Dot],
     checked: &mut BTreeSet<Dot>,
 ) -> Result<Vec<String>, Error> {
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for gtid in applied.iter().filter(|gtid| !checked.contains(gtid)) {
         let mut hashes = BTreeSet::new();
         for client in clients {
             hashes.extend(client.chain_hash(*gtid).await?.map(|hash| format!("{hash:?}")));
         }
         if hashes.len() > 1 {
-            breaches.push(format!("the history up to {gtid} is not the same everywhere: {hashes:?}"));
+            violations.push(format!("the history up to {gtid} is not the same everywhere: {hashes:?}"));
         }
     }
     *checked = applied.iter().copied().collect();
-    Ok(breaches)
+    Ok(violations)
 }
 
 /// Describes the problems that a node reports. There must be none after convergence.
-pub(crate) fn complaints(status: &StatusView) -> Vec<String> {
+pub(crate) fn reported_problems(status: &StatusView) -> Vec<String> {
     let id = status.server_id;
     let differs = status.peers.iter().filter(|peer| peer.equal == Some(false));
     let paused = status.feeds.iter().filter(|feed| feed.paused);
@@ -102,20 +102,20 @@ pub(crate) fn complaints(status: &StatusView) -> Vec<String> {
 
 /// Reads the logs of stopped nodes. Returns the number of GTIDs, and describes each GTID that has two payloads.
 pub(crate) fn compare_logs(directories: &[std::path::PathBuf]) -> (usize, Vec<String>) {
-    let (mut payloads, mut breaches) = (BTreeMap::<String, u64>::new(), Vec::new());
+    let (mut payloads, mut violations) = (BTreeMap::<String, u64>::new(), Vec::new());
     for directory in directories {
         for_each_write_set(directory, |write_set| {
             let Some(gtid) = write_set["gtid"].as_str() else {
-                breaches.push(format!("{}: {write_set}", directory.display()));
+                violations.push(format!("{}: {write_set}", directory.display()));
                 return;
             };
-            let payload = hash(&["hlc", "dependencies", "changes"].map(|field| write_set[field].to_string()));
+            let payload = hash(&["hlc", "dependencies", "changes"].map(|testbed| write_set[testbed].to_string()));
             if *payloads.entry(gtid.to_owned()).or_insert(payload) != payload {
-                breaches.push(format!("{gtid} has another payload in {}: {write_set}", directory.display()));
+                violations.push(format!("{gtid} has another payload in {}: {write_set}", directory.display()));
             }
         });
     }
-    (payloads.len(), breaches)
+    (payloads.len(), violations)
 }
 
 fn for_each_write_set(directory: &Path, mut each: impl FnMut(&Value)) {

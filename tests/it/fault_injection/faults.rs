@@ -8,7 +8,7 @@ use polyarch_client::{Dot, MemberChange, MemberStatus, StatusView, Topology};
 use crate::fault_injection::checks::has;
 use crate::fault_injection::namespaces;
 use crate::fault_injection::relay::Rules;
-use crate::fault_injection::testbed::{Field, Life};
+use crate::fault_injection::testbed::{NodeState, Testbed};
 use crate::support::writers::Rng;
 
 /// The maximum clock offset, in seconds. Two clocks are never an hour apart, because nodes do not adopt timestamps that
@@ -77,19 +77,19 @@ fn anywhere() -> bool {
 }
 
 fn on_machines() -> bool {
-    namespaces::is_apart()
+    namespaces::is_isolated()
 }
 
 fn with_strace() -> bool {
-    namespaces::is_apart() && namespaces::has("strace")
+    namespaces::is_isolated() && namespaces::has("strace")
 }
 
 fn with_faketime() -> bool {
-    namespaces::is_apart() && namespaces::faketime().is_some()
+    namespaces::is_isolated() && namespaces::faketime().is_some()
 }
 
 fn with_nftables() -> bool {
-    namespaces::is_apart() && namespaces::has_filter()
+    namespaces::is_isolated() && namespaces::has_filter()
 }
 
 /// Selects the system call at which an error or a kill is injected. The sweep continues over the whole run.
@@ -115,44 +115,44 @@ impl Sweep {
 
 /// The acknowledged writes that may be lost with a replaced disk: those of its server that had reached no other node.
 #[derive(Debug, Clone)]
-pub(crate) struct Excuse {
+pub(crate) struct PermittedLoss {
     victim: u32,
     reached: Vec<Vec<Dot>>,
 }
 
-impl Excuse {
+impl PermittedLoss {
     /// `reached` has the applied-sets of the other nodes at the time of the replacement.
     pub(crate) fn of(victim: u32, reached: Vec<Vec<Dot>>) -> Self {
         Self { victim, reached }
     }
 
-    pub(crate) fn excuses(&self, gtid: Dot) -> bool {
+    pub(crate) fn permits(&self, gtid: Dot) -> bool {
         gtid.origin.server_id == self.victim && !self.reached.iter().any(|applied| has(applied, gtid))
     }
 }
 
 /// The faults of one round.
 pub(crate) struct Faults<'a> {
-    pub(crate) field: &'a mut Field,
+    pub(crate) testbed: &'a mut Testbed,
     rng: &'a mut Rng,
     sweep: &'a mut Sweep,
     /// How often each fault was injected.
     pub(crate) counts: BTreeMap<String, u64>,
-    pub(crate) excuse: Option<Excuse>,
+    pub(crate) permitted_loss: Option<PermittedLoss>,
     /// The pending fault of each node that runs under strace.
     traced: BTreeMap<u32, String>,
     gone: BTreeSet<u32>,
-    pub(crate) breaches: Vec<String>,
+    pub(crate) violations: Vec<String>,
     pub(crate) resident_kib: u64,
-    is_told: bool,
+    is_traced: bool,
 }
 
 impl<'a> Faults<'a> {
-    pub(crate) fn new(field: &'a mut Field, rng: &'a mut Rng, sweep: &'a mut Sweep) -> Self {
+    pub(crate) fn new(testbed: &'a mut Testbed, rng: &'a mut Rng, sweep: &'a mut Sweep) -> Self {
         let (counts, traced) = (BTreeMap::new(), BTreeMap::new());
-        let is_told = std::env::var_os("POLYARCH_FAULT_TRACE").is_some();
-        let (gone, breaches) = (BTreeSet::new(), Vec::new());
-        Self { field, rng, sweep, counts, excuse: None, traced, gone, breaches, resident_kib: 0, is_told }
+        let is_traced = std::env::var_os("POLYARCH_FAULT_TRACE").is_some();
+        let (gone, violations) = (BTreeSet::new(), Vec::new());
+        Self { testbed, rng, sweep, counts, permitted_loss: None, traced, gone, violations, resident_kib: 0, is_traced }
     }
 
     /// A random subset of the available kinds.
@@ -180,68 +180,71 @@ impl<'a> Faults<'a> {
         self.look();
         let kind = kinds[self.rng.below(kinds.len() as u64) as usize];
         if self.rng.below(3) == 0 {
-            self.relieve_any();
+            self.end_any_fault();
         } else if self.begin(kind).await {
-            self.tell(kind.words());
+            self.log_fault(kind.words());
             *self.counts.entry(kind.words().to_owned()).or_default() += 1;
         }
     }
 
-    fn tell(&self, text: &str) {
-        if self.is_told {
-            println!("    {text}: {:?}", self.field.ids().iter().map(|id| self.field.life(*id)).collect::<Vec<_>>());
+    fn log_fault(&self, text: &str) {
+        if self.is_traced {
+            println!(
+                "    {text}: {:?}",
+                self.testbed.ids().iter().map(|id| self.testbed.state_of(*id)).collect::<Vec<_>>()
+            );
         }
     }
 
     /// Checks that the nodes without a fault are running, and records their memory use.
     pub(crate) fn look(&mut self) {
-        for id in self.field.ended_by_themselves() {
-            self.breaches.push(format!("node {id} has ended by itself"));
+        for id in self.testbed.exited_unexpectedly() {
+            self.violations.push(format!("node {id} has ended by itself"));
         }
-        self.resident_kib = self.resident_kib.max(self.field.resident_kib());
+        self.resident_kib = self.resident_kib.max(self.testbed.resident_kib());
     }
 
     /// Ends the fault of one node, or all network faults.
-    fn relieve_any(&mut self) {
-        let ids = self.field.ids();
-        let ailing: Vec<u32> = ids.into_iter().filter(|id| self.field.life(*id) != Life::Serves).collect();
-        match self.pick(&ailing) {
-            Some(id) if self.rng.below(4) > 0 => self.relieve(id),
+    fn end_any_fault(&mut self) {
+        let ids = self.testbed.ids();
+        let faulty: Vec<u32> = ids.into_iter().filter(|id| self.testbed.state_of(*id) != NodeState::Serving).collect();
+        match self.pick(&faulty) {
+            Some(id) if self.rng.below(4) > 0 => self.end_fault(id),
             _ => self.heal_network(),
         }
     }
 
-    fn relieve(&mut self, id: u32) {
-        let (was, what) = (self.field.has_struck(id), self.traced.remove(&id));
+    fn end_fault(&mut self, id: u32) {
+        let (was, what) = (self.testbed.has_fault_occurred(id), self.traced.remove(&id));
         if let Some(what) = what.filter(|_| was) {
             *self.counts.entry(what).or_default() += 1;
         }
-        self.field.relieve(id);
-        self.tell(&format!("node {id} is relieved"));
+        self.testbed.end_fault(id);
+        self.log_fault(&format!("node {id} is relieved"));
     }
 
     fn heal_network(&mut self) {
-        self.field.relay.heal();
+        self.testbed.relay.heal();
         if with_nftables() {
-            self.field.ids().into_iter().for_each(namespaces::lose_nothing);
+            self.testbed.ids().into_iter().for_each(namespaces::lose_nothing);
         }
     }
 
     /// Ends all faults.
     pub(crate) async fn heal(&mut self) {
         self.heal_network();
-        for id in self.field.ids() {
-            self.field.set_clock(id, 0);
-            self.relieve(id);
+        for id in self.testbed.ids() {
+            self.testbed.set_clock(id, 0);
+            self.end_fault(id);
         }
         self.look();
     }
 
     /// Readmits the members that other nodes report as inactive. Returns whether all members are active.
-    pub(crate) async fn take_back(&mut self) -> bool {
+    pub(crate) async fn readmit_members(&mut self) -> bool {
         let mut statuses = Vec::new();
-        for id in self.field.ids() {
-            let Ok(status) = self.field.client_of(id).status().await else { return false };
+        for id in self.testbed.ids() {
+            let Ok(status) = self.testbed.client_of(id).status().await else { return false };
             statuses.push(status);
         }
         let is_active = |status: &StatusView| {
@@ -257,7 +260,7 @@ impl<'a> Faults<'a> {
             let is_out = |status: &StatusView| of_it(status).is_some_and(|status| !status.takes_writes());
             if let Some(other) = statuses.iter().filter(says).find(|status| is_out(status)) {
                 // The next call detects a rejection.
-                let _ = self.field.client_of(other.server_id).change_member(id, MemberChange::Rejoin).await;
+                let _ = self.testbed.client_of(other.server_id).change_member(id, MemberChange::Rejoin).await;
             }
         }
         false
@@ -269,7 +272,7 @@ impl<'a> Faults<'a> {
 
     /// A node without a fault.
     fn victim(&mut self) -> Option<u32> {
-        let serving = self.field.serving();
+        let serving = self.testbed.serving();
         self.pick(&serving)
     }
 
@@ -292,54 +295,54 @@ impl<'a> Faults<'a> {
         let Some(id) = self.victim() else { return false };
         let stays_down = self.rng.below(2) == 0;
         match kind {
-            Kind::Kill => self.field.kill(id),
+            Kind::Kill => self.testbed.kill(id),
             Kind::KillAll => {
-                let serving = self.field.serving();
-                serving.iter().for_each(|id| self.field.kill(*id));
-                serving.iter().for_each(|id| self.field.serve(*id));
+                let serving = self.testbed.serving();
+                serving.iter().for_each(|id| self.testbed.kill(*id));
+                serving.iter().for_each(|id| self.testbed.serve(*id));
             }
             Kind::Restart => {
-                self.field.cluster.node(id).stop();
-                self.field.kill(id);
+                self.testbed.cluster.node(id).stop();
+                self.testbed.kill(id);
             }
-            _ => self.field.freeze(id),
+            _ => self.testbed.freeze(id),
         }
-        if kind != Kind::Freeze && !stays_down && self.field.life(id) == Life::Down {
-            self.imagine(id);
-            self.field.serve(id);
+        if kind != Kind::Freeze && !stays_down && self.testbed.state_of(id) == NodeState::Down {
+            self.refresh_image(id);
+            self.testbed.serve(id);
         }
         true
     }
 
     /// Copies the data of a stopped node if there is no image yet, and sometimes to refresh the image.
-    fn imagine(&mut self, id: u32) {
-        if !self.field.has_image(id) || self.rng.below(4) == 0 {
-            self.field.take_image(id);
+    fn refresh_image(&mut self, id: u32) {
+        if !self.testbed.has_image(id) || self.rng.below(4) == 0 {
+            self.testbed.take_image(id);
         }
     }
 
     fn on_machine(&mut self, kind: Kind) -> bool {
         let Some(id) = self.victim() else { return false };
         match kind {
-            Kind::PowerCut => self.field.cut_power(&[id]),
-            Kind::PowerCutAll => self.field.cut_power(&self.field.serving()),
+            Kind::PowerCut => self.testbed.cut_power(&[id]),
+            Kind::PowerCutAll => self.testbed.cut_power(&self.testbed.serving()),
             Kind::CallError | Kind::CallKill => {
                 let (calls, nth, number) = self.sweep.next(kind);
                 let what = if kind == Kind::CallError { "error=EIO" } else { "signal=KILL" };
-                self.field.trace(id, calls, &format!("{what}:when={nth}"), number);
+                self.testbed.trace(id, calls, &format!("{what}:when={nth}"), number);
                 let name = calls.split(',').next().unwrap_or_default();
                 self.traced.insert(id, format!("... met: {} of {name}", what.trim_start_matches("error=")));
             }
             Kind::DiskFull => {
                 let left = [0, 4 << 10, 1 << 20, 20 << 20][self.rng.below(4) as usize];
-                self.field.fill(id, left);
+                self.testbed.fill(id, left);
                 if self.rng.below(3) == 0 {
-                    self.field.start_on_full_disk(id);
+                    self.testbed.start_on_full_disk(id);
                 }
             }
             _ => {
                 let seconds = self.rng.below(2 * CLOCK_MAX + 1) as i64 - CLOCK_MAX as i64;
-                return self.field.set_clock(id, seconds);
+                return self.testbed.set_clock(id, seconds);
             }
         }
         true
@@ -349,14 +352,14 @@ impl<'a> Faults<'a> {
         let (from, to) = self.pair();
         let (rate, others) = match kind {
             Kind::FilterOneWay => (1_000, vec![from]),
-            _ => (50 + self.rng.below(300), self.field.ids()),
+            _ => (50 + self.rng.below(300), self.testbed.ids()),
         };
         others.into_iter().filter(|other| *other != to).for_each(|other| namespaces::lose(other, to, rate));
         true
     }
 
     fn pair(&mut self) -> (u32, u32) {
-        let ids = self.field.ids();
+        let ids = self.testbed.ids();
         let one = self.rng.below(ids.len() as u64) as usize;
         let other = (one + 1 + self.rng.below(ids.len() as u64 - 1) as usize) % ids.len();
         (ids[one], ids[other])
@@ -376,13 +379,13 @@ impl<'a> Faults<'a> {
             Kind::Flapping => rules.flaps_ms = Some(100 + 10 * rate),
             _ => rules.is_blocked = true,
         };
-        let relay = &self.field.relay;
+        let relay = &self.testbed.relay;
         match kind {
             Kind::OneWay => relay.rule(one, other, change),
             Kind::Isolated => relay.rule_where(|from, to| from == one || to == one, change),
             Kind::Flapping => relay.rule_where(|from, to| [(one, other), (other, one)].contains(&(from, to)), change),
             Kind::Halves => {
-                let side = |id: u32| (one..one + self.field.ids().len() as u32 / 2).contains(&id);
+                let side = |id: u32| (one..one + self.testbed.ids().len() as u32 / 2).contains(&id);
                 relay.rule_where(|from, to| side(from) != side(to), change);
             }
             _ => relay.rule_where(of_one, change),
@@ -392,7 +395,7 @@ impl<'a> Faults<'a> {
 
     async fn switch(&mut self) -> bool {
         let (topology, Some(at)) = (self.draw_topology(), self.victim()) else { return false };
-        let is_set = self.field.client_of(at).set_topology(&topology).await.is_ok();
+        let is_set = self.testbed.client_of(at).set_topology(&topology).await.is_ok();
         if is_set {
             *self.counts.entry(format!("... to {}", topology_name(&topology))).or_default() += 1;
         }
@@ -400,7 +403,7 @@ impl<'a> Faults<'a> {
     }
 
     pub(crate) fn draw_topology(&mut self) -> Topology {
-        let mut ids = self.field.ids();
+        let mut ids = self.testbed.ids();
         for at in (1..ids.len()).rev() {
             ids.swap(at, self.rng.below(at as u64 + 1) as usize);
         }
@@ -417,13 +420,13 @@ impl<'a> Faults<'a> {
     }
 
     async fn leave(&mut self) -> bool {
-        let serving = self.field.serving();
+        let serving = self.testbed.serving();
         if !self.gone.is_empty() || serving.len() < 2 {
             return false;
         }
         let Some(id) = self.victim() else { return false };
         let others: Vec<u32> = serving.into_iter().filter(|other| *other != id).collect();
-        let client = self.field.client_of(others[0]);
+        let client = self.testbed.client_of(others[0]);
         if client.change_member(id, MemberChange::Drain).await.is_err() {
             return false;
         }
@@ -445,31 +448,31 @@ impl<'a> Faults<'a> {
     /// Happens at most once per round. All nodes were equal when the round began, so the writes that may be lost are
     /// known.
     async fn replace_disk(&mut self, kind: Kind) -> bool {
-        let ids = self.field.ids();
+        let ids = self.testbed.ids();
         let candidates: Vec<u32> = match kind {
-            Kind::OldDisk => ids.iter().copied().filter(|id| self.field.has_image(*id)).collect(),
+            Kind::OldDisk => ids.iter().copied().filter(|id| self.testbed.has_image(*id)).collect(),
             // Node 1 would initialize a new cluster, whereas the others join.
             _ => ids.iter().copied().filter(|id| *id != 1).collect(),
         };
         let Some(id) = self.pick(&candidates) else { return false };
-        if self.excuse.is_some() || self.field.life(id) != Life::Serves || self.gone.contains(&id) {
+        if self.permitted_loss.is_some() || self.testbed.state_of(id) != NodeState::Serving || self.gone.contains(&id) {
             return false;
         }
         // Another node must be running to respond to the join.
-        if kind == Kind::EmptyDisk && self.field.serving().len() < 2 {
+        if kind == Kind::EmptyDisk && self.testbed.serving().len() < 2 {
             return false;
         }
-        self.field.kill(id);
+        self.testbed.kill(id);
         let mut reached = Vec::new();
         for other in ids.into_iter().filter(|other| *other != id) {
-            reached.extend(self.field.client_of(other).status().await.map(|status| status.applied));
+            reached.extend(self.testbed.client_of(other).status().await.map(|status| status.applied));
         }
         match kind {
-            Kind::OldDisk => self.field.put_image_back(id),
-            _ => self.field.join_anew(id),
+            Kind::OldDisk => self.testbed.restore_image(id),
+            _ => self.testbed.rejoin_with_empty_disk(id),
         }
-        self.field.serve(id);
-        self.excuse = Some(Excuse::of(id, reached));
+        self.testbed.serve(id);
+        self.permitted_loss = Some(PermittedLoss::of(id, reached));
         true
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! ```sh
 //! POLYARCH_FAULT_SECONDS=180 cargo test --test it fault_injection:: -- --nocapture
-//! POLYARCH_FAULT_SECONDS=300 cargo test --test it fault_injection:: -- --nocapture --ignored      # as root: all kinds of faults
+//! POLYARCH_FAULT_SECONDS=300 cargo test --test it fault_injection:: -- --nocapture --ignored   # as root: all faults
 //! ```
 //!
 //! `POLYARCH_SEED` repeats the random choices, `POLYARCH_FAULT_REPORT` names a file for the report, and
@@ -43,14 +43,14 @@ async fn promises_hold_under_faults() {
 #[test]
 #[ignore = "needs root, and minutes"]
 fn promises_hold_under_disk_clock_and_packet_filter_faults() {
-    if !namespaces::is_apart() {
-        return namespaces::run_apart("fault_injection::promises_hold_under_disk_clock_and_packet_filter_faults");
+    if !namespaces::is_isolated() {
+        return namespaces::run_isolated("fault_injection::promises_hold_under_disk_clock_and_packet_filter_faults");
     }
     namespaces::make_networks(NODES_MAX);
     let (seed, _) = Rng::from_environment();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let story = run::run("with networks and disks of its own", seed, lasts(300));
-    runtime.expect("a runtime can be made").block_on(story);
+    let body = run::run("with networks and disks of its own", seed, lasts(300));
+    runtime.expect("a runtime can be made").block_on(body);
 }
 
 fn lasts(seconds: u64) -> Duration {

@@ -18,13 +18,13 @@ const INSIDE: &str = "POLYARCH_FAULT_ISOLATED";
 const PORT: u16 = 7_400;
 
 /// Whether this process is the isolated one.
-pub(crate) fn is_apart() -> bool {
+pub(crate) fn is_isolated() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
 /// Reruns a test in an isolated process. Its files are removed if it passes.
-pub(crate) fn run_apart(test: &str) {
-    let mut files = TempDir::with_prefix("polyarch-fire-").expect("a temporary directory can be made");
+pub(crate) fn run_isolated(test: &str) {
+    let mut files = TempDir::with_prefix("polyarch-faults-").expect("a temporary directory can be made");
     let executable = std::env::current_exe().expect("a process knows its program");
     let mut again = Command::new("unshare");
     again.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(executable);
@@ -44,21 +44,21 @@ pub(crate) fn make_networks(nodes: u32) {
         run("mount", &["-t", "tmpfs", "tmpfs", directory]);
     }
     run("ip", &["link", "set", "lo", "up"]);
-    run("ip", &["link", "add", "fire", "type", "bridge"]);
-    run("ip", &["link", "set", "fire", "up"]);
-    run("ip", &["address", "add", "10.77.0.254/16", "dev", "fire"]);
+    run("ip", &["link", "add", "faults", "type", "bridge"]);
+    run("ip", &["link", "set", "faults", "up"]);
+    run("ip", &["address", "add", "10.77.0.254/16", "dev", "faults"]);
     for id in 1..=nodes {
         let (name, outer) = (network(id), format!("veth-{id}"));
-        run("ip", &["address", "add", &format!("{}/16", door_of(id).ip()), "dev", "fire"]);
+        run("ip", &["address", "add", &format!("{}/16", proxy_address_of(id).ip()), "dev", "faults"]);
         run("ip", &["netns", "add", &name]);
         run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &name]);
-        run("ip", &["link", "set", &outer, "master", "fire", "up"]);
+        run("ip", &["link", "set", &outer, "master", "faults", "up"]);
         run("ip", &["-n", &name, "address", "add", &format!("{}/16", address_of(id).ip()), "dev", "eth0"]);
         run("ip", &["-n", &name, "link", "set", "eth0", "up"]);
         run("ip", &["-n", &name, "link", "set", "lo", "up"]);
         if has_filter() {
-            filter(id, "add table ip fire");
-            filter(id, "add chain ip fire input { type filter hook input priority 0; }");
+            filter(id, "add table ip faults");
+            filter(id, "add chain ip faults input { type filter hook input priority 0; }");
         }
     }
 }
@@ -69,7 +69,7 @@ pub(crate) fn address_of(id: u32) -> SocketAddr {
 }
 
 /// The relay's address that represents a node.
-pub(crate) fn door_of(id: u32) -> SocketAddr {
+pub(crate) fn proxy_address_of(id: u32) -> SocketAddr {
     at(1, id)
 }
 
@@ -91,17 +91,17 @@ pub(crate) fn has(program: &str) -> bool {
 
 /// Drops `of_thousand` per mille of the datagrams from node `from` to node `to`.
 pub(crate) fn lose(from: u32, to: u32, of_thousand: u64) {
-    let source = door_of(from).ip();
+    let source = proxy_address_of(from).ip();
     let drawn = match of_thousand {
         1_000.. => String::new(),
         some => format!("numgen random mod 1000 < {some} "),
     };
-    filter(to, &format!("add rule ip fire input ip saddr {source} {drawn}drop"));
+    filter(to, &format!("add rule ip faults input ip saddr {source} {drawn}drop"));
 }
 
 /// Removes a node's packet filters.
 pub(crate) fn lose_nothing(id: u32) {
-    filter(id, "flush chain ip fire input");
+    filter(id, "flush chain ip faults input");
 }
 
 fn filter(id: u32, rule: &str) {
@@ -112,7 +112,7 @@ fn filter(id: u32, rule: &str) {
 }
 
 fn network(id: u32) -> String {
-    format!("fire-{id}")
+    format!("faults-{id}")
 }
 
 fn at(third: u8, id: u32) -> SocketAddr {

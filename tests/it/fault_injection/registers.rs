@@ -40,7 +40,7 @@ impl Register {
     }
 
     /// Makes the value that all nodes agree on the new initial value.
-    pub(crate) fn settle(&mut self, shown: Option<&str>) {
+    pub(crate) fn reset(&mut self, shown: Option<&str>) {
         *self = Self { acked: vec![(None, shown.map(str::to_owned))], unknown: None };
     }
 }

@@ -4,8 +4,8 @@
 //! relay IP address that represents only node 3, so a packet filter after the relay can distinguish members too:
 //!
 //! ```text
-//! node 1 ──▶ door of 2 ─┐                         ┌─▶ node 2        node 1 dials
-//! node 1 ◀── door of 2 ─┴─ window from 1 to 2 ────┴── node 2        node 2 answers
+//! node 1 ──▶ proxy of 2 ─┐                         ┌─▶ node 2        node 1 dials
+//! node 1 ◀── proxy of 2 ─┴─ window from 1 to 2 ────┴── node 2        node 2 answers
 //! ```
 //!
 //! Each direction of each pair has its own rules. The queue of delayed datagrams is bounded, and drops the excess.
@@ -59,12 +59,12 @@ pub(crate) struct Counts {
 
 /// The addresses of a node.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct NodeAddresses {
     pub(crate) server_id: u32,
     /// The node's listen address.
     pub(crate) node: SocketAddr,
     /// The relay's address that represents the node.
-    pub(crate) door: SocketAddr,
+    pub(crate) proxy: SocketAddr,
 }
 
 /// A running relay. Dropping it stops the relay.
@@ -95,14 +95,14 @@ struct Late {
 
 /// The sockets that carry the datagrams between nodes.
 struct Sockets {
-    places: Vec<Place>,
-    doors: BTreeMap<u32, Arc<UdpSocket>>,
+    places: Vec<NodeAddresses>,
+    proxies: BTreeMap<u32, Arc<UdpSocket>>,
     windows: BTreeMap<(u32, u32), Arc<UdpSocket>>,
 }
 
 impl Relay {
     /// Binds the relay's sockets. Several relays can share `counts`.
-    pub(crate) fn start(places: &[Place], seed: u64, counts: &Arc<Counts>) -> Self {
+    pub(crate) fn start(places: &[NodeAddresses], seed: u64, counts: &Arc<Counts>) -> Self {
         let shared = Arc::new(Shared {
             rules: Mutex::default(),
             rng: Mutex::new(Rng(seed)),
@@ -158,22 +158,22 @@ impl Drop for Relay {
 }
 
 impl Sockets {
-    async fn open(places: Vec<Place>) -> Self {
-        let (mut doors, mut windows) = (BTreeMap::new(), BTreeMap::new());
+    async fn open(places: Vec<NodeAddresses>) -> Self {
+        let (mut proxies, mut windows) = (BTreeMap::new(), BTreeMap::new());
         for place in &places {
-            doors.insert(place.server_id, bind(place.door).await);
+            proxies.insert(place.server_id, bind(place.proxy).await);
             for other in places.iter().filter(|other| other.server_id != place.server_id) {
-                windows.insert((place.server_id, other.server_id), bind(any_port(place.door.ip())).await);
+                windows.insert((place.server_id, other.server_id), bind(any_port(place.proxy.ip())).await);
             }
         }
-        Self { places, doors, windows }
+        Self { places, proxies, windows }
     }
 
     /// Starts to forward datagrams in both directions of each pair.
     fn carry(self: &Arc<Self>, shared: &Arc<Shared>) {
         for place in &self.places {
             let (sockets, shared) = (Arc::clone(self), Arc::clone(shared));
-            tokio::spawn(sockets.through_door(*place, shared));
+            tokio::spawn(sockets.through_proxy(*place, shared));
         }
         for (from, to) in self.windows.keys() {
             let (sockets, shared) = (Arc::clone(self), Arc::clone(shared));
@@ -182,11 +182,11 @@ impl Sockets {
     }
 
     /// Forwards the datagrams that nodes send to a node that they dialled.
-    async fn through_door(self: Arc<Self>, of: Place, shared: Arc<Shared>) {
-        let (door, mut buffer) = (&self.doors[&of.server_id], vec![0; DATAGRAM_MAX]);
+    async fn through_proxy(self: Arc<Self>, of: NodeAddresses, shared: Arc<Shared>) {
+        let (proxy, mut buffer) = (&self.proxies[&of.server_id], vec![0; DATAGRAM_MAX]);
         loop {
             // An error means that an earlier datagram went to a stopped node.
-            let Ok((bytes, source)) = door.recv_from(&mut buffer).await else { continue };
+            let Ok((bytes, source)) = proxy.recv_from(&mut buffer).await else { continue };
             let sender = self.places.iter().find(|place| place.node == source && place.server_id != of.server_id);
             let Some(sender) = sender else { continue };
             let window = &self.windows[&(sender.server_id, of.server_id)];
@@ -202,7 +202,7 @@ impl Sockets {
         loop {
             let Ok((bytes, source)) = window.recv_from(&mut buffer).await else { continue };
             if source == dialled.node {
-                shared.pass((to, from), &self.doors[&to], dialler.node, &mut buffer[..bytes]);
+                shared.pass((to, from), &self.proxies[&to], dialler.node, &mut buffer[..bytes]);
             }
         }
     }

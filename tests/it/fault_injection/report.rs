@@ -23,7 +23,7 @@ pub(crate) struct Report {
     pub(crate) relayed: Arc<Counts>,
     pub(crate) counted: Counted,
     /// Acknowledged writes that existed only on a replaced disk.
-    pub(crate) excused: u64,
+    pub(crate) permitted_losses: u64,
     pub(crate) gtids_read: u64,
     pub(crate) gtids_in_logs: u64,
     pub(crate) digests: u64,
@@ -43,7 +43,7 @@ impl Report {
             faults: BTreeMap::new(),
             relayed: Arc::default(),
             counted: Counted::default(),
-            excused: 0,
+            permitted_losses: 0,
             gtids_read: 0,
             gtids_in_logs: 0,
             digests: 0,
@@ -53,7 +53,7 @@ impl Report {
     }
 
     fn text(&self, outcome: &str) -> String {
-        let mut text = format!("# Under fire, {}\n\n| what | figure |\n|---|---:|\n", self.form);
+        let mut text = format!("# Fault injection, {}\n\n| what | figure |\n|---|---:|\n", self.form);
         let mut row = |what: &str, figure: String| writeln!(text, "| {what} | {figure} |").expect("a string grows");
         row("outcome", outcome.to_owned());
         row("seed", self.seed.to_string());
@@ -84,7 +84,7 @@ impl Report {
         row("writes of unknown outcome", counted.unknown.to_string());
         row("writes refused", counted.refused.to_string());
         row("reads", counted.reads.to_string());
-        row("acknowledged writes that only a replaced disk had", self.excused.to_string());
+        row("acknowledged writes that only a replaced disk had", self.permitted_losses.to_string());
         row("GTIDs compared in reads", self.gtids_read.to_string());
         row("GTIDs compared in logs", self.gtids_in_logs.to_string());
         row("digests compared", self.digests.to_string());
@@ -96,9 +96,9 @@ impl Report {
         }
         row("longest time from healing to equality", format!("{:.1} s", self.longest_to_equality.as_secs_f64()));
         row("greatest resident memory of a node", format!("{} MiB", self.resident_kib >> 10));
-        row("breaches", counted.breaches.len().to_string());
-        for breach in counted.breaches.iter().take(50) {
-            writeln!(text, "\n- {breach}").expect("a string grows");
+        row("breaches", counted.violations.len().to_string());
+        for violation in counted.violations.iter().take(50) {
+            writeln!(text, "\n- {violation}").expect("a string grows");
         }
         text
     }
@@ -119,7 +119,7 @@ impl Report {
 
 impl Drop for Report {
     fn drop(&mut self) {
-        let has_passed = !std::thread::panicking() && self.counted.breaches.is_empty();
+        let has_passed = !std::thread::panicking() && self.counted.violations.is_empty();
         println!("{}", self.save(if has_passed { "every promise held" } else { "**FAILED**" }));
     }
 }

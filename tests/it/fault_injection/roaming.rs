@@ -7,18 +7,18 @@ use polyarch_client::{Client, NodeAddress};
 use crate::support::writers::Rng;
 
 /// How long a node may take to respond before the session moves on.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One client per node, all sharing one session token.
-pub(crate) struct Wanderer {
+pub(crate) struct RoamingSession {
     at: Vec<Client>,
     rng: Rng,
 }
 
-impl Wanderer {
+impl RoamingSession {
     /// A new session over these nodes.
     pub(crate) fn new(client: &Client, nodes: &[NodeAddress], seed: u64) -> Self {
-        let session = client.with_timeout(ANSWER_MAX).session();
+        let session = client.with_timeout(RESPONSE_TIMEOUT).session();
         Self { at: nodes.iter().map(|node| session.only(node)).collect(), rng: Rng(seed) }
     }
 

@@ -7,16 +7,16 @@ use polyarch_client::{Client, Dot, StatusView};
 
 use crate::fault_injection::checks::{self, Held, Payloads};
 use crate::fault_injection::faults::{Faults, Sweep, topology_name};
-use crate::fault_injection::load::{Load, Story};
+use crate::fault_injection::load::{ClientHistory, Load};
 use crate::fault_injection::report::Report;
-use crate::fault_injection::testbed::{Field, KEYSPACES};
+use crate::fault_injection::testbed::{KEYSPACES, Testbed};
 use crate::support::writers::Rng;
 
 /// The time after the faults end within which all members must be active, accept writes and serve every session.
 const ALIVE_WITHIN: Duration = Duration::from_secs(90);
 /// The time after the last write within which all nodes must be equal.
 const EQUAL_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The number of steps that each node and each session must complete to count as alive.
 const STEPS_MIN: u64 = 3;
 const ROUNDS_MAX: u64 = 8;
@@ -27,21 +27,21 @@ pub(crate) async fn run(form: &'static str, seed: u64, lasts: Duration) {
     let (mut rng, mut sweep) = (Rng(seed), Sweep::default());
     while report.began.elapsed() < lasts {
         report.clusters += 1;
-        let mut battle = Battle::begin(&mut report, &mut rng, &mut sweep).await;
-        let rounds = 2 + battle.rng.below(ROUNDS_MAX - 1);
+        let mut trial = Trial::begin(&mut report, &mut rng, &mut sweep).await;
+        let rounds = 2 + trial.rng.below(ROUNDS_MAX - 1);
         for round in 0..rounds {
-            if battle.report.began.elapsed() < lasts {
-                battle = battle.round(round).await;
+            if trial.report.began.elapsed() < lasts {
+                trial = trial.round(round).await;
             }
         }
-        battle.end();
+        trial.end();
     }
 }
 
 /// One cluster and its recorded history.
-struct Battle<'a> {
-    field: Field,
-    story: Story,
+struct Trial<'a> {
+    testbed: Testbed,
+    client_history: ClientHistory,
     payloads: Payloads,
     chains: BTreeSet<Dot>,
     clients: Vec<Client>,
@@ -50,21 +50,29 @@ struct Battle<'a> {
     sweep: &'a mut Sweep,
 }
 
-impl<'a> Battle<'a> {
+impl<'a> Trial<'a> {
     async fn begin(report: &'a mut Report, rng: &'a mut Rng, sweep: &'a mut Sweep) -> Self {
         let (nodes, settings, has_clocks) = (3 + rng.below(3) as u32, settings(rng), rng.below(2) == 0);
-        let field = Field::start(nodes, &settings, has_clocks, rng.next(), &report.relayed).await;
-        let story = Story::new(&field, rng.next());
-        let clients = field.ids().into_iter().map(|id| field.client_of(id)).collect();
-        let mut battle =
-            Self { field, story, payloads: Payloads::default(), chains: BTreeSet::new(), clients, report, rng, sweep };
-        battle.shape().await;
-        battle
+        let testbed = Testbed::start(nodes, &settings, has_clocks, rng.next(), &report.relayed).await;
+        let client_history = ClientHistory::new(&testbed, rng.next());
+        let clients = testbed.ids().into_iter().map(|id| testbed.client_of(id)).collect();
+        let mut trial = Self {
+            testbed,
+            client_history,
+            payloads: Payloads::default(),
+            chains: BTreeSet::new(),
+            clients,
+            report,
+            rng,
+            sweep,
+        };
+        trial.shape().await;
+        trial
     }
 
     /// Sets a random topology.
     async fn shape(&mut self) {
-        let topology = Faults::new(&mut self.field, self.rng, self.sweep).draw_topology();
+        let topology = Faults::new(&mut self.testbed, self.rng, self.sweep).draw_topology();
         self.clients[0].set_topology(&topology).await.expect("nothing is done to the cluster yet");
         let name = format!("{} of {}", topology_name(&topology), self.clients.len());
         println!("[{:>4} s] cluster {}: {topology}", self.report.began.elapsed().as_secs(), self.report.clusters);
@@ -73,13 +81,13 @@ impl<'a> Battle<'a> {
 
     async fn round(mut self, round: u64) -> Self {
         self.report.rounds += 1;
-        let load = self.story.start(&self.field, round);
-        let mut faults = Faults::new(&mut self.field, self.rng, self.sweep);
+        let load = self.client_history.start(&self.testbed, round);
+        let mut faults = Faults::new(&mut self.testbed, self.rng, self.sweep);
         let kinds = faults.draw_kinds();
         let names: Vec<_> = kinds.iter().map(|kind| kind.words()).collect();
         println!("[{:>4} s]   round {round}: {}", self.report.began.elapsed().as_secs(), names.join(", "));
         let end = Instant::now() + faults.draw_length();
-        while Instant::now() < end && faults.breaches.is_empty() {
+        while Instant::now() < end && faults.violations.is_empty() {
             faults.step(&kinds).await;
             // This is the interval between faults, not a wait for an event.
             tokio::time::sleep(faults.draw_pause()).await;
@@ -87,31 +95,31 @@ impl<'a> Battle<'a> {
         faults.heal().await;
         let healed = Instant::now();
         until_alive(&mut faults, &load, &self.clients).await;
-        let excuse = faults.excuse.take();
+        let permitted_loss = faults.permitted_loss.take();
         self.report.resident_kib = self.report.resident_kib.max(faults.resident_kib);
-        self.report.counted.breaches.append(&mut faults.breaches);
+        self.report.counted.violations.append(&mut faults.violations);
         for (fault, count) in std::mem::take(&mut faults.counts) {
             *self.report.faults.entry(fault).or_default() += count;
         }
-        let (story, counted) = load.finish().await;
-        self.story = story;
+        let (client_history, counted) = load.finish().await;
+        self.client_history = client_history;
         self.report.counted.add(counted);
         let statuses = self.until_equal().await;
         self.report.longest_to_equality = self.report.longest_to_equality.max(healed.elapsed());
         self.report.digests += statuses.len() as u64;
-        self.report.counted.breaches.extend(statuses.iter().flat_map(checks::complaints));
+        self.report.counted.violations.extend(statuses.iter().flat_map(checks::reported_problems));
         let applied = &statuses[0].applied;
-        let gone = self.story.acked().into_iter().filter(|gtid| !checks::has(applied, *gtid));
-        let (excused, lost): (BTreeSet<Dot>, BTreeSet<Dot>) =
-            gone.partition(|gtid| excuse.as_ref().is_some_and(|excuse| excuse.excuses(*gtid)));
-        self.report.excused += excused.len() as u64;
+        let gone = self.client_history.acked().into_iter().filter(|gtid| !checks::has(applied, *gtid));
+        let (permitted_losses, lost): (BTreeSet<Dot>, BTreeSet<Dot>) =
+            gone.partition(|gtid| permitted_loss.as_ref().is_some_and(|permitted_loss| permitted_loss.permits(*gtid)));
+        self.report.permitted_losses += permitted_losses.len() as u64;
         let lost = lost.iter().map(|gtid| format!("{gtid} was acknowledged and is on no node"));
-        self.report.counted.breaches.extend(lost);
-        self.look(applied, &excused).await;
+        self.report.counted.violations.extend(lost);
+        self.look(applied, &permitted_losses).await;
         self.assert_clean();
         self.report.save("not at its end, every promise held so far");
-        if excuse.is_some() {
-            self.story.renew(&self.field);
+        if permitted_loss.is_some() {
+            self.client_history.renew(&self.testbed);
         }
         self
     }
@@ -132,7 +140,7 @@ impl<'a> Battle<'a> {
             if Instant::now() >= deadline {
                 self.fail(format!("nodes are not equal within {EQUAL_WITHIN:?}: {statuses:#?}"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -144,42 +152,42 @@ impl<'a> Battle<'a> {
             for (held, (keyspace, _)) in of_node.iter_mut().zip(KEYSPACES) {
                 *held = checks::held(client, keyspace).await.expect("a node that is healed answers");
                 self.report.gtids_read += held.values().map(|siblings| siblings.len() as u64).sum::<u64>();
-                self.report.counted.breaches.extend(self.payloads.note(keyspace, held));
+                self.report.counted.violations.extend(self.payloads.note(keyspace, held));
             }
             shown.push(of_node);
         }
         if shown.windows(2).any(|pair| pair[0] != pair[1]) {
             self.fail("nodes with equal digests show not the same".to_owned());
         }
-        self.report.counted.breaches.extend(self.story.check(&shown[0], applied, lost));
-        self.report.counted.breaches.extend(self.payloads.stamps_rise());
+        self.report.counted.violations.extend(self.client_history.check(&shown[0], applied, lost));
+        self.report.counted.violations.extend(self.payloads.timestamps_increase());
         let chains = checks::chains(&self.clients, applied, &mut self.chains).await;
-        self.report.counted.breaches.extend(chains.expect("a node that is healed answers"));
+        self.report.counted.violations.extend(chains.expect("a node that is healed answers"));
     }
 
     /// Stops the cluster and compares the data directories.
     fn end(mut self) {
-        self.field.cluster.stop();
-        self.field.cluster.verify_equal_histories();
-        let (gtids, breaches) = checks::compare_logs(&self.field.data_dirs());
+        self.testbed.cluster.stop();
+        self.testbed.cluster.verify_equal_histories();
+        let (gtids, violations) = checks::compare_logs(&self.testbed.data_dirs());
         self.report.gtids_in_logs += gtids as u64;
-        self.report.counted.breaches.extend(breaches);
-        for id in self.field.ids() {
-            let log = self.field.cluster.node(id).log();
-            self.report.counted.breaches.extend(checks::panics(&log));
+        self.report.counted.violations.extend(violations);
+        for id in self.testbed.ids() {
+            let log = self.testbed.cluster.node(id).log();
+            self.report.counted.violations.extend(checks::panics(&log));
         }
         self.assert_clean();
     }
 
     fn assert_clean(&self) {
-        let breaches = &self.report.counted.breaches;
-        let shown: Vec<&str> = breaches.iter().take(20).map(String::as_str).collect();
-        let (count, seed) = (breaches.len(), self.report.seed);
-        assert!(breaches.is_empty(), "POLYARCH_SEED={seed}: {count} breaches:\n{}", shown.join("\n"));
+        let violations = &self.report.counted.violations;
+        let shown: Vec<&str> = violations.iter().take(20).map(String::as_str).collect();
+        let (count, seed) = (violations.len(), self.report.seed);
+        assert!(violations.is_empty(), "POLYARCH_SEED={seed}: {count} breaches:\n{}", shown.join("\n"));
     }
 
-    fn fail(&mut self, breach: String) -> ! {
-        self.report.counted.breaches.push(breach);
+    fn fail(&mut self, violation: String) -> ! {
+        self.report.counted.violations.push(violation);
         self.assert_clean();
         unreachable!("there is a breach");
     }
@@ -189,31 +197,31 @@ impl<'a> Battle<'a> {
 async fn until_alive(faults: &mut Faults<'_>, load: &Load, clients: &[Client]) {
     let deadline = Instant::now() + ALIVE_WITHIN;
     // If a disk was replaced, sessions may have read writes that are lost.
-    let must_come_forward = faults.excuse.is_none();
-    while !faults.take_back().await {
+    let must_progress = faults.permitted_loss.is_none();
+    while !faults.readmit_members().await {
         if Instant::now() >= deadline {
             let statuses = statuses(clients).await;
-            faults.breaches.push(format!("not all members are active {ALIVE_WITHIN:?} after healing: {statuses:#?}"));
+            faults.violations.push(format!("not all members are active {ALIVE_WITHIN:?} after healing: {statuses:#?}"));
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let (steps, written) = (load.steps(), written(clients).await);
     loop {
         let has_written = written.iter().zip(self::written(clients).await).all(|(was, is)| is >= was + STEPS_MIN);
-        let came_forward = load.steps().iter().zip(&steps).all(|(is, was)| *is >= was + STEPS_MIN);
-        if has_written && (came_forward || !must_come_forward) {
+        let has_progressed = load.steps().iter().zip(&steps).all(|(is, was)| *is >= was + STEPS_MIN);
+        if has_written && (has_progressed || !must_progress) {
             return;
         }
         if Instant::now() >= deadline {
             let (is, was) = (load.steps(), &steps);
-            faults.breaches.push(format!(
+            faults.violations.push(format!(
                 "not every node takes writes and serves every session {ALIVE_WITHIN:?} after healing: \
                  nodes have written: {has_written}; steps of sessions {was:?}, then {is:?}"
             ));
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use crate::fault_injection::batches::Winners;
 use crate::fault_injection::checks::{Held, Payloads, Sibling};
-use crate::fault_injection::faults::Excuse;
+use crate::fault_injection::faults::PermittedLoss;
 use crate::fault_injection::registers::Register;
-use crate::fault_injection::relay::{Place, Relay, Rules};
+use crate::fault_injection::relay::{NodeAddresses, Relay, Rules};
 
 /// Longer than a datagram takes on loopback.
 const SILENCE: Duration = Duration::from_millis(300);
@@ -22,7 +22,7 @@ const SILENCE: Duration = Duration::from_millis(300);
 struct Pair {
     one: UdpSocket,
     other: UdpSocket,
-    places: [Place; 2],
+    places: [NodeAddresses; 2],
     relay: Relay,
 }
 
@@ -31,7 +31,7 @@ impl Pair {
         let socket = || async { UdpSocket::bind("127.0.0.1:0").await.expect("loopback") };
         let [one, other, first, second] = [socket().await, socket().await, socket().await, socket().await];
         let at = |socket: &UdpSocket| -> SocketAddr { socket.local_addr().expect("it is bound") };
-        let place = |server_id, node, door| Place { server_id, node: at(node), door: at(door) };
+        let place = |server_id, node, proxy| NodeAddresses { server_id, node: at(node), proxy: at(proxy) };
         let places = [place(1, &one, &first), place(2, &other, &second)];
         drop((first, second));
         let relay = Relay::start(&places, 1, &Arc::default());
@@ -42,11 +42,11 @@ impl Pair {
     async fn send(&self, bytes: &[u8], rules: &Rules) -> Vec<Vec<u8>> {
         self.relay.heal();
         self.relay.rule(1, 2, |of_direction| *of_direction = rules.clone());
-        self.one.send_to(bytes, self.places[1].door).await.expect("loopback");
+        self.one.send_to(bytes, self.places[1].proxy).await.expect("loopback");
         let (mut come, mut buffer) = (Vec::new(), [0; 2_000]);
         while let Ok(received) = timeout(SILENCE, self.other.recv_from(&mut buffer)).await {
             let (len, from) = received.expect("loopback");
-            assert_eq!(from.ip(), self.places[0].door.ip(), "it comes from where the relay stands for node 1");
+            assert_eq!(from.ip(), self.places[0].proxy.ip(), "it comes from where the relay stands for node 1");
             come.push(buffer[..len].to_vec());
         }
         come
@@ -66,7 +66,7 @@ async fn the_relay_applies_its_rules() {
     assert!(corrupted.len() == 1 && corrupted[0].len() == 7 && corrupted[0] != b"corrupt", "{corrupted:?}");
     // Blocking one direction does not block responses in the other.
     pair.relay.rule(1, 2, |rules| rules.is_blocked = true);
-    pair.other.send_to(b"answer", pair.places[0].door).await.expect("loopback");
+    pair.other.send_to(b"answer", pair.places[0].proxy).await.expect("loopback");
     let mut buffer = [0; 100];
     let (len, _) = timeout(SILENCE, pair.one.recv_from(&mut buffer)).await.expect("it comes").expect("loopback");
     assert_eq!(&buffer[..len], b"answer");
@@ -96,7 +96,7 @@ fn a_register_returns_the_last_write_or_one_with_an_unknown_outcome() {
     assert!(register.may_show(Some("a"), &[dot(2, 1)].into()), "its delete went with a disk");
     register.unknown(Some("b".to_owned()));
     assert!(shows(&register, None) && shows(&register, Some("b")) && !shows(&register, Some("a")));
-    register.settle(Some("b"));
+    register.reset(Some("b"));
     assert!(shows(&register, Some("b")) && !shows(&register, None), "it was there a moment ago");
 }
 
@@ -106,18 +106,19 @@ fn a_gtid_with_two_payloads_is_detected() {
     assert!(payloads.note("k", &held(&[("a", dot(1, 1), "x"), ("b", dot(1, 1), "y")])).is_empty());
     assert!(payloads.note("k", &held(&[("a", dot(1, 1), "x")])).is_empty());
     assert_eq!(payloads.note("k", &held(&[("a", dot(1, 1), "z")])).len(), 1);
-    assert!(payloads.stamps_rise().is_empty());
+    assert!(payloads.timestamps_increase().is_empty());
     payloads.note("k", &held(&[("c", dot(1, 2), "a later one with the same stamp")]));
-    assert_eq!(payloads.stamps_rise().len(), 1);
+    assert_eq!(payloads.timestamps_increase().len(), 1);
 }
 
 #[test]
 fn a_partial_batch_is_detected() {
     let nothing = Held::new();
     let check = |pairs: &Held| Winners::default().check(pairs, &nothing, &mut [], &BTreeSet::new()).len();
-    let whole = [("group-0.0", dot(1, 1), "n 5"), ("group-0.1", dot(1, 1), "n -2"), ("group-0.2", dot(1, 1), "n -3")];
-    assert_eq!((check(&held(&whole)), check(&held(&whole[..2]))), (0, 1));
-    let mut other = whole;
+    let check_atomicity =
+        [("group-0.0", dot(1, 1), "n 5"), ("group-0.1", dot(1, 1), "n -2"), ("group-0.2", dot(1, 1), "n -3")];
+    assert_eq!((check(&held(&check_atomicity)), check(&held(&check_atomicity[..2]))), (0, 1));
+    let mut other = check_atomicity;
     other[2].2 = "n -4";
     assert_eq!(check(&held(&other)), 1);
     other[2].2 = "m -3";
@@ -126,7 +127,8 @@ fn a_partial_batch_is_detected() {
 
 #[test]
 fn a_replaced_disk_excuses_only_what_it_alone_had() {
-    let excuse = Excuse::of(2, vec![vec![dot(2, 5), dot(1, 9)], vec![dot(2, 7)]]);
-    let excused: Vec<bool> = [dot(2, 7), dot(2, 8), dot(1, 10)].map(|gtid| excuse.excuses(gtid)).to_vec();
-    assert_eq!(excused, [false, true, false]);
+    let permitted_loss = PermittedLoss::of(2, vec![vec![dot(2, 5), dot(1, 9)], vec![dot(2, 7)]]);
+    let permitted_losses: Vec<bool> =
+        [dot(2, 7), dot(2, 8), dot(1, 10)].map(|gtid| permitted_loss.permits(gtid)).to_vec();
+    assert_eq!(permitted_losses, [false, true, false]);
 }

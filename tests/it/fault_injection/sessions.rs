@@ -9,7 +9,7 @@ use std::time::Instant;
 use polyarch_client::{Dot, Record, Supersede};
 
 use crate::fault_injection::registers::Register;
-use crate::fault_injection::roaming::Wanderer;
+use crate::fault_injection::roaming::RoamingSession;
 use crate::fault_injection::tally::{Outcome, Tally};
 
 /// The number of keys in a chain. Each number is written to the keys in order.
@@ -31,20 +31,27 @@ impl Registers {
 
     /// Describes each violation, and makes the values that were read the new initial values.
     pub(crate) fn check(&mut self, shown: &Values, lost: &BTreeSet<Dot>) -> Vec<String> {
-        let (mut breaches, nothing) = (Vec::new(), BTreeSet::new());
+        let (mut violations, nothing) = (Vec::new(), BTreeSet::new());
         for (key, register) in &mut self.0 {
             let values = shown.get(key).unwrap_or(&nothing);
             let value = values.first().map(String::as_str);
             if values.len() > 1 || !register.may_show(value, lost) {
-                breaches.push(format!("{key} shows {values:?} after {register:?}"));
+                violations.push(format!("{key} shows {values:?} after {register:?}"));
             }
-            register.settle(value);
+            register.reset(value);
         }
-        breaches
+        violations
     }
 
     /// Writes to one key. If the outcome is unknown, the caller must not write that key again.
-    async fn write(&mut self, keyspace: &str, key: &str, value: Option<String>, at: &mut Wanderer, to: &Tally) -> Done {
+    async fn write(
+        &mut self,
+        keyspace: &str,
+        key: &str,
+        value: Option<String>,
+        at: &mut RoamingSession,
+        to: &Tally,
+    ) -> Done {
         let (client, begun) = (at.anywhere(), Instant::now());
         let done = match &value {
             Some(value) => client.put_with(keyspace, key, value.clone(), Supersede::Held).await,
@@ -79,18 +86,18 @@ pub(crate) struct Chain {
     /// The number of completed writes in this generation.
     written: u64,
     pub(crate) registers: Registers,
-    at: Wanderer,
+    at: RoamingSession,
     steps: Arc<AtomicU64>,
 }
 
 impl Chain {
-    pub(crate) fn new(name: String, at: Wanderer) -> Self {
+    pub(crate) fn new(name: String, at: RoamingSession) -> Self {
         let (generation, steps) = (Arc::default(), Arc::default());
         Self { name, generation, written: 0, registers: Registers::default(), at, steps }
     }
 
     /// A session that reads what this one writes.
-    pub(crate) fn reader(&self, at: Wanderer) -> ChainReader {
+    pub(crate) fn reader(&self, at: RoamingSession) -> ChainReader {
         let (name, generation, steps) = (self.name.clone(), Arc::clone(&self.generation), Arc::default());
         ChainReader { name, generation, following: 0, seen: [0; LINKS], at, steps }
     }
@@ -101,7 +108,7 @@ impl Chain {
     }
 
     /// Continues with a new session and new keys.
-    pub(crate) fn renew(&mut self, at: Wanderer) {
+    pub(crate) fn renew(&mut self, at: RoamingSession) {
         self.at = at;
         self.next_generation();
     }
@@ -131,7 +138,7 @@ pub(crate) struct ChainReader {
     generation: Arc<AtomicU64>,
     following: u64,
     seen: [u64; LINKS],
-    at: Wanderer,
+    at: RoamingSession,
     steps: Arc<AtomicU64>,
 }
 
@@ -141,7 +148,7 @@ impl ChainReader {
     }
 
     /// Continues with a new session.
-    pub(crate) fn renew(&mut self, at: Wanderer) {
+    pub(crate) fn renew(&mut self, at: RoamingSession) {
         self.at = at;
         self.seen = [0; LINKS];
     }
@@ -160,7 +167,7 @@ impl ChainReader {
             let least = self.seen[link].max(cause);
             if number < least {
                 let seen = self.seen;
-                tally.breach(format!("a session that saw {seen:?} of {key} and then {cause} is shown {record:?}"));
+                tally.violation(format!("a session that saw {seen:?} of {key} and then {cause} is shown {record:?}"));
             }
             self.seen[link] = number;
             cause = number;
@@ -183,12 +190,12 @@ pub(crate) struct Churn {
     slots: BTreeMap<u64, u64>,
     writes: u64,
     pub(crate) registers: Registers,
-    at: Wanderer,
+    at: RoamingSession,
     steps: Arc<AtomicU64>,
 }
 
 impl Churn {
-    pub(crate) fn new(name: String, at: Wanderer) -> Self {
+    pub(crate) fn new(name: String, at: RoamingSession) -> Self {
         let (slots, registers, steps) = (BTreeMap::new(), Registers::default(), Arc::default());
         Self { name, slots, writes: 0, registers, at, steps }
     }
@@ -198,7 +205,7 @@ impl Churn {
     }
 
     /// Continues with a new session and new keys.
-    pub(crate) fn renew(&mut self, at: Wanderer) {
+    pub(crate) fn renew(&mut self, at: RoamingSession) {
         self.at = at;
         (0..SLOTS).for_each(|slot| *self.slots.entry(slot).or_default() += 1);
     }
@@ -213,7 +220,7 @@ impl Churn {
         let last = self.registers.0.get(&key).and_then(Register::last);
         let expected: Vec<&[u8]> = last.iter().map(|value| value.as_bytes()).collect();
         if shown != expected {
-            tally.breach(format!("{key}: its session last wrote {last:?} and is shown {record:?}"));
+            tally.violation(format!("{key}: its session last wrote {last:?} and is shown {record:?}"));
         }
         self.writes += 1;
         let deletes = last.is_some() && self.at.below(2) == 0;

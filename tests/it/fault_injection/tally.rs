@@ -18,7 +18,7 @@ pub(crate) struct Counted {
     pub(crate) reads: u64,
     /// The latencies of acknowledged writes, in microseconds.
     pub(crate) took_us: Vec<u32>,
-    pub(crate) breaches: Vec<String>,
+    pub(crate) violations: Vec<String>,
 }
 
 /// The outcome of a write.
@@ -37,8 +37,8 @@ impl Tally {
         self.note(|counted| counted.reads += 1);
     }
 
-    pub(crate) fn breach(&self, text: String) {
-        self.note(|counted| counted.breaches.push(text));
+    pub(crate) fn violation(&self, text: String) {
+        self.note(|counted| counted.violations.push(text));
     }
 
     /// Counts a write and returns its outcome.
@@ -71,7 +71,7 @@ impl Counted {
         self.refused += other.refused;
         self.reads += other.reads;
         self.took_us.extend(other.took_us);
-        self.breaches.extend(other.breaches);
+        self.violations.extend(other.violations);
     }
 }
 

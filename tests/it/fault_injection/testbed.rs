@@ -12,7 +12,7 @@ use std::time::Duration;
 use polyarch_client::{Client, KeyspaceKind, NodeAddress, Profile};
 
 use crate::fault_injection::namespaces;
-use crate::fault_injection::relay::{Counts, Place, Relay};
+use crate::fault_injection::relay::{Counts, NodeAddresses, Relay};
 use crate::support::Cluster;
 use crate::support::clock::Clock;
 use crate::support::disk::Disk;
@@ -20,9 +20,9 @@ use crate::support::disk::Disk;
 /// A disk's size.
 const DISK_MIB: u64 = 192;
 /// How long a new cluster may take to form.
-const STANDS_WITHIN: Duration = Duration::from_secs(60);
+const FORMED_WITHIN: Duration = Duration::from_secs(60);
 /// How long a node may take to respond to a request.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The keyspaces of the workload.
 pub(crate) const KEYSPACES: [(&str, KeyspaceKind); 5] = [
@@ -35,12 +35,12 @@ pub(crate) const KEYSPACES: [(&str, KeyspaceKind); 5] = [
 
 /// The state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Life {
-    Serves,
+pub(crate) enum NodeState {
+    Serving,
     /// Killed.
     Down,
     /// Paused with SIGSTOP.
-    Frozen,
+    Paused,
     /// Started under strace with a pending error or kill. The number identifies the trace file.
     Traced(u64),
     /// Has a full disk.
@@ -48,24 +48,24 @@ pub(crate) enum Life {
 }
 
 /// A cluster into which faults are injected.
-pub(crate) struct Field {
+pub(crate) struct Testbed {
     // Dropped before the cluster's directory, in which they are mounted.
     disks: BTreeMap<u32, Disk>,
     clocks: BTreeMap<u32, Clock>,
     pub(crate) relay: Relay,
     pub(crate) cluster: Cluster,
-    lives: BTreeMap<u32, Life>,
+    states: BTreeMap<u32, NodeState>,
     images: BTreeMap<u32, PathBuf>,
-    places: Vec<Place>,
+    places: Vec<NodeAddresses>,
     /// A client that can use any node.
     pub(crate) client: Client,
 }
 
-impl Field {
+impl Testbed {
     /// Starts a mesh and creates all keyspaces.
     pub(crate) async fn start(nodes: u32, settings: &str, has_clocks: bool, seed: u64, counts: &Arc<Counts>) -> Self {
         let mut cluster = Cluster::prepare(nodes);
-        let places: Vec<Place> = (1..=nodes).map(|id| place(&cluster, id)).collect();
+        let places: Vec<NodeAddresses> = (1..=nodes).map(|id| place(&cluster, id)).collect();
         let relay = Relay::start(&places, seed, counts);
         let (mut disks, mut clocks) = (BTreeMap::new(), BTreeMap::new());
         for at in &places {
@@ -74,7 +74,7 @@ impl Field {
             let mixed = ["sled", "fjall"][((seed ^ u64::from(at.server_id)) % 2) as usize];
             let backend = std::env::var("POLYARCH_STATE_BACKEND").unwrap_or_else(|_| mixed.to_owned());
             node.configure(&format!("{settings}state_backend = \"{backend}\"\n"));
-            if namespaces::is_apart() {
+            if namespaces::is_isolated() {
                 node.run_under(namespaces::within(at.server_id));
                 disks.insert(at.server_id, disk_under(&mut cluster, at.server_id));
             }
@@ -86,16 +86,16 @@ impl Field {
             found(&mut cluster, &places, id);
             cluster.node(id).serve();
         }
-        cluster.wait_until_linked(STANDS_WITHIN);
+        cluster.wait_until_linked(FORMED_WITHIN);
         let profile = Profile::load(cluster.profile()).expect("`certs dev` wrote it");
         let client = Client::connect(profile).expect("a client needs no node yet");
-        let lives = (1..=nodes).map(|id| (id, Life::Serves)).collect();
-        let field = Self { disks, clocks, relay, cluster, lives, images: BTreeMap::new(), places, client };
+        let states = (1..=nodes).map(|id| (id, NodeState::Serving)).collect();
+        let testbed = Self { disks, clocks, relay, cluster, states, images: BTreeMap::new(), places, client };
         for (name, kind) in KEYSPACES {
-            field.client_of(1).create_keyspace(name, kind).await.expect("node 1 takes writes");
+            testbed.client_of(1).create_keyspace(name, kind).await.expect("node 1 takes writes");
         }
-        field.cluster.wait_until_equal(&field.ids(), STANDS_WITHIN);
-        field
+        testbed.cluster.wait_until_equal(&testbed.ids(), FORMED_WITHIN);
+        testbed
     }
 
     pub(crate) fn ids(&self) -> Vec<u32> {
@@ -104,7 +104,7 @@ impl Field {
 
     /// A client of one node, with its own connection and a short timeout.
     pub(crate) fn client_of(&self, id: u32) -> Client {
-        self.client.with_timeout(ANSWER_MAX).only(&self.address(id))
+        self.client.with_timeout(RESPONSE_TIMEOUT).only(&self.address(id))
     }
 
     pub(crate) fn addresses(&self) -> Vec<NodeAddress> {
@@ -115,50 +115,50 @@ impl Field {
         self.cluster.address(id).parse().expect("it is an address")
     }
 
-    pub(crate) fn life(&self, id: u32) -> Life {
-        self.lives[&id]
+    pub(crate) fn state_of(&self, id: u32) -> NodeState {
+        self.states[&id]
     }
 
     /// The nodes without a fault.
     pub(crate) fn serving(&self) -> Vec<u32> {
-        self.ids().into_iter().filter(|id| self.life(*id) == Life::Serves).collect()
+        self.ids().into_iter().filter(|id| self.state_of(*id) == NodeState::Serving).collect()
     }
 
     /// The nodes without a fault whose process has exited.
-    pub(crate) fn ended_by_themselves(&mut self) -> Vec<u32> {
+    pub(crate) fn exited_unexpectedly(&mut self) -> Vec<u32> {
         self.serving().into_iter().filter(|id| !self.cluster.node(*id).is_running()).collect()
     }
 
     pub(crate) fn kill(&mut self, id: u32) {
         self.cluster.node(id).kill();
-        self.lives.insert(id, Life::Down);
+        self.states.insert(id, NodeState::Down);
     }
 
     pub(crate) fn serve(&mut self, id: u32) {
         self.cluster.node(id).serve();
-        self.lives.insert(id, Life::Serves);
+        self.states.insert(id, NodeState::Serving);
     }
 
     pub(crate) fn freeze(&mut self, id: u32) {
         self.cluster.node(id).signal("STOP");
-        self.lives.insert(id, Life::Frozen);
+        self.states.insert(id, NodeState::Paused);
     }
 
     /// Ends a node's fault.
-    pub(crate) fn relieve(&mut self, id: u32) {
-        match self.life(id) {
-            Life::Serves => {}
-            Life::Down => self.serve(id),
-            Life::Frozen => {
+    pub(crate) fn end_fault(&mut self, id: u32) {
+        match self.state_of(id) {
+            NodeState::Serving => {}
+            NodeState::Down => self.serve(id),
+            NodeState::Paused => {
                 self.cluster.node(id).signal("CONT");
-                self.lives.insert(id, Life::Serves);
+                self.states.insert(id, NodeState::Serving);
             }
-            Life::Traced(_) => {
+            NodeState::Traced(_) => {
                 self.kill(id);
                 self.cluster.node(id).run_under(namespaces::within(id));
                 self.serve(id);
             }
-            Life::Full => self.give_room(id),
+            NodeState::Full => self.free_space(id),
         }
     }
 
@@ -187,12 +187,12 @@ impl Field {
         node.run_under(wrapper);
         // The fault may occur before the node listens.
         let _ = node.try_serve();
-        self.lives.insert(id, Life::Traced(number));
+        self.states.insert(id, NodeState::Traced(number));
     }
 
     /// Whether the injected fault has occurred.
-    pub(crate) fn has_struck(&self, id: u32) -> bool {
-        let Life::Traced(number) = self.life(id) else { return false };
+    pub(crate) fn has_fault_occurred(&self, id: u32) -> bool {
+        let NodeState::Traced(number) = self.state_of(id) else { return false };
         let said = fs::read_to_string(self.trace_file(number)).unwrap_or_default();
         said.contains("INJECTED") || said.contains("killed by SIGKILL")
     }
@@ -203,8 +203,8 @@ impl Field {
 
     /// Fills a node's disk, leaving `left` bytes free.
     pub(crate) fn fill(&mut self, id: u32, left: u64) {
-        self.disks[&id].take_all_but(left);
-        self.lives.insert(id, Life::Full);
+        self.disks[&id].fill_leaving(left);
+        self.states.insert(id, NodeState::Full);
     }
 
     /// Kills and restarts a node whose disk is full. The node may report a lack of space and exit.
@@ -215,14 +215,14 @@ impl Field {
     }
 
     /// Frees the disk space. If the state store ran out of space, the node logs that it needs a restart.
-    fn give_room(&mut self, id: u32) {
-        self.disks[&id].give_back();
+    fn free_space(&mut self, id: u32) {
+        self.disks[&id].remove_ballast();
         let log = fs::read_to_string(self.cluster.node(id).log()).unwrap_or_default();
         if log.contains("accepts no checkpoints") || !self.cluster.node(id).is_running() {
             self.kill(id);
             self.serve(id);
         }
-        self.lives.insert(id, Life::Serves);
+        self.states.insert(id, NodeState::Serving);
     }
 
     /// Sets a node's clock offset, which may be negative. Returns whether the node has an adjustable clock.
@@ -244,14 +244,14 @@ impl Field {
     }
 
     /// Replaces the data directory of a stopped node with its image.
-    pub(crate) fn put_image_back(&mut self, id: u32) {
+    pub(crate) fn restore_image(&mut self, id: u32) {
         self.empty(id);
         let (image, data) = (self.images[&id].clone(), self.data_dir(id));
         copy(&image.join("."), &data);
     }
 
     /// Replaces the data directory of a stopped node with that of a newly joined member.
-    pub(crate) fn join_anew(&mut self, id: u32) {
+    pub(crate) fn rejoin_with_empty_disk(&mut self, id: u32) {
         self.empty(id);
         found(&mut self.cluster, &self.places, id);
     }
@@ -287,7 +287,7 @@ impl Field {
     }
 }
 
-impl Drop for Field {
+impl Drop for Testbed {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.cluster.keep_files();
@@ -299,26 +299,30 @@ impl Drop for Field {
 }
 
 /// In an isolated process, the node and the relay have addresses on the bridge. Otherwise both are on loopback.
-fn place(cluster: &Cluster, id: u32) -> Place {
-    if namespaces::is_apart() {
-        return Place { server_id: id, node: namespaces::address_of(id), door: namespaces::door_of(id) };
+fn place(cluster: &Cluster, id: u32) -> NodeAddresses {
+    if namespaces::is_isolated() {
+        return NodeAddresses {
+            server_id: id,
+            node: namespaces::address_of(id),
+            proxy: namespaces::proxy_address_of(id),
+        };
     }
     let node: SocketAddr = cluster.address(id).parse().expect("it is an address");
-    let door = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 100 + id as u8)), node.port());
-    Place { server_id: id, node, door }
+    let proxy = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 100 + id as u8)), node.port());
+    NodeAddresses { server_id: id, node, proxy }
 }
 
 /// Initializes a node's data directory. The join uses the peers' direct addresses, because the relay forwards only
 /// datagrams from listen addresses. Afterwards the node connects through the relay.
-fn found(cluster: &mut Cluster, places: &[Place], id: u32) {
-    let of_others = |address: fn(&Place) -> SocketAddr| -> Vec<SocketAddr> {
+fn found(cluster: &mut Cluster, places: &[NodeAddresses], id: u32) {
+    let of_others = |address: fn(&NodeAddresses) -> SocketAddr| -> Vec<SocketAddr> {
         places.iter().filter(|place| place.server_id != id).map(address).collect()
     };
     let at = places.iter().find(|place| place.server_id == id).expect("it has a place");
     let node = cluster.node(id);
-    node.place(at.node, at.door, &of_others(|place| place.node));
+    node.place(at.node, at.proxy, &of_others(|place| place.node));
     node.found();
-    node.place(at.node, at.door, &of_others(|place| place.door));
+    node.place(at.node, at.proxy, &of_others(|place| place.proxy));
 }
 
 /// Puts the data directory of an uninitialized node on its own disk.

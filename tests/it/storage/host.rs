@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
 use std::process::Command;
 
-use crate::disk_full::namespace::{mount_tmpfs, run_apart, unmount};
+use crate::disk_full::namespace::{mount_tmpfs, run_isolated, unmount};
 use crate::storage::{BACKENDS, KEYS_PER_MIB, WITHIN, configured, fill, names, node_with, slow_sync, wrapper};
 use crate::support::{Cluster, Finished, command, eventually, finish};
 
@@ -110,7 +110,7 @@ async fn a_slow_disk_at_the_start_is_a_timeout() {
 
 #[test]
 fn a_read_only_directory_is_named() {
-    run_apart("storage::host::a_read_only_directory_is_named", async || {
+    run_isolated("storage::host::a_read_only_directory_is_named", async || {
         let mut cluster = stopped_node("state_backend = 'sled'").await;
         let data = cluster.node(1).data_dir();
         for directory in [data.clone(), data.join("state")] {
@@ -178,7 +178,7 @@ async fn a_node_with_blocked_standard_error_serves_counts_dropped_lines_and_stop
 
 #[test]
 fn a_sled_node_that_is_short_of_memory_raises_an_alarm_with_the_remedy() {
-    run_apart("storage::host::a_sled_node_that_is_short_of_memory_raises_an_alarm_with_the_remedy", async || {
+    run_isolated("storage::host::a_sled_node_that_is_short_of_memory_raises_an_alarm_with_the_remedy", async || {
         let cluster = node_with("").await;
         cluster.polyarch(["alarms"]).ok();
         // In this namespace, the node's control group gets a limit of 1 MiB in both versions of the interface.

@@ -45,10 +45,10 @@ async fn check_history(nodes: u32) {
         expected.extend(live.iter().flat_map(pairs_of));
         assert!(!expected.is_empty(), "`{key}` was in no conflict: nothing was tested");
         for (id, client) in &history.clients {
-            let told = told(client, key).await;
+            let reported = reported(client, key).await;
             let (missing, others): (Vec<_>, Vec<_>) =
-                (expected.difference(&told).collect(), told.difference(&expected).collect());
-            assert!(told == expected, "of `{key}` node {id} lacks {missing:#?} and tells {others:#?}");
+                (expected.difference(&reported).collect(), reported.difference(&expected).collect());
+            assert!(reported == expected, "of `{key}` node {id} lacks {missing:#?} and tells {others:#?}");
         }
     }
 }
@@ -131,7 +131,7 @@ impl History {
     }
 }
 
-async fn told(client: &Client, key: &str) -> BTreeSet<Pair> {
+async fn reported(client: &Client, key: &str) -> BTreeSet<Pair> {
     let conflicts = client.conflicts_of("k", key).await.expect("the node answers").into_iter();
     let values = conflicts.map(|conflict| conflict.values.into_iter());
     values

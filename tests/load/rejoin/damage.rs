@@ -55,7 +55,7 @@ async fn corrupt_files_of_a_stopped_node_are_never_served_or_replicated() {
         copy(&whole, &data);
         let what = damage(&data, &mut random);
         println!("{number}: {what}");
-        let outcome = bring_back(&mut cluster, &whole, &shown).await;
+        let outcome = recover(&mut cluster, &whole, &shown).await;
         println!("{number}: {outcome:?}");
         *outcomes.entry(outcome).or_insert(0) += 1;
         // Node 3 had no data of its own, so the other nodes must be unchanged.
@@ -68,11 +68,11 @@ async fn corrupt_files_of_a_stopped_node_are_never_served_or_replicated() {
 }
 
 /// Recovers node 3 from corrupt files as an operator would, until it has the same contents as the others.
-async fn bring_back(cluster: &mut Cluster, whole: &Path, shown: &Shown) -> Outcome {
+async fn recover(cluster: &mut Cluster, whole: &Path, shown: &Shown) -> Outcome {
     let mut outcome = Outcome::Served;
     for _ in 0..4 {
         if !cluster.node(3).try_serve() {
-            outcome = outcome.max(mend(cluster, whole));
+            outcome = outcome.max(run_repair(cluster, whole));
             continue;
         }
         match shown_once_equal(cluster).await {
@@ -105,7 +105,7 @@ async fn shown_once_equal(cluster: &mut Cluster) -> Option<Shown> {
 }
 
 /// Performs the repair that the node's error message asks for.
-fn mend(cluster: &mut Cluster, whole: &Path) -> Outcome {
+fn run_repair(cluster: &mut Cluster, whole: &Path) -> Outcome {
     let repair = |cluster: &mut Cluster| {
         let mut command = command();
         command.args(["repair", "--config"]).arg(cluster.node(3).config());

@@ -21,7 +21,7 @@ async fn writes_missing_from_an_old_image_are_recovered_and_reported_each_time()
         cluster.node(2).serve();
         put(&cluster.client_of(2), &format!("round-{round}"), MEANWHILE).await;
         cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
-        assert_told(&cluster, 2);
+        assert_loss_reported(&cluster, 2);
         assert_counts(&cluster, &[("lost", LOST), ("round-1", MEANWHILE)]).await;
     }
     assert_counts(&cluster, &[("round-2", MEANWHILE)]).await;
@@ -45,7 +45,7 @@ async fn an_old_image_accepts_writes_while_its_peers_are_down_and_nothing_is_los
         put(&cluster.client_of(2), "meanwhile", MEANWHILE).await;
         down.iter().for_each(|id| cluster.node(*id).serve());
         cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
-        assert_told(&cluster, 2);
+        assert_loss_reported(&cluster, 2);
         assert_counts(&cluster, &[("lost", LOST), ("meanwhile", MEANWHILE)]).await;
         finish(cluster).await;
     }
@@ -80,7 +80,7 @@ async fn members_restored_from_images_of_different_ages_converge_to_their_union(
 }
 
 /// Asserts that the node has reported the loss of its own writes, and their recovery.
-fn assert_told(cluster: &Cluster, id: u32) {
+fn assert_loss_reported(cluster: &Cluster, id: u32) {
     let said = |words: &str| {
         let events = cluster.polyarch(["events", "--json", "--limit", "1000", "--node", &cluster.address(id)]);
         events.ok().text().contains(words).then_some(())

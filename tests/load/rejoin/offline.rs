@@ -20,7 +20,7 @@ const CUT_WITHIN: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_rejoins_after_a_long_absence_and_no_deleted_key_reappears() {
     let _turn = turn().await;
-    let mut away = Away::begin().await;
+    let mut away = OfflineMember::begin().await;
     let watch = Watch::start(&away.cluster, away.deleted);
     away.cluster.node(3).serve();
     away.cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
@@ -34,7 +34,7 @@ async fn a_member_rejoins_after_a_long_absence_and_no_deleted_key_reappears() {
 async fn donor_and_receiver_may_be_killed_at_any_moment() {
     let _turn = turn().await;
     let (seed, mut rng) = Rng::from_environment();
-    let mut away = Away::begin().await;
+    let mut away = OfflineMember::begin().await;
     let watch = Watch::start(&away.cluster, away.deleted);
     away.cluster.node(3).serve();
     for kill in 0..size("POLYARCH_REJOIN_KILLS", 4) {
@@ -54,13 +54,13 @@ async fn donor_and_receiver_may_be_killed_at_any_moment() {
 
 /// A cluster whose node 3 is down. That node is missing write sets that the others have truncated, and has write sets
 /// that they are missing.
-struct Away {
+struct OfflineMember {
     cluster: Cluster,
     written: u64,
     deleted: u64,
 }
 
-impl Away {
+impl OfflineMember {
     async fn begin() -> Self {
         let written = size("POLYARCH_REJOIN_KEYS", 10_000);
         let deleted = (written / 100).max(1);

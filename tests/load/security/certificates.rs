@@ -9,7 +9,7 @@ use polyarch_rogue::{
 use polyarch_transport::CloseCode;
 use polyarch_transport::certs::{self, CertificateOptions};
 
-use crate::security::testbed::{Field, TARGET};
+use crate::security::testbed::{TARGET, Testbed};
 use crate::security::{turn_alone, window};
 
 const PEER: &str = "polyarch-peer/2";
@@ -18,18 +18,18 @@ const CLIENT: &str = "polyarch-client/1";
 const GROWTH_MIB_MAX: u64 = 16;
 
 /// A caller that the node must reject.
-struct Unwanted {
+struct RejectedCaller {
     who: &'static str,
     identity: Option<RawIdentity>,
     alpn: &'static str,
     /// The error that the caller receives: a TLS alert of RFC 8446, or a close code.
-    told: Told,
+    expected_error: ExpectedError,
     /// The expected text in the node's log.
     logged: &'static str,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Told {
+enum ExpectedError {
     Alert(u64),
     Closed(u64),
 }
@@ -37,28 +37,28 @@ enum Told {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_certificates_are_rejected_with_a_reason_and_no_session_is_resumed() {
     let _turn = turn_alone().await;
-    let mut field = Field::open().await;
-    let (unwanted, target, logged) = (unwanted(&field), field.target(), field.log_len());
+    let mut testbed = Testbed::open().await;
+    let (rejected_callers, target, logged) = (rejected_callers(&testbed), testbed.target(), testbed.log_len());
     let ended = Instant::now() + window();
     let attack = async {
         let mut calls = 0;
         while calls == 0 || Instant::now() < ended {
-            for caller in &unwanted {
-                assert_eq!(caller.call(target).await, caller.told, "{}", caller.who);
+            for caller in &rejected_callers {
+                assert_eq!(caller.call(target).await, caller.expected_error, "{}", caller.who);
                 calls += 1;
             }
         }
         calls
     };
-    let calls = field.under("wrong certificates", GROWTH_MIB_MAX, attack).await;
+    let calls = testbed.under("wrong certificates", GROWTH_MIB_MAX, attack).await;
     println!("{calls} callers were refused");
-    for caller in &unwanted {
-        field.log_says(logged, caller.logged);
+    for caller in &rejected_callers {
+        testbed.wait_for_log(logged, caller.logged);
     }
 
-    let resumer = Resumer::new(target, &field.client_certificate("eve"), CLIENT);
-    field.under("resumption and early data", GROWTH_MIB_MAX, never_resumes(resumer)).await;
-    field.close();
+    let resumer = Resumer::new(target, &testbed.client_certificate("eve"), CLIENT);
+    testbed.under("resumption and early data", GROWTH_MIB_MAX, never_resumes(resumer)).await;
+    testbed.close();
 }
 
 /// A client with a valid certificate must present it on every connection.
@@ -72,36 +72,37 @@ async fn never_resumes(resumer: Resumer) {
     }
 }
 
-impl Unwanted {
-    async fn call(&self, target: SocketAddr) -> Told {
+impl RejectedCaller {
+    async fn call(&self, target: SocketAddr) -> ExpectedError {
         let error = raw_connect_error(target, self.identity.as_ref(), self.alpn).await;
         if let Some(alert) = alert(&error) {
-            return Told::Alert(alert);
+            return ExpectedError::Alert(alert);
         }
-        polyarch_rogue::close_code(&error).map(Told::Closed).unwrap_or_else(|| panic!("{}: {error}", self.who))
+        polyarch_rogue::close_code(&error).map(ExpectedError::Closed).unwrap_or_else(|| panic!("{}: {error}", self.who))
     }
 }
 
-fn unwanted(field: &Field) -> Vec<Unwanted> {
-    let ours = field.cluster.directory();
+fn rejected_callers(testbed: &Testbed) -> Vec<RejectedCaller> {
+    let ours = testbed.cluster.directory();
     let theirs = ours.join("another-authority");
     std::fs::create_dir(&theirs).expect("a directory can be made");
     certs::create_ca(&theirs, &"dev".parse().expect("it is a name"), &CertificateOptions::default())
         .expect("anybody can make an authority");
-    let node = || field.name(&format!("node/{TARGET}"));
+    let node = || testbed.name(&format!("node/{TARGET}"));
     let forge = |names: &[SanType]| Some(RawIdentity::forge(ours, names, &BOTH_USES, 0));
     let of_age = |days| Some(RawIdentity::forge(ours, &[node()], &BOTH_USES, days));
-    let (access_denied, expired) = (Told::Alert(49), || Told::Alert(45));
+    let (access_denied, expired) = (ExpectedError::Alert(49), || ExpectedError::Alert(45));
     let client = [ExtendedKeyUsagePurpose::ClientAuth];
-    let row = |who, identity, alpn, told, logged| Unwanted { who, identity, alpn, told, logged };
+    let row =
+        |who, identity, alpn, expected_error, logged| RejectedCaller { who, identity, alpn, expected_error, logged };
     vec![
-        row("a client without certificate", None, CLIENT, Told::Alert(116), "peer sent no certificates"),
-        row("a peer without certificate", None, PEER, Told::Alert(116), "peer sent no certificates"),
+        row("a client without certificate", None, CLIENT, ExpectedError::Alert(116), "peer sent no certificates"),
+        row("a peer without certificate", None, PEER, ExpectedError::Alert(116), "peer sent no certificates"),
         row(
             "a node of another authority of the same name",
             Some(RawIdentity::forge(&theirs, &[node()], &BOTH_USES, 0)),
             PEER,
-            Told::Alert(51),
+            ExpectedError::Alert(51),
             "was not issued by the trusted CA",
         ),
         row(
@@ -115,30 +116,30 @@ fn unwanted(field: &Field) -> Vec<Unwanted> {
             "a node of another cluster",
             forge(&[uri("polyarch://prod/node/1")]),
             PEER,
-            Told::Alert(49),
+            ExpectedError::Alert(49),
             "the peer belongs to cluster prod, this is cluster dev",
         ),
         row(
             "a certificate of two nodes",
-            forge(&[node(), field.name("node/2")]),
+            forge(&[node(), testbed.name("node/2")]),
             PEER,
-            Told::Alert(49),
+            ExpectedError::Alert(49),
             "has 2 polyarch:// URIs; exactly one is allowed",
         ),
         row("an expired node", of_age(3), PEER, expired(), "the certificate has expired"),
         row("a node from the future", of_age(-3), PEER, expired(), "the certificate is not valid yet"),
         row(
             "a client as a peer",
-            Some(RawIdentity::forge(ours, &[field.name("client/admin")], &client, 0)),
+            Some(RawIdentity::forge(ours, &[testbed.name("client/admin")], &client, 0)),
             PEER,
-            Told::Closed(CloseCode::NOT_A_NODE.as_u64()),
+            ExpectedError::Closed(CloseCode::NOT_A_NODE.as_u64()),
             "polyarch://dev/client/admin is not a node",
         ),
         row(
             "a version that nobody speaks",
             forge(&[node()]),
             "polyarch-peer/9",
-            Told::Alert(120),
+            ExpectedError::Alert(120),
             "doesn't support any known protocol",
         ),
     ]

@@ -9,7 +9,7 @@ use polyarch_rogue::{RawCaller, RawIdentity};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::security::testbed::{Field, TARGET};
+use crate::security::testbed::{TARGET, Testbed};
 use crate::security::{turn_alone, window};
 
 const CLIENT: &str = "polyarch-client/1";
@@ -24,7 +24,7 @@ const REQUESTS_MIB: u64 = 64;
 /// The memory limit for a client's unread responses: on each of 32 streams, one response and part of another.
 const ANSWERS_MIB: u64 = 32 * 2;
 /// The overhead of the allocator and QUIC.
-const BESIDE_MIB: u64 = 16;
+const OVERHEAD_MIB: u64 = 16;
 /// The time after an attack within which the connection must be closed. The node's stall timeout is one second.
 const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -32,11 +32,11 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(5);
 #[ignore = "long; .ci/long runs it"]
 async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connection() {
     let _turn = turn_alone().await;
-    let mut field = Field::open().await;
-    let (target, logged) = (field.target(), field.log_len());
+    let mut testbed = Testbed::open().await;
+    let (target, logged) = (testbed.target(), testbed.log_len());
     // `eve` has no role, and `app` may read and write.
-    let (eve, app) = (field.client_certificate("eve"), field.client_certificate("app"));
-    let client = field.cluster.client_of(TARGET);
+    let (eve, app) = (testbed.client_certificate("eve"), testbed.client_certificate("app"));
+    let client = testbed.cluster.client_of(TARGET);
     client.put("k", "long", vec![7; 1 << 20]).await.expect("the node takes writes");
     client.create_keyspace("c", KeyspaceKind::Mv).await.expect("the node takes writes");
     for byte in 0..2 {
@@ -44,11 +44,11 @@ async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connecti
         client.put_with("c", "long", half, Supersede::Nothing).await.expect("the node takes writes");
     }
 
-    let end = field.under("a request of 1 GiB", BESIDE_MIB, begins_a_gigabyte(target, &eve)).await;
+    let end = testbed.under("a request of 1 GiB", OVERHEAD_MIB, begins_a_gigabyte(target, &eve)).await;
     assert!(end.contains("a frame of 1073741824 bytes was announced, the limit is"), "{end}");
 
-    let windows = CONNECTIONS as u64 * WINDOWS_MIB + BESIDE_MIB;
-    let ends = field.under("half requests", windows + REQUESTS_MIB, of_many(target, &eve, half_requests)).await;
+    let windows = CONNECTIONS as u64 * WINDOWS_MIB + OVERHEAD_MIB;
+    let ends = testbed.under("half requests", windows + REQUESTS_MIB, of_many(target, &eve, half_requests)).await;
     assert!(ends.iter().any(|end| end.contains("stalled for 1s")), "{ends:#?}");
 
     let long = Request::Get { keyspace: "k".to_owned(), key: "long".into() };
@@ -66,13 +66,13 @@ async fn a_client_that_ignores_limits_uses_bounded_memory_and_loses_its_connecti
     let unread = [("unread answers", long), ("unread digests", Request::Digest), ("unread conflicts", conflicts)];
     for (name, request) in unread {
         let unread = |caller| unread_answers(caller, request.clone());
-        let ends = field.under(name, windows + ANSWERS_MIB, of_many(target, &app, unread)).await;
+        let ends = testbed.under(name, windows + ANSWERS_MIB, of_many(target, &app, unread)).await;
         assert!(ends.iter().any(|end| end.contains("did not read its responses for 1s")), "{ends:#?}");
     }
     for words in ["a frame of 1073741824 bytes", "stalled for 1s", "did not read its responses for 1s"] {
-        field.log_says(logged, words);
+        testbed.wait_for_log(logged, words);
     }
-    field.close();
+    testbed.close();
 }
 
 async fn begins_a_gigabyte(target: SocketAddr, identity: &RawIdentity) -> String {

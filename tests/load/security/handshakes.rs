@@ -9,7 +9,7 @@ use polyarch_transport::{Alpn, CloseCode, ConnectError, Credentials, Endpoint, E
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use crate::security::testbed::Field;
+use crate::security::testbed::Testbed;
 use crate::security::{turn_alone, window};
 
 /// The number of concurrent handshakes, which is twice the node's limit.
@@ -23,20 +23,21 @@ const CONNECTED_MIB_MAX: u64 = 32;
 #[ignore = "long; .ci/long runs it"]
 async fn neither_one_address_nor_one_client_can_exhaust_the_connection_slots() {
     let _turn = turn_alone().await;
-    let mut field = Field::open().await;
-    let (target, logged) = (field.target(), field.log_len());
-    let (eve, friend) = (field.credentials("client/eve"), field.credentials("client/friend"));
+    let mut testbed = Testbed::open().await;
+    let (target, logged) = (testbed.target(), testbed.log_len());
+    let (eve, friend) = (testbed.credentials("client/eve"), testbed.credentials("client/friend"));
 
-    let held = field.under("connections of one client", CONNECTED_MIB_MAX, connects_again(target, eve.clone(), friend));
+    let held =
+        testbed.under("connections of one client", CONNECTED_MIB_MAX, connects_again(target, eve.clone(), friend));
     assert_eq!(held.await, TransportConfig::default().connections_per_identity_max);
-    field.log_says(logged, "polyarch://dev/client/eve has reached the limit of 128 connections per identity");
+    testbed.wait_for_log(logged, "polyarch://dev/client/eve has reached the limit of 128 connections per identity");
 
-    let member = field.credentials("node/9");
-    let swallowed =
-        field.under("half-open handshakes", GROWTH_MIB_MAX, never_ends_a_handshake(target, eve, member)).await;
-    assert!(swallowed > 64, "the handshakes got nowhere");
-    field.log_says(logged, "too many pending handshakes from its address");
-    field.close();
+    let member = testbed.credentials("node/9");
+    let discarded =
+        testbed.under("half-open handshakes", GROWTH_MIB_MAX, never_ends_a_handshake(target, eve, member)).await;
+    assert!(discarded > 64, "the handshakes got nowhere");
+    testbed.wait_for_log(logged, "too many pending handshakes from its address");
+    testbed.close();
 }
 
 /// Opens as many connections as possible and keeps trying to open more. Returns the number that it opened.
@@ -63,11 +64,11 @@ async fn connects_again(target: SocketAddr, eve: Credentials, friend: Credential
 /// the node's traffic was discarded.
 async fn never_ends_a_handshake(target: SocketAddr, eve: Credentials, member: Credentials) -> usize {
     let ended = Instant::now() + window();
-    let swallower = Swallower::start(target).await;
+    let black_hole = BlackHole::start(target).await;
     let caller = Endpoint::client(eve, TransportConfig::default()).expect("there are ports");
     let mut calls = JoinSet::new();
     for _ in 0..CALLERS {
-        let (caller, address) = (caller.clone(), swallower.address);
+        let (caller, address) = (caller.clone(), black_hole.address);
         calls.spawn(async move { caller.connect(address, Expect::AnyNode, Alpn::Client).await.map(drop) });
     }
     let elsewhere = "127.0.0.2:0".parse().expect("it is an address");
@@ -76,22 +77,22 @@ async fn never_ends_a_handshake(target: SocketAddr, eve: Credentials, member: Cr
         member.connect(target, Expect::AnyNode, Alpn::Client).await.expect("there is room for others");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    swallower.swallowed.load(Ordering::Relaxed)
+    black_hole.discarded.load(Ordering::Relaxed)
 }
 
 /// A relay to a node that lets callers validate their address and then discards everything that the node sends.
-struct Swallower {
+struct BlackHole {
     address: SocketAddr,
-    swallowed: Arc<AtomicUsize>,
+    discarded: Arc<AtomicUsize>,
     task: tokio::task::JoinHandle<()>,
 }
 
-impl Swallower {
+impl BlackHole {
     async fn start(node: SocketAddr) -> Self {
         let bind = || UdpSocket::bind("127.0.0.1:0");
         let (near, far) = (bind().await.expect("loopback has ports"), bind().await.expect("loopback has ports"));
-        let (address, swallowed) = (near.local_addr().expect("it has one"), Arc::new(AtomicUsize::new(0)));
-        let count = swallowed.clone();
+        let (address, discarded) = (near.local_addr().expect("it has one"), Arc::new(AtomicUsize::new(0)));
+        let count = discarded.clone();
         let task = tokio::spawn(async move {
             let (mut there, mut back, mut caller) = (vec![0; 65_536], vec![0; 65_536], None);
             loop {
@@ -107,11 +108,11 @@ impl Swallower {
                 }
             }
         });
-        Self { address, swallowed, task }
+        Self { address, discarded, task }
     }
 }
 
-impl Drop for Swallower {
+impl Drop for BlackHole {
     fn drop(&mut self) {
         self.task.abort();
     }

@@ -12,7 +12,7 @@ use polyarch_transport::Credentials;
 use serde_json::Value;
 
 use crate::security::rogue::{Rogue, write_set};
-use crate::security::testbed::{Field, TARGET};
+use crate::security::testbed::{TARGET, Testbed};
 use crate::security::{turn_alone, window};
 use crate::support::{Cluster, EQUAL_MAX, command, eventually, finish};
 
@@ -37,14 +37,14 @@ struct Node {
 }
 
 impl Node {
-    async fn of(field: &Field, server_id: u32) -> Self {
-        let status = field.cluster.status(server_id).expect("the node answers");
+    async fn of(testbed: &Testbed, server_id: u32) -> Self {
+        let status = testbed.cluster.status(server_id).expect("the node answers");
         let cluster = status["cluster_id"].as_str().and_then(|id| u128::from_str_radix(id, 16).ok());
-        let keyspaces = field.cluster.client_of(server_id).keyspaces().await.expect("the node answers");
+        let keyspaces = testbed.cluster.client_of(server_id).keyspaces().await.expect("the node answers");
         let keyspace = keyspaces.into_iter().find(|view| view.name == "k").expect("it was created").id;
         let own = applied(&status).into_iter().filter(|dot| dot.origin.server_id == server_id);
         Self {
-            address: field.cluster.address(server_id).parse().expect("it is an address"),
+            address: testbed.cluster.address(server_id).parse().expect("it is an address"),
             cluster: ClusterId(cluster.expect("it is a cluster's id")),
             keyspace,
             newest: own.max_by_key(|dot| dot.seq).expect("it has written"),
@@ -56,53 +56,53 @@ impl Node {
 #[ignore = "long; .ci/long runs it"]
 async fn malicious_members_lose_their_links_and_change_nothing() {
     let _turn = turn_alone().await;
-    let mut field = Field::open().await;
-    let (node, logged) = (Node::of(&field, TARGET).await, field.log_len());
-    let [another, gap, forger, long, long_feed, fork] = [11, 12, 13, 14, 15, 16].map(|id| member(&field, id));
+    let mut testbed = Testbed::open().await;
+    let (node, logged) = (Node::of(&testbed, TARGET).await, testbed.log_len());
+    let [another, gap, forger, long, long_feed, fork] = [11, 12, 13, 14, 15, 16].map(|id| member(&testbed, id));
     let attack = async {
-        says_it_is_another(node, another).await;
-        leaves_a_write_set_out(node, gap).await;
-        says_too_much_at_once(node, long).await;
-        feeds_too_much_at_once(node, long_feed).await;
-        goes_on_from_another_history(node, fork).await;
-        writes_in_the_name_of_another(node, forger).await;
+        claims_another_identity(node, another).await;
+        omits_a_write_set(node, gap).await;
+        sends_an_oversized_message(node, long).await;
+        sends_an_oversized_group(node, long_feed).await;
+        subscribes_from_another_history(node, fork).await;
+        forges_a_write_set(node, forger).await;
     };
-    field.under("members that lie", GROWTH_MIB_MAX, attack).await;
-    let forged = field.cluster.client_of(TARGET).get("k", "forged").await.expect("the node answers");
+    testbed.under("members that lie", GROWTH_MIB_MAX, attack).await;
+    let forged = testbed.cluster.client_of(TARGET).get("k", "forged").await.expect("the node answers");
     assert!(forged.is_none(), "a member wrote in the name of another");
-    field.log_says(logged, "certificate has server id 11, but its hello has 1");
-    field.log_says(logged, "a frame of 4194305 bytes was announced");
+    testbed.wait_for_log(logged, "certificate has server id 11, but its hello has 1");
+    testbed.wait_for_log(logged, "a frame of 4194305 bytes was announced");
 
-    let client = field.cluster.client_of(TARGET);
+    let client = testbed.cluster.client_of(TARGET);
     for number in 0..LONG_MIB {
         client.put("k", format!("long-{number}"), vec![number as u8; 1 << 20]).await.expect("the node takes writes");
     }
     // That data is still being replicated to the other nodes and written to their disks.
-    field.until_calm().await;
-    let deaf = [21, 22, 23, 24].map(|id| member(&field, id));
-    let growth = deaf.len() as u64 * LINK_MIB + GROWTH_MIB_MAX;
-    field.under("members that do not read", growth, subscribe_and_do_not_read(node, deaf)).await;
-    field.close();
+    testbed.until_baseline().await;
+    let non_readers = [21, 22, 23, 24].map(|id| member(&testbed, id));
+    let growth = non_readers.len() as u64 * LINK_MIB + GROWTH_MIB_MAX;
+    testbed.under("members that do not read", growth, subscribe_and_do_not_read(node, non_readers)).await;
+    testbed.close();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
 async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
     let _turn = turn_alone().await;
-    let mut field = Field::open().await;
-    let (one, two) = (Node::of(&field, TARGET).await, Node::of(&field, 2).await);
-    let credentials = member(&field, 31);
+    let mut testbed = Testbed::open().await;
+    let (one, two) = (Node::of(&testbed, TARGET).await, Node::of(&testbed, 2).await);
+    let credentials = member(&testbed, 31);
     let attack = async {
-        tells(one, credentials.clone(), &["x1", "x2"]).await;
-        tells(two, credentials, &["y1", "y2", "y3"]).await;
+        sends_write_sets(one, credentials.clone(), &["x1", "x2"]).await;
+        sends_write_sets(two, credentials, &["y1", "y2", "y3"]).await;
     };
     // The second node must not receive the first node's version beforehand.
-    field.cluster.isolate(2);
-    field.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
-    field.cluster.heal(2);
+    testbed.cluster.isolate(2);
+    testbed.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
+    testbed.cluster.heal(2);
 
     // The node with the shorter history subscribes to the other node, whose hash chain differs.
-    let (liar, mut cluster) = (Origin::new(31, EPOCH).to_string(), field.end_load());
+    let (liar, mut cluster) = (Origin::new(31, EPOCH).to_string(), testbed.end_load());
     let is_forked = |cluster: &Cluster, id| {
         let paused = cluster.status(id)?["paused"].as_array().expect("it is a list").clone();
         paused.iter().any(|paused| paused["cause"] == "fork" && paused["origin"] == liar.as_str()).then_some(())
@@ -130,7 +130,7 @@ async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
 }
 
 /// Sends the member's own write sets to a node, and disconnects when they are applied.
-async fn tells(node: Node, credentials: Credentials, keys: &[&str]) {
+async fn sends_write_sets(node: Node, credentials: Credentials, keys: &[&str]) {
     let (mut rogue, subscription, origin) = subscribed(node, credentials, keys.len() as u64).await;
     let dots = (1..).map(|seq| Dot::new(origin, seq));
     let sent: Vec<_> = dots.zip(keys).map(|(dot, key)| write_set(dot, node.keyspace, key)).collect();
@@ -140,7 +140,7 @@ async fn tells(node: Node, credentials: Credentials, keys: &[&str]) {
 }
 
 /// The hello names a different server id than the certificate.
-async fn says_it_is_another(node: Node, credentials: Credentials) {
+async fn claims_another_identity(node: Node, credentials: Credentials) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     rogue.greet(node.cluster, TARGET, AppliedSet::new()).await;
     let end = rogue.closed().await;
@@ -148,7 +148,7 @@ async fn says_it_is_another(node: Node, credentials: Credentials) {
 }
 
 /// The member sends its first write set and then its third.
-async fn leaves_a_write_set_out(node: Node, credentials: Credentials) {
+async fn omits_a_write_set(node: Node, credentials: Credentials) {
     let (rogue, subscription, origin) = subscribed(node, credentials, 9).await;
     let sent = [1, 3].map(|seq| write_set(Dot::new(origin, seq), node.keyspace, "gap"));
     let _feed = rogue.feed(subscription, &sent).await;
@@ -157,7 +157,7 @@ async fn leaves_a_write_set_out(node: Node, credentials: Credentials) {
 }
 
 /// The member forges a future write set of the node itself, and then sends one of its own. Only its own is applied.
-async fn writes_in_the_name_of_another(node: Node, credentials: Credentials) {
+async fn forges_a_write_set(node: Node, credentials: Credentials) {
     let (mut rogue, subscription, origin) = subscribed(node, credentials, 1).await;
     let (forged, own) = (Dot::new(node.newest.origin, node.newest.seq + 1_000_000), Dot::new(origin, 1));
     let sent = [write_set(forged, node.keyspace, "forged"), write_set(own, node.keyspace, "own")];
@@ -165,7 +165,7 @@ async fn writes_in_the_name_of_another(node: Node, credentials: Credentials) {
     rogue.heartbeat_with(own).await;
 }
 
-async fn says_too_much_at_once(node: Node, credentials: Credentials) {
+async fn sends_an_oversized_message(node: Node, credentials: Credentials) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     rogue.control.queue(&vec![0; wire::CONTROL_BYTES_MAX + 1]);
     // The node may close the link before all of it was written.
@@ -174,7 +174,7 @@ async fn says_too_much_at_once(node: Node, credentials: Credentials) {
     assert!(end.contains("a frame of 4194305 bytes was announced, the limit is 4194304"), "{end}");
 }
 
-async fn feeds_too_much_at_once(node: Node, credentials: Credentials) {
+async fn sends_an_oversized_group(node: Node, credentials: Credentials) {
     let (rogue, ..) = subscribed(node, credentials, 9).await;
     let mut feed = rogue.connection.open_uni().await.expect("the link is up");
     feed.queue(&vec![0; wire::FRAME_BYTES_MAX + 1]);
@@ -186,30 +186,30 @@ async fn feeds_too_much_at_once(node: Node, credentials: Credentials) {
 /// The members subscribe to all of the node's writes and read none of them.
 async fn subscribe_and_do_not_read(node: Node, members: [Credentials; 4]) {
     let ended = Instant::now() + window();
-    let mut deaf = Vec::new();
+    let mut non_readers = Vec::new();
     for credentials in members {
         let mut rogue = Rogue::link(credentials, node.address).await;
         rogue.greet(node.cluster, rogue.server_id, AppliedSet::new()).await;
         let subscribe = Subscribe { subscription: 1, origins: vec![(node.newest.origin, ChainHead::NONE)] };
-        rogue.say(&PeerMessage::Subscribe(subscribe)).await;
-        deaf.push(rogue);
+        rogue.send(&PeerMessage::Subscribe(subscribe)).await;
+        non_readers.push(rogue);
     }
     // The node sends this much before the QUIC windows are full.
     let is_fed = |rogue: &Rogue| rogue.connection.stats().bytes_received > 4 << 20;
-    while Instant::now() < ended || !deaf.iter().all(is_fed) {
+    while Instant::now() < ended || !non_readers.iter().all(is_fed) {
         assert!(ended.elapsed() < EQUAL_MAX, "the node does not feed them");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// The member subscribes from a chain head that is not in the node's history.
-async fn goes_on_from_another_history(node: Node, credentials: Credentials) {
+async fn subscribes_from_another_history(node: Node, credentials: Credentials) {
     let mut rogue = Rogue::link(credentials, node.address).await;
     rogue.greet(node.cluster, rogue.server_id, AppliedSet::new()).await;
     let head = ChainHead { seq: node.newest.seq, hash: ChainHash([7; 32]) };
     let subscribe = Subscribe { subscription: 1, origins: vec![(node.newest.origin, head)] };
-    rogue.say(&PeerMessage::Subscribe(subscribe)).await;
-    let refused = rogue.hear(|message| match message {
+    rogue.send(&PeerMessage::Subscribe(subscribe)).await;
+    let refused = rogue.receive(|message| match message {
         PeerMessage::Refuse(refuse) => Some(refuse.reason),
         _ => None,
     });
@@ -226,8 +226,8 @@ async fn subscribed(node: Node, credentials: Credentials, written: u64) -> (Rogu
 }
 
 /// The certificate of an unknown member, as a thief would have it.
-fn member(field: &Field, server_id: u32) -> Credentials {
-    field.credentials(&format!("node/{server_id}"))
+fn member(testbed: &Testbed, server_id: u32) -> Credentials {
+    testbed.credentials(&format!("node/{server_id}"))
 }
 
 /// The applied-set in a node's status.

@@ -18,7 +18,7 @@ const SOON: Duration = Duration::from_secs(10);
 pub(crate) struct Rogue {
     pub(crate) server_id: u32,
     pub(crate) control: FrameWriter,
-    heard: FrameReader,
+    received: FrameReader,
     pub(crate) connection: Connection,
     /// The endpoint from which the link was dialled.
     _endpoint: Endpoint,
@@ -31,11 +31,11 @@ impl Rogue {
         let listen = "127.0.0.1:0".parse().expect("it is an address");
         let endpoint = Endpoint::bind(credentials, listen, TransportConfig::default()).expect("loopback has ports");
         let connection = endpoint.connect(node, Expect::AnyNode, Alpn::Peer).await.expect("its certificate is good");
-        let (control, heard) = connection.open_bi().await.expect("the link is up");
-        Self { server_id, control, heard, connection, _endpoint: endpoint }
+        let (control, received) = connection.open_bi().await.expect("the link is up");
+        Self { server_id, control, received, connection, _endpoint: endpoint }
     }
 
-    pub(crate) async fn say(&mut self, message: &PeerMessage) {
+    pub(crate) async fn send(&mut self, message: &PeerMessage) {
         self.control.queue(&message.encode());
         // The node may have closed the link, which the test checks later.
         let _ = self.control.flush().await;
@@ -44,16 +44,16 @@ impl Rogue {
     /// Sends a hello with a real or false identity, and a heartbeat with the applied-set.
     pub(crate) async fn greet(&mut self, cluster_id: ClusterId, server_id: u32, applied: AppliedSet) {
         let boot_id = u128::from(self.server_id) << 64 | 7;
-        self.say(&PeerMessage::Hello(Hello { cluster_id: Some(cluster_id), server_id, boot_id })).await;
-        self.say(&PeerMessage::Heartbeat(Heartbeat { applied, digest: None, clock_ms: now_ms(), paused: Vec::new() }))
+        self.send(&PeerMessage::Hello(Hello { cluster_id: Some(cluster_id), server_id, boot_id })).await;
+        self.send(&PeerMessage::Heartbeat(Heartbeat { applied, digest: None, clock_ms: now_ms(), paused: Vec::new() }))
             .await;
     }
 
     /// Waits for a message that `wanted` accepts.
-    pub(crate) async fn hear<T>(&mut self, mut wanted: impl FnMut(PeerMessage) -> Option<T>) -> T {
-        let heard = async {
+    pub(crate) async fn receive<T>(&mut self, mut wanted: impl FnMut(PeerMessage) -> Option<T>) -> T {
+        let received = async {
             loop {
-                let frame = self.heard.next(wire::CONTROL_BYTES_MAX).await.expect("the link is up");
+                let frame = self.received.next(wire::CONTROL_BYTES_MAX).await.expect("the link is up");
                 let message =
                     PeerMessage::decode(&frame.expect("the node goes on")).expect("a node says what is known");
                 if let Some(found) = wanted(message) {
@@ -61,13 +61,13 @@ impl Rogue {
                 }
             }
         };
-        timeout(SOON, heard).await.expect("the node says it")
+        timeout(SOON, received).await.expect("the node says it")
     }
 
     /// Waits until the node subscribes to an origin, and returns the subscription's number.
     pub(crate) async fn subscription_to(&mut self, origin: Origin) -> u64 {
         let names = |subscribe: &Subscribe| subscribe.origins.iter().any(|(wanted, _)| *wanted == origin);
-        self.hear(|message| match message {
+        self.receive(|message| match message {
             PeerMessage::Subscribe(subscribe) if names(&subscribe) => Some(subscribe.subscription),
             _ => None,
         })
@@ -76,7 +76,7 @@ impl Rogue {
 
     /// Waits until the node's heartbeat includes a write set.
     pub(crate) async fn heartbeat_with(&mut self, dot: Dot) {
-        self.hear(|message| match message {
+        self.receive(|message| match message {
             PeerMessage::Heartbeat(heartbeat) => heartbeat.applied.includes(dot).then_some(()),
             // This heartbeat names a base, and lists the newer write sets separately.
             PeerMessage::BasedHeartbeat(heartbeat) => heartbeat.applied.rest.includes(dot).then_some(()),

@@ -22,20 +22,20 @@ const SETTINGS: &str = "[storage]\nmemtable_mib = 4\nsegment_mib = 4\ncheckpoint
 /// On a disk with fast syncs, a delay of a few milliseconds from another process dominates a percentile.
 const P99_FLOOR: Duration = Duration::from_millis(8);
 /// The interval between samples of the node's memory use.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The cluster name that `certs dev` uses.
 const CLUSTER: &str = "dev";
 /// The node that is attacked.
 pub(crate) const TARGET: u32 = 1;
 
 /// Three nodes with honest clients at each.
-pub(crate) struct Field {
+pub(crate) struct Testbed {
     pub(crate) cluster: Cluster,
     load: Load,
-    calm: Duration,
+    baseline: Duration,
 }
 
-impl Field {
+impl Testbed {
     /// Starts the cluster and measures the baseline latency of the honest clients.
     pub(crate) async fn open() -> Self {
         let mut cluster = Cluster::prepare(3);
@@ -48,8 +48,8 @@ impl Field {
         let load = Load::start(cluster.profile(), nodes);
         // The first calls connect.
         tokio::time::sleep(window() / 4).await;
-        let calm = calm(&load).await;
-        Self { cluster, load, calm }
+        let baseline = baseline(&load).await;
+        Self { cluster, load, baseline }
     }
 
     /// Runs an attack for at least one window, and checks that the honest clients are unaffected. Memory may grow by
@@ -62,7 +62,7 @@ impl Field {
         let outcome = loop {
             tokio::select! {
                 outcome = &mut attack => break outcome,
-                () = tokio::time::sleep(LOOK_EVERY) => peak = peak.max(resident_kib(pid)),
+                () = tokio::time::sleep(POLL_INTERVAL) => peak = peak.max(resident_kib(pid)),
             }
         };
         let p99 = self.load.p99(begun, Instant::now());
@@ -70,23 +70,23 @@ impl Field {
         println!(
             "{name}: {:.1?}, p99 {p99:.1?} (before {:.1?}), memory +{:.1} MiB (allowed {growth_mib_max})",
             begun.elapsed(),
-            self.calm,
+            self.baseline,
             growth_kib as f64 / 1024.0
         );
         assert!(growth_kib <= growth_mib_max << 10, "{name}: the node grew by {growth_kib} KiB");
-        if p99 > self.calm.max(P99_FLOOR) * SLOWER_MAX {
+        if p99 > self.baseline.max(P99_FLOOR) * SLOWER_MAX {
             // Other load on the machine may have started since. In that case the baseline is slower too.
-            self.calm = self.calm.max(calm(&self.load).await);
-            println!("{name}: p99 {:.1?} after it", self.calm);
+            self.baseline = self.baseline.max(baseline(&self.load).await);
+            println!("{name}: p99 {:.1?} after it", self.baseline);
         }
-        assert!(p99 <= self.calm.max(P99_FLOOR) * SLOWER_MAX, "{name}: honest clients waited {p99:?}");
+        assert!(p99 <= self.baseline.max(P99_FLOOR) * SLOWER_MAX, "{name}: honest clients waited {p99:?}");
         outcome
     }
 
     /// Waits until the latency of the honest clients is back at the baseline.
-    pub(crate) async fn until_calm(&self) {
+    pub(crate) async fn until_baseline(&self) {
         let deadline = Instant::now() + EQUAL_MAX;
-        while calm(&self.load).await > self.calm.max(P99_FLOOR) * 2 {
+        while baseline(&self.load).await > self.baseline.max(P99_FLOOR) * 2 {
             assert!(Instant::now() < deadline, "the nodes do not come to rest within {EQUAL_MAX:?}");
         }
     }
@@ -132,7 +132,7 @@ impl Field {
     }
 
     /// Waits until the node's log contains `words` after its first `from` bytes.
-    pub(crate) fn log_says(&mut self, from: usize, words: &str) {
+    pub(crate) fn wait_for_log(&mut self, from: usize, words: &str) {
         let path = self.cluster.node(TARGET).log();
         eventually(&format!("`{words}` in the node's log"), Duration::from_secs(5), || {
             let log = fs::read(&path).expect("the node has a log");
@@ -147,7 +147,7 @@ impl Field {
 }
 
 /// The p99 latency of the honest clients without an attack.
-async fn calm(load: &Load) -> Duration {
+async fn baseline(load: &Load) -> Duration {
     let begun = Instant::now();
     tokio::time::sleep(window()).await;
     load.p99(begun, Instant::now())

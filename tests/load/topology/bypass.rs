@@ -67,9 +67,9 @@ async fn kill_and_return(case: &Case) {
 
     cluster.node(case.victim).serve();
     of_all.until_shaped(case.topology, SHAPED_WITHIN).await;
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&all, EQUAL_WITHIN);
-    assert_nothing_lost(&cluster, &ledger, &all, seed).await;
+    assert_nothing_lost(&cluster, &history, &all, seed).await;
     let after = of_live.now().await;
     for id in &live {
         assert_eq!(surplus(&before[id]), surplus(&after[id]), "node {id} has applied a write set twice");
@@ -78,8 +78,8 @@ async fn kill_and_return(case: &Case) {
         "{} of {}: bypass in {bypass:?}, {fed_once} write sets fed once, {} writes acknowledged, {} unknown",
         case.topology,
         case.nodes,
-        ledger.acked_len(),
-        ledger.unknown_len()
+        history.acked_len(),
+        history.unknown_len()
     );
     cluster.stop();
     cluster.verify_equal_histories();

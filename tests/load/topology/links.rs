@@ -49,12 +49,12 @@ async fn nodes_converge_once_flapping_links_are_stable() {
     cluster.mend(1, 2);
     cluster.mend(3, 4);
     let stable = Instant::now();
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&all, CONVERGED_WITHIN);
     let converged = stable.elapsed();
     watch.until_shaped("ring", SHAPED_WITHIN).await;
-    assert_nothing_lost(&cluster, &ledger, &all, seed).await;
-    println!("{flaps} changes of links, {} writes acknowledged, equal after {converged:?}", ledger.acked_len());
+    assert_nothing_lost(&cluster, &history, &all, seed).await;
+    println!("{flaps} changes of links, {} writes acknowledged, equal after {converged:?}", history.acked_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }
@@ -78,11 +78,11 @@ async fn spokes_that_reach_different_hubs_still_converge() {
     watch.until("the spokes to flee to their hubs", SHAPED_WITHIN, is_split).await;
     watch.until_written(100).await;
     let paused = Instant::now();
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&all, CONVERGED_WITHIN);
     let converged = paused.elapsed();
-    assert_nothing_lost(&cluster, &ledger, &all, seed).await;
-    println!("two hubs: {} writes acknowledged, equal after {converged:?}", ledger.acked_len());
+    assert_nothing_lost(&cluster, &history, &all, seed).await;
+    println!("two hubs: {} writes acknowledged, equal after {converged:?}", history.acked_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }
@@ -110,10 +110,10 @@ async fn a_link_that_one_end_rejects_is_bypassed() {
         cluster.on_end(refuses, dials, &["heal"]);
         watch.until_shaped("ring", SHAPED_WITHIN).await;
     }
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&all, EQUAL_WITHIN);
-    assert_nothing_lost(&cluster, &ledger, &all, seed).await;
-    println!("one-way: {} writes acknowledged", ledger.acked_len());
+    assert_nothing_lost(&cluster, &history, &all, seed).await;
+    println!("one-way: {} writes acknowledged", history.acked_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }

@@ -31,11 +31,11 @@ async fn a_member_is_drained_under_load_removed_and_readmitted() {
     assert!(refused.is_refusal(), "{refused}");
     assert!(cluster.status(3).is_some_and(|status| !status["writes_refused"].is_null()));
     cluster.node(3).kill();
-    let ledger = writers.finish().await;
-    let of_3 = || ledger.all_acked().iter().filter(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3));
+    let history = writers.finish().await;
+    let of_3 = || history.all_acked().iter().filter(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3));
     assert!(of_3().all(|write| write.acked_at.is_some_and(|at| at < drained)), "a drained node took a write");
     cluster.wait_until_equal(&left, EQUAL_WITHIN);
-    assert_nothing_lost(&cluster, &ledger, &left, seed).await;
+    assert_nothing_lost(&cluster, &history, &left, seed).await;
 
     cluster.polyarch(["node", "remove", "3", "--node", &cluster.address(1)]).ok();
     until_known_as(&of_left, MemberStatus::Removed).await;
@@ -48,7 +48,7 @@ async fn a_member_is_drained_under_load_removed_and_readmitted() {
     });
     cluster.client_of(3).put("k", "back", "again").await.expect("it is a member again");
     cluster.wait_until_equal(&all, EQUAL_WITHIN);
-    println!("drained under load: {} of {} writes on the drained node", of_3().count(), ledger.acked_len());
+    println!("drained under load: {} of {} writes on the drained node", of_3().count(), history.acked_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }

@@ -16,7 +16,7 @@ mod watch;
 use std::time::Duration;
 
 use crate::support::Cluster;
-use crate::support::history::Ledger;
+use crate::support::history::WriteHistory;
 use crate::support::writers::size;
 use crate::{turn, turn_alone};
 use polyarch_client::KeyspaceKind;
@@ -43,10 +43,10 @@ fn set_topology(cluster: &Cluster, words: &str) {
 }
 
 /// Asserts that each of these nodes has every acknowledged write, and no value that was never written.
-async fn assert_nothing_lost(cluster: &Cluster, ledger: &Ledger, server_ids: &[u32], seed: u64) {
+async fn assert_nothing_lost(cluster: &Cluster, history: &WriteHistory, server_ids: &[u32], seed: u64) {
     for server_id in server_ids {
-        let breaches = ledger.breaches(&cluster.client_of(*server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(*server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
-    assert!(ledger.acked_len() > 100, "there was hardly any load");
+    assert!(history.acked_len() > 100, "there was hardly any load");
 }

@@ -52,16 +52,16 @@ async fn a_stalled_peer_delays_no_writer_and_fills_no_memory() {
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN + lasts);
     let caught_up = resumed.elapsed();
 
-    let (calm, stop) = (Phase::of(&acks, before, stopped), Phase::of(&acks, stopped, ended));
-    println!("before:  {calm:?}\nstopped: {stop:?}\nequal {caught_up:?} after the load");
+    let (baseline, stop) = (Phase::of(&acks, before, stopped), Phase::of(&acks, stopped, ended));
+    println!("before:  {baseline:?}\nstopped: {stop:?}\nequal {caught_up:?} after the load");
     for at in 0..2 {
         let (was, is) = (resident[at], resident_after[at]);
         let written = (bytes_after[at] - bytes[at]) >> 10;
         println!("node {}: {was} KiB resident before, {is} KiB after, {written} KiB of log written between", at + 1);
         assert!(is <= was + GROWTH_KIB_MAX, "node {} keeps what the other does not take", at + 1);
     }
-    assert!(stop.p99 <= calm.p99 * 2, "a peer that stands still delays the writers of others");
-    assert!(stop.longest_gap <= calm.longest_gap * 2 + SLICE, "writers stood still");
+    assert!(stop.p99 <= baseline.p99 * 2, "a peer that stands still delays the writers of others");
+    assert!(stop.longest_gap <= baseline.longest_gap * 2 + SLICE, "writers stood still");
     cluster.stop();
     cluster.verify_equal_histories();
 }

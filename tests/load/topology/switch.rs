@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use polyarch_client::KeyspaceKind;
 
-use crate::support::history::Ledger;
+use crate::support::history::WriteHistory;
 use crate::support::writers::{Rng, Writers};
 use crate::topology::watch::{Watch, surplus};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn};
@@ -30,7 +30,7 @@ async fn topology_changes_under_load_lose_nothing_and_apply_nothing_twice() {
     let watch = Watch::of(&cluster, &all);
     let clients: Vec<_> = all.iter().map(|id| cluster.client_of(*id)).collect();
     let before = watch.until_shaped("mesh", SHAPED_WITHIN).await;
-    let mut ledger = Ledger::default();
+    let mut history = WriteHistory::default();
     for (seed, (words, topology)) in (seed..).zip(STEPS) {
         let writers = Writers::start(&clients, 2, "k", seed);
         watch.until_written(50).await;
@@ -39,16 +39,16 @@ async fn topology_changes_under_load_lose_nothing_and_apply_nothing_twice() {
         watch.until_shaped(topology, SHAPED_WITHIN).await;
         let took = told.elapsed();
         watch.until_written(50).await;
-        ledger.merge(writers.finish().await);
+        history.merge(writers.finish().await);
         cluster.wait_until_equal(&all, EQUAL_WITHIN);
-        assert_nothing_lost(&cluster, &ledger, &all, seed).await;
+        assert_nothing_lost(&cluster, &history, &all, seed).await;
         let now = watch.now().await;
         for id in &all {
             assert_eq!(surplus(&before[id]), surplus(&now[id]), "node {id} has applied a write set twice");
         }
         println!(
             "{topology}: as planned {took:?} after the command, {} writes acknowledged so far",
-            ledger.acked_len()
+            history.acked_len()
         );
     }
     cluster.stop();

@@ -8,9 +8,9 @@ use polyarch_client::{Client, StatusView, Topology};
 use crate::support::Cluster;
 
 /// The polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a status request.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a node that should be running may fail to respond.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
@@ -25,7 +25,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(crate) fn of(cluster: &Cluster, server_ids: &[u32]) -> Self {
-        let client = |id: &u32| (*id, cluster.client_of(*id).with_timeout(ANSWER_MAX));
+        let client = |id: &u32| (*id, cluster.client_of(*id).with_timeout(RESPONSE_TIMEOUT));
         Self { clients: server_ids.iter().map(client).collect() }
     }
 
@@ -52,7 +52,7 @@ impl Watch {
                 return statuses.clone();
             }
             assert!(Instant::now() < deadline, "waited {within:?} for {what}: {statuses:#?}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -75,7 +75,7 @@ fn write(script: &mut Script<'_>) -> Written {
         match script.below(8) {
             0 => synced = segment.end(),
             1 => synced = LogPosition { segment: script.any_number(), offset: script.any_number() },
-            2 => segment.rubbish(script.chunk(60)),
+            2 => segment.garbage(script.chunk(60)),
             3 => {
                 let number = segment.end().segment;
                 let number = if script.one_in(8) { script.any_number() } else { number.wrapping_add(1) };
@@ -173,7 +173,7 @@ fn log(disk: &SimulatedDisk, known_synced: Option<LogPosition>, heads: &ChainHea
     assert!(frames.iter().all(is_salvaged), "a salvage finds each frame");
     let again = self::opened(disk, Some(end)).expect("it opens again");
     assert_eq!(again, (frames.clone(), end));
-    goes_on(disk, frames, end, heads);
+    check_append(disk, frames, end, heads);
 }
 
 /// The frames that an inspection finds.
@@ -214,7 +214,7 @@ fn replayed(log: &Log<SimulatedDisk>) -> Result<Frames, String> {
 }
 
 /// Checks that the log accepts an append, and still has it after a power cut.
-fn goes_on(disk: &SimulatedDisk, mut frames: Frames, end: LogPosition, heads: &ChainHeads) {
+fn check_append(disk: &SimulatedDisk, mut frames: Frames, end: LogPosition, heads: &ChainHeads) {
     let (mut log, _) = Log::open(disk.clone(), small_log(), Some(end)).expect("it opened before");
     let next = Bytes::from_static(b"what is next");
     let Ok(end) = log.append(&next, heads) else { return };

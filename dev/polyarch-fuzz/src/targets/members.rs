@@ -30,7 +30,7 @@ use super::logs::{MemoryStore, check_digest, small_store};
 use crate::script::{Script, WALL_MS};
 
 const CLUSTER: ClusterId = ClusterId(9);
-const BLOWS_MAX: usize = 60;
+const ACTIONS_MAX: usize = 60;
 /// The number of feed steps after each action.
 const FEED_STEPS: usize = 50;
 /// The maximum number of messages that these few actions may cause.
@@ -47,15 +47,15 @@ const TIMEOUT_MS: u32 = 1_000;
 pub fn hostile_members(data: &[u8]) {
     let mut script = Script::new(data);
     let mut node = Node::founded();
-    for _ in 0..BLOWS_MAX {
+    for _ in 0..ACTIONS_MAX {
         if script.is_at_end() {
             break;
         }
-        node.struck(&mut script);
+        node.perform_action(&mut script);
         node.settle();
         node.serve();
     }
-    node.outlives();
+    node.check_survival();
 }
 
 /// The configuration of the replica.
@@ -113,7 +113,7 @@ impl Node {
         node
     }
 
-    fn struck(&mut self, script: &mut Script<'_>) {
+    fn perform_action(&mut self, script: &mut Script<'_>) {
         let link = script.pick(&self.links.keys().copied().collect::<Vec<_>>());
         match (script.below(16), link) {
             (0, _) | (_, None) => self.link_up(script),
@@ -123,7 +123,7 @@ impl Node {
             (5, Some(link)) => self.claims(link, script),
             (6 | 7, Some(link)) => self.fed(link, script),
             (8, Some(link)) => self.fed_bytes(link, &[b"F\x01", script.chunk(100)].concat()),
-            (9, Some(link)) => self.decree(link, script),
+            (9, Some(link)) => self.feed_system_record(link, script),
             (10, Some(link)) => self.requested(link, script.chunk(60)),
             (11, _) => self.writes(script),
             (12, _) => self.changes_member(script),
@@ -310,7 +310,7 @@ impl Node {
     }
 
     /// Sends a record of the system keyspace in the next write set.
-    fn decree(&mut self, link: LinkId, script: &mut Script<'_>) {
+    fn feed_system_record(&mut self, link: LinkId, script: &mut Script<'_>) {
         let mut write_set = self.next(script);
         let value = Bytes::from([b"S\x01", script.chunk(40)].concat());
         let key = match SystemRecord::decode(&value) {
@@ -437,7 +437,7 @@ impl Node {
         self.handle(Input::SnapshotSent { link, begins: asked.is_ok() });
     }
 
-    fn outlives(mut self) {
+    fn check_survival(mut self) {
         self.settle();
         // Let the temporary effects of duplicate server ids and removals expire.
         self.run_ms(20_000);

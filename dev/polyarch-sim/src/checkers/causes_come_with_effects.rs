@@ -10,7 +10,7 @@ use crate::invariants::{Checked, Violation};
 /// The checker's name.
 pub const NAME: &str = "causes_come_with_effects";
 
-pub(super) fn judge(facts: &Facts<'_>) -> Checked {
+pub(super) fn check(facts: &Facts<'_>) -> Checked {
     match facts.missing(Through::Effect).next() {
         None => Ok(()),
         Some((look, writer)) => {

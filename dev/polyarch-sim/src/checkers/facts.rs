@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{Hlc, Origin};
 
-use super::Testimony;
+use super::CheckerInput;
 use crate::client_history::{Answer, Asked, Change, ClientHistory, Key, Moment, Operation, Over, Value};
 
 /// The clients' history, and what follows from it.
@@ -26,7 +26,7 @@ pub(super) struct Facts<'a> {
     stamps: BTreeMap<usize, (Hlc, Origin)>,
     times: Vec<Times>,
     pasts: Vec<Past>,
-    looks: Vec<Look<'a>>,
+    looks: Vec<Observation<'a>>,
     /// What every node has in the end.
     end: Past,
     missing: Vec<Missing>,
@@ -34,7 +34,7 @@ pub(super) struct Facts<'a> {
 }
 
 /// A node's response for one key.
-pub(super) struct Look<'a> {
+pub(super) struct Observation<'a> {
     pub(super) key: &'a Key,
     pub(super) node: u32,
     /// The request, or `None` for the final read.
@@ -102,8 +102,8 @@ impl Past {
 /// Deriving the facts.
 impl<'a> Facts<'a> {
     /// Derives the facts. Every value in the input must have a writer.
-    pub(super) fn of(testimony: &'a Testimony<'a>) -> Self {
-        let history = testimony.history;
+    pub(super) fn of(input: &'a CheckerInput<'a>) -> Self {
+        let history = input.history;
         let len = history.operations().len();
         let mut facts = Self {
             history,
@@ -116,11 +116,11 @@ impl<'a> Facts<'a> {
             looks: Vec::new(),
             end: Past::default(),
             missing: Vec::new(),
-            clocks_agree: testimony.clocks_agree,
+            clocks_agree: input.clocks_agree,
         };
         facts.note_changes();
         let sessions = facts.follow_sessions();
-        facts.follow_to_the_end(testimony, &sessions);
+        facts.follow_to_the_end(input, &sessions);
         facts.missing = facts.look_for_all();
         facts
     }
@@ -149,14 +149,14 @@ impl<'a> Facts<'a> {
         for (at, moment) in self.history.moments().iter().enumerate() {
             match *moment {
                 Moment::BeginsSession(client) => _ = sessions.remove(&client),
-                Moment::Asks(number) => {
+                Moment::Sends(number) => {
                     self.times[number].asked = at;
                     let operation = self.operation(number);
                     if let Some(seen) = sessions.get(&operation.client).filter(|_| operation.has_token) {
                         self.pasts[number] = seen.clone();
                     }
                 }
-                Moment::Hears(number) => {
+                Moment::Receives(number) => {
                     self.times[number].heard = at;
                     self.hear(number, at);
                     let operation = self.operation(number);
@@ -175,7 +175,7 @@ impl<'a> Facts<'a> {
     fn hear(&mut self, number: usize, heard_at: usize) {
         let operation = self.operation(number);
         let (node, asked) = (operation.node, Some(number));
-        let look = |key, shown| Look { key, node, asked, shown, counted: None, heard_at };
+        let look = |key, shown| Observation { key, node, asked, shown, counted: None, heard_at };
         match (&operation.asked, &operation.answer) {
             (Asked::Get(key), Answer::Shown(values)) => {
                 let shown = self.note_values(values);
@@ -185,7 +185,7 @@ impl<'a> Facts<'a> {
                 self.looks.push(look(key, shown));
             }
             (Asked::Get(key), Answer::Counted(number)) => {
-                self.looks.push(Look { counted: Some(*number), ..look(key, Vec::new()) });
+                self.looks.push(Observation { counted: Some(*number), ..look(key, Vec::new()) });
             }
             (Asked::Write(changes), Answer::Written(None)) => {
                 // There was nothing to delete.
@@ -217,28 +217,35 @@ impl<'a> Facts<'a> {
 
     /// Computes what all nodes must have at the end: the acknowledged writes that no fault destroyed, and everything
     /// that the served sessions have seen.
-    fn follow_to_the_end(&mut self, testimony: &'a Testimony<'a>, sessions: &BTreeMap<usize, Past>) {
+    fn follow_to_the_end(&mut self, input: &'a CheckerInput<'a>, sessions: &BTreeMap<usize, Past>) {
         let mut end = Past::default();
         for (number, operation) in self.history.operations().iter().enumerate() {
             if let Answer::Written(Some((dot, _))) = &operation.answer
-                && !testimony.destroyed.contains(dot)
+                && !input.destroyed.contains(dot)
             {
                 self.join_writers(&mut end, &[number]);
             }
         }
-        let is_served = |client: &usize| testimony.sessions.get(client).is_some_and(BTreeSet::is_empty);
+        let is_served = |client: &usize| input.sessions.get(client).is_some_and(BTreeSet::is_empty);
         sessions.iter().filter(|(client, _)| is_served(client)).for_each(|(_, seen)| end.join(seen));
         // All nodes return the same, so one is enough.
-        for last in testimony.ends.iter().take(1) {
+        for last in input.ends.iter().take(1) {
             for (key, values) in &last.shown {
                 let shown = self.note_values(values);
                 self.join_writers(&mut end, &shown);
                 let (node, heard_at) = (last.node, usize::MAX);
-                self.looks.push(Look { key, node, asked: None, shown, counted: None, heard_at });
+                self.looks.push(Observation { key, node, asked: None, shown, counted: None, heard_at });
             }
             for (key, number) in &last.counted {
                 let (node, counted) = (last.node, Some(*number));
-                self.looks.push(Look { key, node, asked: None, shown: Vec::new(), counted, heard_at: usize::MAX });
+                self.looks.push(Observation {
+                    key,
+                    node,
+                    asked: None,
+                    shown: Vec::new(),
+                    counted,
+                    heard_at: usize::MAX,
+                });
             }
         }
         self.end = end;
@@ -266,11 +273,12 @@ impl<'a> Facts<'a> {
     }
 
     /// The evidence that the node had a value when it returned a key.
-    fn through(&self, look: &Look<'_>, writer: usize) -> Through {
+    fn through(&self, look: &Observation<'_>, writer: usize) -> Through {
         let Some(asked) = look.asked else { return Through::End };
         let client = self.operation(asked).client;
-        let earlier = self.looks.iter().filter(|earlier| self.goes_on_from(look, earlier));
-        let is_own = |earlier: &&Look<'_>| earlier.asked.is_some_and(|asked| self.operation(asked).client == client);
+        let earlier = self.looks.iter().filter(|earlier| self.includes_response(look, earlier));
+        let is_own =
+            |earlier: &&Observation<'_>| earlier.asked.is_some_and(|asked| self.operation(asked).client == client);
         let mut seen = earlier.filter(is_own).filter(|earlier| earlier.shown.contains(&writer)).map(|look| look.key);
         match self.operation(writer).client == client || seen.clone().any(|key| key == look.key) {
             true => Through::Session,
@@ -282,7 +290,7 @@ impl<'a> Facts<'a> {
     /// The values of a key that a node may have had and need not return: those that a chain of possible replacements
     /// connects to a delete or to a returned value. The search follows the chains backwards, and visits each change
     /// once.
-    fn may_be_gone(&self, look: &Look<'_>) -> Past {
+    fn may_be_gone(&self, look: &Observation<'_>) -> Past {
         let is_last = |by: usize, change: &Change| change.put.is_none() || look.shown.contains(&by);
         let mut rest = self.changes(look.key).to_vec();
         rest.retain(|(by, _)| self.was_asked_before(*by, look));
@@ -342,28 +350,28 @@ impl<'a> Facts<'a> {
     }
 
     /// All responses for keys in order, followed by the final reads.
-    pub(super) fn looks(&self) -> &[Look<'a>] {
+    pub(super) fn looks(&self) -> &[Observation<'a>] {
         &self.looks
     }
 
     /// The values that should have been returned and were not, for one kind of evidence.
-    pub(super) fn missing(&self, through: Through) -> impl Iterator<Item = (&Look<'a>, usize)> {
+    pub(super) fn missing(&self, through: Through) -> impl Iterator<Item = (&Observation<'a>, usize)> {
         let missing = self.missing.iter().filter(move |missing| missing.through == through);
         missing.map(|missing| (&self.looks[missing.look], missing.writer))
     }
 
     /// The past of a response.
-    pub(super) fn past(&self, look: &Look<'_>) -> &Past {
+    pub(super) fn past(&self, look: &Observation<'_>) -> &Past {
         look.asked.map_or(&self.end, |asked| &self.pasts[asked])
     }
 
     /// Whether the past of a response includes an earlier response.
-    pub(super) fn goes_on_from(&self, look: &Look<'_>, earlier: &Look<'_>) -> bool {
+    pub(super) fn includes_response(&self, look: &Observation<'_>, earlier: &Observation<'_>) -> bool {
         earlier.asked.is_some_and(|asked| self.past(look).has(asked))
     }
 
     /// Whether a request was sent before a response arrived.
-    pub(super) fn was_asked_before(&self, number: usize, look: &Look<'_>) -> bool {
+    pub(super) fn was_asked_before(&self, number: usize, look: &Observation<'_>) -> bool {
         self.times[number].asked < look.heard_at
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Facts, Look};
+use super::facts::{Facts, Observation};
 use super::place;
 use crate::client_history::Key;
 use crate::invariants::{Checked, Violation};
@@ -13,8 +13,8 @@ use crate::invariants::{Checked, Violation};
 /// The checker's name.
 pub const NAME: &str = "gone_stays_gone";
 
-pub(super) fn judge(facts: &Facts<'_>) -> Checked {
-    let mut of_keys: BTreeMap<&Key, Vec<&Look<'_>>> = BTreeMap::new();
+pub(super) fn check(facts: &Facts<'_>) -> Checked {
+    let mut of_keys: BTreeMap<&Key, Vec<&Observation<'_>>> = BTreeMap::new();
     for look in facts.looks().iter().filter(|look| !look.key.is_lww()) {
         of_keys.entry(look.key).or_default().push(look);
     }
@@ -30,14 +30,14 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
 }
 
 /// Why a returned value should be gone, if it should. `looks` has all responses for this key.
-fn why_gone(facts: &Facts<'_>, looks: &[&Look<'_>], look: &Look<'_>, writer: usize) -> Option<String> {
+fn why_gone(facts: &Facts<'_>, looks: &[&Observation<'_>], look: &Observation<'_>, writer: usize) -> Option<String> {
     let past = facts.past(look);
     let replaces = |(by, change): &&(usize, &_)| past.has(*by) && facts.surely_replaces(*by, change, writer);
     if let Some((by, _)) = facts.changes(look.key).iter().find(replaces) {
         return Some(format!("which request {by} had replaced: {}", facts.words(*by, look.key)));
     }
-    let was_gone = |earlier: &&&Look<'_>| {
-        facts.goes_on_from(look, earlier) && facts.past(earlier).has(writer) && !earlier.shown.contains(&writer)
+    let was_gone = |earlier: &&&Observation<'_>| {
+        facts.includes_response(look, earlier) && facts.past(earlier).has(writer) && !earlier.shown.contains(&writer)
     };
     let earlier = looks.iter().find(was_gone)?;
     Some(format!("which was gone before: {} not that", place(earlier)))

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 
 use polyarch_crdt::Dot;
 
-use super::Testimony;
+use super::CheckerInput;
 use crate::client_history::{Answer, Asked, Key, Value};
 use crate::invariants::{Checked, Violation};
 
 /// The checker's name.
 pub const NAME: &str = "gtid_names_one_write";
 
-pub(super) fn judge(testimony: &Testimony<'_>) -> Checked {
-    let operations = testimony.history.operations();
+pub(super) fn check(input: &CheckerInput<'_>) -> Checked {
+    let operations = input.history.operations();
     let mut named = BTreeMap::<Dot, usize>::new();
     let mut wrote = BTreeMap::<(&Key, &str), usize>::new();
     for (number, operation) in operations.iter().enumerate().filter(|(_, o)| o.answer != Answer::Refused) {
@@ -35,7 +35,7 @@ pub(super) fn judge(testimony: &Testimony<'_>) -> Checked {
             values.iter().try_for_each(|value| look(operation.node, key, value))?;
         }
     }
-    let ends = testimony.ends.iter().flat_map(|end| end.shown.iter().map(|(key, values)| (end.node, key, values)));
+    let ends = input.ends.iter().flat_map(|end| end.shown.iter().map(|(key, values)| (end.node, key, values)));
     ends.into_iter().try_for_each(|(node, key, values)| values.iter().try_for_each(|value| look(node, key, value)))
 }
 

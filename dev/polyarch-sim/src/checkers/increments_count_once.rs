@@ -4,14 +4,14 @@
 //!
 //! Source: the counter test of Jepsen.
 
-use super::facts::{Facts, Look};
+use super::facts::{Facts, Observation};
 use super::place;
 use crate::invariants::{Checked, Violation};
 
 /// The checker's name.
 pub const NAME: &str = "increments_count_once";
 
-pub(super) fn judge(facts: &Facts<'_>) -> Checked {
+pub(super) fn check(facts: &Facts<'_>) -> Checked {
     for look in facts.looks() {
         let why = look.counted.and_then(|number| why_not(facts, look, number));
         if let Some(why) = why {
@@ -22,14 +22,15 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
 }
 
 /// Why a counter cannot have this value.
-fn why_not(facts: &Facts<'_>, look: &Look<'_>, number: i128) -> Option<String> {
+fn why_not(facts: &Facts<'_>, look: &Observation<'_>, number: i128) -> Option<String> {
     let (past, increments) = (facts.past(look), facts.increments(look.key));
     let least = increments.iter().filter(|by| past.has(**by)).count() as i128;
     let most = increments.iter().filter(|by| facts.was_asked_before(**by, look)).count() as i128;
     if !(least..=most).contains(&number) {
         return Some(format!("{number}, and from {least} to {most} increments can be there"));
     }
-    let earlier = facts.looks().iter().filter(|earlier| earlier.key == look.key && facts.goes_on_from(look, earlier));
+    let earlier =
+        facts.looks().iter().filter(|earlier| earlier.key == look.key && facts.includes_response(look, earlier));
     let counts = earlier.filter_map(|earlier| {
         let came_since = |by: &&usize| past.has(**by) && !facts.was_asked_before(**by, earlier);
         Some((earlier.counted?, increments.iter().filter(came_since).count() as i128))

@@ -3,7 +3,7 @@
 //! the node had seen, and is absent only after a delete. If no delete is possible, the greatest write is returned at
 //! the end.
 
-use super::facts::{Facts, Look};
+use super::facts::{Facts, Observation};
 use super::place;
 use crate::client_history::{Answer, Key, Over};
 use crate::invariants::{Checked, Violation};
@@ -11,7 +11,7 @@ use crate::invariants::{Checked, Violation};
 /// The checker's name.
 pub const NAME: &str = "last_write_is_last";
 
-pub(super) fn judge(facts: &Facts<'_>) -> Checked {
+pub(super) fn check(facts: &Facts<'_>) -> Checked {
     for look in facts.looks().iter().filter(|look| look.key.is_lww()) {
         let why = match look.shown.first() {
             Some(shown) => why_not(facts, look, *shown),
@@ -25,7 +25,7 @@ pub(super) fn judge(facts: &Facts<'_>) -> Checked {
 }
 
 /// Why a returned value cannot be the last write.
-fn why_not(facts: &Facts<'_>, look: &Look<'_>, shown: usize) -> Option<String> {
+fn why_not(facts: &Facts<'_>, look: &Observation<'_>, shown: usize) -> Option<String> {
     let words = |writer: usize| facts.words(writer, look.key);
     let past = facts.past(look);
     let mut known = facts.changes(look.key).iter().filter(|(by, _)| past.has(*by));
@@ -54,7 +54,7 @@ fn stamps_went_back(facts: &Facts<'_>, key: &Key) -> bool {
 }
 
 /// Why the key cannot be absent.
-fn why_not_nothing(facts: &Facts<'_>, look: &Look<'_>) -> Option<String> {
+fn why_not_nothing(facts: &Facts<'_>, look: &Observation<'_>) -> Option<String> {
     let past = facts.past(look);
     let mut put = facts.changes(look.key).iter().filter(|(by, change)| past.has(*by) && change.put.is_some());
     let (writer, _) = put.find(|(writer, _)| !may_be_deleted(facts, look, Some(*writer)))?;
@@ -62,7 +62,7 @@ fn why_not_nothing(facts: &Facts<'_>, look: &Look<'_>) -> Option<String> {
 }
 
 /// Whether a request may have deleted a key. With `value`, only deletes that did not precede that value count.
-fn may_be_deleted(facts: &Facts<'_>, look: &Look<'_>, value: Option<usize>) -> bool {
+fn may_be_deleted(facts: &Facts<'_>, look: &Observation<'_>, value: Option<usize>) -> bool {
     let mut deletes = facts.changes(look.key).iter().filter(|(_, change)| change.put.is_none());
     deletes
         .any(|(by, _)| facts.was_asked_before(*by, look) && !value.is_some_and(|writer| facts.came_before(*by, writer)))

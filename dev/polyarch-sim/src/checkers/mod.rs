@@ -27,10 +27,10 @@ use polyarch_crdt::Dot;
 
 use crate::client_history::{ClientHistory, Key, Value};
 use crate::invariants::Checked;
-use facts::{Facts, Look};
+use facts::{Facts, Observation};
 
 /// The names of all checkers.
-pub const JUDGES: [&str; 10] = [
+pub const CHECKERS: [&str; 10] = [
     acked_adds_are_everywhere::NAME,
     batches_are_whole::NAME,
     causes_come_with_effects::NAME,
@@ -44,7 +44,7 @@ pub const JUDGES: [&str; 10] = [
 ];
 
 /// The input of the checkers.
-pub struct Testimony<'a> {
+pub struct CheckerInput<'a> {
     /// The clients' requests and responses.
     pub history: &'a ClientHistory,
     /// The final contents of each node.
@@ -72,22 +72,22 @@ pub struct End {
 ///
 /// # Errors
 /// If a checker finds a violated promise.
-pub fn judge(testimony: &Testimony<'_>) -> Checked {
-    gtid_names_one_write::judge(testimony)?;
-    nodes_answer_alike::judge(testimony)?;
-    let facts = Facts::of(testimony);
-    sessions_keep_what_they_saw::judge(&facts, testimony)?;
-    batches_are_whole::judge(&facts)?;
-    causes_come_with_effects::judge(&facts)?;
-    gone_stays_gone::judge(&facts)?;
-    last_write_is_last::judge(&facts)?;
-    increments_count_once::judge(&facts)?;
-    acked_adds_are_everywhere::judge(&facts)?;
-    values_go_with_who_saw_them::judge(&facts)
+pub fn check(input: &CheckerInput<'_>) -> Checked {
+    gtid_names_one_write::check(input)?;
+    nodes_answer_alike::check(input)?;
+    let facts = Facts::of(input);
+    sessions_keep_what_they_saw::check(&facts, input)?;
+    batches_are_whole::check(&facts)?;
+    causes_come_with_effects::check(&facts)?;
+    gone_stays_gone::check(&facts)?;
+    last_write_is_last::check(&facts)?;
+    increments_count_once::check(&facts)?;
+    acked_adds_are_everywhere::check(&facts)?;
+    values_go_with_who_saw_them::check(&facts)
 }
 
 /// The start of a violation's message, which identifies the node, the request and the key.
-fn place(look: &Look<'_>) -> String {
+fn place(look: &Observation<'_>) -> String {
     match look.asked {
         Some(asked) => format!("node {}, asked by request {asked} for {}, shows", look.node, look.key),
         None => format!("node {}, asked in the end for {}, shows", look.node, look.key),

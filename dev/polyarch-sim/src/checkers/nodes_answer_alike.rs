@@ -1,14 +1,14 @@
 //! Promises 5 and 6: nodes that can reach each other converge, and equal applied-sets imply equal contents. At the end,
 //! all nodes return the same for every key.
 
-use super::Testimony;
+use super::CheckerInput;
 use crate::invariants::{Checked, Violation};
 
 /// The checker's name.
 pub const NAME: &str = "nodes_answer_alike";
 
-pub(super) fn judge(testimony: &Testimony<'_>) -> Checked {
-    for pair in testimony.ends.windows(2) {
+pub(super) fn check(input: &CheckerInput<'_>) -> Checked {
+    for pair in input.ends.windows(2) {
         if pair[0].counted != pair[1].counted {
             let what = format!("in the end nodes show counters as {:?} and as {:?}", pair[0].counted, pair[1].counted);
             return Err(Violation::new(NAME, what));

@@ -16,8 +16,8 @@ impl Story {
     fn ask(&mut self, client: usize, asked: Asked, answer: Answer) -> usize {
         let at_us = self.history.moments().len() as u64 * 1_000;
         let operation = Operation { client, at_us, node: 1, has_token: true, asked, answer: Answer::Unknown };
-        let number = self.history.asks(operation);
-        self.history.hears(number, answer, true);
+        let number = self.history.record_request(operation);
+        self.history.record_response(number, answer, true);
         number
     }
 
@@ -47,14 +47,14 @@ impl Story {
             shown: shown.iter().map(|(key, values)| ((*key).clone(), self.values_of(values))).collect(),
             counted: BTreeMap::new(),
         };
-        let testimony = Testimony {
+        let input = CheckerInput {
             history: &self.history,
             ends: ends.iter().enumerate().map(end).collect(),
             sessions: BTreeMap::new(),
             destroyed: BTreeSet::new(),
             clocks_agree: true,
         };
-        judge(&testimony).err().map(|violation| violation.invariant)
+        check(&input).err().map(|violation| violation.invariant)
     }
 
     fn end(&self, shown: &[(&Key, &[usize])]) -> Option<&'static str> {
@@ -152,14 +152,14 @@ fn a_counter_counts_each_increment_once() {
             shown: BTreeMap::new(),
             counted: BTreeMap::from([(key.clone(), number)]),
         };
-        let testimony = Testimony {
+        let input = CheckerInput {
             history: &story.history,
             ends: (1..).zip(ends).map(end).collect(),
             sessions: BTreeMap::new(),
             destroyed: BTreeSet::new(),
             clocks_agree: true,
         };
-        judge(&testimony).err().map(|violation| violation.invariant)
+        check(&input).err().map(|violation| violation.invariant)
     };
     assert_eq!([told(1, [2, 2]), told(1, [3, 3]), told(2, [3, 3])], [None; 3]);
     for (read, end) in [(0, 2), (3, 3), (1, 1), (1, 4), (2, 2)] {

@@ -11,7 +11,7 @@ use crate::invariants::{Checked, Violation};
 /// The checker's name.
 pub const NAME: &str = "values_go_with_who_saw_them";
 
-pub(super) fn judge(facts: &Facts<'_>) -> Checked {
+pub(super) fn check(facts: &Facts<'_>) -> Checked {
     match facts.missing(Through::End).find(|(look, _)| !is_only_added_to(facts, look.key)) {
         None => Ok(()),
         Some((look, writer)) => {

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use polyarch_sim::Sink;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::case::{Case, CaseFile};
-use polyarch_sim::run::{run_case, take_panics};
-use polyarch_sim::shrink::{self, Shrunken};
+use polyarch_sim::run::{capture_panics, run_case};
+use polyarch_sim::shrink::{self, ShrunkCase};
 
 use super::outside;
 
@@ -29,7 +29,7 @@ pub(crate) fn replay(which: &str, trace: bool, bug: Option<Bug>) -> ExitCode {
     let script = shrink::tell(&case, &run);
     if let Some(file) = file {
         println!("{script}");
-        if !file.tells(&script) {
+        if !file.matches_script(&script) {
             println!("This is not what happened when the case was written, at {}:\n{}", file.commit, file.script);
         }
     } else if !trace {
@@ -49,7 +49,7 @@ pub(crate) fn replay(which: &str, trace: bool, bug: Option<Bug>) -> ExitCode {
 
 /// Shrinks a failing seed and writes the resulting case.
 pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<PathBuf>) -> ExitCode {
-    take_panics();
+    capture_panics();
     let Some(shrunken) = shrink_within(seed, bug, Duration::from_secs(seconds)) else {
         println!("seed {seed} passes");
         return ExitCode::SUCCESS;
@@ -66,13 +66,13 @@ pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<Path
 }
 
 /// Shrinks a seed within a time limit. Returns `None` if the seed passes.
-pub(crate) fn shrink_within(seed: u64, bug: Option<Bug>, time: Duration) -> Option<Shrunken> {
+pub(crate) fn shrink_within(seed: u64, bug: Option<Bug>, time: Duration) -> Option<ShrunkCase> {
     let begun = Instant::now();
     shrink::shrink(&Case::of_seed(seed, bug), bug, &|_| begun.elapsed() < time)
 }
 
 /// Describes the result of shrinking and the remaining events.
-pub(crate) fn told(shrunken: &Shrunken) -> String {
+pub(crate) fn told(shrunken: &ShrunkCase) -> String {
     let (before, after) = (shrunken.before, shrunken.after);
     format!(
         "{} nodes, {} faults and {} steps of clients before; {} nodes, {} faults and {} steps after {} runs:\n\n{}\n",
@@ -88,7 +88,7 @@ pub(crate) fn told(shrunken: &Shrunken) -> String {
 }
 
 /// Writes a case to a file.
-pub(crate) fn keep(shrunken: &Shrunken, path: &Path) -> Result<(), String> {
+pub(crate) fn keep(shrunken: &ShrunkCase, path: &Path) -> Result<(), String> {
     let file = CaseFile {
         invariant: shrunken.violation.invariant.to_owned(),
         what: shrunken.violation.what.clone(),
@@ -105,7 +105,7 @@ pub(crate) fn regressions() -> PathBuf {
 }
 
 /// A file name that identifies the bug or the violated invariant.
-pub(crate) fn name(shrunken: &Shrunken) -> String {
+pub(crate) fn name(shrunken: &ShrunkCase) -> String {
     let (case, invariant) = (&shrunken.case, shrunken.violation.invariant);
     match &case.bug {
         Some(bug) => format!("{bug}.toml"),

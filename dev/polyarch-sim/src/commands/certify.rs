@@ -10,7 +10,7 @@ use polyarch_sim::Sink;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::certified::{self, BUGS, Counts};
 use polyarch_sim::invariants::{Violation, replays_exactly};
-use polyarch_sim::run::take_panics;
+use polyarch_sim::run::capture_panics;
 
 use super::{clear_progress, processors, show_progress};
 
@@ -58,7 +58,7 @@ pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
         return replay(seed, arguments.bug);
     }
     // A panic is reported as the failure of its seed.
-    take_panics();
+    capture_panics();
     let begun = Instant::now();
     let totals =
         Mutex::new(Totals { remaining: arguments.seeds.clone(), done: 0, failed: 0, counts: Counts::default() });

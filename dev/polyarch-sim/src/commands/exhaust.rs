@@ -6,7 +6,7 @@ use std::time::Instant;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::exhaustive::{Order, Scope, Search};
-use polyarch_sim::run::take_panics;
+use polyarch_sim::run::capture_panics;
 
 use super::processors;
 use crate::parse_bug;
@@ -49,7 +49,7 @@ pub(crate) struct ExhaustArguments {
 pub(crate) fn exhaust(arguments: &ExhaustArguments) -> ExitCode {
     if arguments.bug.is_some() {
         // A panic is one way to detect the bug, and is included in the report.
-        take_panics();
+        capture_panics();
     }
     let begun = Instant::now();
     let search = arguments.search();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use polyarch_sim::bugs::Bug;
-use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
+use polyarch_sim::run::{Plan, TWICE_EACH, Totals, capture_panics};
 use polyarch_sim::run_history::{self, Entry};
 use polyarch_sim::{coordination, ownership, redis};
 
@@ -61,7 +61,7 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
     let time = asked.minutes.map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0));
     if asked.shrink_seconds > 0 {
         // Each panic becomes a case, which has its message.
-        take_panics();
+        capture_panics();
     }
     let plan = Plan {
         seeds: seeds.clone(),
@@ -69,8 +69,8 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
         bug: asked.bug,
         failures_max: asked.failures,
         twice_each: TWICE_EACH,
-        goes_on: &|| time.is_none_or(|time| begun.elapsed() < time),
-        progress: &|totals| show_progress(totals.count(), &|| progress_in_words(totals, &seeds, begun, time)),
+        should_continue: &|| time.is_none_or(|time| begun.elapsed() < time),
+        progress: &|totals| show_progress(totals.count(), &|| describe_progress(totals, &seeds, begun, time)),
     };
     let totals = plan.run();
     clear_progress();
@@ -109,7 +109,7 @@ fn seeds_of(asked: &Seeds) -> Range<u64> {
     seeds
 }
 
-fn progress_in_words(totals: &Totals, seeds: &Range<u64>, begun: Instant, time: Option<Duration>) -> String {
+fn describe_progress(totals: &Totals, seeds: &Range<u64>, begun: Instant, time: Option<Duration>) -> String {
     let seconds = begun.elapsed().as_secs_f64();
     let (done, failed) = (totals.count(), totals.failures.len());
     let of = match time {

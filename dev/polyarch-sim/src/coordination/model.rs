@@ -91,7 +91,7 @@ impl Model {
             (quiesce.keyspace.is_none() || quiesce.keyspace == keyspace)
                 && quiesce.until_ms > clock_ms
                 && seen.includes(*gtid)
-                && history.graves.check(0, seen, &FieldKey::system(&quiesce_key(*gtid)), *gtid).is_ok()
+                && history.supersessions.check(0, seen, &FieldKey::system(&quiesce_key(*gtid)), *gtid).is_ok()
         })
     }
 }

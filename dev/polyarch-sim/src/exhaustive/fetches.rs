@@ -107,7 +107,7 @@ impl Machine<'_> {
     pub(super) fn merge(&mut self, to: usize) -> Checked {
         let (from, receiver, end) = match std::mem::replace(&mut self.fetches[to], Fetch::No) {
             Fetch::Walking(mut walking) => {
-                let (from, end) = (walking.from, self.truth.nodes[walking.from].durable);
+                let (from, end) = (walking.from, self.model.nodes[walking.from].durable);
                 while let Some(frame) = self.walk(&mut walking)? {
                     push(to, &mut walking.receiver, &frame)?;
                 }
@@ -141,7 +141,7 @@ impl Machine<'_> {
         let adopted = process.replica.storage_mut().store.adopt(*joined, &frontier);
         let adopted = adopted.map_err(|error| violation(names::JOINED, to, error))?;
         process.replica.adopt(adopted, now).map_err(|error| violation(names::JOINED, to, error))?;
-        let held = &mut self.truth.nodes[to];
+        let held = &mut self.model.nodes[to];
         held.staged |= end;
         held.durable |= end;
         let process = self.process(to);

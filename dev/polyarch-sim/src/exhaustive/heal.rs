@@ -26,7 +26,7 @@ impl Machine<'_> {
         for at in 0..NODES {
             self.look(at)?;
         }
-        self.truth.check_healed()
+        self.model.check_healed()
     }
 
     /// Completes the snapshots in progress, so that an ordering need not end with those events.

@@ -19,7 +19,7 @@ use polyarch_store::StoreConfig;
 
 use super::event::{Context, Ending, Event, Feeding};
 use super::fetches::Fetch;
-use super::model::{Meant, Truth, Writes, names, violation};
+use super::model::{Meant, Model, Writes, names, violation};
 use super::order::Order;
 use super::start::Start;
 use super::{KEYS_MAX, NODES};
@@ -50,7 +50,7 @@ pub(super) struct Machine<'a> {
     pub(super) fetches: [Fetch; NODES],
     /// The contents of a complete snapshot file that an ended process left.
     pub(super) left: [Option<(usize, Writes)>; NODES],
-    pub(super) truth: Truth,
+    pub(super) model: Model,
     /// The current and the previous read of each key on each node.
     shown: [[[Shown; 2]; KEYS_MAX]; NODES],
     /// The intended effect of the write in progress.
@@ -73,7 +73,7 @@ impl<'a> Machine<'a> {
             links: 0,
             fetches: std::array::from_fn(|_| Fetch::No),
             left: [None; NODES],
-            truth: Truth::default(),
+            model: Model::default(),
             shown: Default::default(),
             meant: None,
             values: [0; NODES],
@@ -82,7 +82,7 @@ impl<'a> Machine<'a> {
         };
         for (bytes, meant) in &start.first {
             let write_set = WriteSet::decode(bytes).expect("a node has it in its log");
-            machine.truth.begin_with(write_set.dot, write_set.hlc, bytes.clone(), meant.clone());
+            machine.model.begin_with(write_set.dot, write_set.hlc, bytes.clone(), meant.clone());
         }
         for at in 0..NODES {
             machine.boot(at)?;
@@ -166,14 +166,14 @@ impl<'a> Machine<'a> {
             let write_set = WriteSet::decode(&bytes).map_err(|error| violation(names::PAYLOADS, at, error))?;
             let is_own = write_set.dot.origin.server_id == at as u32 + 1;
             let meant = self.meant.take_if(|_| is_own);
-            self.truth.appended(at, write_set.dot, write_set.hlc, &bytes, meant)?;
+            self.model.appended(at, write_set.dot, write_set.hlc, &bytes, meant)?;
             self.checkpoints_due[at] = 2;
         }
         Ok(())
     }
 
     pub(super) fn is_staged(&self, at: usize) -> bool {
-        self.truth.nodes[at].staged != self.truth.nodes[at].durable
+        self.model.nodes[at].staged != self.model.nodes[at].durable
     }
 
     /// Makes the staged write sets durable.
@@ -185,7 +185,7 @@ impl<'a> Machine<'a> {
         let end = process.replica.storage_mut().store.sync();
         let end = end.map_err(|error| violation(names::ACCEPTED, at, error))?;
         (process.durable_end, process.published_end) = (end, end);
-        self.truth.synced(at);
+        self.model.synced(at);
         self.handle(at, Input::Durable(end))
     }
 
@@ -207,7 +207,7 @@ impl<'a> Machine<'a> {
         match output {
             Output::Answer(_, Ok(Response::Written(written))) => {
                 let Some(dot) = written.dot else { return Ok(()) };
-                self.truth.acknowledged(at, dot)?;
+                self.model.acknowledged(at, dot)?;
                 let token = SessionToken::from_bytes(&written.token).map_err(|e| violation(names::SESSION, at, e))?;
                 let is_seen = self.process(at).replica.durable_applied().includes_all(&token.seen);
                 match token.seen.includes(dot) && is_seen {
@@ -240,7 +240,7 @@ impl<'a> Machine<'a> {
 
     fn write(&mut self, at: usize, key: usize, puts: bool, context: Context, is_synced: bool) -> Checked {
         let names = self.context_of(at, key, context).writes;
-        let own = self.truth.live(self.truth.nodes[at].staged, key);
+        let own = self.model.live(self.model.nodes[at].staged, key);
         let supersede = match context {
             // Cover both forms, with and without a context. They are equivalent if nothing is staged.
             Context::Held if puts || self.is_staged(at) => Supersede::Held,
@@ -277,7 +277,7 @@ impl<'a> Machine<'a> {
     pub(super) fn context_of(&self, at: usize, key: usize, context: Context) -> Shown {
         match context {
             Context::Held => {
-                let writes = self.truth.live(self.truth.nodes[at].staged, key);
+                let writes = self.model.live(self.model.nodes[at].staged, key);
                 Shown { writes, context: None }
             }
             Context::Nothing => Shown::default(),
@@ -289,7 +289,7 @@ impl<'a> Machine<'a> {
     /// Links two nodes while the first receives its missing write sets. Returns whether the sender rejected a part of
     /// the subscription.
     pub(super) fn feed(&mut self, to: usize, from: usize, how: Feeding) -> Result<bool, Violation> {
-        let before = self.truth.nodes[to].staged;
+        let before = self.model.nodes[to].staged;
         self.links += 1;
         let link = LinkId(self.links);
         for (at, other) in [(to, from), (from, to)] {
@@ -313,7 +313,7 @@ impl<'a> Machine<'a> {
             self.sync(to)?;
             self.perform(to)?;
         }
-        let gained = self.truth.nodes[to].staged & !before;
+        let gained = self.model.nodes[to].staged & !before;
         match how == Feeding::One && gained.count_ones() > 1 {
             true => Err(violation(names::ONCE, to, "applied more than the one write set that came")),
             false => Ok(is_refused),
@@ -381,7 +381,7 @@ impl<'a> Machine<'a> {
 
     fn end(&mut self, at: usize, how: Ending) -> Checked {
         self.end_fetches(at);
-        let held = self.truth.nodes[at];
+        let held = self.model.nodes[at];
         if how == Ending::Killed {
             // Between the log's write and its sync.
             self.nodes[at].devices.files().stop_after(1);
@@ -401,10 +401,10 @@ impl<'a> Machine<'a> {
             Ending::SetBack => {
                 node.devices.restore(&self.start.images[at], true);
                 self.checkpoints_due[at] = 0;
-                self.truth.first
+                self.model.first
             }
         };
-        self.truth.ended(at, left);
+        self.model.ended(at, left);
         self.boot(at)?;
         self.perform(at)?;
         self.find_fetched(at)
@@ -426,7 +426,7 @@ impl<'a> Machine<'a> {
     pub(super) fn look(&mut self, at: usize) -> Checked {
         self.check_applied(at)?;
         let digest = self.process(at).replica.frontier().digest.total();
-        self.truth.check_digest(at, digest)?;
+        self.model.check_digest(at, digest)?;
         for key in 0..self.start.keys.len() {
             self.look_at_key(at, key)?;
         }
@@ -435,13 +435,13 @@ impl<'a> Machine<'a> {
 
     /// Checks that the node reports exactly the expected applied-set.
     fn check_applied(&mut self, at: usize) -> Checked {
-        let held = self.truth.nodes[at];
+        let held = self.model.nodes[at];
         let process = self.nodes[at].process.as_ref().expect("it runs");
         let staged = process.replica.frontier().heads.applied();
         let is_right = |(bit, dot): (Writes, Dot)| staged.includes(dot) == (held.staged & bit != 0);
         let first = self.start.write_sets;
-        let count = first + u64::from((held.staged & !self.truth.first).count_ones());
-        match staged.write_sets() == count && self.truth.known().map(|(bit, known)| (bit, known.dot)).all(is_right) {
+        let count = first + u64::from((held.staged & !self.model.first).count_ones());
+        match staged.write_sets() == count && self.model.known().map(|(bit, known)| (bit, known.dot)).all(is_right) {
             true => Ok(()),
             false => {
                 Err(violation(names::ACKED, at, format!("has applied {staged}, which is not what it should have")))
@@ -456,7 +456,7 @@ impl<'a> Machine<'a> {
         let record = process.reader.get(place).map_err(|error| violation(names::SHOWS, at, error))?;
         let siblings = record.siblings(&FieldPath::opaque());
         let shown: Vec<(Dot, Hlc, Bytes)> = mv(siblings).iter().map(|s| (s.dot, s.hlc, s.value.clone())).collect();
-        let writes = self.truth.check_shown(at, key, self.truth.nodes[at].durable, &shown)?;
+        let writes = self.model.check_shown(at, key, self.model.nodes[at].durable, &shown)?;
         let greatest = shown.iter().map(|(dot, hlc, _)| (*hlc, dot.origin)).max();
         let winner = lww(siblings).map(|sibling| (sibling.hlc, sibling.dot.origin));
         if winner != greatest {
@@ -474,7 +474,7 @@ impl<'a> Machine<'a> {
 
     /// The writes that are durable on `from` and missing on `to`.
     pub(super) fn lacking(&self, to: usize, from: usize) -> Writes {
-        self.truth.nodes[from].durable & !self.truth.nodes[to].staged
+        self.model.nodes[from].durable & !self.model.nodes[to].staged
     }
 }
 

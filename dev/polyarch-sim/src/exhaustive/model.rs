@@ -46,7 +46,7 @@ pub(super) struct Held {
 
 /// All writes, and the nodes that should have them.
 #[derive(Debug, Default)]
-pub(super) struct Truth {
+pub(super) struct Model {
     known: Vec<Known>,
     pub(super) nodes: [Held; NODES],
     /// Written before the first event: every disk has these.
@@ -78,7 +78,7 @@ pub(super) mod names {
     pub(in super::super) const ACCEPTED: &str = "every_write_is_accepted";
 }
 
-impl Truth {
+impl Model {
     /// The write of a dot.
     pub(super) fn find(&self, dot: Dot) -> Option<usize> {
         self.known.iter().position(|known| known.dot == dot)

@@ -47,7 +47,7 @@ impl Machine<'_> {
     /// Contexts that name different writes, the least event for each.
     fn contexts(&self, at: usize, key: usize) -> Vec<Context> {
         let own = match self.start.kind {
-            KeyspaceKind::Lww => self.truth.live(self.truth.nodes[at].staged, key),
+            KeyspaceKind::Lww => self.model.live(self.model.nodes[at].staged, key),
             _ => 0,
         };
         let mut found: Vec<(Writes, Context)> = Vec::new();
@@ -62,8 +62,8 @@ impl Machine<'_> {
     }
 
     fn deletes_something(&self, at: usize, key: usize, context: Context) -> bool {
-        let staged = self.truth.nodes[at].staged;
-        let live = self.truth.live(staged, key);
+        let staged = self.model.nodes[at].staged;
+        let live = self.model.live(staged, key);
         let names = self.context_of(at, key, context).writes;
         let names = if self.start.kind == KeyspaceKind::Lww { names | live } else { names };
         names & (live | !staged) != 0
@@ -76,7 +76,7 @@ impl Machine<'_> {
         if scope.ends && self.is_staged(at) {
             events.push(Event::End { at, how: Ending::Killed });
         }
-        if scope.set_back && self.truth.nodes[at].staged != self.truth.first {
+        if scope.set_back && self.model.nodes[at].staged != self.model.first {
             events.push(Event::End { at, how: Ending::SetBack });
         }
     }

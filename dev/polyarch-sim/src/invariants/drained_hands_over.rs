@@ -11,10 +11,10 @@ use crate::registers::Seen;
 pub const NAME: &str = "drained_hands_over";
 
 /// Checks a drained member that reports being down. `had` has the last write set of each origin when the member learned
-/// of the drain, and those in its salvage. `heirs` has what each remaining member has had on its own disk.
-pub fn check<'a>(server_id: u32, had: &[Dot], heirs: impl IntoIterator<Item = &'a Seen>) -> Checked {
-    let has_all = |heir: &Seen| had.iter().all(|dot| heir.includes(*dot));
-    match heirs.into_iter().any(has_all) {
+/// of the drain, and those in its salvage. `handoff_targets` has what each remaining member has had on its own disk.
+pub fn check<'a>(server_id: u32, had: &[Dot], handoff_targets: impl IntoIterator<Item = &'a Seen>) -> Checked {
+    let has_all = |handoff_target: &Seen| had.iter().all(|dot| handoff_target.includes(*dot));
+    match handoff_targets.into_iter().any(has_all) {
         true => Ok(()),
         false => {
             let what = format!("member {server_id} says that it is down, and none that stays has all of {had:?}");

@@ -17,7 +17,7 @@ pub const NAME: &str = "ledger_tells_each_conflict";
 
 /// The conflicts that a ledger reports.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct Reported {
     /// Records with a field that has different values now.
     pub open: BTreeSet<RecordKey>,
     /// The conflicting writes, by field and resolving write.
@@ -27,7 +27,7 @@ pub struct Told {
 }
 
 /// Checks a node's ledger at the end. `applied` has the write sets of all nodes.
-pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Told) -> Checked {
+pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Reported) -> Checked {
     let with_values = with_values(applied);
     let (open, settled) = (open(applied), settled(applied, &with_values));
     // Conflicts between elements of sets are never reported.
@@ -53,7 +53,7 @@ pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Told) -> Check
 /// replaced too may be pruned before any node knows of the conflict. `applied` has the write sets of all nodes.
 /// `is_excused` is true for a write that may have been destroyed, or that is in a node's log, where the node also finds
 /// the value.
-pub fn check_values(applied: &[&Rc<Written>], told: &[Told], is_excused: impl Fn(Dot) -> bool) -> Checked {
+pub fn check_values(applied: &[&Rc<Written>], told: &[Reported], is_excused: impl Fn(Dot) -> bool) -> Checked {
     let mut replaced: BTreeMap<(FieldKey, Dot), u32> = BTreeMap::new();
     for written in applied {
         for change in &WriteSet::decode(&written.bytes).expect("it was applied").changes {
@@ -76,7 +76,7 @@ pub fn check_shown<'a>(
     server_id: u32,
     mut shown: impl Iterator<Item = &'a (FieldKey, Dot)>,
     live: &BTreeMap<FieldKey, BTreeSet<Dot>>,
-    told: &Told,
+    told: &Reported,
 ) -> Checked {
     let is_live = |(place, dot): &(FieldKey, Dot)| live.get(place).is_some_and(|live| live.contains(dot));
     match shown.find(|value| !is_live(value) && !told.values.contains(value)) {

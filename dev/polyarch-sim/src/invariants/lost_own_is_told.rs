@@ -16,7 +16,7 @@ pub const NAME: &str = "lost_own_is_told";
 
 /// The reports of one process, and the write sets of its own server that it received.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct Reported {
     /// The reported extent of the loss in each epoch.
     lost: BTreeMap<Origin, LostEpoch>,
     /// The server's own write sets that arrived from other nodes.
@@ -29,7 +29,7 @@ pub struct Told {
     is_open: bool,
 }
 
-impl Told {
+impl Reported {
     /// Records that a write set of an earlier process of this server arrived from another node.
     pub fn came(&mut self, dot: Dot) {
         self.came.insert(dot);
@@ -125,7 +125,7 @@ mod tests {
             seen.add(Dot::new(origin, seq));
             seen
         };
-        let mut told = Told::default();
+        let mut told = Reported::default();
         (1..=2).for_each(|seq| told.came(Dot::new(origin, seq)));
         told.lost(3, &[LostEpoch { origin, had: 0, peer_has: 2 }], true, |_| true).unwrap();
         told.heard();

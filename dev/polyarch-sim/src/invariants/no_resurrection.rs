@@ -15,11 +15,11 @@ pub const NAME: &str = "no_resurrection";
 
 /// The writes that superseded each value, over the whole run.
 #[derive(Debug, Default)]
-pub struct Graves {
+pub struct Supersessions {
     by: BTreeMap<(FieldKey, Dot), Vec<Dot>>,
 }
 
-impl Graves {
+impl Supersessions {
     /// Records the values that a write superseded.
     pub fn note(&mut self, written: &Written) {
         for change in &written.changes {

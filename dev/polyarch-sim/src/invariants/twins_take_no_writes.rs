@@ -14,9 +14,9 @@ const DIALS_MS: u64 = 2_500;
 const MESSAGES: u64 = 3;
 
 /// How long a third member must be able to reach both processes without interruption to detect them. `slowest_ms` is
-/// the maximum message delay, and `patience_ms` the time for which a dead link counts as up.
-pub fn found_within_ms(slowest_ms: u64, patience_ms: u64) -> u64 {
-    DIALS_MS + MESSAGES * slowest_ms + patience_ms
+/// the maximum message delay, and `link_timeout_ms` the time for which a dead link counts as up.
+pub fn found_within_ms(slowest_ms: u64, link_timeout_ms: u64) -> u64 {
+    DIALS_MS + MESSAGES * slowest_ms + link_timeout_ms
 }
 
 /// Checks a duplicate process that accepted a client's write. `in_reach_ms` is how long some member has been able to

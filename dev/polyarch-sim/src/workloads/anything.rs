@@ -48,8 +48,8 @@ fn draw_over(turn: &mut Turn<'_>, key: &Key) -> Over {
         Choice::Fresh => own.last().copied(),
         Choice::Stale => turn.rng.pick(&own).copied(),
         Choice::Foreign => {
-            let overheard = turn.overheard(key).to_vec();
-            turn.rng.pick(&overheard).copied()
+            let recent_reads = turn.recent_reads(key).to_vec();
+            turn.rng.pick(&recent_reads).copied()
         }
     };
     read.map_or(Over::Held, Over::Shown)

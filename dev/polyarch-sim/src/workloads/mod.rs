@@ -127,7 +127,7 @@ impl Turn<'_> {
     }
 
     /// The last reads of a key by any client.
-    fn overheard(&self, key: &Key) -> &[usize] {
+    fn recent_reads(&self, key: &Key) -> &[usize] {
         let reads = self.history.with_context(key);
         &reads[reads.len().saturating_sub(REMEMBERED_MAX)..]
     }

@@ -136,7 +136,7 @@ impl World {
         };
         if is_checked && matches!(parcel, Parcel::Group { .. } | Parcel::GroupProgress { .. }) {
             let looked = bottleneck.traffic.check(self.nodes[from].server_id, link, bytes);
-            self.heed(looked)?;
+            self.unless_history_only(looked)?;
         }
         let busy_us = slow.transmission_us(bytes);
         self.propagate(link, side, parcel, busy_us);

@@ -6,28 +6,28 @@ use polyarch_crdt::Dot;
 
 use super::World;
 use super::clients::in_words;
-use crate::checkers::{End, Testimony, judge, nodes_answer_alike};
+use crate::checkers::{CheckerInput, End, check, nodes_answer_alike};
 use crate::client_history::{Answer, Asked, Key};
 use crate::invariants::{Checked, Violation};
 
 impl World {
     /// Passes on the result of an invariant, or ignores it if only the history checkers are enabled.
-    pub(super) fn heed(&self, looked: Checked) -> Checked {
-        if self.scenario.judges_are_alone { Ok(()) } else { looked }
+    pub(super) fn unless_history_only(&self, looked: Checked) -> Checked {
+        if self.scenario.checks_only_history { Ok(()) } else { looked }
     }
 
     /// Whether all nodes report the same applied-set.
-    pub(super) fn say_they_are_equal(&self) -> bool {
+    pub(super) fn report_equal_applied_sets(&self) -> bool {
         let published = self.nodes[..self.members()].iter().map(|node| Some(&node.process.as_ref()?.published));
         let published: Vec<_> = published.collect();
         published.windows(2).all(|pair| pair[0].is_some() && pair[0] == pair[1])
     }
 
     /// Reads every key and checks every session on every node, and runs the history checkers.
-    pub(super) fn hear_judges(&mut self) -> Checked {
+    pub(super) fn run_checkers(&mut self) -> Checked {
         let keys: Vec<Key> = self.client_history.keys().cloned().collect();
         let ends = (0..self.members()).map(|at| self.all_answers(at, &keys)).collect::<Result<_, _>>()?;
-        judge(&Testimony {
+        check(&CheckerInput {
             history: &self.client_history,
             ends,
             sessions: self.sessions_awaiting(),
@@ -71,7 +71,7 @@ impl World {
     /// The write sets that were lost with disks, or in crashes of nodes that acknowledge before they sync, and were not
     /// recovered from another node.
     fn destroyed(&self) -> BTreeSet<Dot> {
-        if self.scenario.judges_are_alone {
+        if self.scenario.checks_only_history {
             return BTreeSet::new();
         }
         let waiting = self.waiting_in_the_end();

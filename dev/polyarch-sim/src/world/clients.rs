@@ -27,7 +27,7 @@ use crate::rng::Rng;
 use crate::workloads::{Turn, Workload};
 
 /// The timeout of a client's request.
-const PATIENCE_US: u64 = 1_500_000;
+const TIMEOUT_US: u64 = 1_500_000;
 
 /// The result of a read.
 #[derive(Debug, Clone)]
@@ -140,13 +140,19 @@ impl World {
         let home = session.home;
         let at = self.one_of_twins(home);
         let (node, at_us) = (self.nodes[at].server_id, self.now_us);
-        let operation =
-            self.client_history.asks(Operation { client, at_us, node, has_token, asked, answer: Answer::Unknown });
+        let operation = self.client_history.record_request(Operation {
+            client,
+            at_us,
+            node,
+            has_token,
+            asked,
+            answer: Answer::Unknown,
+        });
         let session = &mut self.clients[client];
         let pending = Pending { operation, at, seen: has_token.then(|| session.seen.clone()), intent };
         session.pending.insert(id, pending);
         let is_lost = session.rng.chance(self.scenario.lost_permille);
-        self.after(PATIENCE_US, Event::GiveUp { client, request: id });
+        self.after(TIMEOUT_US, Event::GiveUp { client, request: id });
         if !is_lost {
             let delay_us = self.between(self.scenario.delay_us);
             let frame = frame.encode().into();
@@ -250,7 +256,7 @@ impl World {
             self.answer(tag, &ClientResponse { id: tag.request, result });
             return Ok(());
         }
-        self.heed(self.check_session(at, tag))?;
+        self.unless_history_only(self.check_session(at, tag))?;
         match decoded.request {
             Request::Write(write) => self.push_input(at, Input::Write(tag, write), waiting.intent),
             Request::Edit(edit) => self.push_input(at, Input::Edit(tag, edit), waiting.intent),
@@ -319,7 +325,7 @@ impl World {
             },
             token: SessionToken { seen: process.published.clone() }.to_bytes().into(),
         };
-        self.heed(self.check_read(at, &place, kind, &response))?;
+        self.unless_history_only(self.check_read(at, &place, kind, &response))?;
         Ok(Ok(response))
     }
 
@@ -333,7 +339,7 @@ impl World {
         let published = self.history.node(at).published();
         let live = published.live(place);
         for sibling in &record.siblings {
-            self.history.graves.check(server_id, published.seen(), place, sibling.dot)?;
+            self.history.supersessions.check(server_id, published.seen(), place, sibling.dot)?;
         }
         match kind {
             KeyspaceKind::Lww => lww_winner_is_greatest::check(server_id, &record.siblings, &live)?,
@@ -387,7 +393,7 @@ impl World {
         }
         let (answer, has_context) =
             in_words(&self.client_history.operations()[pending.operation].asked, &response.result);
-        self.client_history.hears(pending.operation, answer, has_context);
+        self.client_history.record_response(pending.operation, answer, has_context);
         match response.result {
             Ok(Response::Written(written)) => {
                 self.take_token(client, &written.token)?;

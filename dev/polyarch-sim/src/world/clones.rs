@@ -46,7 +46,7 @@ impl World {
     }
 
     /// Whether a member currently has a clone.
-    pub(super) fn clones_are_about(&self) -> bool {
+    pub(super) fn has_clone(&self) -> bool {
         self.clones.of.is_some()
     }
 
@@ -86,7 +86,7 @@ impl World {
             0 => scenario.delay_us.1,
             _ => scenario.delay_us.1.max(scenario.slow_delay_us.1),
         };
-        let within_ms = twins_take_no_writes::found_within_ms(slowest_us / 1_000, scenario.link_patience_us / 1_000);
+        let within_ms = twins_take_no_writes::found_within_ms(slowest_us / 1_000, scenario.link_timeout_us / 1_000);
         twins_take_no_writes::check(self.nodes[at].server_id, (self.now_us - since_us) / 1_000, within_ms)
     }
 
@@ -106,7 +106,7 @@ impl World {
         }
         // The contents of a disk after a failed sync or a crash are not known exactly.
         let is_sound = self.nodes[at].process.as_ref().is_some_and(|process| !process.has_failed);
-        if !is_sound || !self.is_known_beside(&[twin]) {
+        if !is_sound || !self.is_known_outside(&[twin]) {
             return false;
         }
         self.note(format_args!("node {} is cloned", at + 1));
@@ -141,7 +141,7 @@ impl World {
             let history = self.history.node(machine).durable().seen();
             history.missing_of(&self.founding).is_none() && !self.evidence[machine].is_damaged()
         };
-        let may_stay = knows_all(twin) || self.is_known_beside(&[at]);
+        let may_stay = knows_all(twin) || self.is_known_outside(&[at]);
         let stays = if may_stay && self.rng.chance(500) { twin } else { at };
         self.note(format_args!("the clone of node {} ends; machine {} stays", at + 1, stays + 1));
         self.stop(twin, End::Kill)?;

@@ -13,7 +13,7 @@ use crate::trace::Sink;
 /// Milliseconds between the starts of two nodes.
 const START_GAP_MS: u64 = 100;
 /// The time in which a cluster must converge, in tenths of a second.
-const PATIENCE_TENTHS: usize = 1_800;
+const TIMEOUT_TENTHS: usize = 1_800;
 /// Keys that are written in turn.
 const KEYS: usize = 64;
 
@@ -80,7 +80,7 @@ impl World {
     }
 
     fn settle(&mut self, what: &'static str, is_done: impl Fn(&Self) -> bool) -> Checked {
-        for _ in 0..PATIENCE_TENTHS {
+        for _ in 0..TIMEOUT_TENTHS {
             if is_done(self) {
                 return Ok(());
             }

@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 512;
 
 /// A kind of corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Spoiled {
+enum Corruption {
     /// One bit.
     Bit,
     /// Several bits in a short range.
@@ -40,7 +40,7 @@ impl World {
         let names = self.nodes[at].devices.names(part);
         let Some(name) = self.rng.pick(&names).cloned() else { return Ok(false) };
         // No promise covers corruption of the cluster's only copy.
-        if !self.is_known_beside(&[at]) {
+        if !self.is_known_outside(&[at]) {
             return Ok(false);
         }
         if self.nodes[at].process.is_some() && self.rng.chance(600) {
@@ -53,8 +53,8 @@ impl World {
         }
         self.make_state_whole(at, part);
         let bytes = self.nodes[at].devices.contents(part, &name);
-        let Some((range, spoiled)) = self.spoil(&bytes) else { return Ok(false) };
-        self.nodes[at].devices.damage(part, &name, &range, &spoiled);
+        let Some((range, corrupted)) = self.corrupt(&bytes) else { return Ok(false) };
+        self.nodes[at].devices.damage(part, &name, &range, &corrupted);
         self.note(format_args!("node {}: bytes {range:?} of {name} ({part:?}) are not what was written", at + 1));
         self.note_damage(at, part, &name, &range);
         Ok(true)
@@ -81,42 +81,46 @@ impl World {
     }
 
     /// A range of a file, and replacement bytes that differ from its contents.
-    fn spoil(&mut self, bytes: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
+    fn corrupt(&mut self, bytes: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
         // A log is preallocated, so direct most corruption at the written part.
         let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let end = if self.rng.chance(900) { written } else { bytes.len() };
         if end == 0 {
             return None;
         }
-        let kind =
-            self.rng.weighted(&[(Spoiled::Bit, 5), (Spoiled::Bits, 2), (Spoiled::Zeros, 2), (Spoiled::Misplaced, 1)]);
+        let kind = self.rng.weighted(&[
+            (Corruption::Bit, 5),
+            (Corruption::Bits, 2),
+            (Corruption::Zeros, 2),
+            (Corruption::Misplaced, 1),
+        ]);
         let at = self.rng.index(end);
         let page =
             |at: usize| at / PAGE_BYTES * PAGE_BYTES..(at / PAGE_BYTES * PAGE_BYTES + PAGE_BYTES).min(bytes.len());
         let range = match kind {
-            Spoiled::Bit => at..at + 1,
-            Spoiled::Bits => at..(at + 1 + self.rng.index(64)).min(bytes.len()),
-            Spoiled::Zeros | Spoiled::Misplaced => page(at),
+            Corruption::Bit => at..at + 1,
+            Corruption::Bits => at..(at + 1 + self.rng.index(64)).min(bytes.len()),
+            Corruption::Zeros | Corruption::Misplaced => page(at),
         };
-        let mut spoiled = bytes[range.clone()].to_vec();
+        let mut corrupted = bytes[range.clone()].to_vec();
         match kind {
-            Spoiled::Bit => spoiled[0] ^= 1 << self.rng.below(8),
-            Spoiled::Bits => spoiled.iter_mut().for_each(|byte| *byte ^= self.rng.below(256) as u8),
-            Spoiled::Zeros => spoiled.fill(0),
-            Spoiled::Misplaced => {
+            Corruption::Bit => corrupted[0] ^= 1 << self.rng.below(8),
+            Corruption::Bits => corrupted.iter_mut().for_each(|byte| *byte ^= self.rng.below(256) as u8),
+            Corruption::Zeros => corrupted.fill(0),
+            Corruption::Misplaced => {
                 let from = page(self.rng.index(end));
-                let len = from.len().min(spoiled.len());
-                spoiled[..len].copy_from_slice(&bytes[from.start..from.start + len]);
+                let len = from.len().min(corrupted.len());
+                corrupted[..len].copy_from_slice(&bytes[from.start..from.start + len]);
             }
         }
-        (spoiled != bytes[range.clone()]).then_some((range, spoiled))
+        (corrupted != bytes[range.clone()]).then_some((range, corrupted))
     }
 
     /// Makes a node's state store fail to open, even if the log is truncated.
     pub(super) fn damage_state(&mut self, at: usize) -> Result<bool, Violation> {
         // Links of version 1 carry no snapshots.
         let is_mixed = self.report.versions_are_mixed && self.scenario.versions.contains(&PeerVersion::V1);
-        if self.evidence[at].is_cut_off && (is_mixed || !self.is_known_beside(&[at])) {
+        if self.evidence[at].is_cut_off && (is_mixed || !self.is_known_outside(&[at])) {
             return Ok(false);
         }
         self.stop(at, End::PowerCut)?;

@@ -99,20 +99,20 @@ impl World {
         }
         self.has_happened(Drawn::Fault(nth), format!("{kind:?} (node {})", self.nodes[at].server_id));
         if self.cause(kind, at)? {
-            self.strikes(kind);
+            self.count_fault(kind);
         }
         Ok(())
     }
 
     /// Counts a fault.
-    pub(super) fn strikes(&mut self, kind: Fault) {
+    pub(super) fn count_fault(&mut self, kind: Fault) {
         *self.report.faults.entry(kind).or_default() += 1;
     }
 
     /// Counts a power failure during an operation, whether the disk or the state store detected it first.
     pub(super) fn power_fails_within(&mut self, at: usize, kind: Fault) {
         self.nodes[at].devices.files().take_struck();
-        self.strikes(kind);
+        self.count_fault(kind);
     }
 
     /// Counts the injected disk faults that have occurred.
@@ -120,7 +120,7 @@ impl World {
         let struck = self.nodes[at].devices.files().take_struck();
         let kinds =
             [(struck.power, Fault::PowerCutInSync), (struck.sync, Fault::SyncFails), (struck.write, Fault::WriteFails)];
-        kinds.into_iter().filter(|(has_struck, _)| *has_struck).for_each(|(_, kind)| self.strikes(kind));
+        kinds.into_iter().filter(|(has_struck, _)| *has_struck).for_each(|(_, kind)| self.count_fault(kind));
     }
 
     /// Causes a fault, and returns whether it happened. An armed fault is counted when it is triggered.
@@ -195,7 +195,7 @@ impl World {
             Fault::PowerCutInRecovery => {
                 self.armed[at].in_recovery = Some(self.rng.below(6));
                 self.stop(at, End::PowerCut)?;
-                self.strikes(Fault::PowerCut);
+                self.count_fault(Fault::PowerCut);
                 return Ok(false);
             }
             Fault::PowerCutInCheckpoint => {
@@ -265,7 +265,7 @@ impl World {
     }
 
     /// Whether an armed fault is triggered now.
-    pub(super) fn is_the_moment(
+    pub(super) fn is_triggered(
         &mut self,
         at: usize,
         which: impl FnOnce(&mut Armed) -> &mut Option<u64>,
@@ -275,7 +275,7 @@ impl World {
         let happens = *armed == Some(0);
         *armed = armed.and_then(|left| left.checked_sub(1));
         if happens {
-            self.strikes(kind);
+            self.count_fault(kind);
             self.note(format_args!("fault: {kind:?} (node {}), as it was to", at + 1));
         }
         happens
@@ -327,13 +327,13 @@ impl World {
             down_us: self.rng.weighted(&[(2_000, 1), (100_000, 2), (1_500_000, 2)]),
             up_us: self.rng.weighted(&[(5_000, 1), (150_000, 2), (800_000, 2)]),
         };
-        self.change_way(flapping)?;
+        self.toggle_path(flapping)?;
         Ok(true)
     }
 
     /// Closes or opens a flapping path. Half of the time its links break immediately, as when a router reports that
     /// there is no route.
-    fn change_way(&mut self, mut flapping: Flapping) -> Checked {
+    fn toggle_path(&mut self, mut flapping: Flapping) -> Checked {
         let (one, two) = flapping.between;
         flapping.is_down = !flapping.is_down;
         flapping.changes -= 1;
@@ -349,7 +349,7 @@ impl World {
                     self.break_link(link);
                 }
             }
-            true => self.try_patience(),
+            true => self.schedule_link_timeouts(),
             false => self.release()?,
         }
         if flapping.changes > 0 {
@@ -374,16 +374,16 @@ impl World {
         for (from, to) in &directions {
             self.network.block(*from, *to);
         }
-        self.try_patience();
+        self.schedule_link_timeouts();
         self.lasts(Lasting::Blocked(directions));
     }
 
-    fn try_patience(&mut self) {
+    fn schedule_link_timeouts(&mut self) {
         for link in self.network.ids() {
             let is_cut = self.is_cut(link);
             if is_cut {
-                let patience_us = self.scenario.link_patience_us + self.rng.below(100_000);
-                self.after(patience_us, Event::Impatience { link });
+                let patience_us = self.scenario.link_timeout_us + self.rng.below(100_000);
+                self.after(patience_us, Event::LinkTimeout { link });
             }
         }
     }
@@ -395,7 +395,7 @@ impl World {
         })
     }
 
-    pub(super) fn lose_patience(&mut self, link: u64) -> Checked {
+    pub(super) fn time_out_link(&mut self, link: u64) -> Checked {
         if self.is_cut(link) {
             self.break_link(link);
         }
@@ -512,7 +512,7 @@ impl World {
             }
             Lasting::Flapping(flapping) => {
                 if self.phase == Phase::Safety {
-                    self.change_way(flapping)?;
+                    self.toggle_path(flapping)?;
                 }
             }
             Lasting::Clone => {
@@ -567,7 +567,7 @@ impl World {
             self.armed[at].soon_after_start = false;
             // A restart clears the armed faults of a disk, and a repair clears its corruption.
             if self.evidence[at].is_damaged() {
-                self.stop_to_mend(at)?;
+                self.stop_for_recovery(at)?;
             } else if self.nodes[at].process.is_some() {
                 self.stop_or_keep(at)?;
             } else {
@@ -581,11 +581,11 @@ impl World {
         Ok(())
     }
 
-    fn stop_to_mend(&mut self, at: usize) -> Checked {
+    fn stop_for_recovery(&mut self, at: usize) -> Checked {
         if self.nodes[at].process.is_some() {
             self.stop(at, End::Kill)?;
         }
-        self.mend_disk(at)
+        self.recover_disk(at)
     }
 
     fn stop_or_keep(&mut self, at: usize) -> Checked {

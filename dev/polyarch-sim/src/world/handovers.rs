@@ -20,8 +20,9 @@ impl World {
     /// Checks a member record that a node has just written about itself.
     pub(super) fn check_handover(&mut self, at: usize, written: &Written) -> Checked {
         let server_id = self.nodes[at].server_id;
-        let says_down = says_of(written, server_id) == Some(MemberStatus::Down);
-        let Some(had) = self.drains[at].as_ref().filter(|_| says_down && self.history.node(at).just_wrote(written.dot))
+        let reports_down = status_in(written, server_id) == Some(MemberStatus::Down);
+        let Some(had) =
+            self.drains[at].as_ref().filter(|_| reports_down && self.history.node(at).just_wrote(written.dot))
         else {
             return Ok(());
         };
@@ -33,13 +34,13 @@ impl World {
             let status = self.history.node(at).member_status(*member as u32 + 1);
             *member != self.member_of(at) && matches!(status, Some(MemberStatus::Active | MemberStatus::Joining))
         };
-        let heirs = (0..self.members()).filter(stays).map(|member| &self.ever_durable[member]);
-        drained_hands_over::check(server_id, &had, heirs)
+        let handoff_targets = (0..self.members()).filter(stays).map(|member| &self.ever_durable[member]);
+        drained_hands_over::check(server_id, &had, handoff_targets)
     }
 }
 
 /// The status that a write set gives a member, if any.
-fn says_of(written: &Written, server_id: u32) -> Option<MemberStatus> {
+fn status_in(written: &Written, server_id: u32) -> Option<MemberStatus> {
     let place = FieldKey::system(&member_key(server_id));
     let put = written.changes.iter().find(|change| change.place == place)?.put.as_ref()?;
     match SystemRecord::decode(put) {

@@ -19,7 +19,7 @@ pub enum Drawn {
 
 /// Such an event that happened, or was due and had no target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Happening {
+pub struct RecordedEvent {
     /// The time.
     pub at_us: u64,
     /// The event.
@@ -28,7 +28,7 @@ pub struct Happening {
     pub words: String,
 }
 
-impl fmt::Display for Happening {
+impl fmt::Display for RecordedEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:>8}.{:03} ms  ", self.at_us / 1_000, self.at_us % 1_000)?;
         match self.drawn {
@@ -41,7 +41,7 @@ impl fmt::Display for Happening {
 
 impl World {
     /// Takes the omittable events since the last call, in order.
-    pub fn take_happened(&mut self) -> Vec<Happening> {
+    pub fn take_happened(&mut self) -> Vec<RecordedEvent> {
         std::mem::take(&mut self.happened)
     }
 
@@ -56,7 +56,7 @@ impl World {
     }
 
     pub(super) fn has_happened(&mut self, drawn: Drawn, words: String) {
-        self.happened.push(Happening { at_us: self.now_us, drawn, words });
+        self.happened.push(RecordedEvent { at_us: self.now_us, drawn, words });
     }
 
     /// The step that a client is at.

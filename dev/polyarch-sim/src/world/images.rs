@@ -36,7 +36,7 @@ impl World {
     /// Takes an image of a disk, or restores an earlier one. Returns whether it restored one.
     pub(super) fn image_or_set_back(&mut self, at: usize) -> Result<bool, Violation> {
         let taken = self.images[at].taken.len();
-        if taken == 0 || (taken < IMAGES_MAX && self.rng.chance(300)) || !self.is_known_beside(&[at]) {
+        if taken == 0 || (taken < IMAGES_MAX && self.rng.chance(300)) || !self.is_known_outside(&[at]) {
             if taken < IMAGES_MAX {
                 self.take_image(at);
             }
@@ -52,7 +52,7 @@ impl World {
         let all: Vec<usize> = (0..self.members()).filter(|at| !self.images[*at].taken.is_empty()).collect();
         let picked: Vec<_> = all.iter().map(|at| self.pick_image(*at)).collect();
         let is_known = |history: &NodeHistory| history.durable().seen().missing_of(&self.founding).is_none();
-        let is_known = picked.iter().any(|taken| is_known(&taken.history)) || self.is_known_beside(&all);
+        let is_known = picked.iter().any(|taken| is_known(&taken.history)) || self.is_known_outside(&all);
         if all.len() < 2 || !is_known {
             return Ok(false);
         }
@@ -64,7 +64,7 @@ impl World {
 
     /// Restores a node's disk from an image, if it has one and that is allowed.
     pub(super) fn set_back_at_all(&mut self, at: usize) -> Result<bool, Violation> {
-        if self.images[at].taken.is_empty() || !self.is_known_beside(&[at]) {
+        if self.images[at].taken.is_empty() || !self.is_known_outside(&[at]) {
             return Ok(false);
         }
         let image = self.pick_image(at);
@@ -74,7 +74,7 @@ impl World {
 
     /// Replaces a node's disk with an empty one, so that its server id is reused.
     pub(super) fn lose_disk(&mut self, at: usize) -> Result<bool, Violation> {
-        let is_known = self.is_known_beside(&[at]);
+        let is_known = self.is_known_outside(&[at]);
         if is_known {
             self.set_back(at, Taken::default())?;
         }
@@ -102,7 +102,7 @@ impl World {
     }
 
     /// Whether a node other than `these` has the cluster's initial write sets on a disk that is not corrupt.
-    pub(super) fn is_known_beside(&self, these: &[usize]) -> bool {
+    pub(super) fn is_known_outside(&self, these: &[usize]) -> bool {
         let is_sound = |other: &usize| !self.evidence[*other].is_damaged();
         let others = (0..self.members()).filter(|other| !these.contains(other)).filter(is_sound);
         others.into_iter().any(|other| self.history.node(other).durable().seen().missing_of(&self.founding).is_none())

@@ -76,7 +76,7 @@ impl World {
                     end.arrived.push_back((stream, frame));
                 }
                 self.hand_over(at, link)?;
-                if self.is_the_moment(at, |armed| &mut armed.in_feed, Fault::LoseLinkInFeed) {
+                if self.is_triggered(at, |armed| &mut armed.in_feed, Fault::LoseLinkInFeed) {
                     self.break_link(link);
                 }
             }
@@ -154,8 +154,8 @@ impl World {
             FeedStep::Group(group) => {
                 serving.in_flight += 1;
                 let looked = link_carries_once::check(at as u32 + 1, link, &mut serving.sent, &group);
-                self.heed(looked)?;
-                self.heed(self.check_leaving_group(at, &group))?;
+                self.unless_history_only(looked)?;
+                self.unless_history_only(self.check_leaving_group(at, &group))?;
                 let frame = Bytes::from(group.encode());
                 self.meter_group(&group, &frame);
                 self.send(at, link, Parcel::Group { stream, frame });
@@ -201,7 +201,7 @@ impl World {
         }
         wanted.remove(&self.member_of(at));
         wanted.retain(|to| !process.replica.cut().contains(&(*to as u32 + 1)));
-        for to in in_some_order(wanted) {
+        for to in dial_order(wanted) {
             let to = self.one_of_twins(to);
             let is_reachable = !self.network.is_blocked(at, to) && !self.network.is_blocked(to, at);
             if self.dials.contains(&(at, to))
@@ -282,7 +282,7 @@ impl World {
     }
 }
 
-fn in_some_order(nodes: BTreeSet<usize>) -> Vec<usize> {
+fn dial_order(nodes: BTreeSet<usize>) -> Vec<usize> {
     // This bug does not use a real hash set, because with few nodes two runs would often get the same order.
     match seeded_bug("order-of-a-hash-set") && is_odd_run() {
         true => nodes.into_iter().rev().collect(),

@@ -21,12 +21,12 @@ pub(super) struct Meter {
     /// Write sets in them.
     pub(super) crossings: u64,
     /// The clients' write sets.
-    pub(super) written: BTreeMap<Dot, Way>,
+    pub(super) written: BTreeMap<Dot, Propagation>,
 }
 
 /// How a write set spread.
 #[derive(Debug)]
-pub(super) struct Way {
+pub(super) struct Propagation {
     /// Its bytes.
     pub(super) bytes: usize,
     written_us: u64,
@@ -36,7 +36,7 @@ pub(super) struct Way {
     synced_us: BTreeMap<usize, u64>,
 }
 
-impl Way {
+impl Propagation {
     /// The number of hops to each other node.
     pub(super) fn hops(&self) -> impl Iterator<Item = u64> + '_ {
         self.from.keys().map(|to| std::iter::successors(self.from.get(to), |from| self.from.get(*from)).count() as u64)
@@ -76,7 +76,7 @@ impl World {
     pub(super) fn meter_written(&mut self, dot: Dot, bytes: usize) {
         let written_us = self.now_us;
         if let Some(meter) = &mut self.meter {
-            let way = Way { bytes, written_us, from: BTreeMap::new(), synced_us: BTreeMap::new() };
+            let way = Propagation { bytes, written_us, from: BTreeMap::new(), synced_us: BTreeMap::new() };
             meter.written.insert(dot, way);
         }
     }

@@ -47,7 +47,7 @@ use crate::fault::Fault;
 use crate::formation::Formation;
 use crate::history::History;
 use crate::invariants::equal_applied_sets_equal_digests::{self, Digests};
-use crate::invariants::lost_own_is_told::Told;
+use crate::invariants::lost_own_is_told::Reported;
 use crate::invariants::{
     Checked, Violation, acked_is_durable, believed_was_had, converges, full_disk_is_survived, interval_loses_a_suffix,
     ledger_tells_each_conflict, no_lost_sibling, register_shows_unsuperseded,
@@ -59,7 +59,7 @@ use crate::scenario::{Act, LogRemoval, Scenario};
 use crate::trace::{Sink, Trace};
 use crate::workloads::Workload;
 use clients::Client;
-pub use happened::{Drawn, Happening};
+pub use happened::{Drawn, RecordedEvent};
 use meter::Meter;
 use network::{Network, Parcel};
 use operators::Operators;
@@ -184,7 +184,7 @@ pub struct World {
     /// The case, which selects among the generated events.
     case: Case,
     /// The omittable events that happened.
-    happened: Vec<Happening>,
+    happened: Vec<RecordedEvent>,
     /// When all faults ended.
     healed_at_us: Option<u64>,
     /// The random stream of the current event.
@@ -227,7 +227,7 @@ pub struct World {
     /// The subscriptions that donors rejected, by donor, receiver and origin.
     refusals: BTreeMap<(usize, usize, Origin), snapshots::FeedRefusal>,
     /// Each process's reports about its own lost write sets.
-    told: Vec<Told>,
+    told: Vec<Reported>,
     clones: clones::Clones,
     armed: Vec<faults::Armed>,
     operators: Operators,
@@ -309,7 +309,7 @@ enum Event {
     /// The last control message of a closing link has been delivered.
     CloseLink { link: u64 },
     /// A link's idle timeout expires.
-    Impatience { link: u64 },
+    LinkTimeout { link: u64 },
     /// A node's process is started.
     Start { at: usize },
     /// An operator recovers a node that does not start.
@@ -394,7 +394,7 @@ impl World {
             was_damaged: false,
             refusals: BTreeMap::new(),
             clones: clones::Clones::default(),
-            told: nodes.iter().map(|_| Told::default()).collect(),
+            told: nodes.iter().map(|_| Reported::default()).collect(),
             armed: vec![faults::Armed::default(); nodes.len()],
             network: Network::new(scenario.reach.as_ref()),
             report: Report {
@@ -521,9 +521,9 @@ impl World {
                 self.break_link(link);
                 Ok(())
             }
-            Event::Impatience { link } => self.lose_patience(link),
+            Event::LinkTimeout { link } => self.time_out_link(link),
             Event::Start { at } => self.start(at),
-            Event::Mend { at } => self.mend_disk(at),
+            Event::Mend { at } => self.recover_disk(at),
             Event::Verify { at, boot } => self.verify(at, boot),
             Event::Salvage { at, boot } => self.salvage(at, boot),
             Event::Stop { at, boot, how } => self.stop_if(at, boot, how),
@@ -641,8 +641,8 @@ impl World {
                 process.is_some_and(|p| p.is_at_rest() && !p.has_failed)
             });
         let sets: Vec<&Seen> = (0..self.members()).map(|at| self.history.node(at).durable().seen()).collect();
-        let are_equal = match self.scenario.judges_are_alone {
-            true => self.say_they_are_equal(),
+        let are_equal = match self.scenario.checks_only_history {
+            true => self.report_equal_applied_sets(),
             false => sets.windows(2).all(|pair| pair[0] == pair[1]),
         };
         if are_equal {
@@ -653,12 +653,12 @@ impl World {
         let is_closed = || {
             self.check_closed().is_ok() && self.check_ownership_closed().is_ok() && self.check_redis_closed().is_ok()
         };
-        let is_rest = are_equal && are_salvaged && self.heed(self.check_order()).is_ok() && is_closed();
+        let is_rest = are_equal && are_salvaged && self.unless_history_only(self.check_order()).is_ok() && is_closed();
         let rest_since_us = is_rest.then(|| rest_since_us.unwrap_or(self.now_us));
         if is_quiet && rest_since_us.is_some_and(|since_us| self.now_us - since_us >= REST_US) {
             let looked = self.check_end();
-            self.heed(looked)?;
-            self.hear_judges()?;
+            self.unless_history_only(looked)?;
+            self.run_checkers()?;
             self.note(format_args!("all nodes are equal"));
             self.phase = Phase::Done;
             return Ok(());
@@ -667,8 +667,8 @@ impl World {
             self.phase = Phase::Liveness { until_us, rest_since_us };
             return Ok(());
         }
-        if self.scenario.judges_are_alone {
-            self.hear_judges()?;
+        if self.scenario.checks_only_history {
+            self.run_checkers()?;
         }
         let sets = (0..self.members()).map(|at| self.history.node(at).durable().seen());
         let nodes: Vec<(u32, &Seen)> = self.nodes.iter().map(|node| node.server_id).zip(sets).collect();
@@ -707,7 +707,7 @@ impl World {
             let applied: Vec<_> = node.order().iter().collect();
             no_lost_sibling::check(server_id, &applied, acked, &shown)?;
             // The ledger's invariant would count concurrent expiries, id marks and receipts as conflicts.
-            if let Some(mut told) = self.told_conflicts(at)?.filter(|_| self.scenario.is_replication()) {
+            if let Some(mut told) = self.reported_conflicts(at)?.filter(|_| self.scenario.is_replication()) {
                 ledger_tells_each_conflict::check(server_id, &applied, &mut told)?;
                 ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &told)?;
                 ledgers.push(told);
@@ -756,7 +756,7 @@ impl World {
     }
 
     /// The conflicts in a node's ledger.
-    fn told_conflicts(&self, at: usize) -> Result<Option<ledger_tells_each_conflict::Told>, Violation> {
+    fn reported_conflicts(&self, at: usize) -> Result<Option<ledger_tells_each_conflict::Reported>, Violation> {
         let Some(process) = &self.nodes[at].process else { return Ok(None) };
         let unreadable = |error: polyarch_store::state::StateError| {
             Violation::new(ledger_tells_each_conflict::NAME, error.to_string())
@@ -768,7 +768,7 @@ impl World {
                 .map(|page| page.records)
                 .map_err(unreadable)
         };
-        let mut told = ledger_tells_each_conflict::Told::default();
+        let mut told = ledger_tells_each_conflict::Reported::default();
         let open = entries(KeyspaceId::OPEN)?.into_iter();
         told.open = open.filter_map(|(key, _)| RecordKey::from_bytes(key.key())).collect();
         for (key, entry) in entries(KeyspaceId::SETTLED)? {
@@ -794,7 +794,7 @@ impl World {
             return Ok(());
         }
         let looked = self.inspect(at);
-        self.heed(looked)?;
+        self.unless_history_only(looked)?;
         let delay_us = self.between((300_000, 1_500_000));
         self.after(delay_us, Event::Inspect { at, boot });
         Ok(())
@@ -841,7 +841,7 @@ impl World {
             for field in record.fields() {
                 let place = FieldKey { key: key.clone(), field: field.path().clone() };
                 for sibling in field.siblings() {
-                    self.history.graves.check(server_id, published.seen(), &place, sibling.dot)?;
+                    self.history.supersessions.check(server_id, published.seen(), &place, sibling.dot)?;
                     counted.add(key, field.path(), sibling);
                 }
                 let shown = shown_of(record, &place.field);

@@ -22,7 +22,7 @@ use crate::coordination::Outcome;
 use crate::evidence::Evidence;
 use crate::fault::Fault;
 use crate::history::Intent;
-use crate::invariants::lost_own_is_told::Told;
+use crate::invariants::lost_own_is_told::Reported;
 use crate::invariants::{
     Checked, Violation, applied_once_and_in_order, base_is_applied, drained_takes_no_writes, full_disk_is_survived,
     log_stays_while_a_member_lacks_it, no_alarm_without_cause, node_always_starts, nothing_leaves_before_durable,
@@ -59,13 +59,13 @@ impl World {
             }
             Err(error) if self.evidence[at].may_refuse() => {
                 self.note(format_args!("node {server_id} does not start: {error}"));
-                self.operator_mends(at);
+                self.schedule_recovery(at);
                 return Ok(());
             }
             Err(error) => return Err(node_always_starts::violation(server_id, &error.to_string())),
         }
         self.report.starts += 1;
-        self.told[at] = Told::default();
+        self.told[at] = Reported::default();
         self.note_late_join(at);
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let heads = process.replica.frontier().heads.clone();
@@ -82,7 +82,7 @@ impl World {
         self.drains[at] = None;
         self.note_drain(at);
         let looked = looked.and_then(|()| self.check_digest(at)).and_then(|()| self.inspect(at));
-        self.heed(looked)?;
+        self.unless_history_only(looked)?;
         let boot = self.nodes[at].boot;
         if at == 0 && !self.is_founded && heads.applied().is_empty() {
             let key = self.cluster_key.clone();
@@ -190,13 +190,13 @@ impl World {
         }
         // Before the sync, only outputs that need no sync are available.
         self.perform(at)?;
-        self.go_on_with_snapshots(at)?;
-        self.sync_or_go_on(at, boot);
+        self.continue_snapshots(at)?;
+        self.sync_or_continue(at, boot);
         Ok(())
     }
 
     /// Starts the sync that is due, or handles the input that has arrived since.
-    fn sync_or_go_on(&mut self, at: usize, boot: u64) {
+    fn sync_or_continue(&mut self, at: usize, boot: u64) {
         let now_us = self.now_us;
         let Some(process) = self.nodes[at].process_of(boot) else { return };
         let needs_sync = process.is_staged() && !process.has_failed;
@@ -252,7 +252,7 @@ impl World {
                 if let Some(process) = self.nodes[at].process_of(boot) {
                     process.published = process.replica.durable_applied().clone();
                     process.catalog = process.replica.catalog().clone();
-                    self.heed(self.check_published(at))?;
+                    self.unless_history_only(self.check_published(at))?;
                 }
             }
             Err(_) if self.armed[at].power_cut => return self.stop(at, End::PowerCut),
@@ -262,7 +262,7 @@ impl World {
             }
         }
         self.perform(at)?;
-        self.go_on_with_snapshots(at)?;
+        self.continue_snapshots(at)?;
         self.begin_due_checkpoint(at, boot);
         self.serve_waiting(at)?;
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
@@ -327,7 +327,7 @@ impl World {
             LogRemoval::Cuts => (member, &self.ever_durable[member as usize - 1]),
             _ => (member, self.history.node(member as usize - 1).durable().seen()),
         });
-        self.heed(log_stays_while_a_member_lacks_it::check(server_id, mark.heads.applied(), disks))
+        self.unless_history_only(log_stays_while_a_member_lacks_it::check(server_id, mark.heads.applied(), disks))
     }
 
     /// Whether a node knows a member that is not removed. No log is kept for a member that has yet to join.
@@ -382,7 +382,7 @@ impl World {
         redis_before.into_iter().for_each(|before| self.observe_redis_writes(at, &before));
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
         let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));
-        self.heed(looked)
+        self.unless_history_only(looked)
     }
 
     /// Checks the write sets that the replica appended to its log.
@@ -500,7 +500,7 @@ impl World {
                     if !process.is_staged() || self.scenario.durability[at] == Durability::Interval {
                         self.told[at].heard();
                     }
-                    return self.heed(self.check_answered(at));
+                    return self.unless_history_only(self.check_answered(at));
                 }
             }
         }
@@ -532,12 +532,12 @@ impl World {
                     self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {
                     let response = ClientResponse { id: tag.request, result };
-                    self.heed(self.check_leaving_answer(at, &response))?;
+                    self.unless_history_only(self.check_leaving_answer(at, &response))?;
                     self.answer(tag, &response);
                 }
             }
             Output::Send(link, message) => {
-                self.heed(self.check_leaving_message(at, &message))?;
+                self.unless_history_only(self.check_leaving_message(at, &message))?;
                 self.note_sent(server_id, link, &message);
                 self.note_refusal(at, link, &message);
                 let frame = message.encode().into();
@@ -595,26 +595,30 @@ impl World {
                         || self.report.segments_cut > 0
                         || self.was_damaged,
                 };
-                self.heed(no_alarm_without_cause::check(server_id, &event, &causes))?;
+                self.unless_history_only(no_alarm_without_cause::check(server_id, &event, &causes))?;
                 match event {
                     polyarch_protocol::Event::DiskFull { .. } if std::mem::take(&mut self.armed[at].fills) => {
-                        self.strikes(Fault::DiskFull);
+                        self.count_fault(Fault::DiskFull);
                     }
                     polyarch_protocol::Event::StorageFailed { reason } => {
-                        self.heed(full_disk_is_survived::check(server_id, self.armed[at].disk_fails, &reason))?;
+                        self.unless_history_only(full_disk_is_survived::check(
+                            server_id,
+                            self.armed[at].disk_fails,
+                            &reason,
+                        ))?;
                         self.operator_restarts(at);
                     }
                     polyarch_protocol::Event::OwnWritesLost { epochs, .. } => {
                         let is_written = |dot| self.history.is_written(dot);
                         let looked = self.told[at].lost(server_id, &epochs, self.images[at].was_set_back, is_written);
-                        self.heed(looked)?;
+                        self.unless_history_only(looked)?;
                     }
                     polyarch_protocol::Event::LateWrite { .. } => self.count_outcome(Outcome::LateWrite),
                     polyarch_protocol::Event::SnapshotFailed { .. } => self.report.snapshots.failed += 1,
                     polyarch_protocol::Event::OwnWritesRegained { write_sets, .. } => {
                         let durable = self.history.node(at).durable().seen();
                         let looked = self.told[at].regained(server_id, write_sets, durable);
-                        self.heed(looked)?;
+                        self.unless_history_only(looked)?;
                     }
                     _ => {}
                 }
@@ -680,13 +684,13 @@ impl World {
                 nothing_leaves_before_durable::check(server_id, durable, heartbeat.applied.iter(), "a heartbeat")
             }
             PeerMessage::BasedHeartbeat(heartbeat) => {
-                let applied = self.spelled_out(at, &heartbeat.applied);
+                let applied = self.expanded(at, &heartbeat.applied);
                 nothing_leaves_before_durable::check(server_id, durable, applied.iter(), "a heartbeat")
             }
             PeerMessage::Progress(entries) => {
                 // The entries of other members are forwarded unchanged.
                 let own = entries.iter().filter(|entry| entry.server_id == server_id);
-                let own = own.flat_map(|entry| self.spelled_out(at, &entry.applied).iter().collect::<Vec<_>>());
+                let own = own.flat_map(|entry| self.expanded(at, &entry.applied).iter().collect::<Vec<_>>());
                 nothing_leaves_before_durable::check(server_id, durable, own, "its progress")
             }
             PeerMessage::Call(call) => {
@@ -726,7 +730,7 @@ impl World {
     }
 
     /// Expands a set that a node expressed relative to a base.
-    fn spelled_out(&self, at: usize, based: &BasedSet) -> AppliedSet {
+    fn expanded(&self, at: usize, based: &BasedSet) -> AppliedSet {
         let process = self.nodes[at].process.as_ref();
         process.map_or_else(AppliedSet::new, |process| based.known_by(process.replica.catalog().bases()))
     }
@@ -833,7 +837,7 @@ impl World {
             Err(_) if self.armed[at].power_cut => return self.stop(at, End::PowerCut),
             Err(error) => self.note(format_args!("node {server_id}: {error}")),
         }
-        self.go_on_with_snapshots(at)
+        self.continue_snapshots(at)
     }
 
     pub(super) fn is_settled_phase(&self) -> bool {

@@ -238,7 +238,7 @@ impl World {
         let others: Vec<usize> = (0..self.members()).filter(|other| *other != at).collect();
         // It is also unknown what a clone receives, and what a salvage still has from an earlier readmission.
         let is_unclear = |other: &usize| !self.evidence[*other].waiting().is_empty();
-        if self.clones_are_about() || others.iter().any(is_unclear) {
+        if self.has_clone() || others.iter().any(is_unclear) {
             return;
         }
         // A node may know of an earlier removal, and not yet of the readmission in between.

@@ -50,7 +50,7 @@ impl World {
     }
 
     /// Schedules the recovery of a node that does not start.
-    pub(super) fn operator_mends(&mut self, at: usize) {
+    pub(super) fn schedule_recovery(&mut self, at: usize) {
         let delay_us = if self.is_settled_phase() { 10_000 } else { self.between((10_000, 2_000_000)) };
         self.after(delay_us, Event::Mend { at });
     }
@@ -69,24 +69,24 @@ impl World {
         match is_running && self.evidence[at].is_damaged() && self.phase == Phase::Safety {
             true => {
                 self.stop(at, End::Kill)?;
-                self.mend_disk(at)
+                self.recover_disk(at)
             }
             false => Ok(()),
         }
     }
 
     /// Recovers a stopped node.
-    pub(super) fn mend_disk(&mut self, at: usize) -> Checked {
+    pub(super) fn recover_disk(&mut self, at: usize) -> Checked {
         if self.nodes[at].process.is_some() || !self.is_in_use(at) {
             return Ok(());
         }
         let how = self.rng.below(10);
-        let is_mended = match how {
+        let is_recovered = match how {
             0 if !self.is_settled_phase() => self.lose_disk(at)?,
             1 | 2 if !self.is_settled_phase() => self.set_back_at_all(at)?,
             _ => false,
         };
-        if !is_mended {
+        if !is_recovered {
             self.repair(at)?;
         }
         self.after(1_000, Event::Start { at });

@@ -14,7 +14,7 @@ use crate::scenario::Scenario;
 use crate::trace::Sink;
 
 /// The timeout of each step of a script.
-const PATIENCE_US: u64 = 20_000_000;
+const TIMEOUT_US: u64 = 20_000_000;
 
 /// What a scripted write replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl World {
     }
 
     fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) -> Checked {
-        let until_us = self.now_us + PATIENCE_US;
+        let until_us = self.now_us + TIMEOUT_US;
         while !is_done(self) {
             self.step()?;
             if self.now_us > until_us {
@@ -108,7 +108,7 @@ impl World {
         self.network.block(one, two);
         self.network.block(two, one);
         for link in self.network.ids() {
-            self.lose_patience(link)?;
+            self.time_out_link(link)?;
         }
         self.pass(500)
     }

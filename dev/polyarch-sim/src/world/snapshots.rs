@@ -175,7 +175,11 @@ impl World {
             false => SnapshotStep::Failed("it joined a snapshot itself".to_owned()),
         };
         if is_valid {
-            self.heed(pinned_log_stays::check(at as u32 + 1, self.evidence[at].log_is_damaged(), &step))?;
+            self.unless_history_only(pinned_log_stays::check(
+                at as u32 + 1,
+                self.evidence[at].log_is_damaged(),
+                &step,
+            ))?;
         }
         let arrives_us = self
             .end(at, link)
@@ -185,12 +189,12 @@ impl World {
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
         match step {
             SnapshotStep::Part(frame) => {
-                self.heed(self.check_leaving_part(at, &frame))?;
+                self.unless_history_only(self.check_leaving_part(at, &frame))?;
                 let frame = if self.version_of(at, link) >= PeerVersion::V3 { compress_part(frame) } else { frame };
                 self.send(at, link, Parcel::Snapshot { fetch, frame: frame.into() });
                 let delay_us = self.between(self.scenario.walk_gap_us);
                 self.after(delay_us, again);
-                if self.is_the_moment(at, |armed| &mut armed.in_walk, Fault::KillDonor) {
+                if self.is_triggered(at, |armed| &mut armed.in_walk, Fault::KillDonor) {
                     return self.end_suddenly(at);
                 }
                 self.checkpoint_within_walk(at, boot);
@@ -304,7 +308,7 @@ impl World {
         };
         let asked = donor as usize - 1;
         let is_asked = process.links.values().any(|end| end.peer == asked);
-        if !is_asked || self.clones_are_about() || self.evidence[asked].log_is_damaged() {
+        if !is_asked || self.has_clone() || self.evidence[asked].log_is_damaged() {
             return Ok(());
         }
         let (staged, durable) = (self.history.node(at).staged().seen(), self.history.node(asked).durable().seen());
@@ -421,8 +425,7 @@ impl World {
             Violation::new("messages_decode", format!("node {}: {error}", self.nodes[at].server_id))
         })?;
         let now_us = self.now_us;
-        if self.nodes[at].process.is_some() && self.is_the_moment(at, |armed| &mut armed.in_fetch, Fault::KillReceiver)
-        {
+        if self.nodes[at].process.is_some() && self.is_triggered(at, |armed| &mut armed.in_fetch, Fault::KillReceiver) {
             return self.end_suddenly(at);
         }
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
@@ -499,7 +502,7 @@ impl Fetching {
 /// The merge and the installation.
 impl World {
     /// Performs the steps that wait for a moment when nothing is staged.
-    pub(super) fn go_on_with_snapshots(&mut self, at: usize) -> Checked {
+    pub(super) fn continue_snapshots(&mut self, at: usize) -> Checked {
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if !process.snapshots.wants_sync() {
             return Ok(());
@@ -611,7 +614,7 @@ impl World {
             return Ok(());
         }
         let looked = self.history.adopts(at, server_id, joined.snapshot_heads());
-        self.heed(looked)?;
+        self.unless_history_only(looked)?;
         let dies = std::mem::take(&mut self.armed[at].in_adoption);
         if dies {
             self.lose_power_soon(at);
@@ -648,7 +651,7 @@ impl World {
         }
         self.report.snapshots.joined += 1;
         let looked = self.look_at_adopted(at);
-        self.heed(looked)?;
+        self.unless_history_only(looked)?;
         self.show_adopted(at)?;
         self.watch_after_snapshot(at)
     }
@@ -708,7 +711,7 @@ impl World {
             drop(retired.remove());
         }
         let looked = self.inspect(at);
-        self.heed(looked)?;
+        self.unless_history_only(looked)?;
         self.perform(at)?;
         self.serve_waiting(at)
     }

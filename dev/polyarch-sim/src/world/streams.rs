@@ -139,7 +139,7 @@ impl World {
             },
             Event::CloseLink { .. }
             | Event::Transmit { .. }
-            | Event::Impatience { .. }
+            | Event::LinkTimeout { .. }
             | Event::FaultEnds(_)
             | Event::SetTopology
             | Event::Answer { .. }

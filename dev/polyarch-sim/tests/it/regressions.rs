@@ -25,7 +25,7 @@ fn every_regression_passes_and_matches_its_recorded_script() {
         assert_eq!(run.violation, None, "{}", path.display());
         let told = shrink::tell(&file.case, &run);
         assert!(
-            file.tells(&told),
+            file.matches_script(&told),
             "{}: the simulator draws something else now, so this case shows nothing any more. Write a test or a \
              script that tells its story, and remove it.\nIt was:\n{}\nand is:\n{told}",
             path.display(),

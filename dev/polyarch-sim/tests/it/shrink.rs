@@ -4,12 +4,12 @@ use polyarch_sim::Sink;
 use polyarch_sim::bugs;
 use polyarch_sim::case::Case;
 use polyarch_sim::run::{run_case, run_seeds};
-use polyarch_sim::shrink::{Shrunken, shrink};
+use polyarch_sim::shrink::{ShrunkCase, shrink};
 
 /// The maximum number of runs for shrinking.
 const RUNS_MAX: usize = 600;
 
-fn shrunken(name: &str) -> Shrunken {
+fn shrunken(name: &str) -> ShrunkCase {
     let bug = bugs::find(name);
     assert!(bug.is_some(), "there is no bug `{name}`");
     let seed = run_seeds(0..200, 2, bug, 1, &|_| {}).failures.first().map(|failure| failure.seed);
@@ -20,7 +20,7 @@ fn shrunken(name: &str) -> Shrunken {
 #[test]
 fn a_failing_run_shrinks_to_a_few_faults_and_steps() {
     for name in ["drop-by-origin", "amnesia-unnoticed", "drained-takes-writes"] {
-        let Shrunken { case, run, violation, before, after, .. } = shrunken(name);
+        let ShrunkCase { case, run, violation, before, after, .. } = shrunken(name);
         assert!(after.faults <= 5 && after.steps <= 20, "{name}: {before:?} became {after:?}");
         let again = run_case(&case, bugs::find(name), Sink::Nowhere);
         assert_eq!((again.violation, again.report.trace_hash), (Some(violation), run.report.trace_hash), "{name}");

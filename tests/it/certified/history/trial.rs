@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 use super::workload::{History, Workload};
 use crate::certified::group::VOTERS;
 use crate::coordination::ring::{ALL, WITHIN};
-use crate::fault_injection::relay::{Place, Relay};
+use crate::fault_injection::relay::{NodeAddresses, Relay};
 use crate::support::disk::Disk;
 use crate::support::writers::Rng;
 use crate::support::{Cluster, eventually};
@@ -43,9 +43,9 @@ impl Trial {
             let node = cluster.node(own.server_id);
             node.configure(&format!("{STORAGE}{settings}"));
             // `join` uses a port that the relay does not know.
-            node.place(own.node, own.door, &others.clone().map(|other| other.node).collect::<Vec<_>>());
+            node.place(own.node, own.proxy, &others.clone().map(|other| other.node).collect::<Vec<_>>());
             node.found();
-            node.place(own.node, own.door, &others.map(|other| other.door).collect::<Vec<_>>());
+            node.place(own.node, own.proxy, &others.map(|other| other.proxy).collect::<Vec<_>>());
             node.run_under(wrapper.to_vec());
             node.serve();
         }
@@ -125,9 +125,9 @@ impl Drop for Trial {
     }
 }
 
-fn place(cluster: &Cluster, server_id: u32) -> Place {
+fn place(cluster: &Cluster, server_id: u32) -> NodeAddresses {
     let node: SocketAddr = cluster.address(server_id).parse().expect("it is an address");
-    Place { server_id, node, door: (Ipv4Addr::new(127, 0, 0, 100 + server_id as u8), node.port()).into() }
+    NodeAddresses { server_id, node, proxy: (Ipv4Addr::new(127, 0, 0, 100 + server_id as u8), node.port()).into() }
 }
 
 fn disk_under(cluster: &mut Cluster, server_id: u32) -> Disk {
