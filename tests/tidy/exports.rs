@@ -3,8 +3,8 @@
 //! An exported enum, or struct with public fields, must be `#[non_exhaustive]`. The exceptions are the types that were
 //! released without it. Those keep exactly their variants and fields.
 //!
-//! A type counts as exported if a public declaration of a stable crate or of another exported type has its name. Types of
-//! the same name in several crates all count.
+//! A type counts as exported if a public declaration of a stable crate or of another exported type has its name. Types
+//! of the same name in several crates all count.
 
 use std::collections::BTreeSet;
 

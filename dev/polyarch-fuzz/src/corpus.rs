@@ -1,7 +1,7 @@
 //! The committed inputs of a target, stored in `corpus/TARGET.hex`.
 //!
-//! Each line holds one input: its name, a space, and its bytes in hexadecimal. Lines are sorted by name, so a diff shows
-//! which inputs were added and removed.
+//! Each line holds one input: its name, a space, and its bytes in hexadecimal. Lines are sorted by name, so a diff
+//! shows which inputs were added and removed.
 
 use std::collections::BTreeMap;
 use std::fs;

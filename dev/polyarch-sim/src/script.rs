@@ -13,7 +13,8 @@
 //! - `N get KEYSPACE/KEY` prints `N KEYSPACE/KEY: VALUES`
 //! - `N topology TOPOLOGY`, `N drain M`, `N remove M` (forced) and `N rejoin M` print the error if they are rejected;
 //!   `links` prints the links that are up
-//! - `cut N M`, `heal`, `power-cut N`, `rest` (lets a few seconds pass), and `digests`, which prints whether all nodes are equal
+//! - `cut N M`, `heal`, `power-cut N`, `rest` (lets a few seconds pass), and `digests`, which prints whether all nodes
+//!   are equal
 //!
 //! Scripts stay unchanged when the API changes. All invariants of [`crate::invariants`] are checked at every step.
 

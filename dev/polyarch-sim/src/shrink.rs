@@ -57,7 +57,8 @@ impl Size {
     }
 }
 
-/// Shrinks a case while `should_continue` returns `true` for the number of runs. Returns `None` if the case does not fail.
+/// Shrinks a case while `should_continue` returns `true` for the number of runs. Returns `None` if the case does not
+/// fail.
 pub fn shrink(case: &Case, bug: Option<Bug>, should_continue: &dyn Fn(usize) -> bool) -> Option<ShrunkCase> {
     let run = run_case(case, bug, Sink::Nowhere);
     let violation = run.violation.clone()?;

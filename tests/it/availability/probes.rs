@@ -46,8 +46,8 @@ pub(crate) fn await_readiness(cluster: &Cluster, status: u16) {
     });
 }
 
-/// Asserts that a node rejects data and logins everywhere, and still serves its operator. The cluster has the keyspace `k`.
-/// `message` is part of the error, and `code` is the Redis error code.
+/// Asserts that a node rejects data and logins everywhere, and still serves its operator. The cluster has the keyspace
+/// `k`. `message` is part of the error, and `code` is the Redis error code.
 pub(crate) fn assert_serves_no_data(cluster: &Cluster, server_id: u32, token: &str, message: &str, code: &str) {
     for line in ["get k a", "scan k", "watch k", "put k a new", "keyspace list", "conflicts list", "user list"] {
         cluster.at(server_id, &format!("{line} --timeout 2s")).exits(3).says(message);

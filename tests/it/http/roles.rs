@@ -8,7 +8,8 @@ use crate::http::api::{Sites, column};
 
 /// The columns are the callers that are allowed, their status, the method, the route and the body.
 ///
-/// The callers are a guest without credentials, a user with no grants, a reader, a writer, an operator and an administrator.
+/// The callers are a guest without credentials, a user with no grants, a reader, a writer, an operator and an
+/// administrator.
 const TABLE: &str = r#"
 gnrwoa 200 GET /openapi.json
 gnrwoa 200 POST /login {"name":"chief","password":"ADMIN_TOKEN"}

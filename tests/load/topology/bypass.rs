@@ -10,8 +10,8 @@ use crate::support::writers::{Rng, Writers};
 use crate::topology::watch::{Statuses, Watch, has_planned_links, skipped, surplus};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, set_topology, turn, window};
 
-/// The deadline for the others to be linked as planned and fed again. Most of that time is the idle timeout, and the rest
-/// depends on the machine's load. The tests of the link plan bound the rest in virtual time.
+/// The deadline for the others to be linked as planned and fed again. Most of that time is the idle timeout, and the
+/// rest depends on the machine's load. The tests of the link plan bound the rest in virtual time.
 const BYPASSED_WITHIN: Duration = Duration::from_secs(15);
 /// The additional time for which links that are no longer needed may stay open.
 const SHAPED_WITHIN: Duration = Duration::from_secs(15);

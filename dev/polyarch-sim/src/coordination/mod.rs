@@ -1,9 +1,9 @@
-//! The coordination scenarios: barriers, the upgrade gate, schema changes, quiesce, write concern, conditions, expiry and
-//! watch.
+//! The coordination scenarios: barriers, the upgrade gate, schema changes, quiesce, write concern, conditions, expiry
+//! and watch.
 //!
-//! They use the nodes, network and faults of the replication scenarios, and every invariant about replicated write sets.
-//! They replace the clients, because the history checkers assume that keyspaces are permanent and that only clients
-//! delete.
+//! They use the nodes, network and faults of the replication scenarios, and every invariant about replicated write
+//! sets. They replace the clients, because the history checkers assume that keyspaces are permanent and that only
+//! clients delete.
 //!
 //! To cover another mechanism, add an [`Operation`] and its request to [`workload`], a file to [`invariants`], an
 //! [`Outcome`] that shows that the mechanism ran, and a seeded bug.
@@ -50,7 +50,8 @@ impl Scenario {
                 sweep_interval_ms: rng.weighted(&[(200, 2), (1_500, 1)]),
             },
         });
-        // The barrier gives no guarantee for duplicate server ids, and corruption can remove what a member has confirmed.
+        // The barrier gives no guarantee for duplicate server ids, and corruption can remove what a member has
+        // confirmed.
         self.has_clones = false;
         self.fault_kinds
             .retain(|(fault, _)| !matches!(fault, Fault::Clone | Fault::StateDamaged) && !fault.may_need_snapshots());

@@ -248,7 +248,8 @@ impl Request {
         }
     }
 
-    /// The administrator's next step after a success: barriers after a quiesce, and then a change of kind or the release.
+    /// The administrator's next step after a success: barriers after a quiesce, and then a change of kind or the
+    /// release.
     pub fn follow_up(&self, response: &Response, rng: &mut Rng) -> Option<Self> {
         let is_quiesced = matches!(response, Response::Barrier(view) if view.members.iter().all(|m| m.is_quiesced));
         let Self::Administer(command) = self else { return None };

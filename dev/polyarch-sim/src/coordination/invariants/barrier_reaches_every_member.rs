@@ -1,5 +1,5 @@
-//! After a barrier, every member has had on disk what the caller had at its start, and the caller has on disk what every
-//! member had then.
+//! After a barrier, every member has had on disk what the caller had at its start, and the caller has on disk what
+//! every member had then.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::registers::Seen;
 /// The invariant's name.
 pub const NAME: &str = "barrier_reaches_every_member";
 
-/// Checks a successful barrier. `members` were members throughout, `durable` is the caller's disk, and `ever_durable` is
-/// what each node has ever synced.
+/// Checks a successful barrier. `members` were members throughout, `durable` is the caller's disk, and `ever_durable`
+/// is what each node has ever synced.
 pub fn check(
     handled: &Handled,
     view: &BarrierView,

@@ -1,5 +1,5 @@
-//! A conditional write is accepted only if its condition holds for the node's unexpired values, including those that are
-//! not synced yet. It is rejected as changed only if the condition does not hold, and then writes nothing.
+//! A conditional write is accepted only if its condition holds for the node's unexpired values, including those that
+//! are not synced yet. It is rejected as changed only if the condition does not hold, and then writes nothing.
 
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;

@@ -1,5 +1,6 @@
-//! A write leaves the deadlines that its request asks for: a put has its own, a patch keeps the document's, and `expire`
-//! and `persist` apply to all values. No write revives an expired value, and a read returns exactly the unexpired ones.
+//! A write leaves the deadlines that its request asks for: a put has its own, a patch keeps the document's, and
+//! `expire` and `persist` apply to all values. No write revives an expired value, and a read returns exactly the
+//! unexpired ones.
 
 use polyarch_crdt::expiry::NEVER;
 use polyarch_protocol::catalog::KeyspaceKind;

@@ -1,5 +1,5 @@
-//! The reports that prove a quiesce are true: a member reports that it rejects writes only if it does, and two digests of
-//! a keyspace are equal exactly if the members hold the same values.
+//! The reports that prove a quiesce are true: a member reports that it rejects writes only if it does, and two digests
+//! of a keyspace are equal exactly if the members hold the same values.
 
 use std::collections::{BTreeMap, BTreeSet};
 

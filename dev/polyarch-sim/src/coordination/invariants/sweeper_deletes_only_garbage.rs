@@ -1,5 +1,5 @@
-//! The sweeper only deletes, and only values of dropped keyspaces and expired values. Within the grace period it deletes
-//! no value that a member can still read or may have extended. It does not write to a quiesced keyspace.
+//! The sweeper only deletes, and only values of dropped keyspaces and expired values. Within the grace period it
+//! deletes no value that a member can still read or may have extended. It does not write to a quiesced keyspace.
 
 use std::collections::BTreeSet;
 
