@@ -7,7 +7,7 @@
 //! cluster.wait_until_equal(&[1, 3], Duration::from_secs(5));
 //! ```
 //!
-//! - Every wait is for an event and has a deadline. There are no fixed sleeps.
+//! - Every wait is for an event and has a deadline. No test relies on a sleep being long enough.
 //! - Dropping a cluster kills its processes and removes its files. If the test is failing, the end of each node's log
 //!   is printed first.
 //! - For load and for recording responses, use a `polyarch::Client` with [`Cluster::profile`], because one process per
