@@ -4,10 +4,9 @@
 //! cargo test --features power-cut --test power_cut -- --nocapture --test-threads 1
 //! ```
 //!
-//! Each node's data lies on an ext4 image of its own. A cut is `FS_IOC_SHUTDOWN` without a flush of
-//! the journal: whatever was not synced is gone, as when a machine loses power. Then the node is
-//! killed, the file system checked and mounted again, and the node started. `POLYARCH_POWER_CUTS`
-//! says how often (default 50).
+//! Each node's data is on its own ext4 image. A cut is `FS_IOC_SHUTDOWN` without a flush of the journal, which discards
+//! unsynced data as a power failure does. Then the node is killed, the file system is checked and remounted, and the
+//! node restarts. `POLYARCH_POWER_CUTS` sets the number of cuts (default 50).
 
 mod support;
 
@@ -17,12 +16,12 @@ use std::time::Duration;
 use polyarch_client::KeyspaceKind;
 use support::Cluster;
 use support::disk::Disk;
-use support::ledger::Ledger;
+use support::history::WriteHistory;
 use support::writers::{Rng, Writers, size};
 
 const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 4\ncheckpoint_log_mib = 2\n";
 
-/// A cluster with each node's data on a disk of its own. The nodes go before the disks.
+/// A cluster with each node's data on its own disk. The nodes are dropped before the disks.
 struct CutCluster {
     cluster: Cluster,
     disks: Vec<Disk>,
@@ -54,13 +53,13 @@ impl CutCluster {
         victims.iter().for_each(|id| self.cluster.node(*id).serve());
     }
 
-    /// Runs load through so many cuts, each of one node or of all, and returns what clients were told.
-    async fn suffer(&mut self, cuts: u64, rng: &mut Rng, seed: u64) -> Ledger {
+    /// Runs load through `cuts` power cuts, each of one node or of all, and returns the clients' history.
+    async fn run_with_cuts(&mut self, cuts: u64, rng: &mut Rng, seed: u64) -> WriteHistory {
         let ids = self.cluster.server_ids();
         let clients: Vec<_> = ids.iter().map(|id| self.cluster.client_of(*id)).collect();
         let writers = Writers::start(&clients, 4, "k", seed);
         for _ in 0..cuts {
-            // The load's time between two cuts, not a wait for anything.
+            // This is the duration of the load between two cuts, not a wait for an event.
             tokio::time::sleep(Duration::from_millis(100 + rng.below(600))).await;
             let victims = match rng.below(3) {
                 0 => ids.clone(),
@@ -79,20 +78,20 @@ async fn no_acknowledged_write_is_lost_when_the_power_is_cut() {
     let mut machines = CutCluster::start(3, "");
     machines.cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     machines.cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(20));
-    let ledger = machines.suffer(cuts, &mut rng, seed).await;
+    let history = machines.run_with_cuts(cuts, &mut rng, seed).await;
     machines.cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(60));
     for id in 1..=3 {
-        let breaches = ledger.breaches(&machines.cluster.client_of(id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&machines.cluster.client_of(id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {id}:\n{}", violations.join("\n"));
     }
-    println!("{cuts} cuts, {} writes acknowledged, {} unknown", ledger.acked_len(), ledger.unknown_len());
-    assert!(ledger.acked_len() as u64 > cuts * 10, "there was hardly any load");
+    println!("{cuts} cuts, {} writes acknowledged, {} unknown", history.acked_len(), history.unknown_len());
+    assert!(history.acked_len() as u64 > cuts * 10, "there was hardly any load");
     machines.cluster.stop();
 }
 
-/// That the test above can see: one node that says it synced and did not.
+/// Shows that the test above detects a node that acknowledges writes without syncing them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_leaves_the_sync_out_is_found_out() {
+async fn a_node_that_omits_the_sync_is_detected() {
     let (seed, mut rng) = Rng::from_environment();
     let mut machine = CutCluster::start(1, "no-sync");
     machine.cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
@@ -102,13 +101,13 @@ async fn a_node_that_leaves_the_sync_out_is_found_out() {
     machine.disks[0].cut_power();
     machine.cluster.node(1).kill();
     machine.disks[0].power_on();
-    let ledger = writers.finish().await;
-    // Either it cannot even start, or it has lost what it acknowledged.
+    let history = writers.finish().await;
+    // Either the node cannot start, or it has lost acknowledged writes.
     let lost = match machine.cluster.node(1).try_serve() {
         false => vec!["the node does not start".to_owned()],
         true => match machine.cluster.client_of(1).keyspaces().await.is_ok_and(|all| all.is_empty()) {
             true => vec!["the keyspace is lost".to_owned()],
-            false => ledger.breaches(&machine.cluster.client_of(1), "k").await,
+            false => history.violations(&machine.cluster.client_of(1), "k").await,
         },
     };
     println!("found: {}", lost.first().map_or("nothing", String::as_str));

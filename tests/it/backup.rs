@@ -1,5 +1,5 @@
-//! Backups of real nodes: made while they are written to, verified, and restored to one node and to all; and exports,
-//! which bring back what is missing and leave what was written since.
+//! Backups of real nodes, which are taken under load, verified, and restored to one node or to all. Also exports, whose
+//! import restores missing keys and keeps later writes.
 
 use std::fs;
 use std::io::Read;
@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::support::ledger::Ledger;
+use crate::support::history::WriteHistory;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually};
 use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
 
-/// As long as a restored node may take to have what the others have.
-const REGAINED_MAX: Duration = Duration::from_secs(60);
-/// What takes long enough to be interrupted.
+/// How long a restored node may take to catch up.
+const RECOVERED_WITHIN: Duration = Duration::from_secs(60);
+/// Enough data that a backup can be interrupted.
 const LARGE_VALUES: u64 = 100;
 const LARGE_VALUE_BYTES: usize = 512 << 10;
 
@@ -39,11 +39,11 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     assert!(made["log_end"].as_str().is_some_and(|end| end.contains(':')), "{made}");
 
     cluster.node(3).kill();
-    let mut ledger = writers.finish().await;
+    let mut history = writers.finish().await;
     fs::remove_dir_all(cluster.node(3).data_dir()).expect("its disk is gone");
     restore(&mut cluster, 3, &directory.with_file_name("none")).exits(2);
-    damaged_backups_are_refused(&mut cluster, &directory);
-    half_restored_directories_are_refused(&mut cluster, &directory);
+    corrupt_backups_are_rejected(&mut cluster, &directory);
+    half_restored_directories_are_rejected(&mut cluster, &directory);
     let restored = restore(&mut cluster, 3, &directory).ok().json();
     assert_eq!((&restored["server_id"], &restored["backup"]["donor"]), (&json!(3), &json!(2)));
     restore(&mut cluster, 3, &directory).exits(2).says("already contains server 3");
@@ -51,20 +51,20 @@ async fn a_node_that_lost_its_disk_is_restored_from_a_backup_of_another() {
     cluster.polyarch([Path::new("verify"), &data]).ok();
 
     cluster.node(3).serve();
-    cluster.wait_until_linked(REGAINED_MAX);
-    // What only it had and did not get to another before it was killed is the one thing that may be lost.
+    cluster.wait_until_linked(RECOVERED_WITHIN);
+    // The only writes that may be lost are those that node 3 had not replicated before it was killed.
     let applied = cluster.client_of(1).status().await.expect("node 1 answers").applied;
-    let lost = ledger.take_lost(&applied);
+    let lost = history.take_lost(&applied);
     assert!(lost.iter().all(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3)), "{lost:?}");
-    check(&cluster, &ledger, &[1, 2, 3], seed).await;
+    check(&cluster, &history, &[1, 2, 3], seed).await;
     cluster.client_of(3).put("k", "again", "v").await.expect("node 3 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_MAX);
     cluster.stop();
     cluster.verify_equal_histories();
 }
 
-/// A byte is enough, anywhere; and `verify` and `restore` say the same of it.
-fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
+/// One corrupt byte anywhere makes both `verify` and `restore` reject the backup, with the same error.
+fn corrupt_backups_are_rejected(cluster: &mut Cluster, backup: &Path) {
     let copy = backup.with_file_name("damaged");
     fs::create_dir(&copy).expect("a directory can be made");
     for file in ["manifest.toml", "backup.snapshot"] {
@@ -88,8 +88,8 @@ fn damaged_backups_are_refused(cluster: &mut Cluster, backup: &Path) {
     assert!(!cluster.node(3).data_dir().exists(), "nothing was restored");
 }
 
-/// What a crash within leaves is known to everybody.
-fn half_restored_directories_are_refused(cluster: &mut Cluster, backup: &Path) {
+/// Every command recognizes a directory whose restore was interrupted.
+fn half_restored_directories_are_rejected(cluster: &mut Cluster, backup: &Path) {
     restore(cluster, 3, backup).ok();
     let data = cluster.node(3).data_dir();
     fs::rename(data.join("identity.toml"), data.join("restoring.toml")).expect("it was restored");
@@ -127,7 +127,7 @@ async fn all_nodes_are_restored_from_backups_of_different_ages() {
     for server_id in 1..=3 {
         cluster.node(server_id).serve();
     }
-    cluster.wait_until_linked(REGAINED_MAX);
+    cluster.wait_until_linked(RECOVERED_WITHIN);
     let shown = |server_id: u32, key: &str| {
         let read = cluster.polyarch(["get", "k", key, "--node", &cluster.address(server_id)]);
         (read.code, read.text())
@@ -148,7 +148,7 @@ async fn all_nodes_are_restored_from_backups_of_different_ages() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_was_interrupted_goes_on() {
+async fn an_interrupted_backup_resumes() {
     let cluster = Cluster::start(1);
     let client = cluster.client_of(1);
     client.create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
@@ -176,7 +176,7 @@ async fn a_backup_that_was_interrupted_goes_on() {
             let made = back_up(&cluster, 1, &directory).ok().json();
             assert!(made["bytes"].as_u64().expect("it is a number") > begun, "it was interrupted before its end");
         }
-        // It was faster.
+        // The backup finished before the interruption.
         code => assert_eq!(code, Some(0), "{said}"),
     }
     let verified = verify(&cluster, &directory).ok().json();
@@ -184,7 +184,7 @@ async fn a_backup_that_was_interrupted_goes_on() {
 }
 
 #[test]
-fn a_backup_wants_an_administrator_and_a_directory_of_its_own() {
+fn a_backup_needs_an_administrator_and_its_own_directory() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory().join("backup");
     let app = cluster.directory().join("client-app.toml");
@@ -201,7 +201,7 @@ fn a_backup_wants_an_administrator_and_a_directory_of_its_own() {
 }
 
 #[test]
-fn a_backup_of_another_cluster_of_the_same_name_is_refused() {
+fn a_backup_of_another_cluster_of_the_same_name_is_rejected() {
     let (cluster, mut other) = (Cluster::start(1), Cluster::prepare(1));
     let directory = cluster.directory().join("backup");
     back_up(&cluster, 1, &directory).ok();
@@ -239,7 +239,7 @@ fn an_import_leaves_what_was_written_since_the_export() {
     let import = |keyspace: &str, file: &PathBuf| {
         cluster.polyarch(["import".as_ref(), keyspace.as_ref(), file.as_os_str()]).ok()
     };
-    // Twice: what an import has put is there for the next.
+    // Import twice: the second import finds the keys of the first unchanged.
     let said = [["2 put, 2 unchanged", "1 put, 1 unchanged"], ["0 put, 4 unchanged", "0 put, 2 unchanged"]];
     for [mv, lww] in said {
         import("mv", &files[0]).says(&format!("read 4 records: {mv}"));
@@ -280,17 +280,17 @@ fn restore(cluster: &mut Cluster, server_id: u32, backup: &Path) -> Finished {
     cluster.polyarch([["restore".as_ref(), backup.as_os_str()].as_slice(), &config].concat())
 }
 
-/// As `identity.toml` of a node has it.
+/// The cluster's name in a node's `identity.toml`.
 fn cluster_name(cluster: &mut Cluster) -> Value {
     let text = fs::read_to_string(cluster.node(1).data_dir().join("identity.toml")).expect("node 1 is founded");
     let identity: toml::Table = toml::from_str(&text).expect("it is TOML");
     json!(identity["cluster"].as_str())
 }
 
-async fn check(cluster: &Cluster, ledger: &Ledger, server_ids: &[u32], seed: u64) {
+async fn check(cluster: &Cluster, history: &WriteHistory, server_ids: &[u32], seed: u64) {
     for server_id in server_ids {
-        let breaches = ledger.breaches(&cluster.client_of(*server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(*server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
 }
 

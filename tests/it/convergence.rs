@@ -1,5 +1,5 @@
-//! Three real nodes with writers on all, one cut off and back every few seconds.
-//! `POLYARCH_CONVERGENCE_SECONDS` says how long (default 5).
+//! Three real nodes with writers on all of them. Every few seconds, one node is cut off and reconnected.
+//! `POLYARCH_CONVERGENCE_SECONDS` sets the duration (default 5).
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use crate::support::writers::{Rng, Writers, size};
 use polyarch_client::KeyspaceKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_are_cut_off_and_back_end_equal_and_lose_nothing() {
+async fn nodes_converge_after_partitions_and_lose_nothing() {
     let lasts = Duration::from_secs(size("POLYARCH_CONVERGENCE_SECONDS", 5));
     let (seed, mut rng) = Rng::from_environment();
     let mut cluster = Cluster::start(3);
@@ -21,19 +21,19 @@ async fn nodes_that_are_cut_off_and_back_end_equal_and_lose_nothing() {
     while Instant::now() < end {
         let victim = 1 + rng.below(3) as u32;
         cluster.isolate(victim);
-        // The time apart and the time together, not waits for anything.
+        // These are the durations of the partition and of the connected phase, not waits for events.
         tokio::time::sleep(Duration::from_millis(500 + rng.below(2_000))).await;
         cluster.heal(victim);
         tokio::time::sleep(Duration::from_millis(rng.below(2_000))).await;
         cuts += 1;
     }
-    let ledger = writers.finish().await;
+    let history = writers.finish().await;
     cluster.wait_until_equal(&[1, 2, 3], Duration::from_secs(5));
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
     }
-    println!("{cuts} cuts, {} writes acknowledged, {} unknown", ledger.acked_len(), ledger.unknown_len());
+    println!("{cuts} cuts, {} writes acknowledged, {} unknown", history.acked_len(), history.unknown_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }

@@ -1,4 +1,4 @@
-//! Upgrades: what an older version wrote, says and is told.
+//! Upgrades: the data that an older version wrote, and the messages that it sends and receives.
 //!
 //! `POLYARCH_OLD_BINARY` names the binary of an older version; `docs/testing.md` explains how to build one.
 
@@ -24,7 +24,7 @@ const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 1_000 };
 
 // Processes.
 
-/// The older version, if one is named; otherwise the one under test takes its place.
+/// The older binary if one is named, and otherwise the binary under test.
 pub(crate) fn older() -> PathBuf {
     std::env::var_os("POLYARCH_OLD_BINARY").map_or_else(|| PathBuf::from(BINARY), PathBuf::from)
 }
@@ -37,36 +37,36 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
     let clients: Vec<_> = (1..=3).map(|server_id| cluster.client_of(server_id)).collect();
-    let mut ledger = Writers::start(&clients, 1, "k", seed).finish().await;
+    let mut history = Writers::start(&clients, 1, "k", seed).finish().await;
     for upgraded in 1..=3 {
         let writers = Writers::start(&clients, 1, "k", seed.wrapping_add(upgraded.into()));
         let node = cluster.node(upgraded);
         node.stop();
         node.set_binary(Path::new(BINARY));
         node.serve();
-        // While more is written.
+        // The writers continue meanwhile.
         cluster.wait_for_links(UPGRADED_WITHIN);
-        ledger.merge(writers.finish().await);
+        history.merge(writers.finish().await);
         cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
     }
     for server_id in 1..=3 {
-        let breaches = ledger.breaches(&cluster.client_of(server_id), "k").await;
-        assert!(breaches.is_empty(), "seed {seed}, node {server_id}:\n{}", breaches.join("\n"));
+        let violations = history.violations(&cluster.client_of(server_id), "k").await;
+        assert!(violations.is_empty(), "seed {seed}, node {server_id}:\n{}", violations.join("\n"));
         let events = cluster.polyarch(["events", "--alarms", "--node", &cluster.address(server_id)]).ok().text();
         let misunderstood = ["does not know", "does not support", "stopped", "quarantined", "digests differ"]
             .iter()
             .any(|words| events.contains(words));
         assert!(!misunderstood, "node {server_id}:\n{events}");
     }
-    println!("{} writes acknowledged, 3 nodes upgraded from {}", ledger.acked_len(), older.display());
-    assert!(ledger.acked_len() > 100, "there was hardly any load");
+    println!("{} writes acknowledged, 3 nodes upgraded from {}", history.acked_len(), older.display());
+    assert!(history.acked_len() > 100, "there was hardly any load");
     cluster.stop();
     cluster.verify_equal_histories();
 }
 
-// What version 1 wrote.
+// Data of version 1.
 
-/// The fixtures of version 1: each line a name and bytes.
+/// The fixtures of version 1. Each line has a name and bytes.
 const FIXTURES: [(&str, &str); 6] = [
     ("client_request", include_str!("../../crates/polyarch-protocol/tests/fixtures/client_request.v1.hex")),
     ("client_response", include_str!("../../crates/polyarch-protocol/tests/fixtures/client_response.v1.hex")),
@@ -129,7 +129,7 @@ fn open(directory: &Path) -> Replica<DiskStore> {
     Replica::open(config, store, frontier, NOW).expect("its records are read")
 }
 
-/// Lets a replica handle something; gives back what it then says on links, all of it synced.
+/// Passes an input to a replica, syncs, and returns the messages that it sends on links.
 fn handle(replica: &mut Replica<DiskStore>, input: Input) -> Vec<PeerMessage> {
     replica.handle(input, NOW);
     let end = replica.storage_mut().sync().expect("the disk works");
@@ -143,7 +143,7 @@ fn handle(replica: &mut Replica<DiskStore>, input: Input) -> Vec<PeerMessage> {
     said
 }
 
-/// A member of 0.1.0 says hello.
+/// Links a member of version 0.1.0, which sends its hello.
 fn meet(replica: &mut Replica<DiskStore>, link: u64, server_id: u32) -> Vec<PeerMessage> {
     let (link, address) = (LinkId(link), format!("node-{server_id}:7400"));
     let up = Input::LinkUp { link, server_id, dialed: false, version: PeerVersion::V1, address };
@@ -154,7 +154,7 @@ fn meet(replica: &mut Replica<DiskStore>, link: u64, server_id: u32) -> Vec<Peer
 }
 
 #[test]
-fn a_frozen_write_set_is_fed_logged_and_found_again() {
+fn a_frozen_write_set_is_received_logged_and_recovered() {
     let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
     let frozen = frozen("write_set").into_iter().find(|(name, _)| *name == "founding").expect("it is frozen").1;
     let dot = WriteSet::peek_dot(&frozen).expect("it has one");
@@ -188,7 +188,7 @@ fn a_frozen_write_set_is_fed_logged_and_found_again() {
 }
 
 #[test]
-fn a_member_of_version_1_is_told_nothing_that_it_does_not_know() {
+fn a_member_of_version_1_is_sent_only_messages_that_it_knows() {
     let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
     let mut replica = open(directory.path());
     let mut said = Vec::new();

@@ -1,10 +1,10 @@
-//! Which crate may name which. The arrows point downwards, dev-dependencies included, and each outside world is named
-//! by one crate.
+//! The allowed dependencies between crates. They point to lower layers, dev-dependencies included, and each major
+//! external library is confined to the listed crates.
 
 use crate::tree::Manifest;
 use crate::{assert_clean, assert_objects};
 
-/// A crate names only crates of lower layers.
+/// A crate depends only on crates of lower layers.
 const LAYERS: &[(&str, u8)] = &[
     ("polyarch-crdt", 0),
     ("polyarch-toml", 0),
@@ -25,15 +25,15 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-fuzz", 8),
 ];
 
-/// An outside world and the crates that may name it.
-const WORLDS: &[(&str, &[&str])] = &[
+/// Each confined external library, and the crates that may depend on it.
+const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("crdts", &["polyarch-crdt"]),
     ("criterion", &["polyarch-bench"]),
     ("openraft", &["polyarch-certify"]),
     ("sled", &["polyarch-store"]),
     ("fjall", &["polyarch-store"]),
     ("lsm-tree", &["polyarch-store"]),
-    // The transport checks what it is given; peers that follow no rules are made without it.
+    // The transport validates its input, so malicious peers are built without it.
     ("quinn", &["polyarch-transport", "polyarch-rogue"]),
     ("quinn-proto", &["polyarch-transport"]),
     ("rustls", &["polyarch-transport", "polyarch-rogue"]),
@@ -44,7 +44,7 @@ const WORLDS: &[(&str, &[&str])] = &[
     ("hyper", &["polyarch-http", "polyarch-node"]),
     ("hyper-util", &["polyarch-http", "polyarch-node"]),
     ("x509-parser", &["polyarch-transport"]),
-    // The simulator and the fuzzer are programs of their own.
+    // The simulator and the fuzzer are separate binaries.
     ("clap", &["polyarch-cli", "polyarch-fuzz", "polyarch-sim"]),
 ];
 
@@ -61,7 +61,7 @@ fn check_layers(manifests: &[Manifest]) -> Vec<String> {
             continue;
         };
         for dependency in manifest.dependencies() {
-            // A dependency on oneself with other features is the way to switch them on for tests.
+            // A dev-dependency on the crate itself is how features are enabled for its tests.
             if dependency.name == manifest.package && dependency.is_dev {
                 continue;
             }
@@ -80,11 +80,11 @@ fn check_layers(manifests: &[Manifest]) -> Vec<String> {
     violations
 }
 
-fn check_worlds(manifests: &[Manifest]) -> Vec<String> {
+fn check_confined_libraries(manifests: &[Manifest]) -> Vec<String> {
     let mut violations = Vec::new();
     for manifest in manifests {
         for dependency in manifest.dependencies() {
-            if let Some((world, owners)) = WORLDS.iter().find(|(world, _)| *world == dependency.name)
+            if let Some((world, owners)) = CONFINED_LIBRARIES.iter().find(|(world, _)| *world == dependency.name)
                 && !owners.contains(&manifest.package.as_str())
             {
                 violations.push(format!("{}: `{world}` is named only by {}", manifest.path, owners.join(", ")));
@@ -95,17 +95,17 @@ fn check_worlds(manifests: &[Manifest]) -> Vec<String> {
 }
 
 #[test]
-fn a_crate_names_only_crates_of_lower_layers() {
+fn a_crate_depends_only_on_crates_of_lower_layers() {
     assert_clean(&check_layers(&Manifest::all()));
 }
 
 #[test]
-fn each_outside_world_is_named_by_one_crate() {
-    assert_clean(&check_worlds(&Manifest::all()));
+fn each_confined_library_is_used_only_by_its_crates() {
+    assert_clean(&check_confined_libraries(&Manifest::all()));
 }
 
 #[test]
-fn an_arrow_upwards_or_sideways_is_seen() {
+fn a_dependency_on_a_higher_or_equal_layer_is_detected() {
     let manifest = |body: &str| Manifest::parse("x/Cargo.toml", body);
     let upwards = manifest("[package]\nname='polyarch-crdt'\n[dev-dependencies]\npolyarch-protocol.workspace=true");
     assert_objects(&check_layers(&[upwards]), "polyarch-protocol");
@@ -120,7 +120,7 @@ fn an_arrow_upwards_or_sideways_is_seen() {
 }
 
 #[test]
-fn a_world_named_by_a_second_crate_is_seen() {
+fn a_confined_library_in_another_crate_is_detected() {
     let body = "[package]\nname='polyarch-node'\n[dev-dependencies]\nrcgen.workspace=true\ntokio.workspace=true";
-    assert_objects(&check_worlds(&[Manifest::parse("x/Cargo.toml", body)]), "rcgen");
+    assert_objects(&check_confined_libraries(&[Manifest::parse("x/Cargo.toml", body)]), "rcgen");
 }

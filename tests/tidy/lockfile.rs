@@ -1,16 +1,16 @@
-//! What `Cargo.lock` may hold: no version with a known hole, nothing that is banned, nothing from elsewhere.
+//! `Cargo.lock` has no version with a known vulnerability, no banned crate and no crate from another source.
 
 use crate::tree::{Manifest, read};
 use crate::{assert_clean, assert_objects};
 
-/// The first version of a crate that is sound enough for us.
-const FLOORS: &[(&str, &str)] =
+/// The minimum acceptable version of a crate.
+const MINIMUM_VERSIONS: &[(&str, &str)] =
     &[("quinn-proto", "0.11.15"), ("rustls-webpki", "0.103.13"), ("aws-lc-sys", "0.39.0"), ("bytes", "1.11.1")];
 
-/// A crate whose format is bound to one version: what it wrote, no other has been tested to read.
+/// Crates whose disk format is tied to one version. No other version has been tested to read it.
 const EXACT: &[(&str, &str)] = &[("sled", "1.0.0-alpha.124")];
 
-/// The index of public crates, as `Cargo.lock` names it. Split, for no file may name a registry's host.
+/// The index of public crates, as `Cargo.lock` names it. It is split, because no file may name a registry's host.
 const CRATES_INDEX: &str = concat!("registry+https://github.com/rust-lang/crates", ".io-index");
 
 /// A package in `Cargo.lock`.
@@ -37,7 +37,7 @@ fn parse_lock(text: &str) -> Vec<Locked> {
     packages.iter().map(parse).collect()
 }
 
-/// Orders versions as far as floors need it: a pre-release comes before its release.
+/// A sort key that suffices for minimum versions. A pre-release comes before its release.
 fn version_order(version: &str) -> (Vec<u64>, bool) {
     let version = version.split('+').next().unwrap_or_default();
     let (release, is_release) = version.split_once('-').map_or((version, true), |(release, _)| (release, false));
@@ -45,11 +45,11 @@ fn version_order(version: &str) -> (Vec<u64>, bool) {
     (numbers.collect(), is_release)
 }
 
-fn check_floors(lock: &[Locked]) -> Vec<String> {
+fn check_minimum_versions(lock: &[Locked]) -> Vec<String> {
     let mut violations = Vec::new();
     for package in lock {
         let found = format!("{} {}", package.name, package.version);
-        if let Some((_, floor)) = FLOORS.iter().find(|(name, _)| *name == package.name)
+        if let Some((_, floor)) = MINIMUM_VERSIONS.iter().find(|(name, _)| *name == package.name)
             && version_order(&package.version) < version_order(floor)
         {
             violations.push(format!("{found} has a known hole; {floor} is the first without"));
@@ -63,7 +63,7 @@ fn check_floors(lock: &[Locked]) -> Vec<String> {
     violations
 }
 
-/// The bans of `deny.toml`: a crate, and the crates through which it may come all the same.
+/// Checks the bans of `deny.toml`. Each names a crate, and the wrapper crates that may still depend on it.
 fn check_bans(lock: &[Locked], deny: &toml::Table) -> Vec<String> {
     let mut violations = Vec::new();
     for ban in deny["bans"]["deny"].as_array().expect("deny.toml bans crates") {
@@ -93,7 +93,7 @@ fn deny() -> toml::Table {
 }
 
 #[test]
-fn no_locked_version_is_below_its_floor() {
+fn no_locked_version_is_below_its_minimum() {
     let lock = parse_lock(&read("Cargo.lock"));
     for (name, _) in EXACT {
         assert!(
@@ -101,11 +101,11 @@ fn no_locked_version_is_below_its_floor() {
             "{name} is not in Cargo.lock: remove it from the table"
         );
     }
-    assert_clean(&check_floors(&lock));
+    assert_clean(&check_minimum_versions(&lock));
 }
 
 #[test]
-fn nothing_that_is_banned_comes_in() {
+fn no_banned_crate_is_locked() {
     assert_clean(&check_bans(&parse_lock(&read("Cargo.lock")), &deny()));
 }
 
@@ -116,19 +116,19 @@ fn everything_comes_from_the_crates_index_or_is_ours() {
 }
 
 #[test]
-fn a_version_below_its_floor_is_seen() {
+fn a_version_below_its_minimum_is_detected() {
     let locked =
         |name: &str, version: &str| parse_lock(&format!("[[package]]\nname = '{name}'\nversion = '{version}'"));
-    assert_objects(&check_floors(&locked("quinn-proto", "0.11.9")), "0.11.15");
-    assert_objects(&check_floors(&locked("rustls-webpki", "0.103.13-alpha.1")), "0.103.13");
-    assert_objects(&check_floors(&locked("bytes", "1.10.9")), "1.11.1");
-    assert_objects(&check_floors(&locked("sled", "1.0.0-alpha.125")), "alpha.124");
-    assert_clean(&check_floors(&locked("rustls-webpki", "0.104.0")));
-    assert_clean(&check_floors(&locked("bytes", "1.11.1+build")));
+    assert_objects(&check_minimum_versions(&locked("quinn-proto", "0.11.9")), "0.11.15");
+    assert_objects(&check_minimum_versions(&locked("rustls-webpki", "0.103.13-alpha.1")), "0.103.13");
+    assert_objects(&check_minimum_versions(&locked("bytes", "1.10.9")), "1.11.1");
+    assert_objects(&check_minimum_versions(&locked("sled", "1.0.0-alpha.125")), "alpha.124");
+    assert_clean(&check_minimum_versions(&locked("rustls-webpki", "0.104.0")));
+    assert_clean(&check_minimum_versions(&locked("bytes", "1.11.1+build")));
 }
 
 #[test]
-fn a_banned_crate_is_seen_unless_it_comes_through_its_wrapper() {
+fn a_banned_crate_is_detected_unless_it_comes_through_its_wrapper() {
     let deny = "[bans]\ndeny = [{ crate = 'bad', wrappers = ['old'] }]".parse().unwrap();
     let lock = |user: &str| {
         parse_lock(&format!("[[package]]\nname = '{user}'\nversion = '1.0.0'\ndependencies = ['good', 'bad 2.0.0']"))
@@ -138,7 +138,7 @@ fn a_banned_crate_is_seen_unless_it_comes_through_its_wrapper() {
 }
 
 #[test]
-fn a_crate_from_elsewhere_is_seen() {
+fn a_crate_from_another_source_is_detected() {
     let from = |source: &str| parse_lock(&format!("[[package]]\nname = 'x'\nversion = '1.0.0'\n{source}"));
     assert_objects(&check_sources(&from("source = 'git+https://example.org/x#1'"), &[]), "git+");
     assert_objects(&check_sources(&from(""), &["y".to_owned()]), "None");

@@ -1,4 +1,4 @@
-//! The table of metrics: a row for each that a node serves, and nothing on its page that no node serves.
+//! The table of metrics has a row for each metric that a node serves, and its page names no other metric.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ use crate::code::shipped_lines;
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-/// Where the table is.
+/// The page with the table.
 const PAGE: &str = "docs/operations/metrics.md";
-/// Where metrics get their names.
+/// The sources that name the metrics.
 const SOURCES: &str = "crates/polyarch-node/src/metrics/";
-/// What the samples of a histogram add to its name.
+/// The suffixes of a histogram's samples.
 const SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// The metrics that a text names.
@@ -21,7 +21,7 @@ pub(crate) fn named(text: &str) -> BTreeSet<String> {
     samples.map(|sample| metric(sample).unwrap_or_else(|| sample.to_owned())).collect()
 }
 
-/// The metrics that stand in strings of the code; outside of strings such names are crates.
+/// The metrics in the code's string literals. Outside of strings, such names are crates.
 pub(crate) fn served(files: &[RepositoryFile]) -> BTreeSet<String> {
     let lines = shipped_lines(files.iter().filter(|file| file.path.starts_with(SOURCES)));
     lines.iter().flat_map(|line| line.code.split('"').skip(1).step_by(2).flat_map(named).collect::<Vec<_>>()).collect()
@@ -38,14 +38,14 @@ fn check_metrics(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 #[test]
-fn each_metric_is_in_the_table_and_each_that_is_told_of_is_served() {
+fn each_served_metric_is_documented_and_each_documented_one_is_served() {
     let files = files();
     assert!(served(&files).len() > 20, "the names of metrics are not found in {SOURCES}");
     assert_clean(&check_metrics(&files));
 }
 
 #[test]
-fn a_metric_without_a_row_and_a_row_without_a_metric_are_seen() {
+fn a_metric_without_a_row_and_a_row_without_a_metric_are_detected() {
     let code = "use polyarch_protocol::A;\ntext.gauge(\"polyarch_a\", \"A.\");\ntext.gauge(\"polyarch_b\", \"B.\");";
     let objections = |page: &str| {
         let source = RepositoryFile::example(&format!("{SOURCES}families.rs"), code);

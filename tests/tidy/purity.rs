@@ -1,5 +1,5 @@
-//! The pure crates know no clock, disk, socket, thread or global randomness, and no order that differs from run to run.
-//! Time, randomness and storage are arguments; so every run can be replayed.
+//! The pure crates use no clock, disk, socket, thread or global randomness, and no order that differs between runs.
+//! Time, randomness and storage are arguments, so every run can be replayed.
 
 use crate::code::{has_word, shipped_lines};
 use crate::tree::{Manifest, RepositoryFile, files};
@@ -7,7 +7,7 @@ use crate::{assert_clean, assert_objects};
 
 const PURE: &[&str] = &["polyarch-crdt", "polyarch-protocol"];
 
-/// What a pure crate may depend on. None of these does anything but compute.
+/// The allowed dependencies of a pure crate. All of them only compute.
 const PURE_DEPENDENCIES: &[&str] = &[
     "blake3",
     "bytes",
@@ -67,7 +67,7 @@ fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
 }
 
 #[test]
-fn the_pure_crates_know_nothing_of_the_world() {
+fn the_pure_crates_use_no_impure_api() {
     let files = files();
     for name in PURE {
         let library = format!("crates/{name}/src/lib.rs");
@@ -77,12 +77,12 @@ fn the_pure_crates_know_nothing_of_the_world() {
 }
 
 #[test]
-fn the_pure_crates_depend_only_on_what_computes() {
+fn the_pure_crates_have_only_pure_dependencies() {
     assert_clean(&check_dependencies(&Manifest::all()));
 }
 
 #[test]
-fn the_world_is_seen_in_a_pure_crate() {
+fn an_impure_api_in_a_pure_crate_is_detected() {
     let objections =
         |text: &str| check_sources(&[RepositoryFile::example("crates/polyarch-protocol/src/replica/a.rs", text)]);
     assert_objects(&objections("use std::time::{Duration, Instant};"), "Instant");
@@ -97,7 +97,7 @@ fn the_world_is_seen_in_a_pure_crate() {
 }
 
 #[test]
-fn a_dependency_on_the_world_is_seen() {
+fn an_impure_dependency_is_detected() {
     let body = "[package]\nname = 'polyarch-crdt'\n[dependencies]\ntokio.workspace = true\nserde.workspace = true";
     assert_objects(&check_dependencies(&[Manifest::parse("x/Cargo.toml", body)]), "tokio");
     let for_tests = "[package]\nname = 'polyarch-crdt'\n[dev-dependencies]\nproptest.workspace = true";

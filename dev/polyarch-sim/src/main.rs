@@ -1,4 +1,4 @@
-//! `polyarch-sim`: tells a story, runs seeds, replays and shrinks one, and shows which bugs it would see.
+//! `polyarch-sim`: runs an example scenario, runs, replays and shrinks seeds, and shows which bugs it detects.
 
 mod commands;
 
@@ -13,7 +13,7 @@ use commands::exhaust::{ExhaustArguments, exhaust};
 use commands::run::{Seeds, run};
 use commands::{clear_progress, processors, show_progress};
 use polyarch_sim::bugs::{self, BUGS, Bug};
-use polyarch_sim::run::{first_judged, run_seeds, take_panics};
+use polyarch_sim::run::{capture_panics, first_checker_failure, run_seeds};
 use polyarch_sim::topologies::{self, Count};
 
 /// A deterministic simulator of Polyarch clusters. Without a command, it runs a short example scenario.
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
         Some(Command::Topologies { nodes, json }) => count_topologies(&nodes, json),
         Some(Command::Certify(arguments)) => certify(&arguments),
         Some(Command::Exhaust(arguments)) => exhaust(&arguments),
-        Some(Command::Bugs { seeds, judges_alone: true, .. }) => judge_bugs(seeds),
+        Some(Command::Bugs { seeds, judges_alone: true, .. }) => check_bugs_by_history(seeds),
         Some(Command::Bugs { seeds, jobs, near, .. }) => catch_bugs(seeds, jobs, near),
     }
 }
@@ -143,13 +143,13 @@ fn count_topologies(nodes: &[u64], json: bool) -> ExitCode {
     }
 }
 
-/// Says of each bug which judge sees it, if one does.
-fn judge_bugs(seeds: u64) -> ExitCode {
-    take_panics();
+/// Prints which history checker, if any, detects each bug.
+fn check_bugs_by_history(seeds: u64) -> ExitCode {
+    capture_panics();
     println!("{:<32} {:<36} after seeds", "bug", "judged by");
     // Only replication scenarios have history checkers.
     for bug in BUGS.into_iter().filter(|bug| bug.seeds_begin() == 0) {
-        match first_judged(0..seeds, Some(bug)) {
+        match first_checker_failure(0..seeds, Some(bug)) {
             Some((after, violation)) => println!("{:<32} {:<36} {after}", bug.name, violation.invariant),
             None => println!("{:<32} {:<36} {seeds}", bug.name, "nobody"),
         }
@@ -158,8 +158,8 @@ fn judge_bugs(seeds: u64) -> ExitCode {
 }
 
 fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
-    // A panic is one way to be caught; its message is in the table.
-    take_panics();
+    // A panic is one way to detect a bug, and its message is in the table.
+    capture_panics();
     println!("{:<32} {:<36} after seeds", "bug", "caught by");
     let mut missed = 0;
     for bug in BUGS {
@@ -169,7 +169,7 @@ fn catch_bugs(seeds: u64, jobs: Option<usize>, near: bool) -> ExitCode {
         });
         clear_progress();
         match totals.failures.first() {
-            // Such a seed has found something else, and says nothing of this bug.
+            // Such a seed has found another defect, and proves nothing about this bug.
             Some(failure) if run_seeds(failure.seed..failure.seed + 1, 1, None, 1, &|_| {}).passed == 0 => {
                 missed += 1;
                 println!("{:<32} seed {} FAILS WITHOUT IT: {}", bug.name, failure.seed, failure.violation);

@@ -1,4 +1,4 @@
-//! What two nodes wrote apart is listed by both, brought back, and settled by people.
+//! Conflicts from a partition of two nodes: both nodes list them, and operators restore and resolve values.
 
 use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, finish};
 
 #[test]
-fn what_was_written_apart_is_listed_brought_back_and_settled() {
+fn conflicts_from_a_partition_are_listed_restored_and_resolved() {
     let cluster = Cluster::start(2);
     for (keyspace, kind) in [("settings", "lww"), ("carts", "mv"), ("profiles", "doc")] {
         cluster.polyarch(["keyspace", "create", keyspace, "--kind", kind]).ok();
@@ -14,19 +14,19 @@ fn what_was_written_apart_is_listed_brought_back_and_settled() {
     put(&cluster, 1, "profiles", "ada", r#"{"name": "Ada", "title": "Miss"}"#);
     write_apart(&cluster);
     both_nodes_list_the_same(&cluster);
-    a_value_that_lost_comes_back(&cluster);
+    a_losing_value_is_restored(&cluster);
     a_claim_keeps_others_away(&cluster);
-    claims_that_were_made_apart_are_both_shown(&cluster);
+    concurrent_claims_are_both_shown(&cluster);
     a_conflict_is_resolved_and_a_new_write_opens_it_again(&cluster);
-    a_review_takes_its_answers_line_by_line(&cluster);
-    two_who_decide_apart_for_the_same_leave_one_value(&cluster);
+    a_review_reads_its_answers_line_by_line(&cluster);
+    concurrent_resolutions_with_the_same_choice_leave_one_value(&cluster);
     a_review_shows_all_shapes_of_a_field_together(&cluster);
-    what_would_deceive_a_reader_is_printed_and_typed_escaped(&cluster);
+    deceptive_characters_are_escaped_in_output_and_input(&cluster);
     the_whole_ledger_can_be_exported(&cluster);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_that_was_replaced_long_before_its_conflict_came_is_found_in_the_log() {
+async fn a_value_that_was_replaced_long_before_its_conflict_is_found_in_the_log() {
     let cluster = Cluster::start(2);
     let client = cluster.client_of(1);
     client.create_keyspace("carts", KeyspaceKind::Mv).await.expect("it is new");
@@ -35,7 +35,7 @@ async fn a_value_that_was_replaced_long_before_its_conflict_came_is_found_in_the
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.cut(1, 2);
     put(&cluster, 1, "carts", "ada", "figs");
-    // Many more than a node remembers of what was replaced.
+    // Replace many more values than the cache of recently replaced values holds.
     for value in ["first", "second"] {
         let batch = (0..1_000).fold(client.batch(), |batch, number| batch.put("others", number.to_string(), value));
         batch.commit().await.expect("it is writable");
@@ -84,7 +84,7 @@ fn both_nodes_list_the_same(cluster: &Cluster) {
     conflicts(cluster, 1, &["show", "carts/bob"]).exits(1).says("this node has no conflict for `carts/bob`");
 }
 
-fn a_value_that_lost_comes_back(cluster: &Cluster) {
+fn a_losing_value_is_restored(cluster: &Cluster) {
     assert_eq!(shown_by_both(cluster, "settings", "rate-limit"), "200", "the later one");
     let lost = gtid_of(cluster, "settings/rate-limit", "100");
     conflicts(cluster, 2, &["restore", "settings/rate-limit", "--sibling", &lost]).ok().keeps_silent();
@@ -118,7 +118,7 @@ fn a_claim_keeps_others_away(cluster: &Cluster) {
     conflicts(cluster, 1, &["release", "carts/ada"]).ok();
 }
 
-fn claims_that_were_made_apart_are_both_shown(cluster: &Cluster) {
+fn concurrent_claims_are_both_shown(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let app = cluster.directory().join("client-app.toml");
     let as_app = |at, verb| conflicts(cluster, at, &[verb, "carts/ada", "--profile", app.to_str().unwrap()]);
@@ -132,7 +132,7 @@ fn claims_that_were_made_apart_are_both_shown(cluster: &Cluster) {
         let by: Vec<_> = conflict["claims"].as_array().unwrap().iter().map(|claim| &claim["by"]).collect();
         assert_eq!(by, ["admin", "app"], "node {at}");
     }
-    // Each claims it again or takes it back, and the other's claim stays.
+    // Each user can renew or release their own claim, and the other's claim stays.
     conflicts(cluster, 1, &["claim", "carts/ada", "--for", "1h"]).ok();
     conflicts(cluster, 1, &["release", "carts/ada"]).ok();
     conflicts(cluster, 1, &["claim", "carts/ada"]).exits(3).says("app has claimed this key");
@@ -150,13 +150,13 @@ fn a_conflict_is_resolved_and_a_new_write_opens_it_again(cluster: &Cluster) {
     let settled = conflicts(cluster, 1, &["show", "carts/ada", "--json"]).ok().json();
     assert_eq!((&settled["state"], &settled["settled_by"]["reviewer"]), (&json!("settled"), &json!("admin")));
 
-    // By somebody who had not seen that.
+    // A write that has not seen the resolution.
     cluster.polyarch(["put", "carts", "ada", "figs", "--nothing-seen", "--node", &cluster.address(1)]).ok();
     let open = conflicts(cluster, 1, &["list", "--state", "open", "--json"]).ok().json();
     assert_eq!((&open["keyspace"], &open["values"][0]["value"]), (&json!("carts"), &json!("figs")));
 }
 
-fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
+fn a_review_reads_its_answers_line_by_line(cluster: &Cluster) {
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let skipped = review(cluster, "true", "7\ns\n").ok().text();
     assert!(skipped.starts_with("carts/ada\n1   value  figs\n"), "{skipped}");
@@ -177,7 +177,7 @@ fn a_review_takes_its_answers_line_by_line(cluster: &Cluster) {
     assert_eq!(review(cluster, "true", "").ok().text(), "0 resolved, 0 skipped\n");
 }
 
-fn two_who_decide_apart_for_the_same_leave_one_value(cluster: &Cluster) {
+fn concurrent_resolutions_with_the_same_choice_leave_one_value(cluster: &Cluster) {
     cluster.polyarch(["put", "carts", "ada", "dates", "--nothing-seen", "--node", &cluster.address(1)]).ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     cluster.cut(1, 2);
@@ -208,7 +208,7 @@ fn a_review_shows_all_shapes_of_a_field_together(cluster: &Cluster) {
     assert_eq!(shown_by_both(cluster, "profiles", "eve"), r#"{"phone":{"home":1,"work":2}}"#);
 }
 
-fn what_would_deceive_a_reader_is_printed_and_typed_escaped(cluster: &Cluster) {
+fn deceptive_characters_are_escaped_in_output_and_input(cluster: &Cluster) {
     for value in ["one\u{1b}[31m", "\u{202e}two"] {
         let put = ["put", "carts", "tab\tand \u{202e}back", value, "--nothing-seen", "--node", &cluster.address(1)];
         cluster.polyarch(put).ok();
@@ -234,7 +234,7 @@ fn conflicts(cluster: &Cluster, at: u32, arguments: &[&str]) -> Finished {
     cluster.polyarch([&["conflicts"], arguments, &["--node", &node]].concat())
 }
 
-/// The review of one person at node 1, who types this and has this editor.
+/// Runs `review` at node 1 with this editor and this input.
 fn review(cluster: &Cluster, editor: &str, answers: &str) -> Finished {
     let mut command = command();
     command.env("POLYARCH_PROFILE", cluster.profile()).env("EDITOR", editor);
@@ -253,7 +253,7 @@ fn shown_by_both(cluster: &Cluster, keyspace: &str, key: &str) -> String {
     here.text()
 }
 
-/// The GTID by which node 1 knows a value of a conflict.
+/// The GTID of a conflicting value, according to node 1.
 fn gtid_of(cluster: &Cluster, id: &str, value: &str) -> String {
     let conflict = conflicts(cluster, 1, &["show", id, "--json"]).ok().json();
     let is_it = |sibling: &&Value| sibling["value"] == value;

@@ -1,4 +1,4 @@
-//! Members that are drained, removed and taken back, and two living processes of one member.
+//! Draining, removing and readmitting members, and two running processes with one server id.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, 
 const SHAPED_WITHIN: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_drained_under_load_removed_and_taken_back() {
+async fn a_member_is_drained_under_load_removed_and_readmitted() {
     let _turn = turn().await;
     let (seed, _) = Rng::from_environment();
     let mut cluster = cluster_with_keyspace(4, KeyspaceKind::Mv, "").await;
@@ -31,11 +31,11 @@ async fn a_member_is_drained_under_load_removed_and_taken_back() {
     assert!(refused.is_refusal(), "{refused}");
     assert!(cluster.status(3).is_some_and(|status| !status["writes_refused"].is_null()));
     cluster.node(3).kill();
-    let ledger = writers.finish().await;
-    let of_3 = || ledger.all_acked().iter().filter(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3));
+    let history = writers.finish().await;
+    let of_3 = || history.all_acked().iter().filter(|write| write.gtid.is_some_and(|gtid| gtid.origin.server_id == 3));
     assert!(of_3().all(|write| write.acked_at.is_some_and(|at| at < drained)), "a drained node took a write");
     cluster.wait_until_equal(&left, EQUAL_WITHIN);
-    assert_nothing_lost(&cluster, &ledger, &left, seed).await;
+    assert_nothing_lost(&cluster, &history, &left, seed).await;
 
     cluster.polyarch(["node", "remove", "3", "--node", &cluster.address(1)]).ok();
     until_known_as(&of_left, MemberStatus::Removed).await;
@@ -48,7 +48,7 @@ async fn a_member_is_drained_under_load_removed_and_taken_back() {
     });
     cluster.client_of(3).put("k", "back", "again").await.expect("it is a member again");
     cluster.wait_until_equal(&all, EQUAL_WITHIN);
-    println!("drained under load: {} of {} writes on the drained node", of_3().count(), ledger.acked_len());
+    println!("drained under load: {} of {} writes on the drained node", of_3().count(), history.acked_len());
     cluster.stop();
     cluster.verify_equal_histories();
 }
@@ -99,8 +99,8 @@ async fn until_known_as(watch: &Watch, status: MemberStatus) {
     watch.until(&format!("member 3 to be {}", status.as_str()), SHAPED_WITHIN, is_known).await;
 }
 
-/// Two nodes have joined and not yet heard of the cluster, and meet each other while its only member is down.
-/// That one knows nobody to dial.
+/// Two nodes have joined but have not yet received the cluster's data, and connect to each other while its only member
+/// is down. That member has no peers to dial.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
     let _turn = turn().await;
@@ -131,7 +131,7 @@ async fn nodes_that_meet_each_other_before_any_member_still_find_the_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long; .ci/long runs it"]
-async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
+async fn two_processes_with_one_server_id_reject_writes_until_one_is_gone() {
     let _turn = turn().await;
     let mut cluster = cluster_with_keyspace(3, KeyspaceKind::Mv, "").await;
     cluster.client_of(2).put("k", "before", "the copy").await.expect("node 2 takes writes");
@@ -153,7 +153,7 @@ async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
     let others = [1, 3].map(|id| alarms(&cluster, &cluster.address(id)));
     assert!(others.iter().any(|alarms| names_both(alarms)), "no other member names both addresses: {others:#?}");
     drop(twin);
-    // A node holds still for 15 s after it was last told.
+    // A node rejects writes for 15 s after the last report of a duplicate.
     eventually("node 2 to take writes again", Duration::from_secs(40), || {
         writes_refused(&cluster, &addresses[0])?.is_none().then_some(())
     });
@@ -163,13 +163,13 @@ async fn two_living_processes_of_one_member_take_no_writes_until_one_is_gone() {
     cluster.verify_equal_histories();
 }
 
-/// Why the process at this address takes no writes, if it does not; `None` when it does not answer.
+/// Why the process at this address rejects writes, if it does. `None` if it does not respond.
 fn writes_refused(cluster: &Cluster, address: &str) -> Option<Option<String>> {
     let finished = cluster.polyarch(["status", "--json", "--timeout", "2s", "--node", address]);
     (finished.code == Some(0)).then(|| finished.json()["writes_refused"].as_str().map(str::to_owned))
 }
 
-/// The alarms that the process at this address has told, as text.
+/// The alarms that the process at this address has logged, as text.
 fn alarms(cluster: &Cluster, address: &str) -> String {
     cluster.polyarch(["events", "--alarms", "--json", "--node", address]).ok().text()
 }
@@ -180,7 +180,7 @@ fn client_at(cluster: &Cluster, address: &str) -> Client {
     Client::connect(profile).expect("a client needs no node yet").only(&address)
 }
 
-/// A second living process of a node, with a copy of its data; killed when dropped.
+/// A second running process of a node, with a copy of its data. It is killed on drop.
 struct Twin(Child);
 
 impl Twin {
@@ -208,7 +208,7 @@ impl Twin {
 
 impl Drop for Twin {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,4 +1,4 @@
-//! Runs one case again, and makes cases of seeds that fail.
+//! Replays a case, and creates cases from failing seeds.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use polyarch_sim::Sink;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::case::{Case, CaseFile};
-use polyarch_sim::run::{run_case, take_panics};
-use polyarch_sim::shrink::{self, Shrunken};
+use polyarch_sim::run::{capture_panics, run_case};
+use polyarch_sim::shrink::{self, ShrunkCase};
 
 use super::outside;
 
@@ -29,7 +29,7 @@ pub(crate) fn replay(which: &str, trace: bool, bug: Option<Bug>) -> ExitCode {
     let script = shrink::tell(&case, &run);
     if let Some(file) = file {
         println!("{script}");
-        if !file.tells(&script) {
+        if !file.matches_script(&script) {
             println!("This is not what happened when the case was written, at {}:\n{}", file.commit, file.script);
         }
     } else if !trace {
@@ -47,9 +47,9 @@ pub(crate) fn replay(which: &str, trace: bool, bug: Option<Bug>) -> ExitCode {
     }
 }
 
-/// Shrinks a seed that fails and writes what is left.
+/// Shrinks a failing seed and writes the resulting case.
 pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<PathBuf>) -> ExitCode {
-    take_panics();
+    capture_panics();
     let Some(shrunken) = shrink_within(seed, bug, Duration::from_secs(seconds)) else {
         println!("seed {seed} passes");
         return ExitCode::SUCCESS;
@@ -65,14 +65,14 @@ pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<Path
     }
 }
 
-/// Shrinks a seed for so long at most. `None` when it passes.
-pub(crate) fn shrink_within(seed: u64, bug: Option<Bug>, time: Duration) -> Option<Shrunken> {
+/// Shrinks a seed within a time limit. Returns `None` if the seed passes.
+pub(crate) fn shrink_within(seed: u64, bug: Option<Bug>, time: Duration) -> Option<ShrunkCase> {
     let begun = Instant::now();
     shrink::shrink(&Case::of_seed(seed, bug), bug, &|_| begun.elapsed() < time)
 }
 
-/// What shrinking came to, and what is left in words.
-pub(crate) fn told(shrunken: &Shrunken) -> String {
+/// Describes the result of shrinking and the remaining events.
+pub(crate) fn told(shrunken: &ShrunkCase) -> String {
     let (before, after) = (shrunken.before, shrunken.after);
     format!(
         "{} nodes, {} faults and {} steps of clients before; {} nodes, {} faults and {} steps after {} runs:\n\n{}\n",
@@ -88,7 +88,7 @@ pub(crate) fn told(shrunken: &Shrunken) -> String {
 }
 
 /// Writes a case to a file.
-pub(crate) fn keep(shrunken: &Shrunken, path: &Path) -> Result<(), String> {
+pub(crate) fn keep(shrunken: &ShrunkCase, path: &Path) -> Result<(), String> {
     let file = CaseFile {
         invariant: shrunken.violation.invariant.to_owned(),
         what: shrunken.violation.what.clone(),
@@ -99,13 +99,13 @@ pub(crate) fn keep(shrunken: &Shrunken, path: &Path) -> Result<(), String> {
     file.write(path).map_err(|error| error.to_string())
 }
 
-/// Where cases are kept that must pass from now on.
+/// The directory of the regression cases, which must pass.
 pub(crate) fn regressions() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions")
 }
 
-/// A file's name that says what it shows.
-pub(crate) fn name(shrunken: &Shrunken) -> String {
+/// A file name that identifies the bug or the violated invariant.
+pub(crate) fn name(shrunken: &ShrunkCase) -> String {
     let (case, invariant) = (&shrunken.case, shrunken.violation.invariant);
     match &case.bug {
         Some(bug) => format!("{bug}.toml"),

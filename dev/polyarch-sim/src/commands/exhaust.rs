@@ -6,12 +6,12 @@ use std::time::Instant;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::exhaustive::{Order, Scope, Search};
-use polyarch_sim::run::take_panics;
+use polyarch_sim::run::capture_panics;
 
 use super::processors;
 use crate::parse_bug;
 
-/// What can be left out of orders.
+/// The kinds of events that can be excluded.
 const WITHOUT: [&str; 6] = ["deletes", "ends", "unsynced", "set-back", "checkpoints", "snapshots"];
 
 #[derive(clap::Args)]
@@ -45,11 +45,11 @@ pub(crate) struct ExhaustArguments {
     bug: Option<Bug>,
 }
 
-/// Runs orders and says what they broke.
+/// Runs the orderings and reports any violation.
 pub(crate) fn exhaust(arguments: &ExhaustArguments) -> ExitCode {
     if arguments.bug.is_some() {
-        // A panic is one way to be caught, and part of what is printed.
-        take_panics();
+        // A panic is one way to detect the bug, and is included in the report.
+        capture_panics();
     }
     let begun = Instant::now();
     let search = arguments.search();

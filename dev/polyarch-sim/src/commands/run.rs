@@ -1,4 +1,4 @@
-//! Runs many seeds, shrinks those that fail, and keeps a ledger.
+//! Runs many seeds, shrinks those that fail, and appends to the run history.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use polyarch_sim::bugs::Bug;
-use polyarch_sim::ledger::{self, Entry};
-use polyarch_sim::run::{Plan, TWICE_EACH, Totals, take_panics};
+use polyarch_sim::run::{Plan, TWICE_EACH, Totals, capture_panics};
+use polyarch_sim::run_history::{self, Entry};
 use polyarch_sim::{coordination, ownership, redis};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
@@ -54,14 +54,14 @@ pub(crate) struct Seeds {
     ledger: Option<PathBuf>,
 }
 
-/// Runs seeds; says with its exit status whether all passed.
+/// Runs seeds. The exit status shows whether all passed.
 pub(crate) fn run(asked: &Seeds) -> ExitCode {
     let begun = Instant::now();
     let seeds = seeds_of(asked);
     let time = asked.minutes.map(|minutes| Duration::from_secs_f64(minutes.max(0.0) * 60.0));
     if asked.shrink_seconds > 0 {
-        // Of each panic a case is made, which names it.
-        take_panics();
+        // Each panic becomes a case, which has its message.
+        capture_panics();
     }
     let plan = Plan {
         seeds: seeds.clone(),
@@ -69,8 +69,8 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
         bug: asked.bug,
         failures_max: asked.failures,
         twice_each: TWICE_EACH,
-        goes_on: &|| time.is_none_or(|time| begun.elapsed() < time),
-        progress: &|totals| show_progress(totals.count(), &|| progress_in_words(totals, &seeds, begun, time)),
+        should_continue: &|| time.is_none_or(|time| begun.elapsed() < time),
+        progress: &|totals| show_progress(totals.count(), &|| describe_progress(totals, &seeds, begun, time)),
     };
     let totals = plan.run();
     clear_progress();
@@ -80,7 +80,7 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
         false => print_totals(&entry, &totals),
     }
     shrink_failures(&totals, asked);
-    let is_written = asked.ledger.as_ref().is_none_or(|path| match ledger::append(path, &entry) {
+    let is_written = asked.ledger.as_ref().is_none_or(|path| match run_history::append(path, &entry) {
         Ok(()) => true,
         Err(error) => {
             eprintln!("{}: {error}", path.display());
@@ -109,7 +109,7 @@ fn seeds_of(asked: &Seeds) -> Range<u64> {
     seeds
 }
 
-fn progress_in_words(totals: &Totals, seeds: &Range<u64>, begun: Instant, time: Option<Duration>) -> String {
+fn describe_progress(totals: &Totals, seeds: &Range<u64>, begun: Instant, time: Option<Duration>) -> String {
     let seconds = begun.elapsed().as_secs_f64();
     let (done, failed) = (totals.count(), totals.failures.len());
     let of = match time {
@@ -128,7 +128,7 @@ fn print_totals(entry: &Entry, totals: &Totals) {
     }
 }
 
-/// Makes a case of each failure, and keeps it where no bug was switched on.
+/// Shrinks each failure to a case, and saves the case unless a seeded bug is enabled.
 fn shrink_failures(totals: &Totals, asked: &Seeds) {
     let time = Duration::from_secs(asked.shrink_seconds);
     for failure in totals.failures.iter().filter(|_| !time.is_zero()) {

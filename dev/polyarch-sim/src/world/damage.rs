@@ -1,4 +1,4 @@
-//! Disks that give back something else than was written.
+//! Disk corruption.
 
 use std::ops::Range;
 
@@ -12,24 +12,24 @@ use crate::disk::{Part, segment_number};
 use crate::fault::Fault;
 use crate::invariants::{Checked, Violation};
 
-/// Bytes that a disk writes, and spoils, as a whole.
+/// The unit in which a disk writes and corrupts data.
 const PAGE_BYTES: usize = 512;
 
-/// What becomes of a few bytes of a file.
+/// A kind of corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Spoiled {
+enum Corruption {
     /// One bit.
     Bit,
-    /// Several bits in a short stretch.
+    /// Several bits in a short range.
     Bits,
     /// A page that reads as zeros.
     Zeros,
-    /// A page that reads as another one does.
+    /// A page that has the contents of another page.
     Misplaced,
 }
 
 impl World {
-    /// Damages a file of a node, which is stopped for that half of the times. Says whether there was one.
+    /// Corrupts a file of a node, which is stopped first about half of the time. Returns whether a file was corrupted.
     pub(super) fn damage(&mut self, at: usize, kind: Fault) -> Result<bool, Violation> {
         let part = match kind {
             Fault::DamageMarks => Part::Marks,
@@ -39,29 +39,29 @@ impl World {
         };
         let names = self.nodes[at].devices.names(part);
         let Some(name) = self.rng.pick(&names).cloned() else { return Ok(false) };
-        // Nobody promises anything for the only copy of all.
-        if !self.is_known_beside(&[at]) {
+        // No promise covers corruption of the cluster's only copy.
+        if !self.is_known_outside(&[at]) {
             return Ok(false);
         }
         if self.nodes[at].process.is_some() && self.rng.chance(600) {
             let how = if self.rng.chance(500) { End::Kill } else { End::PowerCut };
             self.stop(at, how)?;
-            // What was new goes with the power.
+            // The power cut may have removed a new file.
             if !self.nodes[at].devices.names(part).contains(&name) {
                 return Ok(false);
             }
         }
         self.make_state_whole(at, part);
         let bytes = self.nodes[at].devices.contents(part, &name);
-        let Some((range, spoiled)) = self.spoil(&bytes) else { return Ok(false) };
-        self.nodes[at].devices.damage(part, &name, &range, &spoiled);
+        let Some((range, corrupted)) = self.corrupt(&bytes) else { return Ok(false) };
+        self.nodes[at].devices.damage(part, &name, &range, &corrupted);
         self.note(format_args!("node {}: bytes {range:?} of {name} ({part:?}) are not what was written", at + 1));
         self.note_damage(at, part, &name, &range);
         Ok(true)
     }
 
-    /// The batches of the shipped state are whole. Of one that tears them the records may be ahead of a log whose
-    /// last group is lost, and nobody could tell: so much is not asked of any state.
+    /// The production state store writes batches atomically. In a store that tears them, the records could be
+    /// undetectably ahead of a log that lost its last group, which no store is required to handle.
     fn make_state_whole(&mut self, at: usize, part: Part) {
         if part == Part::Log && self.nodes[at].process.is_none() {
             self.nodes[at].devices.state().crash(Rollback::Unflushed);
@@ -80,43 +80,47 @@ impl World {
         self.was_damaged = true;
     }
 
-    /// Other bytes for some place of a file, which differ from what is there.
-    fn spoil(&mut self, bytes: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
-        // A log is allocated ahead: most damage is to strike what is written.
+    /// A range of a file, and replacement bytes that differ from its contents.
+    fn corrupt(&mut self, bytes: &[u8]) -> Option<(Range<usize>, Vec<u8>)> {
+        // A log is preallocated, so direct most corruption at the written part.
         let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
         let end = if self.rng.chance(900) { written } else { bytes.len() };
         if end == 0 {
             return None;
         }
-        let kind =
-            self.rng.weighted(&[(Spoiled::Bit, 5), (Spoiled::Bits, 2), (Spoiled::Zeros, 2), (Spoiled::Misplaced, 1)]);
+        let kind = self.rng.weighted(&[
+            (Corruption::Bit, 5),
+            (Corruption::Bits, 2),
+            (Corruption::Zeros, 2),
+            (Corruption::Misplaced, 1),
+        ]);
         let at = self.rng.index(end);
         let page =
             |at: usize| at / PAGE_BYTES * PAGE_BYTES..(at / PAGE_BYTES * PAGE_BYTES + PAGE_BYTES).min(bytes.len());
         let range = match kind {
-            Spoiled::Bit => at..at + 1,
-            Spoiled::Bits => at..(at + 1 + self.rng.index(64)).min(bytes.len()),
-            Spoiled::Zeros | Spoiled::Misplaced => page(at),
+            Corruption::Bit => at..at + 1,
+            Corruption::Bits => at..(at + 1 + self.rng.index(64)).min(bytes.len()),
+            Corruption::Zeros | Corruption::Misplaced => page(at),
         };
-        let mut spoiled = bytes[range.clone()].to_vec();
+        let mut corrupted = bytes[range.clone()].to_vec();
         match kind {
-            Spoiled::Bit => spoiled[0] ^= 1 << self.rng.below(8),
-            Spoiled::Bits => spoiled.iter_mut().for_each(|byte| *byte ^= self.rng.below(256) as u8),
-            Spoiled::Zeros => spoiled.fill(0),
-            Spoiled::Misplaced => {
+            Corruption::Bit => corrupted[0] ^= 1 << self.rng.below(8),
+            Corruption::Bits => corrupted.iter_mut().for_each(|byte| *byte ^= self.rng.below(256) as u8),
+            Corruption::Zeros => corrupted.fill(0),
+            Corruption::Misplaced => {
                 let from = page(self.rng.index(end));
-                let len = from.len().min(spoiled.len());
-                spoiled[..len].copy_from_slice(&bytes[from.start..from.start + len]);
+                let len = from.len().min(corrupted.len());
+                corrupted[..len].copy_from_slice(&bytes[from.start..from.start + len]);
             }
         }
-        (spoiled != bytes[range.clone()]).then_some((range, spoiled))
+        (corrupted != bytes[range.clone()]).then_some((range, corrupted))
     }
 
-    /// The state of a node does not open any more, wherever the log begins.
+    /// Makes a node's state store fail to open, even if the log is truncated.
     pub(super) fn damage_state(&mut self, at: usize) -> Result<bool, Violation> {
         // Links of version 1 carry no snapshots.
         let is_mixed = self.report.versions_are_mixed && self.scenario.versions.contains(&PeerVersion::V1);
-        if self.evidence[at].is_cut_off && (is_mixed || !self.is_known_beside(&[at])) {
+        if self.evidence[at].is_cut_off && (is_mixed || !self.is_known_outside(&[at])) {
             return Ok(false);
         }
         self.stop(at, End::PowerCut)?;
@@ -128,13 +132,13 @@ impl World {
         Ok(true)
     }
 
-    /// A node came up with these write sets. Of what it had synced the end may be gone if that was damaged, and
-    /// nothing tells it from an end that was never synced.
+    /// Handles a node that started with these write sets. A corrupt end of the synced log may be lost, if it cannot be
+    /// distinguished from an end that was never synced.
     pub(super) fn note_damaged_end(&mut self, at: usize, recovered: &crate::registers::Seen) -> Checked {
         let history = self.history.node(at);
         let kept = history.order().iter().take_while(|written| recovered.includes(written.dot)).count();
         let is_short = recovered.missing_of(history.durable().seen()).is_some();
-        // What was staged alone is no witness of anything.
+        // Write sets that were only staged are no evidence.
         let synced = history.order().len() - history.unsynced().len();
         let rest: Vec<_> = history.order()[kept.min(synced)..synced].iter().map(|written| written.dot).collect();
         if is_short && self.evidence[at].may_end_before(&rest) {

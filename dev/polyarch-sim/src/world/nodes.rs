@@ -1,4 +1,4 @@
-//! How processes are driven: the loop of the real driver, cut into events.
+//! Drives the processes: the loop of the real driver, divided into events.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use crate::coordination::Outcome;
 use crate::evidence::Evidence;
 use crate::fault::Fault;
 use crate::history::Intent;
-use crate::invariants::lost_own_is_told::Told;
+use crate::invariants::lost_own_is_told::Reported;
 use crate::invariants::{
     Checked, Violation, applied_once_and_in_order, base_is_applied, drained_takes_no_writes, full_disk_is_survived,
     log_stays_while_a_member_lacks_it, no_alarm_without_cause, node_always_starts, nothing_leaves_before_durable,
@@ -32,7 +32,7 @@ use crate::node::{Process, Serving};
 use crate::registers::{FieldKey, Seen, Written, shown_of};
 use crate::scenario::LogRemoval;
 
-/// The connection of the one who creates keyspaces.
+/// The connection of the administrator, who creates the keyspaces.
 pub(super) const ADMIN: u64 = u64::MAX;
 
 impl World {
@@ -59,19 +59,19 @@ impl World {
             }
             Err(error) if self.evidence[at].may_refuse() => {
                 self.note(format_args!("node {server_id} does not start: {error}"));
-                self.operator_mends(at);
+                self.schedule_recovery(at);
                 return Ok(());
             }
             Err(error) => return Err(node_always_starts::violation(server_id, &error.to_string())),
         }
         self.report.starts += 1;
-        self.told[at] = Told::default();
+        self.told[at] = Reported::default();
         self.note_late_join(at);
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let heads = process.replica.frontier().heads.clone();
         let recovered = Seen::from(heads.applied());
         if self.history.node(at).is_adopting() {
-            // It may have come to its end, without anybody hearing of it.
+            // The installation may have completed without being observed.
             self.evidence[at].is_cut_off = true;
             self.armed[at].has_rolled_back = true;
         }
@@ -82,7 +82,7 @@ impl World {
         self.drains[at] = None;
         self.note_drain(at);
         let looked = looked.and_then(|()| self.check_digest(at)).and_then(|()| self.inspect(at));
-        self.heed(looked)?;
+        self.unless_history_only(looked)?;
         let boot = self.nodes[at].boot;
         if at == 0 && !self.is_founded && heads.applied().is_empty() {
             let key = self.cluster_key.clone();
@@ -184,20 +184,20 @@ impl World {
         self.after_handling(at, boot)
     }
 
-    /// Shows, performs and syncs what was handled, as far as that is due.
+    /// Publishes, performs and syncs the handled inputs, as far as that is due.
     pub(super) fn after_handling(&mut self, at: usize, boot: u64) -> Checked {
         if self.scenario.durability[at] == Durability::Interval {
             self.publish_staged(at)?;
         }
-        // Whoever asks before the sync gets only what needs none.
+        // Before the sync, only outputs that need no sync are available.
         self.perform(at)?;
-        self.go_on_with_snapshots(at)?;
-        self.sync_or_go_on(at, boot);
+        self.continue_snapshots(at)?;
+        self.sync_or_continue(at, boot);
         Ok(())
     }
 
-    /// Begins the sync that is due, or sees to what came in since.
-    fn sync_or_go_on(&mut self, at: usize, boot: u64) {
+    /// Starts the sync that is due, or handles the input that has arrived since.
+    fn sync_or_continue(&mut self, at: usize, boot: u64) {
         let now_us = self.now_us;
         let Some(process) = self.nodes[at].process_of(boot) else { return };
         let needs_sync = process.is_staged() && !process.has_failed;
@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    /// Shows what is staged to this node's clients, as an interval node does after each group.
+    /// Publishes the staged records to this node's clients, as happens after each group under interval durability.
     fn publish_staged(&mut self, at: usize) -> Checked {
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if !process.is_staged() || process.has_failed || process.replica.has_failed() {
@@ -253,7 +253,7 @@ impl World {
                 if let Some(process) = self.nodes[at].process_of(boot) {
                     process.published = process.replica.durable_applied().clone();
                     process.catalog = process.replica.catalog().clone();
-                    self.heed(self.check_published(at))?;
+                    self.unless_history_only(self.check_published(at))?;
                 }
             }
             Err(_) if self.armed[at].power_cut => return self.stop(at, End::PowerCut),
@@ -263,7 +263,7 @@ impl World {
             }
         }
         self.perform(at)?;
-        self.go_on_with_snapshots(at)?;
+        self.continue_snapshots(at)?;
         self.begin_due_checkpoint(at, boot);
         self.serve_waiting(at)?;
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
@@ -280,7 +280,7 @@ impl World {
 
     pub(super) fn tick(&mut self, at: usize, boot: u64) -> Checked {
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
-        // The last one may have been handled some microseconds after its time.
+        // The previous tick may have been handled a few microseconds late.
         let is_due = process.replica.tick_due_ms() <= self.now_us / 1_000 + 1;
         self.after(100_000, Event::Tick { at, boot });
         if self.pause_left(at).is_none() {
@@ -323,21 +323,21 @@ impl World {
         self.note(format_args!("node {server_id} removes log segments {removed:?}"));
         self.note_durable();
         let members = (1..=nodes as u32).filter(|member| self.counts_for_log(at, *member));
-        // Where disks are lost a member may lack again what it had.
+        // After the loss of a disk, a member may be missing write sets that it once had.
         let disks = members.map(|member| match self.scenario.log_removal {
             LogRemoval::Cuts => (member, &self.ever_durable[member as usize - 1]),
             _ => (member, self.history.node(member as usize - 1).durable().seen()),
         });
-        self.heed(log_stays_while_a_member_lacks_it::check(server_id, mark.heads.applied(), disks))
+        self.unless_history_only(log_stays_while_a_member_lacks_it::check(server_id, mark.heads.applied(), disks))
     }
 
-    /// Whether a node knows of a member that was not removed: for one that is yet to join nobody keeps anything.
+    /// Whether a node knows a member that is not removed. No log is kept for a member that has yet to join.
     fn counts_for_log(&self, at: usize, member: u32) -> bool {
         let status = self.history.node(at).member_status(member);
         status.is_some_and(|status| status != MemberStatus::Removed)
     }
 
-    /// Lets go of all log that the store can do without, as a bound on its size does; says whether any went.
+    /// Deletes all log that the store does not need, as a size limit does. Returns whether any segment was deleted.
     pub(super) fn cut_log(&mut self, at: usize) -> bool {
         let Some(process) = self.nodes[at].process.as_mut().filter(|process| !process.has_failed) else {
             return false;
@@ -352,7 +352,7 @@ impl World {
         !removed.is_empty()
     }
 
-    /// Hands one input to the replica, which may notice that the power has failed.
+    /// Passes one input to the replica, which may detect that the power has failed.
     pub(super) fn handle(&mut self, at: usize, input: Input, intent: Option<&Intent>) -> Checked {
         self.handle_and_check(at, input, intent)?;
         let has_failed = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.has_failed());
@@ -362,7 +362,7 @@ impl World {
         }
     }
 
-    /// Hands one input to the replica and looks at what it did.
+    /// Passes one input to the replica, and checks its effects.
     fn handle_and_check(&mut self, at: usize, input: Input, intent: Option<&Intent>) -> Checked {
         if matches!(input, Input::Tick | Input::Message(_, PeerMessage::Hello(_))) {
             self.note_round_trips(at);
@@ -384,10 +384,10 @@ impl World {
         let looked = looked.and_then(|()| self.observe_restart(at));
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
         let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));
-        self.heed(looked)
+        self.unless_history_only(looked)
     }
 
-    /// Looks at what the replica gave its log.
+    /// Checks the write sets that the replica appended to its log.
     pub(super) fn note_appended(&mut self, at: usize, intent: Option<&Intent>) -> Checked {
         let server_id = self.nodes[at].server_id;
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
@@ -437,7 +437,7 @@ impl World {
         }
         for place in changed {
             use polyarch_protocol::Records;
-            // As the code under test changes it, not as it would look it up.
+            // Use the access path through which the code under test changes a record, not the one for lookups.
             let record = process.replica.storage_mut().record_mut(&place.key);
             let record =
                 record.map_err(|error| Violation::new(register_shows_unsuperseded::NAME, error.to_string()))?;
@@ -447,7 +447,7 @@ impl World {
         self.check_digest(at)
     }
 
-    /// Looks at the stamp of what a node has just written itself.
+    /// Checks the timestamp of a write set that the node has just written itself.
     fn check_stamp(&self, at: usize, written: &Written) -> Checked {
         let (history, node) = (self.history.node(at), &self.nodes[at]);
         if !history.just_wrote(written.dot) {
@@ -460,7 +460,7 @@ impl World {
         stamps_follow_causality::check(written.dot, written.hlc, applied, merged_max_ms)
     }
 
-    /// A write set of a node's own server came that this process has not written.
+    /// Records the arrival of a write set of the node's own server that this process did not write.
     pub(super) fn note_own_came(&mut self, at: usize, dot: Dot) {
         let has_twin = self.clones.ever.contains(&self.member_of(at));
         match has_twin || self.evidence[at].waiting().contains_key(&dot) {
@@ -475,7 +475,7 @@ impl World {
         self.digests.check(self.nodes[at].server_id, self.history.node(at).staged().seen(), digest)
     }
 
-    /// What was published is what is synced.
+    /// Checks that exactly the synced write sets are published.
     pub(super) fn check_published(&self, at: usize) -> Checked {
         let node = &self.nodes[at];
         let Some(process) = &node.process else { return Ok(()) };
@@ -490,7 +490,7 @@ impl World {
         }
     }
 
-    /// Does what the replica wants done.
+    /// Performs the replica's outputs.
     pub(super) fn perform(&mut self, at: usize) -> Checked {
         loop {
             let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
@@ -498,17 +498,17 @@ impl World {
             match process.replica.poll_output(durable_end) {
                 Some(output) => self.perform_one(at, output)?,
                 None => {
-                    // What waits for a sync is said later.
+                    // Outputs that wait for a sync come later.
                     if !process.is_staged() || self.scenario.durability[at] == Durability::Interval {
                         self.told[at].heard();
                     }
-                    return self.heed(self.check_answered(at));
+                    return self.unless_history_only(self.check_answered(at));
                 }
             }
         }
     }
 
-    /// All that can be said for now was said.
+    /// Checks the pending writes after all available outputs were performed.
     fn check_answered(&self, at: usize) -> Checked {
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let (server_id, durability) = (self.nodes[at].server_id, self.scenario.durability[at]);
@@ -534,12 +534,12 @@ impl World {
                     self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {
                     let response = ClientResponse { id: tag.request, result };
-                    self.heed(self.check_leaving_answer(at, &response))?;
+                    self.unless_history_only(self.check_leaving_answer(at, &response))?;
                     self.answer(tag, &response);
                 }
             }
             Output::Send(link, message) => {
-                self.heed(self.check_leaving_message(at, &message))?;
+                self.unless_history_only(self.check_leaving_message(at, &message))?;
                 self.note_sent(server_id, link, &message);
                 self.note_refusal(at, link, &message);
                 let frame = message.encode().into();
@@ -597,26 +597,30 @@ impl World {
                         || self.report.segments_cut > 0
                         || self.was_damaged,
                 };
-                self.heed(no_alarm_without_cause::check(server_id, &event, &causes))?;
+                self.unless_history_only(no_alarm_without_cause::check(server_id, &event, &causes))?;
                 match event {
                     polyarch_protocol::Event::DiskFull { .. } if std::mem::take(&mut self.armed[at].fills) => {
-                        self.strikes(Fault::DiskFull);
+                        self.count_fault(Fault::DiskFull);
                     }
                     polyarch_protocol::Event::StorageFailed { reason } => {
-                        self.heed(full_disk_is_survived::check(server_id, self.armed[at].disk_fails, &reason))?;
+                        self.unless_history_only(full_disk_is_survived::check(
+                            server_id,
+                            self.armed[at].disk_fails,
+                            &reason,
+                        ))?;
                         self.operator_restarts(at);
                     }
                     polyarch_protocol::Event::OwnWritesLost { epochs, .. } => {
                         let is_written = |dot| self.history.is_written(dot);
                         let looked = self.told[at].lost(server_id, &epochs, self.images[at].was_set_back, is_written);
-                        self.heed(looked)?;
+                        self.unless_history_only(looked)?;
                     }
                     polyarch_protocol::Event::LateWrite { .. } => self.count_outcome(Outcome::LateWrite),
                     polyarch_protocol::Event::SnapshotFailed { .. } => self.report.snapshots.failed += 1,
                     polyarch_protocol::Event::OwnWritesRegained { write_sets, .. } => {
                         let durable = self.history.node(at).durable().seen();
                         let looked = self.told[at].regained(server_id, write_sets, durable);
-                        self.heed(looked)?;
+                        self.unless_history_only(looked)?;
                     }
                     _ => {}
                 }
@@ -635,7 +639,7 @@ impl World {
             || self.report.outcomes.contains_key(&Outcome::MemberUpgraded)
     }
 
-    /// Someone reads the alarm and starts the node again; some think it helps to cut the power.
+    /// An operator reacts to the alarm by restarting the node, sometimes with a power cut.
     fn operator_restarts(&mut self, at: usize) {
         let boot = self.nodes[at].boot;
         if let Some(process) = self.nodes[at].process.as_mut() {
@@ -682,13 +686,13 @@ impl World {
                 nothing_leaves_before_durable::check(server_id, durable, heartbeat.applied.iter(), "a heartbeat")
             }
             PeerMessage::BasedHeartbeat(heartbeat) => {
-                let applied = self.spelled_out(at, &heartbeat.applied);
+                let applied = self.expanded(at, &heartbeat.applied);
                 nothing_leaves_before_durable::check(server_id, durable, applied.iter(), "a heartbeat")
             }
             PeerMessage::Progress(entries) => {
-                // What others said of themselves goes on as it is.
+                // The entries of other members are forwarded unchanged.
                 let own = entries.iter().filter(|entry| entry.server_id == server_id);
-                let own = own.flat_map(|entry| self.spelled_out(at, &entry.applied).iter().collect::<Vec<_>>());
+                let own = own.flat_map(|entry| self.expanded(at, &entry.applied).iter().collect::<Vec<_>>());
                 nothing_leaves_before_durable::check(server_id, durable, own, "its progress")
             }
             PeerMessage::Call(call) => {
@@ -727,8 +731,8 @@ impl World {
         }
     }
 
-    /// What a node says by the name of a base.
-    fn spelled_out(&self, at: usize, based: &BasedSet) -> AppliedSet {
+    /// Expands a set that a node expressed relative to a base.
+    fn expanded(&self, at: usize, based: &BasedSet) -> AppliedSet {
         let process = self.nodes[at].process.as_ref();
         process.map_or_else(AppliedSet::new, |process| based.known_by(process.replica.catalog().bases()))
     }
@@ -740,7 +744,8 @@ impl World {
         };
         let history = self.history.node(at);
         let has_failed = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.has_failed());
-        // An interval node acknowledges what it shows, and after a failure what it would have shown.
+        // Under interval durability, a node acknowledges what it has published, and after a failure what it would have
+        // published.
         let known = match self.scenario.durability[at] {
             Durability::Sync => history.durable(),
             Durability::Interval if has_failed => history.staged(),
@@ -834,7 +839,7 @@ impl World {
             Err(_) if self.armed[at].power_cut => return self.stop(at, End::PowerCut),
             Err(error) => self.note(format_args!("node {server_id}: {error}")),
         }
-        self.go_on_with_snapshots(at)
+        self.continue_snapshots(at)
     }
 
     pub(super) fn is_settled_phase(&self) -> bool {
@@ -842,7 +847,7 @@ impl World {
     }
 }
 
-/// Removes segments of a log. A disk that fails here fails the next sync too, and may have let any of them go.
+/// Removes segments of a log. A disk that fails here also fails the next sync, and may have deleted any of them.
 fn removed(process: &mut Process, floor: LogPosition, evidence: &mut Evidence) -> Vec<u64> {
     let store = &mut process.replica.storage_mut().store;
     let numbers = store.segments().into_iter().map(|segment| segment.number);

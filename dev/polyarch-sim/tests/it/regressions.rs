@@ -1,4 +1,4 @@
-//! What once failed passes now, and is still what once failed.
+//! The regression cases pass, and still generate the events that once failed.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use polyarch_sim::case::CaseFile;
 use polyarch_sim::run::run_case;
 use polyarch_sim::shrink;
 
-/// The cases that are kept. There may be none: one that has become a test or a script is not needed any more.
+/// The saved cases. There may be none, because a case that has become a test or a script is no longer needed.
 fn files() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
@@ -18,14 +18,14 @@ fn files() -> Vec<PathBuf> {
 }
 
 #[test]
-fn every_regression_passes_and_tells_the_story_that_it_was_kept_for() {
+fn every_regression_passes_and_matches_its_recorded_script() {
     for path in files() {
         let file = CaseFile::read(&path).unwrap_or_else(|error| panic!("{error}"));
         let run = run_case(&file.case, None, Sink::Nowhere);
         assert_eq!(run.violation, None, "{}", path.display());
         let told = shrink::tell(&file.case, &run);
         assert!(
-            file.tells(&told),
+            file.matches_script(&told),
             "{}: the simulator draws something else now, so this case shows nothing any more. Write a test or a \
              script that tells its story, and remove it.\nIt was:\n{}\nand is:\n{told}",
             path.display(),

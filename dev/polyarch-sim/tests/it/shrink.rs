@@ -1,15 +1,15 @@
-//! Runs that fail are shrunk to what they fail of.
+//! Shrinking reduces a failing run to its cause.
 
 use polyarch_sim::Sink;
 use polyarch_sim::bugs;
 use polyarch_sim::case::Case;
 use polyarch_sim::run::{run_case, run_seeds};
-use polyarch_sim::shrink::{Shrunken, shrink};
+use polyarch_sim::shrink::{ShrunkCase, shrink};
 
-/// Runs that shrinking may take.
+/// The maximum number of runs for shrinking.
 const RUNS_MAX: usize = 600;
 
-fn shrunken(name: &str) -> Shrunken {
+fn shrunken(name: &str) -> ShrunkCase {
     let bug = bugs::find(name);
     assert!(bug.is_some(), "there is no bug `{name}`");
     let seed = run_seeds(0..200, 2, bug, 1, &|_| {}).failures.first().map(|failure| failure.seed);
@@ -18,9 +18,9 @@ fn shrunken(name: &str) -> Shrunken {
 }
 
 #[test]
-fn few_faults_and_steps_are_left_of_a_run_that_fails() {
+fn a_failing_run_shrinks_to_a_few_faults_and_steps() {
     for name in ["drop-by-origin", "amnesia-unnoticed", "drained-takes-writes"] {
-        let Shrunken { case, run, violation, before, after, .. } = shrunken(name);
+        let ShrunkCase { case, run, violation, before, after, .. } = shrunken(name);
         assert!(after.faults <= 5 && after.steps <= 20, "{name}: {before:?} became {after:?}");
         let again = run_case(&case, bugs::find(name), Sink::Nowhere);
         assert_eq!((again.violation, again.report.trace_hash), (Some(violation), run.report.trace_hash), "{name}");
@@ -29,7 +29,7 @@ fn few_faults_and_steps_are_left_of_a_run_that_fails() {
 }
 
 #[test]
-fn a_run_that_does_not_hang_on_its_seed_alone_is_found() {
+fn a_nondeterministic_run_is_detected() {
     let failures = run_seeds(0..1, 1, bugs::find("order-of-a-hash-set"), 1, &|_| {}).failures;
     let found: Vec<&str> = failures.iter().map(|failure| failure.violation.invariant).collect();
     assert_eq!(found, ["replays_exactly"]);
