@@ -45,7 +45,8 @@ async fn clients_leave_a_removed_node_and_it_serves_no_data_until_it_is_readmitt
     let backup = cluster.directory().join("backup").display().to_string();
     cluster.polyarch(["backup", &backup]).ok();
     assert!(cluster.polyarch(["export", "k", "-", "--from-backup", &backup]).ok().text().contains("new"));
-    assert!(!cluster.polyarch(["node", "list"]).ok().text().contains("unreachable"));
+    let members = cluster.polyarch(["node", "list", "--json"]).ok().json_lines();
+    assert!(members.iter().any(|member| member["server_id"] == 2 && member["reachable"] == true), "{members:?}");
     let record = client.get("k", "a").await.unwrap().unwrap();
     assert!(record.values().map(|value| &value[..]).eq([b"new"]), "{record:?}");
     let change = timeout(EQUAL_MAX, next_change).await.unwrap().unwrap();

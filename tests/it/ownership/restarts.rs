@@ -77,6 +77,6 @@ fn lost_writes_that_appear_late_start_the_check_with_all_members() {
     cluster.node(2).stop();
     cluster.node(3).serve();
     eventually("the lost write", WITHIN, || (cluster.at(1, "get k b").code == Some(0)).then_some(()));
-    assert!(cluster.at(1, "events --alarms --json").ok().text().contains("own-writes-lost"));
+    assert!(cluster.has_logged(1, "of its own write sets"));
     cluster.at(1, "put k a 2 --if-value 1 --timeout 3s").exits(3).says("confirm --without 2");
 }
