@@ -16,9 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
-use polyarch_crdt::redis::Command;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response, Written};
+use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, RequestClass, Response, Written};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use polyarch_protocol::redis::Replies;
@@ -44,7 +43,7 @@ pub(crate) const UNTIL_DEADLINE: u32 = u32::MAX;
 impl Client {
     /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
     pub(crate) async fn call<T>(&self, request: Request, extract: fn(Response) -> Option<T>) -> Result<T, Error> {
-        match self.concern.filter(|_| is_write(&request)) {
+        match self.concern.filter(|_| request.class().is_write) {
             // Boxed, so that it does not enlarge the future of every call.
             Some(concern) => Box::pin(self.call_replicated(request, concern, extract)).await,
             None => self.call_any(request, extract).await.map(|(_, answer)| answer),
@@ -58,10 +57,11 @@ impl Client {
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
         let request = self.as_sent(request);
-        let mut deadline = Deadline::start(if is_bulk(&request) { self.timeout.for_bulk() } else { self.timeout });
+        let class = request.class();
+        let mut deadline = Deadline::start(if class.is_bulk { self.timeout.for_bulk() } else { self.timeout });
         let token = match &self.seen {
             Some(seen) => seen.token(),
-            None if is_record_read(&request) => self.nodes.routes.take_token(),
+            None if class.reads_values => self.nodes.routes.take_token(),
             None => None,
         };
         let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
@@ -78,7 +78,7 @@ impl Client {
         deadline: &mut Deadline,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
-        let is_write = is_write(&request.request);
+        let RequestClass { is_write, since, .. } = request.request.class();
         let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
         let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
         let nodes = match (needs_leader, can_wait) {
@@ -96,7 +96,7 @@ impl Client {
                 Some(owner) => owner,
                 None => course.link().await?,
             };
-            if request.request.since() > link.version() {
+            if since > link.version() {
                 let feature =
                     format!("the node at {} runs an older release, so this request", self.nodes.address(index));
                 course.take_detour(index, Refusal::UpgradeNotFinished { feature })?;
@@ -339,79 +339,6 @@ impl Course<'_> {
             }
             None => Err(Error::Refused(refusal)),
         }
-    }
-}
-
-/// Whether the node chooses the size of the response.
-fn is_bulk(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Scan(_)
-            | Request::StaleScan(_)
-            | Request::ScanBuckets(_)
-            | Request::Conflicts(_)
-            | Request::Digest
-            | Request::Watch(_)
-    ) || matches!(request, Request::Commands(commands) if commands.any(Command::reads_range))
-}
-
-fn is_record_read(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Get { .. }
-            | Request::StaleGet { .. }
-            | Request::StaleScan(_)
-            | Request::Scan(_)
-            | Request::Explain { .. }
-            | Request::Lifetime { .. }
-    ) || matches!(request, Request::Commands(commands) if !commands.writes())
-}
-
-fn is_write(request: &Request) -> bool {
-    match request {
-        Request::Write(_)
-        | Request::Edit(_)
-        | Request::SetFieldRules { .. }
-        | Request::CreateKeyspace { .. }
-        | Request::SetTopology(_)
-        | Request::ChangeMember { .. }
-        | Request::ChangeUser { .. }
-        | Request::Review(_) => true,
-        Request::Commit(commit) => !commit.edits.is_empty() || !commit.expiries.is_empty(),
-        Request::Commands(commands) => commands.writes(),
-        Request::Administer { command, .. } => !command.is_idempotent(),
-        // Cutting a link, healing it and retrying a feed are idempotent, and always go to the same node.
-        Request::Get { .. }
-        | Request::Explain { .. }
-        | Request::GetFieldRules { .. }
-        | Request::CheckMergeRule { .. }
-        | Request::Scan(_)
-        | Request::StaleGet { .. }
-        | Request::StaleScan(_)
-        | Request::ListKeyspaces
-        | Request::Status
-        | Request::Condition
-        | Request::Alarms
-        | Request::Conflicts(_)
-        | Request::ConflictValue(_)
-        | Request::ConflictRates
-        | Request::Certificates
-        | Request::Coordination
-        | Request::Disk
-        | Request::Users
-        | Request::Ranges { .. }
-        // Ids whose response is lost are a gap.
-        | Request::NextIds(_)
-        | Request::KeyspaceStats { .. }
-        | Request::Lifetime { .. }
-        | Request::Watch(_)
-        | Request::Events { .. }
-        | Request::Digest
-        | Request::ScanBuckets(_)
-        | Request::CutLink { .. }
-        | Request::HealLink { .. }
-        | Request::RetryOrigin { .. }
-        | Request::ChainHash { .. } => false,
     }
 }
 

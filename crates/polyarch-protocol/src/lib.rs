@@ -90,8 +90,8 @@ pub mod client {
 
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{
-        AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, FeedView,
-        FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, Request, Response, ScanRequest,
-        SiblingOutline, SiblingView, StatusView, Supersede, WriteChange, WriteRequest, Written,
+        AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, Execution, FeedView,
+        FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, Request, RequestClass, Response,
+        ScanRequest, SiblingOutline, SiblingView, StatusView, Supersede, Verb, WriteChange, WriteRequest, Written,
     };
 }

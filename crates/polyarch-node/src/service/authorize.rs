@@ -1,79 +1,9 @@
 //! Authorization of requests by role.
 
-use std::fmt;
-
+pub use polyarch_protocol::client::Verb;
 use polyarch_protocol::client::{Refusal, Request};
 
 use crate::config::Roles;
-
-/// What a request does, as far as permission is concerned. Each includes those before it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verb {
-    /// Reads records or asks how the node is.
-    Read,
-    /// Changes records.
-    Write,
-    /// Changes the cluster.
-    Administer,
-}
-
-impl fmt::Display for Verb {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Read => "read",
-            Self::Write => "write",
-            Self::Administer => "administer",
-        })
-    }
-}
-
-impl Verb {
-    /// What a request does.
-    pub fn of(request: &Request) -> Self {
-        match request {
-            Request::Commands(request) if request.writes() => Self::Write,
-            Request::Commands(_) => Self::Read,
-            Request::Get { .. }
-            | Request::Explain { .. }
-            | Request::GetFieldRules { .. }
-            | Request::Scan(_)
-            | Request::StaleGet { .. }
-            | Request::StaleScan(_)
-            | Request::ListKeyspaces
-            | Request::Status
-            | Request::Condition
-            | Request::Alarms
-            | Request::Digest
-            | Request::ScanBuckets(_)
-            | Request::Conflicts(_)
-            | Request::ConflictValue(_)
-            | Request::ConflictRates
-            | Request::Certificates
-            | Request::Coordination
-            | Request::Disk
-            | Request::KeyspaceStats { .. }
-            | Request::Lifetime { .. }
-            | Request::Watch(_)
-            | Request::Ranges { .. }
-            | Request::Events { .. } => Self::Read,
-            Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::NextIds(_) | Request::Review(_) => Self::Write,
-            Request::CreateKeyspace { .. }
-            | Request::SetFieldRules { .. }
-            | Request::Administer { .. }
-            | Request::Users
-            | Request::ChangeUser { .. }
-            // It takes a second of the node's time.
-            | Request::CheckMergeRule { .. }
-            | Request::CutLink { .. }
-            | Request::HealLink { .. }
-            | Request::SetTopology(_)
-            | Request::ChangeMember { .. }
-            | Request::RetryOrigin { .. }
-            // It reads much of the log.
-            | Request::ChainHash { .. } => Self::Administer,
-        }
-    }
-}
 
 impl Roles {
     /// The most a client of this name may do.

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Execution, Refusal, Request, Response};
 use polyarch_protocol::limits::wire;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
+use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::Client;
 use super::pipeline::{Pipeline, Received, Transport};
-use super::{Service, redis};
 
 type Caller = oneshot::Sender<Result<Response, Refusal>>;
 
@@ -96,7 +96,7 @@ impl LocalConnection {
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
     /// wait for unanswered requests of this connection. Returns `None` if the request must be [sent](Self::send).
     pub fn try_read(&self, request: &mut Request) -> Option<Result<Response, Refusal>> {
-        let is_read = matches!(request, Request::Commands(commands) if redis::is_read(commands));
+        let is_read = matches!(request, Request::Commands(_)) && request.class().execution == Execution::Published;
         let (service, permissions) = self.direct.as_ref().filter(|_| is_read && !self.requests.is_closed())?;
         // Only the pipeline knows which forwarded writes a read must wait for.
         let service = service.upgrade().filter(|service| !service.view.routes_writes())?;

@@ -21,10 +21,9 @@ pub(super) enum ReadScope {
 impl ReadScope {
     pub(super) fn of(request: &Request) -> Self {
         match request {
-            Request::Get { key, .. }
-            | Request::StaleGet { key, .. }
-            | Request::Explain { key, .. }
-            | Request::Lifetime { key, .. } => Self::Key(key.clone()),
+            Request::Get { key, .. } | Request::Explain { key, .. } | Request::Lifetime { key, .. } => {
+                Self::Key(key.clone())
+            }
             _ => Self::Everything,
         }
     }
@@ -60,7 +59,6 @@ impl PendingReads {
         match write {
             _ if self.everything > 0 => true,
             _ if self.keys.is_empty() => false,
-            Request::Write(write) => write.changes.iter().any(|change| self.keys.contains_key(&change.key)),
             Request::Edit(edit) => edit.edits.iter().any(|edit| self.keys.contains_key(&edit.key)),
             Request::NextIds(_) => false,
             Request::Commit(commit) => commit.keys().any(|(_, key)| self.keys.contains_key(key)),
@@ -83,7 +81,7 @@ mod tests {
             put: None,
             supersede: Supersede::Held,
         };
-        Request::Write(WriteRequest { changes: keys.iter().map(change).collect() })
+        Request::Write(WriteRequest { changes: keys.iter().map(change).collect() }).normalized()
     }
 
     #[test]

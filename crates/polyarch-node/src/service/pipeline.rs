@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use polyarch_crdt::redis::Command;
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
+use polyarch_protocol::client::{
+    ClientRequest, ClientResponse, Execution, Refusal, Request, RequestClass, Response, WatchRequest,
+};
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, RequestTag, Watcher, Work};
@@ -22,7 +23,7 @@ use super::admission::{Client, Room};
 use super::pending_reads::{PendingReads, ReadScope};
 use super::reads::Read;
 use super::redis::{self, Attempt};
-use super::submission::{self, is_immediate, is_routed, named_write_sets};
+use super::submission::{self, named_write_sets};
 use super::{Service, blocking};
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
@@ -114,13 +115,14 @@ enum Pending {
     /// With the driver, under this tag. A write has the time at which it started.
     Sent { tag: u64, id: u64, written_since: Option<Instant>, _room: Room },
     /// Evaluated once it is first.
-    Deferred { id: u64, request: Request, since: Instant, wait: Duration, room: Room },
+    Deferred { id: u64, request: Request, class: RequestClass, since: Instant, wait: Duration, room: Room },
     /// A response that waits for those before it.
     Ready(ClientResponse),
 }
 
 struct Held {
     request: ClientRequest,
+    class: RequestClass,
     room: Room,
     /// The session token that it waits for, and until when. Without one, it waits for earlier reads.
     token: Option<(SessionToken, Instant)>,
@@ -224,6 +226,8 @@ impl<T: Transport> Pipeline<T> {
             Received::Request(request, room) => (request, room),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
+        let class = request.request.class();
+        let request = ClientRequest { request: request.request.normalized(), ..request };
         if let Err(refusal) = self.service.authorize(self.permissions.current(), &request.request) {
             return self.reject(request.id, refusal);
         }
@@ -231,9 +235,9 @@ impl<T: Transport> Pipeline<T> {
             Err(_) => self.reject(request.id, Refusal::Token),
             Ok(Some(token)) if !self.has_reached(&token) => {
                 let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
-                self.held = Some(Held { request, room, token: Some((token, until)), since: Instant::now() });
+                self.held = Some(Held { request, class, room, token: Some((token, until)), since: Instant::now() });
             }
-            Ok(_) => self.start(request, room),
+            Ok(_) => self.start(request, class, room),
         }
     }
 
@@ -265,13 +269,13 @@ impl<T: Transport> Pipeline<T> {
                     *timeout_ms =
                         timeout_ms.saturating_sub(u32::try_from(held.since.elapsed().as_millis()).unwrap_or(u32::MAX));
                 }
-                self.start(held.request, held.room);
+                self.start(held.request, held.class, held.room);
             }
         }
         self.held.is_none()
     }
 
-    fn start(&mut self, mut request: ClientRequest, room: Room) {
+    fn start(&mut self, mut request: ClientRequest, class: RequestClass, room: Room) {
         let id = request.id;
         if self.no_quorum_at.is_some_and(|at| at.elapsed() < BACKLOG_TIME) {
             request.wait_ms = 1;
@@ -284,11 +288,13 @@ impl<T: Transport> Pipeline<T> {
             values = commands.returned_values_max();
             self.has_watched_keys |= commands.uses_watch();
         }
-        if !is_immediate(&request.request) && !self.joins_group(&request.request) {
+        let is_deferred = matches!(class.execution, Execution::Published | Execution::Deferred);
+        if is_deferred && !self.joins_group(&request.request, class) {
             self.reads.add(&ReadScope::of(&request.request));
             return self.pending.push_back(Pending::Deferred {
                 id,
                 request: request.request,
+                class,
                 since: Instant::now(),
                 wait: Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX),
                 room,
@@ -296,24 +302,26 @@ impl<T: Transport> Pipeline<T> {
         }
         let routes_writes = self.service.view.routes_writes();
         let is_sent = |pending: &Pending| matches!(pending, Pending::Sent { .. });
-        let could_overtake = routes_writes && !is_routed(&request.request) && self.pending.iter().any(is_sent);
+        let is_routed = class.execution == Execution::Routed;
+        let could_overtake = routes_writes && !is_routed && self.pending.iter().any(is_sent);
         let is_large = matches!(&request.request, Request::NextIds(ids) if ids.count > PIPELINED_IDS_MAX)
             || (values > 0 && self.pending_values >= PIPELINED_VALUES_MAX);
         if could_overtake || (is_large && !self.pending.is_empty()) || self.reads.would_see(&request.request) {
-            self.held = Some(Held { request, room, token: None, since: Instant::now() });
+            self.held = Some(Held { request, class, room, token: None, since: Instant::now() });
             return;
         }
         self.pending_values = values.saturating_add(if self.pending.is_empty() { 0 } else { self.pending_values });
         let tag = self.take_tag();
-        let written_since = is_routed(&request.request).then(Instant::now);
+        let written_since = is_routed.then(Instant::now);
         let input = submission::input(tag, request, &self.client.name, routes_writes);
         self.pending.push_back(Pending::Sent { tag: tag.request, id, written_since, _room: room });
         self.unsent.push(input);
     }
 
     /// Whether a Redis read goes to the driver with the writes before it, so that later writes share their sync.
-    fn joins_group(&self, request: &Request) -> bool {
-        matches!(request, Request::Commands(commands) if !commands.any(Command::reads_range))
+    fn joins_group(&self, request: &Request, class: RequestClass) -> bool {
+        matches!(request, Request::Commands(_))
+            && !class.is_bulk
             && matches!(self.pending.back(), Some(Pending::Sent { .. }))
             && !self.service.view.routes_writes()
     }
@@ -364,7 +372,7 @@ impl<T: Transport> Pipeline<T> {
             while self.is_due() && !self.transport.is_full() {
                 match self.pending.pop_front() {
                     Some(Pending::Ready(response)) => self.transport.queue(response),
-                    Some(Pending::Deferred { id, request, since, wait, room }) => {
+                    Some(Pending::Deferred { id, request, class, since, wait, room }) => {
                         let scope = ReadScope::of(&request);
                         let result = match request {
                             Request::Watch(request) => {
@@ -375,17 +383,17 @@ impl<T: Transport> Pipeline<T> {
                                 turn = client.answering().await;
                                 result
                             }
-                            request if self.must_wait(&request) => {
+                            request if self.must_wait(&request, class) => {
                                 self.transport.flush().await?;
                                 drop(turn);
-                                let waited = self.wait_to_read(&request, since, wait).await;
+                                let waited = self.wait_to_read(&request, class, since, wait).await;
                                 turn = client.answering().await;
                                 match waited {
-                                    Ok(()) => self.evaluate(request, since).await?,
+                                    Ok(()) => self.evaluate(request, class, since).await?,
                                     Err(refusal) => Err(refusal),
                                 }
                             }
-                            request => self.evaluate(request, since).await?,
+                            request => self.evaluate(request, class, since).await?,
                         };
                         self.reads.remove(scope);
                         let result = result.map(|response| self.permissions.current().filter_listing(response));
@@ -406,12 +414,22 @@ impl<T: Transport> Pipeline<T> {
     }
 
     /// Whether a read waits for other members.
-    fn must_wait(&mut self, request: &Request) -> bool {
-        is_record_read(request) && (!self.has_forwarded_writes() || self.service.needs_barrier(request))
+    fn must_wait(&mut self, request: &Request, class: RequestClass) -> bool {
+        class.execution == Execution::Published && (!self.has_forwarded_writes() || self.needs_barrier(request, class))
     }
 
-    async fn wait_to_read(&mut self, request: &Request, since: Instant, wait: Duration) -> Result<(), Refusal> {
-        if self.service.needs_barrier(request) {
+    fn needs_barrier(&self, request: &Request, class: RequestClass) -> bool {
+        !class.is_stale && self.service.needs_barrier(request)
+    }
+
+    async fn wait_to_read(
+        &mut self,
+        request: &Request,
+        class: RequestClass,
+        since: Instant,
+        wait: Duration,
+    ) -> Result<(), Refusal> {
+        if self.needs_barrier(request, class) {
             let passed = self.service.pass_barrier(since, wait).await;
             // A shortened wait must not shorten others, or no read could succeed again.
             if matches!(passed, Err(Refusal::NoQuorum { .. })) && since.elapsed() >= BACKLOG_TIME {
@@ -453,7 +471,12 @@ impl<T: Transport> Pipeline<T> {
     }
 
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
-    async fn evaluate(&mut self, request: Request, since: Instant) -> Result<Result<Response, Refusal>, String> {
+    async fn evaluate(
+        &mut self,
+        request: Request,
+        class: RequestClass,
+        since: Instant,
+    ) -> Result<Result<Response, Refusal>, String> {
         if self.answers.is_closed() {
             // Queued scans must not keep a stopping node's store open.
             return Ok(Err(Refusal::Stopping));
@@ -462,7 +485,7 @@ impl<T: Transport> Pipeline<T> {
         if let Err(refusal) = self.service.authorize(self.permissions.current(), &request) {
             return Ok(Err(refusal));
         }
-        if !is_record_read(&request) {
+        if class.execution != Execution::Published {
             self.transport.flush().await?;
             return Ok(self.report(request).await);
         }
@@ -579,24 +602,6 @@ impl<T: Transport> Pipeline<T> {
         let _ = timeout(stop_timeout, last_answers).await;
         Err(End::Stopping)
     }
-}
-
-/// Whether a deferred request reads the published records.
-fn is_record_read(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Get { .. }
-            | Request::StaleGet { .. }
-            | Request::StaleScan(_)
-            | Request::Explain { .. }
-            | Request::GetFieldRules { .. }
-            | Request::Scan(_)
-            | Request::ScanBuckets(_)
-            | Request::ListKeyspaces
-            | Request::Commands(_)
-            | Request::KeyspaceStats { .. }
-            | Request::Lifetime { .. }
-    )
 }
 
 /// The write sets that `wanted` has and `applied` has not, in words; a few of them.

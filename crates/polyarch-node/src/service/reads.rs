@@ -59,10 +59,10 @@ pub(crate) enum RangeRead {
 }
 
 impl Service {
-    /// Executes a read, unless it reads a key range.
+    /// Executes a [normalized](Request::normalized) read, unless it reads a key range.
     pub(crate) fn read(&self, request: Request) -> Result<Read, Refusal> {
         Ok(match request {
-            Request::Get { keyspace, key } | Request::StaleGet { keyspace, key } => match self.resolve(&keyspace)? {
+            Request::Get { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::GetSet(keyspace, key)),
                 found if found.keyspace.is_redis() => Read::Range(RangeRead::GetRedis(found, key)),
                 found => Read::Done(self.get(&found, &key)?),
@@ -78,7 +78,7 @@ impl Service {
                 found => Read::Done(self.lifetime(&keyspace, &found, &key)?),
             },
             Request::KeyspaceStats { keyspace, after } => Read::Range(RangeRead::Stats(keyspace, after)),
-            Request::Scan(scan) | Request::StaleScan(scan) => Read::Range(RangeRead::Scan(scan)),
+            Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
             Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
             Request::ListKeyspaces => Read::Done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
             _ => return Err(Refusal::Malformed("not a read".to_owned())),

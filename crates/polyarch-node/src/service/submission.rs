@@ -2,45 +2,16 @@
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
 use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
-use polyarch_protocol::edit::EditRequest;
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
-
-use super::redis;
 
 /// The longest that a write may wait for an unreachable owner, in milliseconds.
 const WAIT_MS_MAX: u32 = 60_000;
 
-/// Whether the replica keeps a request in order with the earlier ones of its connection, even if those are forwarded.
-pub(super) fn is_routed(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Write(_) | Request::Edit(_) | Request::Commit(_) | Request::Review(_) | Request::NextIds(_)
-    ) || matches!(request, Request::Commands(request) if !redis::is_read(request))
-}
-
-/// Whether a request goes to the driver immediately. The others are evaluated when all earlier ones are answered.
-/// Besides reads, that includes merge rules, which are checked against the keyspace's values.
-pub(super) fn is_immediate(request: &Request) -> bool {
-    is_routed(request)
-        || matches!(
-            request,
-            Request::Administer { .. }
-                | Request::CreateKeyspace { .. }
-                | Request::RetryOrigin { .. }
-                | Request::CutLink { .. }
-                | Request::HealLink { .. }
-                | Request::SetTopology(_)
-                | Request::ChangeMember { .. }
-        )
-}
-
-/// The input for a request for which [`is_immediate`] holds. A write that is never forwarded needs no session.
+/// The input for a normalized request that is not deferred. A write that is never forwarded needs no session.
 pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, routes_writes: bool) -> Input {
     let ClientRequest { request, token, wait_ms, .. } = request;
     let work = match request {
-        Request::Write(write) if !routes_writes => return Input::Write(tag, write),
         Request::Edit(edit) if !routes_writes => return Input::Edit(tag, edit),
-        Request::Write(write) => Work::Commit(EditRequest::from(write).edits.into()),
         Request::Edit(edit) => Work::Commit(edit.edits.into()),
         Request::Commit(commit) => Work::Commit(*commit),
         Request::Review(review) => Work::Review(review),

@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod certificates;
+mod class;
 pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
@@ -42,6 +43,7 @@ use crate::limits::wire;
 use crate::model::chain::ChainHash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replication::digest_diff::PeerDigest;
+pub use class::{Execution, RequestClass, Verb};
 pub use refusal::Refusal;
 pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusView};
 
@@ -504,28 +506,6 @@ impl Request {
             Self::NextIds(request) => Some(&mut request.timeout_ms),
             Self::Administer { timeout_ms, .. } => Some(timeout_ms),
             _ => None,
-        }
-    }
-
-    /// The first version of the client protocol that has this request.
-    pub fn since(&self) -> u8 {
-        match self {
-            Self::Commit(_)
-            | Self::Administer { .. }
-            | Self::Certificates
-            | Self::Coordination
-            | Self::Disk
-            | Self::Users
-            | Self::ChangeUser { .. }
-            | Self::KeyspaceStats { .. }
-            | Self::Lifetime { .. }
-            | Self::Watch(_)
-            | Self::Ranges { .. }
-            | Self::Commands(_)
-            | Self::NextIds(_)
-            | Self::StaleGet { .. }
-            | Self::StaleScan(_) => 2,
-            _ => 1,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::redis::Command;
 use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Refusal, Request, WatchRequest};
+use polyarch_protocol::client::{Refusal, Request, RequestClass, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
 
 use crate::service::admission::Client;
@@ -65,22 +65,18 @@ impl Permissions {
         prefixes
     }
 
-    /// Authorizes a request. The responses of listings, scans and watches are also filtered.
+    /// Authorizes a [normalized](Request::normalized) request. The responses of listings, scans and watches are also filtered.
     pub(crate) fn check(&self, request: &Request) -> Result<(), Refusal> {
-        let verb = Verb::of(request);
+        let RequestClass { verb, is_operation, .. } = request.class();
         if self.has(verb) || self.account.is_none() {
             return self.require_role(verb);
         }
         let write = |keyspace: &str, key: &[u8]| self.require(keyspace, key, Access::Write);
         match request {
             Request::Get { keyspace, key }
-            | Request::StaleGet { keyspace, key }
             | Request::Explain { keyspace, key }
             | Request::Lifetime { keyspace, key } => self.require(keyspace, key, Access::Read),
             Request::ConflictValue(query) => self.require(&query.keyspace, &query.key, Access::Read),
-            Request::Write(request) => {
-                request.changes.iter().try_for_each(|change| write(&change.keyspace, &change.key))
-            }
             Request::Edit(request) => request.edits.iter().try_for_each(|edit| write(&edit.keyspace, &edit.key)),
             Request::Review(review) => write(&review.keyspace, &review.key),
             Request::Commit(commit) => {
@@ -100,7 +96,7 @@ impl Permissions {
                 let keyspace = quoted(ids.keyspace.as_bytes());
                 format!("take sequence ids, which needs write access to all keys of keyspace {keyspace}")
             }),
-            Request::Scan(scan) | Request::StaleScan(scan) => self.require_some(&scan.keyspace, Access::Read),
+            Request::Scan(scan) => self.require_some(&scan.keyspace, Access::Read),
             Request::GetFieldRules { keyspace } | Request::Ranges { keyspace } => {
                 self.require_some(keyspace, Access::Read)
             }
@@ -112,7 +108,7 @@ impl Permissions {
                 (None, _) => Ok(()),
             },
             Request::Status | Request::ListKeyspaces | Request::ConflictRates => Ok(()),
-            request if is_operation(request) => self.demand(self.role().is_some(), || {
+            _ if is_operation => self.demand(self.role().is_some(), || {
                 "inspect or operate the cluster, which needs the role `operate`".to_owned()
             }),
             _ => self.require_role(verb),
@@ -183,35 +179,6 @@ impl Permissions {
         let name = self.catalog.keyspace(keyspace).map_or(keyspace, |(_, definition)| &definition.name);
         self.own_grants().filter(move |grant| grant.applies(name, access)).map(|grant| &grant.prefix)
     }
-}
-
-impl From<Access> for Verb {
-    fn from(access: Access) -> Self {
-        match access {
-            Access::Read => Self::Read,
-            Access::Write => Self::Write,
-        }
-    }
-}
-
-/// Whether the role `operate` allows a request.
-fn is_operation(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Condition
-            | Request::Alarms
-            | Request::Events { .. }
-            | Request::Digest
-            | Request::ScanBuckets(_)
-            | Request::ChainHash { .. }
-            | Request::Certificates
-            | Request::Coordination
-            | Request::Disk
-            | Request::CutLink { .. }
-            | Request::HealLink { .. }
-            | Request::SetTopology(_)
-            | Request::RetryOrigin { .. }
-    )
 }
 
 /// The start of a client's bytes, for a message.

@@ -70,11 +70,6 @@ impl Service {
     }
 }
 
-/// Whether the published state can answer a request.
-pub(super) fn is_read(request: &Commands) -> bool {
-    !request.writes() && !request.uses_watch()
-}
-
 /// Limits the listings of a request to the keys that the client may read, and bounds the work for each record.
 pub(super) fn restrict(request: &mut Commands, permissions: &Permissions) -> Result<(), Refusal> {
     for (database, command) in &mut request.commands {
