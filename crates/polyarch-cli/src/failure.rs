@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use polyarch_client::{PeerRefusal, Tried};
+use polyarch_client::{PeerRefusal, Refusal, RefusalOutcome, Tried};
 use polyarch_node::{ConfigError, RepairDataError, RestoreError, StartError};
 use polyarch_protocol::one_line;
 use polyarch_store::host::HostFault;
@@ -165,6 +165,36 @@ impl Failure {
         ExitCode::from(self.status() as u8)
     }
 
+    /// The exit status follows from the outcome of the request.
+    fn of_refusal(refusal: &Refusal) -> Self {
+        let failure = match (refusal.outcome(), refusal) {
+            (RefusalOutcome::NoEffect, Refusal::MembersMissing { .. }) => Self::unreachable(refusal),
+            (RefusalOutcome::NoEffect, Refusal::ForeignCursor) => Self::usage(refusal),
+            (RefusalOutcome::NoEffect, _) => Self::refused(refusal),
+            (RefusalOutcome::Applied, _) => Self::new(Status::Unreplicated, refusal),
+            _ => Self::unreachable(refusal),
+        };
+        let hint = match refusal {
+            Refusal::NotJoined => "`polyarch status` shows the node's links to other members",
+            Refusal::Behind { .. } => "--timeout sets how long to wait for the node to catch up, as in --timeout 30s",
+            Refusal::ValueTooLong { .. } => VALUE_LIMIT,
+            Refusal::Unreplicated { .. } => {
+                "`polyarch status --all` shows the missing members; --timeout sets how long to wait"
+            }
+            Refusal::ConcernTooHigh { .. } => {
+                "`polyarch node list` shows the members; `majority` and `all` adapt to their number"
+            }
+            Refusal::UpgradeNotFinished { .. } => "`polyarch upgrade status` shows the members that need the upgrade",
+            Refusal::OwnerUnreachable { .. } => {
+                "`polyarch node list` shows the owners. With --idempotency-key, a key without an owner needs the deciding \
+                 member; for a new idempotency key, --deciding-member selects a reachable one"
+            }
+            Refusal::SeveralOwners { .. } => "`polyarch node list` shows the ranges of each member",
+            _ => return failure,
+        };
+        failure.hint(hint)
+    }
+
     fn new(status: Status, message: impl Display) -> Self {
         Self::Said { status, message: one_line(&message.to_string()), hint: None, object: None }
     }
@@ -172,36 +202,13 @@ impl Failure {
 
 impl From<polyarch_client::Error> for Failure {
     fn from(error: polyarch_client::Error) -> Self {
-        use polyarch_client::{Error, Obstacle, Refusal};
+        use polyarch_client::{Error, Obstacle};
         let mut failure = match &error {
             // The exit status depends on the outcome of a write; see the table in the crate's documentation.
             _ if error.is_outcome_unknown() => Self::unreachable(&error),
-            Error::Refused(Refusal::NotJoined) => {
-                Self::refused(&error).hint("`polyarch status` shows the node's links to other members")
-            }
-            Error::Refused(Refusal::Behind { .. }) => {
-                Self::refused(&error).hint("--timeout sets how long to wait for the node to catch up, as in --timeout 30s")
-            }
-            Error::Refused(Refusal::ValueTooLong { .. }) => Self::refused(&error).hint(VALUE_LIMIT),
-            Error::Refused(Refusal::Unreplicated { .. }) => Self::new(Status::Unreplicated, &error)
-                .hint("`polyarch status --all` shows the missing members; --timeout sets how long to wait"),
-            Error::Refused(Refusal::ConcernTooHigh { .. }) => {
-                Self::refused(&error).hint("`polyarch node list` shows the members; `majority` and `all` adapt to their number")
-            }
-            Error::Refused(Refusal::MembersMissing { .. } | Refusal::VoterChange(_)) => Self::unreachable(&error),
-            Error::Refused(Refusal::UpgradeNotFinished { .. }) => {
-                Self::refused(&error).hint("`polyarch upgrade status` shows the members that need the upgrade")
-            }
-            Error::Refused(Refusal::OwnerUnreachable { .. }) => Self::refused(&error).hint(
-                "`polyarch node list` shows the owners. With --idempotency-key, a key without an owner needs the deciding \
-                 member; for a new idempotency key, --deciding-member selects a reachable one",
-            ),
-            Error::Refused(Refusal::SeveralOwners { .. }) => {
-                Self::refused(&error).hint("`polyarch node list` shows the ranges of each member")
-            }
-            Error::Refused(Refusal::ForeignCursor) => Self::usage(&error),
+            Error::Refused(refusal) => Self::of_refusal(refusal),
             Error::MembersDiffer { .. } => Self::different(&error),
-            Error::Refused(_) | Error::SnapshotGivenUp { .. } | Error::NotQuiescent { .. } => Self::refused(&error),
+            Error::SnapshotGivenUp { .. } | Error::NotQuiescent { .. } => Self::refused(&error),
             Error::ValueNotKnown { .. } => Self::not_found(&error)
                 .hint("`polyarch conflicts show` prints the known values; an offline member may have more"),
             Error::Unreachable { tried } if let Some(hint) = certificate_hint(tried) => match error.obstacle() {
@@ -418,7 +425,7 @@ impl From<DumpError> for Failure {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_client::{Error, Obstacle, ProfileError, Refusal};
+    use polyarch_client::{Error, Obstacle, ProfileError};
 
     use super::*;
 

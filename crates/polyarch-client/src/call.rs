@@ -17,7 +17,9 @@ use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, RequestClass, Response, Written};
+use polyarch_protocol::client::{
+    BucketPage, ClientRequest, Refusal, Request, RequestClass, Response, RetryAdvice, Written,
+};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use polyarch_protocol::redis::Replies;
@@ -252,39 +254,35 @@ impl Course<'_> {
 
     /// Moves to another node if the refusal is specific to this node. Any other refusal ends the call.
     async fn refused(&mut self, index: usize, link: &Arc<Link>, refusal: Refusal) -> Result<(), Error> {
-        match refusal {
-            // Another node may be further, be the owner, or reach it.
-            Refusal::Behind { .. } | Refusal::NotOwner { .. } | Refusal::OwnerUnreachable { .. } => {
+        match (refusal.retry_advice(), &refusal) {
+            (RetryAdvice::Elsewhere, _) => self.take_detour(index, refusal),
+            // A late attempt would end as a timeout, which hides the cause.
+            (RetryAdvice::WithQuorum, _) if self.deadline.at() > Instant::now() + 2 * MEMBERS_MARGIN.1 => {
                 self.take_detour(index, refusal)
             }
-            // Another node may reach the majority. A late attempt would end as a timeout, which hides the cause.
-            Refusal::NoQuorum { .. } if self.deadline.at() > Instant::now() + 2 * MEMBERS_MARGIN.1 => {
-                self.take_detour(index, refusal)
-            }
-            Refusal::LeaderChanged => {
+            (RetryAdvice::WithNewLeader, _) => {
                 self.setbacks += 1;
                 sleep_until((Instant::now() + backoff(self.setbacks - 1)).min(self.deadline.at())).await;
                 if self.deadline.allows_retry() { Ok(()) } else { Err(Error::Refused(refusal)) }
             }
-            Refusal::OutcomeUnknown { owner } => {
-                let cause = format!("the node forwarded it to member {owner}, which did not respond");
-                Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })
-            }
-            // These conditions persist, so the call does not return to this node.
-            Refusal::MemberIs(_) | Refusal::Twin { .. } | Refusal::DiskFull { .. } | Refusal::WatchGap => {
+            (RetryAdvice::AvoidingNode, _) => {
                 self.nodes.leave(index, link, false);
                 self.take_detour(index, refusal)
             }
-            Refusal::Stopping | Refusal::NotJoined | Refusal::Joining | Refusal::WritesStopped(_) => {
+            (RetryAdvice::AnyNode, _) => {
                 self.nodes.leave(index, link, refusal == Refusal::Stopping);
                 self.go_on(index, Error::Refused(refusal)).await
             }
-            Refusal::StorageFailed(_) => {
+            (_, Refusal::OutcomeUnknown { owner }) => {
+                let cause = format!("the node forwarded it to member {owner}, which did not respond");
+                Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })
+            }
+            (_, Refusal::StorageFailed(_)) => {
                 // The node accepts no writes until it restarts. This write may be durable, so it is not resent.
                 self.nodes.leave(index, link, false);
                 Err(Error::Refused(refusal))
             }
-            refusal => Err(Error::Refused(refusal)),
+            _ => Err(Error::Refused(refusal)),
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_crdt::Dot;
 use polyarch_protocol::call::MemberReport;
-use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::{Refusal, RefusalOutcome};
 use polyarch_transport::{BindError, CredentialsError, Obstacle};
 
 use crate::address::NodeAddress;
@@ -170,11 +170,8 @@ impl Error {
 
     /// Whether the write may have been applied despite the error.
     pub fn is_outcome_unknown(&self) -> bool {
-        matches!(
-            self,
-            Self::OutcomeUnknown { .. }
-                | Self::Refused(Refusal::StorageFailed(_) | Refusal::OutcomeUnknown { .. } | Refusal::Undecided)
-        )
+        matches!(self, Self::OutcomeUnknown { .. })
+            || self.refusal().is_some_and(|refusal| refusal.outcome() == RefusalOutcome::Unknown)
     }
 
     /// Whether the profile, the credentials or the socket could not be set up. No request was sent.

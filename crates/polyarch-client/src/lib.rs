@@ -139,6 +139,7 @@ pub use polyarch_protocol::client::{
     RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
 pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
+pub use polyarch_protocol::client::{RefusalKind, RefusalOutcome, RetryAdvice};
 pub use polyarch_protocol::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
 pub use polyarch_protocol::condition::{
     ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,

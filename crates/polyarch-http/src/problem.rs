@@ -7,7 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use polyarch_node::AuthError;
-use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::{Refusal, RefusalKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -143,46 +143,26 @@ impl From<Refusal> for Problem {
             Refusal::NoQuorum { .. } => refusal.to_string().replace("--stale", "`stale`"),
             _ => refusal.to_string(),
         };
-        Self::new(status_of(&refusal), &code_of(&refusal), detail)
+        Self::new(status_of(refusal.kind()), refusal.code(), detail)
     }
-}
-
-/// The variant's name in kebab case. Those names are public, and therefore stable.
-fn code_of(refusal: &Refusal) -> String {
-    let mut code = String::new();
-    for letter in format!("{refusal:?}").chars().take_while(char::is_ascii_alphanumeric) {
-        if letter.is_ascii_uppercase() && !code.is_empty() {
-            code.push('-');
-        }
-        code.push(letter.to_ascii_lowercase());
-    }
-    code
 }
 
 /// Clients and proxies retry a 503, so that status is only for requests that had no effect.
-fn status_of(refusal: &Refusal) -> StatusCode {
-    use Refusal::*;
-    match refusal {
-        Malformed(_) | Token | Context(_) | ForeignCursor => StatusCode::BAD_REQUEST,
-        Unauthenticated => StatusCode::UNAUTHORIZED,
-        Forbidden { .. } => StatusCode::FORBIDDEN,
-        UnknownKeyspace(_) | UnknownMember(_) | NoSuchUser(_) | NoSuchToken(_) => StatusCode::NOT_FOUND,
-        KeyspaceExists(_) | UserExists(_) | Claimed(_) | MemberChange { .. } => StatusCode::CONFLICT,
-        TooManySiblings { .. } | RecordTooLong { .. } | RecordOfScanTooLong { .. } => StatusCode::CONFLICT,
-        UpgradeNotFinished { .. } | NoVoters | NoOwner { .. } | IdsExhausted { .. } => StatusCode::CONFLICT,
-        WatchGap | KeyspaceDropped(_) => StatusCode::GONE,
-        Changed { .. } => StatusCode::PRECONDITION_FAILED,
-        KeyTooLong { .. } | ValueTooLong { .. } | ElementTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-        TooManyChanges { .. } | WriteTooLong { .. } | ReplyTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-        TransactionTooLarge { .. } | DeleteTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
-        NotOwner { .. } => StatusCode::MISDIRECTED_REQUEST,
-        StorageFailed(_) | Unreadable(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        NotJoined | Joining | Stopping | Busy | MemberIs(_) | WritesStopped(_) => StatusCode::SERVICE_UNAVAILABLE,
-        Behind { .. } | Twin { .. } | ClockAhead { .. } | Quiesced { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        MembersMissing { .. } | Unconfirmed { .. } | NoQuorum { .. } => StatusCode::SERVICE_UNAVAILABLE,
-        OwnerUnreachable { .. } | OwnerUnavailable { .. } | LeaderChanged => StatusCode::SERVICE_UNAVAILABLE,
-        Unreplicated { .. } | OutcomeUnknown { .. } | Undecided | VoterChange(_) => StatusCode::GATEWAY_TIMEOUT,
-        DiskFull { .. } => StatusCode::INSUFFICIENT_STORAGE,
+fn status_of(kind: RefusalKind) -> StatusCode {
+    match kind {
+        RefusalKind::Malformed => StatusCode::BAD_REQUEST,
+        RefusalKind::Unauthenticated => StatusCode::UNAUTHORIZED,
+        RefusalKind::Forbidden => StatusCode::FORBIDDEN,
+        RefusalKind::NotFound => StatusCode::NOT_FOUND,
+        RefusalKind::Conflict => StatusCode::CONFLICT,
+        RefusalKind::Gone => StatusCode::GONE,
+        RefusalKind::ConditionFailed => StatusCode::PRECONDITION_FAILED,
+        RefusalKind::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+        RefusalKind::Misdirected => StatusCode::MISDIRECTED_REQUEST,
+        RefusalKind::Storage => StatusCode::INTERNAL_SERVER_ERROR,
+        RefusalKind::Loading | RefusalKind::ReadOnly | RefusalKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        RefusalKind::Timeout => StatusCode::GATEWAY_TIMEOUT,
+        RefusalKind::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
         _ => StatusCode::UNPROCESSABLE_ENTITY,
     }
 }

@@ -91,7 +91,8 @@ pub mod client {
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{
         AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, Execution, FeedView,
-        FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, Request, RequestClass, Response,
-        ScanRequest, SiblingOutline, SiblingView, StatusView, Supersede, Verb, WriteChange, WriteRequest, Written,
+        FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, RefusalKind, RefusalOutcome,
+        Request, RequestClass, Response, RetryAdvice, ScanRequest, SiblingOutline, SiblingView, StatusView, Supersede,
+        Verb, WriteChange, WriteRequest, Written,
     };
 }

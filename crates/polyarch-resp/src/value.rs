@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 use bytes::{BufMut, Bytes, BytesMut};
 use polyarch_crdt::redis::CommandError;
 use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::client::Refusal;
+use polyarch_protocol::client::{Refusal, RefusalKind};
 
 /// A reply. Clients' bytes appear only in [`Value::Bulk`], whose length is announced, or escaped in an [`Error`].
 #[derive(Debug, Clone)]
@@ -105,17 +105,13 @@ impl From<CommandError> for Error {
 /// Clients repeat a command after `LOADING` and `READONLY`, so these codes are only for commands that had no effect.
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Self {
-        let code = match refusal {
-            Refusal::Unauthenticated => "NOAUTH",
-            Refusal::Forbidden { .. } => "NOPERM",
-            Refusal::NotJoined | Refusal::Joining => "LOADING",
-            Refusal::DiskFull { .. } => "OOM",
-            Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
-            Refusal::MemberIs(_)
-            | Refusal::Quiesced { .. }
-            | Refusal::Twin { .. }
-            | Refusal::ClockAhead { .. }
-            | Refusal::WritesStopped(_) => "READONLY",
+        let code = match refusal.kind() {
+            _ if refusal == Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
+            RefusalKind::Unauthenticated => "NOAUTH",
+            RefusalKind::Forbidden => "NOPERM",
+            RefusalKind::Loading => "LOADING",
+            RefusalKind::DiskFull => "OOM",
+            RefusalKind::ReadOnly => "READONLY",
             _ => "ERR",
         };
         Self::with_code(code, refusal)

@@ -1,5 +1,6 @@
 //! The errors with which a node rejects a request.
 
+mod class;
 mod text;
 
 use bytes::Bytes;
@@ -10,11 +11,12 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::ledger::review::Claim;
 use crate::text::plural;
+pub use class::{RefusalKind, RefusalOutcome, RetryAdvice};
 use text::{current, echoed, exhausted, without_link};
 pub(crate) use text::{listed, unconfirmed};
 
-/// The reason that a node rejected a request. Nothing was written, unless the variant states otherwise. Variants are
-/// appended only.
+/// The reason that a node rejected a request. Nothing was written, unless [`Refusal::outcome`] states otherwise.
+/// Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {

@@ -14,7 +14,7 @@ use super::routing::{Route, Target};
 use super::streams::{Queued, Stream};
 use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResults, Submission, Work};
 use crate::api::redis::Replies;
-use crate::api::{Refusal, Response};
+use crate::api::{Refusal, RefusalOutcome, Response};
 use crate::limits::wire;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
@@ -287,15 +287,11 @@ fn of_leader(refusal: Refusal) -> Refusal {
 
 /// Rewords the errors that a client would take to be about the node that it is connected to.
 fn of_owner(owner: u32, refusal: Refusal) -> Refusal {
-    match refusal {
-        Refusal::StorageFailed(_) => Refusal::OutcomeUnknown { owner },
-        Refusal::MemberIs(_)
-        | Refusal::Twin { .. }
-        | Refusal::DiskFull { .. }
-        | Refusal::ClockAhead { .. }
-        | Refusal::Stopping
-        | Refusal::NotJoined
-        | Refusal::WritesStopped(_) => Refusal::OwnerUnavailable { owner, reason: refusal.to_string() },
-        refusal => refusal,
+    match refusal.outcome() {
+        _ if !refusal.is_of_node() => refusal,
+        RefusalOutcome::NoEffect => Refusal::OwnerUnavailable { owner, reason: refusal.to_string() },
+        RefusalOutcome::Unknown | RefusalOutcome::Partial | RefusalOutcome::Applied => {
+            Refusal::OutcomeUnknown { owner }
+        }
     }
 }
