@@ -71,6 +71,9 @@ pub struct RequestClass {
     pub execution: Execution,
     /// Whether the role `operate` allows it.
     pub is_operation: bool,
+    /// Whether a node that serves no data accepts it: it shows the node's own state, or can bring the node back into the
+    /// cluster.
+    pub needs_no_data: bool,
     /// Whether a repetition could repeat an effect, so that a client must not resend it after a lost response.
     pub is_write: bool,
     /// Whether it reads the values of keys, and must therefore see the client's earlier writes.
@@ -88,6 +91,7 @@ impl RequestClass {
             verb,
             execution,
             is_operation: false,
+            needs_no_data: false,
             is_write: false,
             reads_values: false,
             is_stale: false,
@@ -96,7 +100,11 @@ impl RequestClass {
     }
 
     const fn operation(self) -> Self {
-        Self { is_operation: true, ..self }
+        Self { is_operation: true, ..self.without_data() }
+    }
+
+    const fn without_data(self) -> Self {
+        Self { needs_no_data: true, ..self }
     }
 
     const fn write(self) -> Self {
@@ -156,7 +164,8 @@ impl Request {
             Self::NextIds(_) => class(2, Write, Routed),
             Self::Commands(commands) => RequestClass::of_commands(commands),
 
-            Self::Status | Self::ConflictRates | Self::ConflictValue(_) => class(1, Read, Deferred),
+            Self::Status | Self::ConflictRates => class(1, Read, Deferred).without_data(),
+            Self::ConflictValue(_) => class(1, Read, Deferred),
             Self::Conflicts(_) => class(1, Read, Deferred).bulk(),
             Self::Ranges { .. } => class(2, Read, Deferred),
             Self::Watch(_) => class(2, Read, Deferred).bulk(),
@@ -173,13 +182,16 @@ impl Request {
             Self::Users => class(2, Administer, Deferred),
             Self::ChangeUser { .. } => class(2, Administer, Deferred).write(),
 
-            Self::CreateKeyspace { .. } | Self::ChangeMember { .. } => class(1, Administer, Direct).write(),
+            Self::CreateKeyspace { .. } => class(1, Administer, Direct).write(),
+            Self::ChangeMember { .. } => class(1, Administer, Direct).write().without_data(),
             Self::SetTopology(_) => class(1, Administer, Direct).write().operation(),
             // These are idempotent, and always go to the same node.
             Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin { .. } => {
                 class(1, Administer, Direct).operation()
             }
-            Self::Administer { command, .. } => class(2, Administer, Direct).write_if(!command.is_idempotent()),
+            Self::Administer { command, .. } => {
+                class(2, Administer, Direct).write_if(!command.is_idempotent()).without_data()
+            }
         }
     }
 

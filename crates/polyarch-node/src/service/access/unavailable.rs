@@ -11,10 +11,13 @@ impl Service {
     /// Authorizes a request. While the node serves no data, its users are incomplete or outdated too, so only the roles
     /// from its configuration apply.
     pub(crate) fn authorize(&self, permissions: &Permissions, request: &Request) -> Result<(), Refusal> {
-        match self.view.availability.get().refusal() {
-            Some(refusal) if !is_for_operators(request) || permissions.listed < Some(Verb::of(request)) => Err(refusal),
-            _ => permissions.check(request),
+        if let Some(refusal) = self.view.availability.get().refusal() {
+            let class = request.class();
+            if !class.needs_no_data || permissions.listed < Some(class.verb) {
+                return Err(refusal);
+            }
         }
+        permissions.check(request)
     }
 
     /// Authorizes a backup. That of a loading node would be incomplete. That of a removed node can rescue its writes.
@@ -26,28 +29,4 @@ impl Service {
             _ => permissions.require_role(Verb::Administer),
         }
     }
-}
-
-/// Whether a request shows the node's own state, or can bring the node back into the cluster.
-fn is_for_operators(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Status
-            | Request::Condition
-            | Request::Alarms
-            | Request::Events { .. }
-            | Request::ConflictRates
-            | Request::Coordination
-            | Request::Certificates
-            | Request::Disk
-            | Request::Digest
-            | Request::ScanBuckets(_)
-            | Request::ChainHash { .. }
-            | Request::CutLink { .. }
-            | Request::HealLink { .. }
-            | Request::RetryOrigin { .. }
-            | Request::SetTopology(_)
-            | Request::ChangeMember { .. }
-            | Request::Administer { .. }
-    )
 }
