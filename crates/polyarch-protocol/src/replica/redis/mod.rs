@@ -9,8 +9,8 @@ use polyarch_crdt::redis::{Command, Part, Place, Transaction};
 use polyarch_crdt::{Dot, Origin};
 use smallvec::SmallVec;
 
-use super::write::coordinator::check_wire_count;
 use super::write::schema::redis_creation;
+use super::write::sizes::check_wire_count;
 use super::{Now, Replica, RequestTag};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};

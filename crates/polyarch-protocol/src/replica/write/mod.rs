@@ -4,6 +4,7 @@ mod clock;
 mod conditions;
 pub(super) mod coordinator;
 mod deadlines;
+mod epoch;
 mod ids;
 pub(super) mod ranges;
 pub(super) mod receipts;
@@ -11,6 +12,8 @@ mod resolve;
 mod review;
 pub(super) mod rules;
 pub(super) mod schema;
+pub(super) mod sizes;
+mod writable;
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use polyarch_crdt::document::{self, DocumentError, FieldEdit, FieldWrite};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext, Sibling, counter, seeded_bug};
 
-use super::coordinator::{CHANGE_BYTES, DOT_BYTES, context_scope};
+use super::coordinator::context_scope;
+use super::sizes::{CHANGE_BYTES, DOT_BYTES};
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;

@@ -1,0 +1,80 @@
+//! The size limits of a write.
+
+use bytes::Bytes;
+
+use crate::api::Refusal;
+use crate::api::edit::EditRequest;
+use crate::limits::wire;
+use crate::model::write_set::Change;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// The most that a dot takes in a write set: 5, 5 and 10 bytes.
+pub(super) const DOT_BYTES: usize = 20;
+/// The most that a change takes beside its key, value and dots: the keyspace's id and lengths.
+pub(super) const CHANGE_BYTES: usize = 40;
+/// The most that a write set takes beside its changes and dependencies.
+const WRITE_SET_BYTES: usize = 64;
+
+impl<S: Storage> Replica<S> {
+    pub(super) fn check_size(&self, request: &EditRequest) -> Result<(), Refusal> {
+        let limits = &self.config.limits;
+        self.check_count(request.edits.iter().map(|edit| edit.action.changes()).sum())?;
+        for edit in &request.edits {
+            self.check_key(&edit.key)?;
+            let value = edit.action.value_bytes();
+            if value > limits.value_bytes_max {
+                return Err(Refusal::ValueTooLong { len: value as u64, max: limits.value_bytes_max as u64 });
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
+        let (len, max) = (key.len(), self.config.limits.key_bytes_max);
+        match len {
+            0 => Err(Refusal::KeyEmpty),
+            _ if len > max => Err(Refusal::KeyTooLong { len: len as u64, max: max as u64 }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
+        match changes > self.config.limits.changes_max {
+            true => Err(Refusal::TooManyChanges { len: changes as u64, max: self.config.limits.changes_max as u64 }),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses what would not fit its write set, before anything of the epoch is touched. Counts at
+    /// least what the encoded form takes: a longer one could not be kept here nor read elsewhere.
+    pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
+        let applied = self.frontier.heads.applied();
+        let depends_on = match &self.writes.epoch {
+            Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.unsaid.len(),
+            _ => applied.len_beyond_base(),
+        };
+        let dependencies = depends_on * DOT_BYTES;
+        let (len, max) = (
+            WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>(),
+            self.config.limits.write_set_bytes_max,
+        );
+        match len > max {
+            true => Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }),
+            false => Ok(()),
+        }
+    }
+}
+
+pub(in crate::replica) fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {
+    match changes.len() > wire::CHANGES_MAX {
+        true => Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 }),
+        false => Ok(()),
+    }
+}
+
+/// An upper bound of a change's encoded size.
+pub(in crate::replica) fn change_bytes(change: &Change) -> usize {
+    let place = change.key.len() + change.field.as_str().len();
+    CHANGE_BYTES + place + change.effect.value().map_or(0, Bytes::len) + change.supersedes.len() * DOT_BYTES
+}

@@ -1,0 +1,57 @@
+//! The conditions under which this node rejects writes.
+
+use polyarch_crdt::seeded_bug;
+
+use crate::api::Refusal;
+use crate::cluster::catalog::MemberStatus;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    pub(in crate::replica) fn check_writable(&self) -> Result<(), Refusal> {
+        self.writes_refused().map_or(Ok(()), Err)
+    }
+
+    /// Whether this node may write records of the system keyspace: draining it may, removed it may
+    /// not, for nobody would hear of it.
+    pub(in crate::replica) fn check_administrable(&self) -> Result<(), Refusal> {
+        let removed = self.own_status().filter(|status| *status == MemberStatus::Removed);
+        self.system_writes_refused().or(removed.map(Refusal::MemberIs)).map_or(Ok(()), Err)
+    }
+
+    /// Whether this node may take its own removal back: only where there is no other member. The
+    /// others would not hear of it, and go on refusing it.
+    pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
+        let is_alone = self.catalog.present().into_iter().all(|id| id == self.config.server_id);
+        match is_alone && self.membership.removal_reported_by().is_none() {
+            true => self.system_writes_refused().map_or(Ok(()), Err),
+            false => self.check_administrable(),
+        }
+    }
+
+    /// Why clients' writes are refused now, if they are.
+    pub fn writes_refused(&self) -> Option<Refusal> {
+        let refusing = self.own_status().filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
+        let loading = self.is_loading().then_some(Refusal::NotJoined);
+        self.system_writes_refused().or(refusing.map(Refusal::MemberIs)).or(loading)
+    }
+
+    /// Why no write at all can be made now, if none can.
+    fn system_writes_refused(&self) -> Option<Refusal> {
+        if let Some(reason) = self.faults.failure() {
+            return Some(Refusal::WritesStopped(reason.to_owned()));
+        }
+        if let Some(addresses) = self.peers.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
+            return Some(Refusal::Twin { addresses: addresses.to_vec() });
+        }
+        if let Some(reason) = self.faults.full_reason() {
+            return Some(Refusal::DiskFull { reason: reason.to_owned() });
+        }
+        self.catalog
+            .cluster_keys()
+            .sealing()
+            .is_none()
+            .then_some(Refusal::NotJoined)
+            .or_else(|| self.writes.clock_refusal())
+    }
+}
