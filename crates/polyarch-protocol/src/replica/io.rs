@@ -25,7 +25,7 @@ use crate::storage::LogPosition;
 /// Names a request to whoever made it; the replica only gives it back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestTag {
-    /// The client's connection, as the driver numbers it. Numbers from 2^62 to 2^63 are reserved.
+    /// The client's connection, as the driver numbers it.
     pub connection: u64,
     /// The request on it.
     pub request: u64,

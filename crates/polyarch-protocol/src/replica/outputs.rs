@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use polyarch_crdt::seeded_bug;
 
-use super::{Durability, Output, Replica, RequestTag};
+use super::{Durability, Output, Replica, Requester};
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
 use crate::replication::LinkId;
@@ -66,10 +66,11 @@ impl<S: Storage> Replica<S> {
         self.outputs.pop(durable)
     }
 
-    pub(super) fn answer(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
-        if tag.is_forwarded() {
-            return self.collect_result(tag, result);
-        }
+    pub(super) fn answer(&mut self, to: impl Into<Requester>, result: Result<Response, Refusal>) {
+        let tag = match to.into() {
+            Requester::Client(tag) => tag,
+            Requester::Member { group, index } => return self.collect_result(group, index, result),
+        };
         let answer = Output::Answer(tag, result);
         match self.config.durability {
             Durability::Interval => self.outputs.at_once.push_back(answer),
@@ -78,10 +79,10 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Responds once everything that is staged is durable, in both durability modes.
-    pub(super) fn answer_when_durable(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
-        match tag.is_forwarded() {
-            true => self.collect_result(tag, result),
-            false => self.output_when_durable(Output::Answer(tag, result)),
+    pub(super) fn answer_when_durable(&mut self, to: impl Into<Requester>, result: Result<Response, Refusal>) {
+        match to.into() {
+            Requester::Member { group, index } => self.collect_result(group, index, result),
+            Requester::Client(tag) => self.output_when_durable(Output::Answer(tag, result)),
         }
     }
 

@@ -11,7 +11,7 @@ use super::RESEND_MS;
 use crate::api::commit::WriteConcern;
 use crate::api::{Refusal, Response};
 use crate::cluster::level::Feature;
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, Requester};
 use crate::replication::call::{CallBody, Report};
 use crate::storage::Storage;
 
@@ -36,7 +36,7 @@ pub(super) struct Concerns {
 
 #[derive(Debug)]
 struct Waiting {
-    tag: RequestTag,
+    tag: Requester,
     response: Response,
     gtid: Option<Dot>,
     /// The write set, or the node's applied-set if nothing was written.
@@ -82,7 +82,7 @@ impl<S: Storage> Replica<S> {
     /// Responds to a committed write when its concern is met, or at the deadline.
     pub(in crate::replica) fn await_concern(
         &mut self,
-        tag: RequestTag,
+        tag: Requester,
         response: Response,
         gtid: Option<Dot>,
         concern: WriteConcern,

@@ -16,7 +16,7 @@ use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResul
 use crate::api::redis::Replies;
 use crate::api::{Refusal, RefusalOutcome, Response};
 use crate::limits::wire;
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, Requester, StreamId};
 use crate::replication::LinkId;
 use crate::replication::call::CallBody;
 use crate::storage::Storage;
@@ -37,15 +37,6 @@ const RESPONSE_MS: u64 = 1_000;
 const FORMER_LEADER_DIVISOR: u64 = 4;
 /// The slowest link that a large group is given time for: 256 kbit/s.
 const BYTES_PER_MS_MIN: u64 = 32;
-/// The connection numbers of groups that other members forwarded to this node.
-const SERVED_CONNECTIONS: std::ops::Range<u64> = 1 << 62..1 << 63;
-
-impl RequestTag {
-    /// Whether another member forwarded the request.
-    pub(in crate::replica) fn is_forwarded(self) -> bool {
-        SERVED_CONNECTIONS.contains(&self.connection)
-    }
-}
 
 /// A group that this node has forwarded.
 #[derive(Debug)]
@@ -60,7 +51,7 @@ pub(super) struct Flight {
     until_ms: u64,
 }
 
-/// The groups that other members forwarded to this node, by their connection numbers.
+/// The groups that other members forwarded to this node, by their ids.
 #[derive(Debug, Default)]
 pub(super) struct Served {
     groups: BTreeMap<u64, ServedGroup>,
@@ -72,7 +63,7 @@ struct ServedGroup {
     caller: Caller,
     bytes: usize,
     len: usize,
-    results: BTreeMap<u64, Result<Response, Refusal>>,
+    results: BTreeMap<usize, Result<Response, Refusal>>,
 }
 
 impl<S: Storage> Replica<S> {
@@ -201,16 +192,15 @@ impl<S: Storage> Replica<S> {
     pub(super) fn serve_group(&mut self, caller: Caller, body: &[u8], now: Now) {
         let group = forward::decode(body).filter(|group: &ForwardedGroup| !group.requests.is_empty());
         let Some(ForwardedGroup { after, requests }) = group else { return };
-        let (connection, bytes) =
-            (SERVED_CONNECTIONS.start + self.coordination.next_id(), body.len().max(SERVED_BYTES_MIN));
+        let (id, bytes) = (self.coordination.next_id(), body.len().max(SERVED_BYTES_MIN));
         let served = &mut self.coordination.served;
         let is_full = served.bytes > SERVED_BYTES_MAX;
         served.bytes += bytes;
-        served.groups.insert(connection, ServedGroup { caller, bytes, len: requests.len(), results: BTreeMap::new() });
+        served.groups.insert(id, ServedGroup { caller, bytes, len: requests.len(), results: BTreeMap::new() });
         let awaited = Some(after).filter(|_| !seeded_bug("owner-ignores-session"));
         let mut stream = Stream { awaited, ..Stream::default() };
-        for (request, encoded) in (0..).zip(requests) {
-            let tag = RequestTag { connection, request };
+        for (index, encoded) in requests.into_iter().enumerate() {
+            let tag = Requester::Member { group: id, index };
             let Some(mut queued) = decode_request(tag, &encoded, now) else {
                 self.answer(tag, Err(Refusal::Malformed("the forwarded request is invalid".to_owned())));
                 continue;
@@ -220,19 +210,19 @@ impl<S: Storage> Replica<S> {
                 false => self.answer(tag, Err(Refusal::Busy)),
             }
         }
-        self.coordination.streams.by_connection.insert(connection, stream);
-        self.advance_stream(connection, now);
+        self.coordination.streams.by_connection.insert(StreamId::Group(id), stream);
+        self.advance_stream(StreamId::Group(id), now);
     }
 
     /// Keeps the result of a forwarded request, and responds when its group is complete.
-    pub(in crate::replica) fn collect_result(&mut self, tag: RequestTag, result: Result<Response, Refusal>) {
+    pub(in crate::replica) fn collect_result(&mut self, id: u64, index: usize, result: Result<Response, Refusal>) {
         let served = &mut self.coordination.served;
-        let Some(group) = served.groups.get_mut(&tag.connection) else { return };
-        group.results.insert(tag.request, result);
+        let Some(group) = served.groups.get_mut(&id) else { return };
+        group.results.insert(index, result);
         if group.results.len() < group.len {
             return;
         }
-        let Some(ServedGroup { caller, bytes, results, .. }) = served.groups.remove(&tag.connection) else { return };
+        let Some(ServedGroup { caller, bytes, results, .. }) = served.groups.remove(&id) else { return };
         served.bytes -= bytes;
         let mut replies = Vec::new();
         let written = |result| match result? {
@@ -263,7 +253,7 @@ fn encode_request(queued: &Queued, now: Now) -> Bytes {
     forward::encode(&(&queued.submission.client, timeout_ms, wait_ms, &queued.submission.work))
 }
 
-fn decode_request(tag: RequestTag, encoded: &[u8], now: Now) -> Option<Queued> {
+fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
     let (client, timeout_ms, wait_ms, work): (String, u32, u32, Work) = forward::decode(encoded)?;
     let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());
     let is_valid = client.len() <= CLIENT_BYTES_MAX && !is_local;

@@ -13,7 +13,7 @@ use super::forwarding::Flight;
 use super::routing::Route;
 use crate::api::forward::{Submission, Work};
 use crate::api::{Refusal, Response};
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, RequestTag, Requester, StreamId};
 use crate::storage::Storage;
 
 /// How long a request without a timeout of its own may wait.
@@ -22,7 +22,7 @@ const DEFAULT_TIMEOUT_MS: u32 = 5_000;
 /// The streams, by connection.
 #[derive(Debug, Default)]
 pub(super) struct Streams {
-    pub(super) by_connection: BTreeMap<u64, Stream>,
+    pub(super) by_connection: BTreeMap<StreamId, Stream>,
     /// The number of received write sets when the streams were last checked. `None` if they are to be checked again.
     checked_at: Option<u64>,
     budget: Budget,
@@ -39,7 +39,7 @@ pub(super) struct Stream {
 
 #[derive(Debug)]
 pub(super) struct Queued {
-    pub(super) tag: RequestTag,
+    pub(super) tag: Requester,
     pub(super) submission: Submission,
     /// Until when it waits for an unreachable owner.
     pub(super) reach_until_ms: u64,
@@ -50,7 +50,7 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    pub(super) fn new(tag: RequestTag, submission: Submission, reach_until_ms: u64, deadline_ms: u64) -> Self {
+    pub(super) fn new(tag: Requester, submission: Submission, reach_until_ms: u64, deadline_ms: u64) -> Self {
         Self { tag, submission, reach_until_ms, deadline_ms, reservation: None }
     }
 }
@@ -80,6 +80,7 @@ impl<S: Storage> Replica<S> {
 
     /// Runs a request now if it can, and otherwise queues it.
     pub(in crate::replica) fn submit(&mut self, tag: RequestTag, mut submission: Submission, now: Now) {
+        let tag = Requester::Client(tag);
         if let Work::Commands(request) = &mut submission.work
             && !self.routes_writes()
             && self.answer_commands(tag, request, now)
@@ -93,13 +94,13 @@ impl<S: Storage> Replica<S> {
         let reach_until_ms = now.mono_ms + u64::from(submission.wait_ms.min(timeout_ms));
         let mut queued = Queued::new(tag, submission, reach_until_ms, now.mono_ms + u64::from(timeout_ms));
         let streams = &mut self.coordination.streams;
-        if streams.by_connection.contains_key(&tag.connection) && !streams.admit(&mut queued) {
+        if streams.by_connection.contains_key(&tag.stream()) && !streams.admit(&mut queued) {
             return self.answer(tag, Err(Refusal::Busy));
         }
-        let stream = streams.by_connection.entry(tag.connection).or_default();
+        let stream = streams.by_connection.entry(tag.stream()).or_default();
         stream.queue.push_back(queued);
         if stream.queue.len() == 1 {
-            self.advance_stream(tag.connection, now);
+            self.advance_stream(tag.stream(), now);
         }
     }
 
@@ -111,12 +112,12 @@ impl<S: Storage> Replica<S> {
     pub(super) fn advance_streams(&mut self, now: Now) {
         let streams = &mut self.coordination.streams;
         if streams.checked_at.replace(self.counters.received) != Some(self.counters.received) {
-            let connections: Vec<u64> = streams.by_connection.keys().copied().collect();
+            let connections: Vec<StreamId> = streams.by_connection.keys().copied().collect();
             connections.into_iter().for_each(|connection| self.advance_stream(connection, now));
         }
     }
 
-    pub(super) fn advance_stream(&mut self, connection: u64, now: Now) {
+    pub(super) fn advance_stream(&mut self, connection: StreamId, now: Now) {
         let Some(mut stream) = self.coordination.streams.by_connection.remove(&connection) else { return };
         self.check_flight(&mut stream, now);
         while stream.flight.is_none() && self.run_first(&mut stream, now) {}

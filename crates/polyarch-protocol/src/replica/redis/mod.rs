@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::write::schema::redis_creation;
 use super::write::sizes::check_wire_count;
-use super::{Now, Replica, RequestTag};
+use super::{Now, Replica, Requester};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
@@ -36,13 +36,18 @@ struct Open {
 impl<S: Storage> Replica<S> {
     /// Runs commands that were routed to this node, and responds. Returns false instead if it only wrote one batch of a
     /// large delete: the request must then run again, before any later request of its connection.
-    pub(super) fn answer_commands(&mut self, tag: RequestTag, request: &mut Commands, now: Now) -> bool {
-        let result = match request.mode {
-            Mode::Watch | Mode::WatchMore => self.watch_keys(tag.connection, request).map(|()| Some(self.no_replies())),
-            Mode::Watched if !self.watches.end(tag.connection, self.writes.wall_ms()) => {
+    pub(super) fn answer_commands(&mut self, tag: Requester, request: &mut Commands, now: Now) -> bool {
+        let result = match (request.mode, tag) {
+            (Mode::Watch | Mode::WatchMore | Mode::Watched, Requester::Member { .. }) => {
+                Err(Refusal::Watch("the request was forwarded".to_owned()))
+            }
+            (Mode::Watch | Mode::WatchMore, Requester::Client(tag)) => {
+                self.watch_keys(tag.connection, request).map(|()| Some(self.no_replies()))
+            }
+            (Mode::Watched, Requester::Client(tag)) if !self.watches.end(tag.connection, self.writes.wall_ms()) => {
                 Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
             }
-            Mode::Single | Mode::Transaction | Mode::Watched => self.run_commands(request, now),
+            (Mode::Single | Mode::Transaction | Mode::Watched, _) => self.run_commands(request, now),
         };
         let Some(result) = result.transpose() else { return false };
         // An owner's decision must not be undone by a power failure.

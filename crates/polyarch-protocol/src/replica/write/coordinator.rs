@@ -13,7 +13,7 @@ use crate::api::{Refusal, Response, Supersede, Written};
 use crate::cluster::catalog::{self, MemberStatus, SystemRecord};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Effect, has_a_place_twice};
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 
 /// The scope a context is sealed for: it opens for no other record.
@@ -33,7 +33,7 @@ impl<S: Storage> Replica<S> {
     /// Runs a commit that was routed to this node.
     pub(in crate::replica) fn answer_commit(
         &mut self,
-        tag: RequestTag,
+        tag: Requester,
         commit: Commit,
         client: &str,
         deadline_ms: u64,

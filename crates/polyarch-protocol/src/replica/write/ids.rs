@@ -17,7 +17,7 @@ use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::sequence::{snowflake_id, snowflake_index};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 
 /// The most sequence ids that a process reserves in advance.
@@ -54,7 +54,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(in crate::replica) fn answer_ids(&mut self, tag: RequestTag, request: &IdRequest, deadline_ms: u64, now: Now) {
+    pub(in crate::replica) fn answer_ids(&mut self, tag: Requester, request: &IdRequest, deadline_ms: u64, now: Now) {
         let (ids, mark) = match self.issue_ids(request, now) {
             Ok(issued) => issued,
             Err(refusal) => return self.answer(tag, Err(refusal)),

@@ -9,13 +9,13 @@ use crate::api::forward::Work;
 use crate::api::voter::ToVoter;
 use crate::api::{Refusal, Response, Written};
 use crate::replica::coordination::streams::Queued;
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 
 /// A request that is decided.
 #[derive(Debug)]
 pub(super) struct Pending {
-    pub(super) tag: RequestTag,
+    pub(super) tag: Requester,
     pub(super) result: Result<Written, Refusal>,
     /// The client's session. A certified write set does not imply it, so the response's token repeats it.
     pub(super) seen: AppliedSet,

@@ -16,7 +16,7 @@ use crate::cluster::catalog::{MemberStatus, SystemRecord};
 use crate::cluster::certification::{VOTERS_MAX, certifier_key};
 use crate::cluster::level::Feature;
 use crate::replica::coordination::barrier::Purpose;
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, RequestTag, Requester};
 use crate::replication::call::Report;
 use crate::storage::Storage;
 
@@ -122,7 +122,7 @@ impl<S: Storage> Replica<S> {
             }
             Step::Collect(group) => Step::Spread(group),
             Step::Spread(_) => {
-                let change = self.await_voters(tag, &start.voters, start.deadline_ms, now)?;
+                let change = self.await_voters(tag.into(), &start.voters, start.deadline_ms, now)?;
                 self.send_to_voter(ToVoter::Start(change));
                 return Ok(());
             }
@@ -133,7 +133,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Changes the voters as the leader.
-    pub(super) fn change_voters(&mut self, tag: RequestTag, voters: &[u32], deadline_ms: u64, now: Now) {
+    pub(super) fn change_voters(&mut self, tag: Requester, voters: &[u32], deadline_ms: u64, now: Now) {
         match self.await_voters(tag, voters, deadline_ms, now) {
             Ok(change) => self.send_to_voter(ToVoter::ChangeVoters(change)),
             Err(refusal) => self.answer(tag, Err(refusal)),
@@ -142,7 +142,7 @@ impl<S: Storage> Replica<S> {
 
     fn await_voters(
         &mut self,
-        tag: RequestTag,
+        tag: Requester,
         voters: &[u32],
         deadline_ms: u64,
         now: Now,
