@@ -42,7 +42,11 @@ impl<S: Storage> Replica<S> {
         self.counters.log_bytes += bytes.len() as u64;
         self.count_writes(write_set, &summary.contested);
         if !summary.contested.is_empty() {
-            self.count_misrouted_conflicts(write_set.dot.origin.server_id, &summary.contested);
+            self.coordination.routing.count_conflicts(
+                &self.catalog,
+                write_set.dot.origin.server_id,
+                &summary.contested,
+            );
         }
         self.conflicts.note_settled(&write_set.changes, &self.catalog);
         if let Some(key) = summary.crowded.clone() {

@@ -15,6 +15,8 @@ mod config;
 mod conflicts;
 mod coordination;
 mod faults;
+#[cfg(test)]
+mod fixture;
 mod introduction;
 mod io;
 mod members;
@@ -301,6 +303,6 @@ impl<S: Storage> Replica<S> {
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {
             return Err("the open epoch is not one's own");
         }
-        Ok(())
+        self.coordination.validate()
     }
 }

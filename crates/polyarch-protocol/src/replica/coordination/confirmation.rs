@@ -124,7 +124,7 @@ impl<S: Storage> Replica<S> {
         confirmation.version += u64::from(!confirmation.tenures.is_subset(&in_force));
         confirmation.tenures.retain(|tenure| in_force.contains(tenure));
         confirmation.confirming.retain(|tenure| in_force.contains(tenure));
-        self.coordination.streams.wake();
+        self.coordination.routing.wake();
     }
 
     /// Makes the next exclusive operation run a new barrier.
@@ -199,7 +199,7 @@ impl<S: Storage> Replica<S> {
         if !std::mem::replace(&mut confirmation.is_confirmed, true) {
             self.event(Event::Confirmed);
         }
-        self.coordination.streams.wake();
+        self.coordination.routing.wake();
         self.answer_confirmations(now);
     }
 

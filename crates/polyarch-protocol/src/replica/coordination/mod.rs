@@ -5,41 +5,35 @@
 
 mod admin;
 mod barrier;
-mod budget;
 mod calls;
 mod certification;
 mod concern;
 mod confirmation;
-mod forwarding;
 mod quiesce;
 mod redefinition;
 mod responder;
 mod revocation;
 mod routing;
-mod streams;
 mod sweeper;
 mod upgrade;
 mod users;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::api::Refusal;
 use crate::api::admin::{CoordinationCounters, CoordinationView};
 use crate::api::event::Event;
-use crate::api::ranges::RoutingCounts;
 use crate::background_scan::Scanned;
 use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 use barrier::Barriers;
 use certification::Certifier;
 use concern::Concerns;
 use confirmation::Confirmation;
-use forwarding::Served;
 use redefinition::Redefinitions;
 use responder::Responder;
-use streams::Streams;
+use routing::Routing;
 use sweeper::Sweeper;
 
 /// How often an unanswered call is repeated.
@@ -48,8 +42,7 @@ const RESEND_MS: u64 = 500;
 /// The state of all operations that involve other members. None of it is persistent.
 #[derive(Debug)]
 pub(super) struct Coordination {
-    /// The last id of a call or a background scan.
-    last_id: u64,
+    ids: Ids,
     /// Whether any part may have something to do at the end of an event.
     is_busy: bool,
     responder: Responder,
@@ -58,17 +51,15 @@ pub(super) struct Coordination {
     concerns: Concerns,
     confirmation: Confirmation,
     sweeper: Sweeper,
-    streams: Streams,
-    served: Served,
+    pub(super) routing: Routing,
     certifier: Certifier,
-    routing_counts: BTreeMap<KeyspaceId, RoutingCounts>,
     pub(super) counters: CoordinationCounters,
 }
 
 impl Coordination {
     pub(super) fn new(config: &ReplicaConfig, catalog: &Catalog) -> Self {
         Self {
-            last_id: 0,
+            ids: Ids::default(),
             is_busy: false,
             responder: Responder::default(),
             barriers: Barriers::default(),
@@ -76,18 +67,44 @@ impl Coordination {
             concerns: Concerns::default(),
             confirmation: Confirmation::new(config, catalog),
             sweeper: Sweeper::new(catalog),
-            streams: Streams::default(),
-            served: Served::default(),
+            routing: Routing::default(),
             certifier: Certifier::default(),
-            routing_counts: BTreeMap::new(),
             counters: CoordinationCounters::default(),
         }
     }
 
     fn next_id(&mut self) -> u64 {
-        self.last_id += 1;
-        self.last_id
+        self.ids.next()
     }
+
+    /// Checks what must hold between two inputs.
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if !self.is_busy && !self.routing.is_idle() {
+            return Err("a request waits, but no input would continue it");
+        }
+        self.routing.validate()
+    }
+}
+
+/// The source of the ids of calls, forwarded groups and background scans.
+#[derive(Debug, Default)]
+struct Ids {
+    last: u64,
+}
+
+impl Ids {
+    fn next(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+}
+
+/// The members that a barrier waits for and that a write concern counts: those that can have writes that no other member
+/// has, and the member `own`.
+fn writing_members(catalog: &Catalog, own: u32) -> BTreeSet<u32> {
+    let writes = |status: MemberStatus| status.takes_writes() || status == MemberStatus::Draining;
+    let members = catalog.members().filter(|member| writes(member.status));
+    members.map(|member| member.server_id).chain([own]).collect()
 }
 
 impl<S: Storage> Replica<S> {
@@ -123,9 +140,9 @@ impl<S: Storage> Replica<S> {
         // For the requests that the streams have just certified.
         self.advance_certifier(now);
         self.advance_concerns(now);
-        let Coordination { responder, barriers, concerns, confirmation, streams, certifier, .. } = &self.coordination;
+        let Coordination { responder, barriers, concerns, confirmation, routing, certifier, .. } = &self.coordination;
         let idle =
-            [responder.is_idle(), barriers.is_idle(), concerns.is_idle(), confirmation.is_idle(), streams.is_idle()];
+            [responder.is_idle(), barriers.is_idle(), concerns.is_idle(), confirmation.is_idle(), routing.is_idle()];
         self.coordination.is_busy = idle.contains(&false) || !certifier.is_idle();
     }
 
@@ -133,7 +150,7 @@ impl<S: Storage> Replica<S> {
         if self.coordination.is_busy {
             self.ticks.note_activity();
             self.coordination.responder.expire(now);
-            self.coordination.streams.wake();
+            self.coordination.routing.wake();
             self.coordination.concerns.note_change();
         }
         self.tick_confirmation(now);
@@ -167,7 +184,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn follow_schema(&mut self, before: &Catalog, after: &Catalog) {
         self.follow_level(before, after);
         self.follow_tenures(before, after);
-        self.coordination.routing_counts.retain(|keyspace, _| after.kind(*keyspace).is_some());
+        self.coordination.routing.follow_keyspaces(after);
         self.follow_quiesces(before, after);
         self.log_leader_changes(before, after);
         self.follow_group();
@@ -177,12 +194,8 @@ impl<S: Storage> Replica<S> {
         self.coordination.concerns.note_change();
     }
 
-    /// The members that a barrier waits for and that a write concern counts: those that can have writes that no other
-    /// member has, and this node.
     fn writing_members(&self) -> BTreeSet<u32> {
-        let writes = |status: MemberStatus| status.takes_writes() || status == MemberStatus::Draining;
-        let members = self.catalog.members().filter(|member| writes(member.status));
-        members.map(|member| member.server_id).chain([self.config.server_id]).collect()
+        writing_members(&self.catalog, self.config.server_id)
     }
 
     pub(super) fn coordination_view(&self) -> CoordinationView {

@@ -164,6 +164,17 @@ impl Peers {
         self.sessions.iter().filter(|(_, s)| s.established.is_some()).map(|(link, s)| (*link, s))
     }
 
+    pub(in crate::replica) fn is_established(&self, link: LinkId) -> bool {
+        self.sessions.get(&link).is_some_and(|session| session.established.is_some())
+    }
+
+    /// Adds an established session, for the unit tests of other parts.
+    #[cfg(test)]
+    pub(in crate::replica) fn link_to(&mut self, server_id: u32) {
+        let session = PeerSession::new(server_id, true, PeerVersion::V4, String::new());
+        self.sessions.insert(LinkId(server_id.into()), PeerSession { established: Some(1), ..session });
+    }
+
     pub(super) fn is_linked(&self, server_id: u32) -> bool {
         self.established().any(|(_, s)| s.server_id == server_id)
     }
@@ -364,6 +375,6 @@ impl<S: Storage> Replica<S> {
 
     /// Whether a member has said hello on this link and was accepted.
     pub fn is_established(&self, link: LinkId) -> bool {
-        self.peers.sessions.get(&link).is_some_and(|session| session.established.is_some())
+        self.peers.is_established(link)
     }
 }

@@ -204,7 +204,7 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn ranges_view(&self, name: &str) -> Result<RangesView, Refusal> {
         let keyspace = self.keyspace_id(name)?;
-        let (ownership, counts) = (self.ownership(keyspace), self.routing_counts_of(keyspace));
+        let (ownership, counts) = (self.ownership(keyspace), self.coordination.routing.counts(keyspace));
         Ok(RangesView {
             keyspace,
             order: ownership.order(),

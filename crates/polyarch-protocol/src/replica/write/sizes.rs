@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::api::Refusal;
 use crate::api::edit::EditRequest;
-use crate::limits::wire;
+use crate::limits::{Limits, wire};
 use crate::model::write_set::Change;
 use crate::replica::Replica;
 use crate::storage::Storage;
@@ -31,12 +31,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
-        let (len, max) = (key.len(), self.config.limits.key_bytes_max);
-        match len {
-            0 => Err(Refusal::KeyEmpty),
-            _ if len > max => Err(Refusal::KeyTooLong { len: len as u64, max: max as u64 }),
-            _ => Ok(()),
-        }
+        check_key(&self.config.limits, key)
     }
 
     pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
@@ -63,6 +58,16 @@ impl<S: Storage> Replica<S> {
             true => Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }),
             false => Ok(()),
         }
+    }
+}
+
+pub(in crate::replica) fn check_key(limits: &Limits, key: &[u8]) -> Result<(), Refusal> {
+    match key.len() {
+        0 => Err(Refusal::KeyEmpty),
+        len if len > limits.key_bytes_max => {
+            Err(Refusal::KeyTooLong { len: len as u64, max: limits.key_bytes_max as u64 })
+        }
+        _ => Ok(()),
     }
 }
 

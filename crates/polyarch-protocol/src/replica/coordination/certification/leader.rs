@@ -17,7 +17,7 @@ use crate::cluster::catalog::SystemRecord;
 use crate::cluster::certification::{CERTIFIED_SERVER_ID, Leader, leader_key};
 use crate::limits::wire;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
-use crate::replica::coordination::streams::Queued;
+use crate::replica::coordination::routing::Queued;
 use crate::replica::write::coordinator::system_change;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;

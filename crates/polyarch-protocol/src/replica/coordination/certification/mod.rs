@@ -15,8 +15,7 @@ mod voters;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Record, seeded_bug};
 
-use super::routing::{Route, Target};
-use super::streams::Queued;
+use super::routing::{Queued, Route, Target};
 use crate::api::Refusal;
 use crate::api::commit::Commit;
 use crate::api::forward::Work;
@@ -189,7 +188,7 @@ impl<S: Storage> Replica<S> {
             FromVoter::ChangeFailed(reason) => self.fail_voter_changes(&reason),
         }
         self.wake_certifier();
-        self.coordination.streams.wake();
+        self.coordination.routing.wake();
     }
 
     fn wake_certifier(&mut self) {

@@ -8,7 +8,7 @@ use crate::api::commit::WriteConcern;
 use crate::api::forward::Work;
 use crate::api::voter::ToVoter;
 use crate::api::{Refusal, Response, Written};
-use crate::replica::coordination::streams::Queued;
+use crate::replica::coordination::routing::Queued;
 use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 

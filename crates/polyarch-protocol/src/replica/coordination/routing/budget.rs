@@ -13,7 +13,7 @@ use crate::api::edit::Edit;
 use crate::api::forward::{Submission, Work};
 
 const BYTES_MAX: usize = 256 << 20;
-/// What a request uses beside its contents, including its stream.
+/// What a request uses in addition to its contents, including its stream.
 const REQUEST_BYTES: usize = 1 << 10;
 /// What each origin of a session token uses.
 const ORIGIN_BYTES: usize = 32;
@@ -30,6 +30,10 @@ pub(super) struct Reservation {
 }
 
 impl Budget {
+    pub(super) fn is_unused(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
+    }
+
     /// `None` if the request does not fit.
     pub(super) fn reserve(&self, submission: &Submission) -> Option<Reservation> {
         let bytes = bytes_of(submission)?;

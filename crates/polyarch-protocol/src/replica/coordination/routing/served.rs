@@ -1,0 +1,121 @@
+//! The receiving end of forwarding: the groups that other members have sent to this node, and their results.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::{AppliedSet, seeded_bug};
+
+use super::Router;
+use super::streams::{Queued, Rejections, Stream};
+use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResults, Submission, Work};
+use crate::api::{Refusal, Response};
+use crate::replica::coordination::calls::Caller;
+use crate::replica::{Now, Requester, StreamId};
+
+/// Bytes of forwarded groups that may be waiting on this node. Each counts as at least [`SERVED_BYTES_MIN`].
+const SERVED_BYTES_MAX: usize = 64 << 20;
+const SERVED_BYTES_MIN: usize = 4 << 10;
+/// The longest client name in a group. It becomes part of a write set, and certificates allow far less.
+const CLIENT_BYTES_MAX: usize = 255;
+
+/// The groups that other members forwarded to this node, by their ids.
+#[derive(Debug, Default)]
+pub(super) struct Served {
+    groups: BTreeMap<u64, ServedGroup>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct ServedGroup {
+    caller: Caller,
+    bytes: usize,
+    len: usize,
+    results: BTreeMap<usize, Result<Response, Refusal>>,
+}
+
+impl Served {
+    pub(super) fn contains(&self, group: u64) -> bool {
+        self.groups.contains_key(&group)
+    }
+
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if self.bytes != self.groups.values().map(|group| group.bytes).sum::<usize>() {
+            return Err("the bytes of forwarded groups are miscounted");
+        }
+        if self.groups.values().any(|group| group.results.len() >= group.len) {
+            return Err("a forwarded group has all results, but no response");
+        }
+        Ok(())
+    }
+}
+
+impl Router<'_> {
+    /// Makes a forwarded group a stream. Returns that stream and the requests that cannot enter it, or `None` if the
+    /// group is invalid.
+    pub(super) fn accept_group(&mut self, caller: Caller, body: &[u8], now: Now) -> Option<(StreamId, Rejections)> {
+        let ForwardedGroup { after, requests } =
+            forward::decode(body).filter(|group: &ForwardedGroup| !group.requests.is_empty())?;
+        let group = self.ids.next();
+        let bytes = body.len().max(SERVED_BYTES_MIN);
+        let served = &mut self.state.served;
+        let is_full = served.bytes > SERVED_BYTES_MAX;
+        served.bytes += bytes;
+        served.groups.insert(group, ServedGroup { caller, bytes, len: requests.len(), results: BTreeMap::new() });
+
+        let awaited = Some(after).filter(|_| !seeded_bug("owner-ignores-session"));
+        let mut stream = Stream { awaited, ..Stream::default() };
+        let mut rejections = Vec::new();
+        for (index, encoded) in requests.into_iter().enumerate() {
+            let tag = Requester::Member { group, index };
+            let Some(mut queued) = decode_request(tag, &encoded, now) else {
+                rejections.push((tag, Refusal::Malformed("the forwarded request is invalid".to_owned())));
+                continue;
+            };
+            if !is_full && self.state.admit(&mut queued) {
+                stream.queue.push_back(queued);
+            } else {
+                rejections.push((tag, Refusal::Busy));
+            }
+        }
+        self.state.keep_stream(StreamId::Group(group), stream);
+        Some((StreamId::Group(group), rejections))
+    }
+
+    /// Keeps the result of a forwarded request. Returns the response to its group when that is complete.
+    pub(super) fn collect(
+        &mut self,
+        group: u64,
+        index: usize,
+        result: Result<Response, Refusal>,
+    ) -> Option<(Caller, ForwardedResults)> {
+        let served = &mut self.state.served;
+        let incomplete = served.groups.get_mut(&group)?;
+        incomplete.results.insert(index, result);
+        if incomplete.results.len() < incomplete.len {
+            return None;
+        }
+        let ServedGroup { caller, bytes, results, .. } = served.groups.remove(&group)?;
+        served.bytes -= bytes;
+        let mut replies = Vec::new();
+        let written = |result| match result? {
+            Response::Written(written) => Ok(written),
+            Response::Replies(result) => {
+                replies.push(ForwardedReplies { replies: result.replies });
+                Ok(result.written)
+            }
+            _ => Err(Refusal::Busy),
+        };
+        let results: Vec<_> = results.into_values().map(written).collect();
+        let has_moved = results.iter().any(|result| matches!(result, Err(Refusal::NotOwner { .. })));
+        let applied = has_moved.then(|| self.applied.beyond_base());
+        Some((caller, ForwardedResults { results, applied, replies }))
+    }
+}
+
+fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
+    let (client, timeout_ms, wait_ms, work): (String, u32, u32, Work) = forward::decode(encoded)?;
+    let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());
+    let is_valid = client.len() <= CLIENT_BYTES_MAX && !is_local;
+    let submission = Submission { work, client, seen: Some(AppliedSet::new()), wait_ms };
+    is_valid
+        .then(|| Queued::new(tag, submission, now.mono_ms + u64::from(wait_ms), now.mono_ms + u64::from(timeout_ms)))
+}

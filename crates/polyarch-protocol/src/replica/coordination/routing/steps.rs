@@ -1,0 +1,257 @@
+//! The steps that the replica takes for the [`Router`]: it runs requests, responds, and calls other members.
+
+use polyarch_crdt::AppliedSet;
+
+use super::flight::{Arrival, Departure, Group, encode_request};
+use super::route::{self, Needs};
+use super::streams::{Rejections, Stream};
+use super::{Queued, Route, Router, Target};
+use crate::api::conflict::{ReviewAction, ReviewRequest};
+use crate::api::forward::{self, Submission, Work};
+use crate::api::redis::Mode;
+use crate::api::{Refusal, Response};
+use crate::replica::coordination::Coordination;
+use crate::replica::coordination::calls::Caller;
+use crate::replica::{Now, Replica, RequestTag, StreamId};
+use crate::replication::call::CallBody;
+use crate::storage::Storage;
+
+impl<S: Storage> Replica<S> {
+    fn router(&mut self) -> Router<'_> {
+        let Coordination { routing, ids, counters, .. } = &mut self.coordination;
+        Router {
+            state: routing,
+            ids,
+            counters,
+            config: &self.config,
+            catalog: &self.catalog,
+            peers: &self.peers,
+            applied: self.frontier.heads.applied(),
+        }
+    }
+
+    /// Whether a plain write may have to wait or be forwarded.
+    #[inline]
+    pub(in crate::replica) fn routes_writes(&self) -> bool {
+        self.catalog.routes_writes() || !self.coordination.routing.is_idle()
+    }
+
+    /// Runs a request now if it can, and otherwise queues it.
+    pub(in crate::replica) fn submit(&mut self, tag: RequestTag, mut submission: Submission, now: Now) {
+        if let Work::Commands(request) = &mut submission.work
+            && !self.routes_writes()
+            && self.answer_commands(tag.into(), request, now)
+        {
+            return;
+        }
+        match self.coordination.routing.enqueue(Queued::of_client(tag, submission, now)) {
+            Ok(true) => self.advance_stream(StreamId::Connection(tag.connection), now),
+            Ok(false) => {}
+            Err(refusal) => self.answer(tag, Err(refusal)),
+        }
+    }
+
+    pub(in crate::replica::coordination) fn advance_streams(&mut self, now: Now) {
+        for id in self.coordination.routing.due_streams(self.counters.received) {
+            self.advance_stream(id, now);
+        }
+    }
+
+    fn advance_stream(&mut self, id: StreamId, now: Now) {
+        let Some(mut stream) = self.coordination.routing.take_stream(id) else { return };
+        let lost = self.router().check_flight(&mut stream, now);
+        self.reject_all(lost);
+        while stream.flight.is_none() && self.run_first(&mut stream, now) {}
+        self.coordination.is_busy |= self.coordination.routing.keep_stream(id, stream);
+    }
+
+    /// Runs, forwards or rejects the first request. Returns false if there is none or it has to wait.
+    fn run_first(&mut self, stream: &mut Stream, now: Now) -> bool {
+        let Some(mut first) = stream.queue.pop_front() else { return false };
+        let applied = self.frontier.heads.applied();
+        let route = match stream.missing(applied) {
+            Some(_) if now.mono_ms < first.deadline_ms => Route::Wait,
+            Some(_) if self.needs_leader(&first.submission.work) == Ok(true) => Route::Reject(self.no_quorum()),
+            Some(awaited) => {
+                let missing = awaited.since(applied).iter().next().map(|dot| dot.to_string()).unwrap_or_default();
+                Route::Reject(Refusal::Behind { missing })
+            }
+            None => self.route(&first, now),
+        };
+        let waits = matches!(route, Route::Wait | Route::Forward(_));
+        let mut unfinished = None;
+        match route {
+            _ if waits && !self.coordination.routing.admit(&mut first) => self.answer(first.tag, Err(Refusal::Busy)),
+            Route::Here => unfinished = self.run(first, now),
+            Route::Certify => self.certify(first, now),
+            Route::Misrouted(keyspace) => {
+                self.router().count_misrouted(keyspace);
+                unfinished = self.run(first, now);
+            }
+            Route::Forward(target) => self.forward(stream, first, &target, now),
+            Route::Wait => unfinished = Some(first),
+            // The member that forwarded the group sends the rest again, in order.
+            Route::Reject(refusal @ Refusal::NotOwner { .. }) if first.tag.is_forwarded() => {
+                let rest = std::mem::take(&mut stream.queue);
+                [first].into_iter().chain(rest).for_each(|queued| self.answer(queued.tag, Err(refusal.clone())));
+            }
+            Route::Reject(refusal) => self.answer(first.tag, Err(refusal)),
+        }
+        let Some(unfinished) = unfinished else { return true };
+        stream.queue.push_front(unfinished);
+        false
+    }
+
+    fn route(&mut self, queued: &Queued, now: Now) -> Route {
+        self.find_route(queued, now).unwrap_or_else(Route::Reject)
+    }
+
+    fn find_route(&mut self, queued: &Queued, now: Now) -> Result<Route, Refusal> {
+        if self.needs_leader(&queued.submission.work)? {
+            return self.route_to_leader(queued, now);
+        }
+        let Some(needs) = self.needs_of(queued)? else { return Ok(Route::Here) };
+        let route = self.router().choose(queued, &needs, now)?;
+        if route != Route::Here
+            || !self.router().needs_confirmation(&needs)
+            || self.coordination.confirmation.covers(needs.tenures())
+        {
+            return Ok(route);
+        }
+        self.start_confirmation(now);
+        if needs.always_needs_confirmation() {
+            return if now.mono_ms < queued.deadline_ms { Ok(Route::Wait) } else { Err(self.reject_unconfirmed()) };
+        }
+        let is_prompt = self.coordination.confirmation.is_prompt(now);
+        self.router().await_first_attempt(queued, &needs, is_prompt, now)
+    }
+
+    /// Checks a request as far as its route depends on it. Returns `None` if any member can run it.
+    fn needs_of(&mut self, queued: &Queued) -> Result<Option<Needs>, Refusal> {
+        let needs = match &queued.submission.work {
+            Work::Commit(commit) => {
+                if commit.keys().next().is_none() || self.receipt(commit, &queued.submission.client)?.is_some() {
+                    return Ok(None);
+                }
+                self.check_writable()?;
+                self.router().commit_needs(commit)?
+            }
+            Work::Review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { .. } }) => {
+                self.check_writable()?;
+                self.router().key_needs(keyspace, key)?
+            }
+            Work::Review(_) | Work::ReadBarrier { .. } | Work::Certified { .. } => return Ok(None),
+            Work::Move { keyspace, range, to, .. } => {
+                let (keyspace, range) = self.check_move(keyspace, range.clone(), *to)?;
+                self.router().move_needs(queued, keyspace, &range, *to)?
+            }
+            Work::Commands(request) => {
+                if request.writes() {
+                    self.check_writable()?;
+                } else if !matches!(request.mode, Mode::Watch | Mode::WatchMore) {
+                    return Ok(None);
+                }
+                self.router().commands_needs(request)?
+            }
+            Work::Ids(request) => {
+                self.check_id_request(request)?;
+                Needs::of_ids(request.is_snowflake)
+            }
+        };
+        Ok(Some(needs))
+    }
+
+    /// Returns the request if it is a large delete that needs another batch.
+    fn run(&mut self, mut queued: Queued, now: Now) -> Option<Queued> {
+        if let Work::Commands(request) = &mut queued.submission.work {
+            return (!self.answer_commands(queued.tag, request, now)).then_some(queued);
+        }
+        let Queued { tag, submission, deadline_ms, .. } = queued;
+        let Submission { work, client, .. } = submission;
+        match work {
+            Work::Commit(commit) => self.answer_commit(tag, commit, &client, deadline_ms, now),
+            Work::Review(request) => {
+                let result = self.review(&client, request, now);
+                self.answer(tag, result.map(Response::Written));
+            }
+            Work::Move { keyspace, range, to, .. } => {
+                let result = self.move_range(&keyspace, range, to, now);
+                self.answer_when_durable(tag, result.map(Response::Written));
+            }
+            Work::Ids(request) => self.answer_ids(tag, &request, deadline_ms, now),
+            Work::ReadBarrier { .. } | Work::Certified { .. } => {
+                self.answer(tag, Ok(Response::Written(self.nothing_written())));
+            }
+            Work::Commands(_) => unreachable!("commands have returned above"),
+        }
+        None
+    }
+
+    /// Sends `first`, and the requests after it that have the same target and write concern.
+    fn forward(&mut self, stream: &mut Stream, first: Queued, target: &Target, now: Now) {
+        let mut group = Group::new(&first, target);
+        match encode_request(&first, now) {
+            Ok(encoded) => self.router().add_to_group(&mut group, first, encoded, target),
+            Err(refusal) => return self.answer(first.tag, Err(refusal)),
+        }
+        while let Some(next) = stream.queue.pop_front_if(|next| group.has_room_for(next)) {
+            if let Route::Forward(target) = self.route(&next, now)
+                && group.goes_to(&target)
+                && let Ok(encoded) = encode_request(&next, now)
+            {
+                self.router().add_to_group(&mut group, next, encoded, &target);
+            } else {
+                stream.queue.push_front(next);
+                break;
+            }
+        }
+        let Departure { to, id, message } = self.router().depart(stream, group, now);
+        let names_staged = !self.durable.applied.includes_all(&message.after);
+        self.call_member(to, id, CallBody::Forward(forward::encode(&message)), names_staged);
+    }
+
+    /// Passes another member's results on to the clients.
+    pub(in crate::replica::coordination) fn take_results(&mut self, from: u32, id: u64, body: &[u8], now: Now) {
+        let Some(Arrival { stream, decisions, responses }) = self.coordination.routing.arrive(from, id, body, now)
+        else {
+            return;
+        };
+        decisions.into_iter().for_each(|(queued, result)| self.pass_on_decision(&queued, result));
+        responses.into_iter().for_each(|(tag, result)| self.answer(tag, result));
+        self.advance_stream(stream, now);
+    }
+
+    /// Runs a group that another member has forwarded.
+    pub(in crate::replica::coordination) fn serve_group(&mut self, caller: Caller, body: &[u8], now: Now) {
+        if let Some((stream, rejections)) = self.router().accept_group(caller, body, now) {
+            self.reject_all(rejections);
+            self.advance_stream(stream, now);
+        }
+    }
+
+    /// Keeps the result of a forwarded request, and responds when its group is complete.
+    pub(in crate::replica) fn collect_result(&mut self, group: u64, index: usize, result: Result<Response, Refusal>) {
+        if let Some((caller, results)) = self.router().collect(group, index, result) {
+            self.reply(caller, CallBody::Forwarded(forward::encode(&results)));
+        }
+    }
+
+    /// Responds to every waiting request. `refusal` is for those that certainly had no effect.
+    pub(in crate::replica::coordination) fn abandon_streams(&mut self, refusal: &Refusal) {
+        let rejections = self.coordination.routing.abandon(refusal);
+        self.reject_all(rejections);
+    }
+
+    fn reject_all(&mut self, rejections: Rejections) {
+        rejections.into_iter().for_each(|(tag, refusal)| self.answer(tag, Err(refusal)));
+    }
+
+    /// The write sets that a request's session may have seen.
+    pub(in crate::replica::coordination) fn session_of(&self, submission: &Submission) -> AppliedSet {
+        super::session_of(submission, self.frontier.heads.applied())
+    }
+
+    pub(in crate::replica::coordination) fn not_owner(&self, owner: u32) -> Refusal {
+        route::not_owner(&self.catalog, owner)
+    }
+}
