@@ -79,7 +79,7 @@ impl<S: Storage> Replica<S> {
         let _ = self.commit(write_set, bytes, now)?;
         self.counters.received += 1;
         self.note_late_writes(write_set);
-        self.note_receipts(write_set.changes.last());
+        self.coordination.sweep.note_receipts(write_set.changes.last());
         self.writes.note_applied(write_set.dot);
         Ok(())
     }

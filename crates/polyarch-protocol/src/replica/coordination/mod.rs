@@ -34,7 +34,7 @@ use confirmation::Confirmation;
 use redefinition::Redefinitions;
 use responder::Responder;
 use routing::Routing;
-use sweeper::Sweeper;
+use sweeper::Sweep;
 
 /// How often an unanswered call is repeated.
 const RESEND_MS: u64 = 500;
@@ -50,7 +50,7 @@ pub(super) struct Coordination {
     redefinitions: Redefinitions,
     concerns: Concerns,
     confirmation: Confirmation,
-    sweeper: Sweeper,
+    pub(super) sweep: Sweep,
     pub(super) routing: Routing,
     certifier: Certifier,
     pub(super) counters: CoordinationCounters,
@@ -66,7 +66,7 @@ impl Coordination {
             redefinitions: Redefinitions::default(),
             concerns: Concerns::default(),
             confirmation: Confirmation::new(config, catalog),
-            sweeper: Sweeper::new(catalog),
+            sweep: Sweep::new(catalog),
             routing: Routing::default(),
             certifier: Certifier::default(),
             counters: CoordinationCounters::default(),
@@ -82,7 +82,8 @@ impl Coordination {
         if !self.is_busy && !self.routing.is_idle() {
             return Err("a request waits, but no input would continue it");
         }
-        self.routing.validate()
+        self.routing.validate()?;
+        self.sweep.validate()
     }
 }
 
@@ -174,9 +175,10 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn take_scan_result(&mut self, scanned: Scanned, now: Now) {
-        match self.coordination.sweeper.awaits(scanned.id) {
-            true => self.sweep_scanned(scanned.found, now),
-            false => self.report_scanned(&scanned),
+        if self.coordination.sweep.awaits(scanned.id) {
+            self.sweep_scanned(scanned.found, now);
+        } else {
+            self.report_scanned(&scanned);
         }
     }
 
@@ -190,7 +192,7 @@ impl<S: Storage> Replica<S> {
         self.follow_group();
         self.follow_revocations(before, after);
         self.log_user_changes(before, after);
-        self.coordination.sweeper.follow_drops(before, after);
+        self.coordination.sweep.follow_drops(before, after);
         self.coordination.concerns.note_change();
     }
 

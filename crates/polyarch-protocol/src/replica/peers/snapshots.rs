@@ -219,7 +219,7 @@ impl<S: Storage> Replica<S> {
         self.subscribe_anew_to(&gained, now);
         self.take_waiting(now);
         self.replan(now);
-        self.note_snapshot_for_sweeper();
+        self.coordination.sweep.note_snapshot(&self.catalog);
         // Any key may have changed.
         self.watches = Default::default();
         self.advance_coordination(now);

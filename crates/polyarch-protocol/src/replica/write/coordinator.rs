@@ -85,7 +85,7 @@ impl<S: Storage> Replica<S> {
             changes.push(receipt.into_change(has_effect));
             check_wire_count(&changes)?;
             self.check_length(&changes)?;
-            self.note_receipts(changes.last());
+            self.coordination.sweep.note_receipts(changes.last());
         }
         let written =
             (!changes.is_empty()).then(|| self.write_or_propose(is_certified, now, |_, _| changes)).transpose()?;

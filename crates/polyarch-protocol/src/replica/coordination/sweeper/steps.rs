@@ -1,0 +1,118 @@
+//! The steps that the replica takes for the [`Sweeper`]: scans, barriers and write sets of deletes.
+
+use super::{Next, Page, Range, Sweeper, WAIT_MS_MAX};
+use crate::background_scan::Found;
+use crate::model::write_set::{Change, WriteSet};
+use crate::replica::coordination::Coordination;
+use crate::replica::coordination::barrier::Purpose;
+use crate::replica::write::receipts::receipt_ms;
+use crate::replica::write::sizes::change_bytes;
+use crate::replica::{Now, Output, Replica};
+use crate::replication::call::{MemberReport, Report};
+use crate::storage::Storage;
+
+/// The size at which a write set of deletes ends.
+const WRITE_SET_BYTES: usize = 256 << 10;
+
+impl<S: Storage> Replica<S> {
+    fn sweeper(&mut self) -> Sweeper<'_> {
+        let Coordination { sweep, ids, counters, .. } = &mut self.coordination;
+        Sweeper {
+            state: sweep,
+            ids,
+            counters,
+            config: &self.config.coordination,
+            catalog: &self.catalog,
+            peers: &self.peers,
+            applied: self.frontier.heads.applied(),
+            wall_ms: self.writes.wall_ms(),
+        }
+    }
+
+    /// Reports a peer's writes to dropped keyspaces, and schedules their deletion.
+    pub(in crate::replica) fn note_late_writes(&mut self, write_set: &WriteSet) {
+        for event in self.sweeper().note_late_writes(write_set) {
+            self.event(event);
+        }
+    }
+
+    /// Takes the next step: at most one page of records per tick.
+    pub(in crate::replica::coordination) fn tick_sweeper(&mut self, now: Now) {
+        self.sweeper().begin_pass_if_due(now);
+        if self.coordination.sweep.has_job_to_start() {
+            let is_caretaker = self.is_caretaker();
+            self.coordination.sweep.start_job(is_caretaker);
+        }
+        let is_writable = self.writes_refused().is_none();
+        if let Some(scan) = self.sweeper().continue_job(is_writable, now) {
+            self.output(Output::Scan(scan));
+        }
+    }
+
+    pub(in crate::replica::coordination) fn sweep_scanned(&mut self, found: Option<Found>, now: Now) {
+        match self.sweeper().take_page(found) {
+            Next::Tick => {}
+            Next::Barrier => self.start_barrier(Purpose::Sweep, Report::Node, now.mono_ms + WAIT_MS_MAX, now),
+            Next::Delete(page) => {
+                let is_paused = self.writes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
+                let is_swept = !is_paused && self.delete_records(&page, now);
+                if let Some(scan) = self.sweeper().finish_page(page, is_swept, now) {
+                    self.output(Output::Scan(scan));
+                }
+            }
+        }
+    }
+
+    /// `is_complete`: whether every member has responded.
+    pub(in crate::replica::coordination) fn sweep_after_barrier(
+        &mut self,
+        reports: &[MemberReport],
+        is_complete: bool,
+    ) {
+        self.sweeper().take_reports(reports, is_complete);
+    }
+
+    /// Deletes the garbage of a page. Returns false if the node could not write, or has more to delete.
+    fn delete_records(&mut self, Page { job, keys, .. }: &Page, now: Now) -> bool {
+        if job.range == Range::Expiring && job.keyspace.is_redis() && !keys.is_empty() {
+            let horizon_ms = self.coordination.sweep.expired_by_ms();
+            let reached = self.coordination.sweep.reached.clone();
+            // After an error, the next pass tries again.
+            let Ok((written, is_complete)) = self.sweep_redis(job.keyspace, keys, horizon_ms, &reached, now) else {
+                return true;
+            };
+            self.coordination.sweep.note_write(written.dot, now);
+            return is_complete;
+        }
+        let bytes_max = WRITE_SET_BYTES.min(self.config.limits.write_set_bytes_max / 2);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        if let Some(newest_ms) = keys.last().filter(|_| job.range == Range::Receipts).and_then(receipt_ms) {
+            // In the first write set, so that no node misses a receipt without having the floor.
+            let Ok(floor) = self.floor_change(newest_ms) else { return false };
+            changes.extend(floor);
+        }
+        for key in keys {
+            let Ok(record) = self.storage.record(key) else { continue };
+            let key_bytes = key.key_bytes();
+            for delete in self.sweeper().garbage(&record, job.range) {
+                let change = Change::of_field(key.keyspace(), key_bytes.clone(), delete);
+                bytes += change_bytes(&change);
+                changes.push(change);
+                if bytes >= bytes_max {
+                    bytes = 0;
+                    if !self.write_deletes(std::mem::take(&mut changes), now) {
+                        return false;
+                    }
+                }
+            }
+        }
+        changes.is_empty() || self.write_deletes(changes, now)
+    }
+
+    fn write_deletes(&mut self, changes: Vec<Change>, now: Now) -> bool {
+        let dot = self.write_changes(now, |_, _| changes).ok().and_then(|written| written.dot);
+        self.coordination.sweep.note_write(dot, now);
+        dot.is_some()
+    }
+}

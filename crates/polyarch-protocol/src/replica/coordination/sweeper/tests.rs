@@ -1,0 +1,182 @@
+use bytes::Bytes;
+use polyarch_crdt::{AppliedSet, Hlc};
+
+use super::{Next, Page, Range, Sweep, Sweeper, Wait};
+use crate::background_scan::{BackgroundScan, Found, Goal};
+use crate::cluster::catalog::SystemRecord;
+use crate::cluster::schema::{Quiesce, dropped_key, expiring_key, quiesce_key};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::{Change, Dependencies, WriteSet};
+use crate::replica::coordination::Ids;
+use crate::replica::fixture::{Fixture, at, dot, keyspace, keyspace_id, record};
+use crate::replica::write::coordinator::system_change;
+use crate::replica::write::receipts::RECEIPT_MS;
+use crate::replication::call::MemberReport;
+
+const WALL_MS: u64 = 1_000_000_000;
+
+struct Node {
+    fixture: Fixture,
+    state: Sweep,
+    ids: Ids,
+}
+
+impl Node {
+    fn new(records: impl IntoIterator<Item = (Bytes, SystemRecord)>) -> Self {
+        let fixture = Fixture::new(records);
+        Self { state: Sweep::new(&fixture.catalog), fixture, ids: Ids::default() }
+    }
+
+    fn sweeper(&mut self) -> Sweeper<'_> {
+        assert_eq!(self.state.validate(), Ok(()));
+        let Fixture { config, catalog, peers, applied, counters } = &mut self.fixture;
+        let config = &config.coordination;
+        Sweeper {
+            state: &mut self.state,
+            ids: &mut self.ids,
+            counters,
+            config,
+            catalog,
+            peers,
+            applied,
+            wall_ms: WALL_MS,
+        }
+    }
+
+    fn tick(&mut self, now_ms: u64) -> Option<BackgroundScan> {
+        self.sweeper().begin_pass_if_due(at(now_ms));
+        if self.state.has_job_to_start() {
+            self.state.start_job(true);
+        }
+        self.sweeper().continue_job(true, at(now_ms))
+    }
+
+    fn page(&mut self, keys: &[RecordKey], next: Option<RecordKey>) -> Page {
+        let Next::Delete(page) = self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), next))) else {
+            panic!("the page needs no barrier")
+        };
+        page
+    }
+
+    /// Sweeps the empty last page of a range.
+    fn end_range(&mut self) -> Option<BackgroundScan> {
+        let page = self.page(&[], None);
+        self.sweeper().finish_page(page, true, at(0))
+    }
+
+    /// Passes the barrier that these keys cause.
+    fn pass_barrier(&mut self, keys: &[RecordKey], clocks_ms: &[u64], is_complete: bool) {
+        assert!(matches!(self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), None))), Next::Barrier));
+        assert_eq!(self.tick(0), None);
+        let report = |clock_ms| MemberReport {
+            server_id: 2,
+            applied: AppliedSet::new(),
+            digest: 0,
+            is_quiesced: false,
+            clock_ms,
+        };
+        self.sweeper().take_reports(&clocks_ms.iter().copied().map(report).collect::<Vec<_>>(), is_complete);
+    }
+}
+
+fn dropped(name: &str) -> (Bytes, SystemRecord) {
+    (dropped_key(keyspace_id(name)), SystemRecord::Dropped(name.to_owned()))
+}
+
+fn expiring(name: &str) -> [(Bytes, SystemRecord); 2] {
+    [keyspace(name), (expiring_key(keyspace_id(name)), SystemRecord::Expiring)]
+}
+
+fn key(name: &str) -> RecordKey {
+    RecordKey::new(keyspace_id(name), b"k")
+}
+
+#[test]
+fn a_dropped_keyspace_is_swept_with_its_claims_and_marks_without_a_barrier() {
+    let mut node = Node::new([dropped("old")]);
+    assert_eq!(node.tick(0).unwrap().keyspace, keyspace_id("old"));
+    let page = node.page(&[key("old")], Some(key("old")));
+    assert_eq!(node.sweeper().garbage(&record("v".into()), page.job.range).len(), 1);
+    assert_eq!(node.sweeper().finish_page(page, true, at(0)), None);
+    assert_eq!(node.tick(0).unwrap().after, Some(key("old")));
+    assert_eq!(node.end_range().unwrap().keyspace, KeyspaceId::REVIEWS);
+    assert_eq!(node.end_range().unwrap().keyspace, KeyspaceId::IDS);
+    assert_eq!(node.end_range(), None);
+    assert_eq!(node.tick(0), None);
+    assert_eq!(node.fixture.counters.swept_dropped, 1);
+}
+
+#[test]
+fn an_unswept_page_is_scanned_again_and_an_unreadable_one_in_the_next_pass() {
+    let mut node = Node::new([dropped("old")]);
+    node.tick(0).unwrap();
+    let page = node.page(&[key("old")], Some(key("old")));
+    assert_eq!(node.sweeper().finish_page(page, false, at(0)), None);
+    assert_eq!(node.tick(0).unwrap().after, None);
+    assert!(matches!(node.sweeper().take_page(None), Next::Tick));
+    assert_eq!(node.tick(1), None);
+    let interval_ms = node.fixture.config.coordination.sweep_interval_ms;
+    assert_eq!(node.tick(interval_ms).unwrap().keyspace, keyspace_id("old"));
+}
+
+#[test]
+fn values_expire_by_the_earliest_clock_and_get_a_grace_period_if_a_member_is_missing() {
+    for is_complete in [true, false] {
+        let mut node = Node::new(expiring("cache"));
+        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(WALL_MS));
+        node.pass_barrier(&[key("cache")], &[WALL_MS, WALL_MS - 7], is_complete);
+        let grace_ms = if is_complete { 0 } else { node.fixture.config.coordination.expiry_grace_ms };
+        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(WALL_MS - 7 - grace_ms));
+    }
+}
+
+#[test]
+fn only_old_receipts_are_deleted() {
+    let receipt = |time_ms: u64| RecordKey::new(KeyspaceId::RECEIPTS, &(u128::from(time_ms) << 80).to_be_bytes());
+    let keys = [receipt(WALL_MS - RECEIPT_MS - 1), receipt(WALL_MS - RECEIPT_MS)];
+    let mut node = Node::new([]);
+    node.state.has_receipts = true;
+    assert_eq!(node.tick(0).unwrap().keyspace, KeyspaceId::RECEIPTS);
+    node.pass_barrier(&keys, &[WALL_MS], true);
+    node.tick(0).unwrap();
+    let page = node.page(&keys, Some(keys[1].clone()));
+    assert_eq!((&page.keys[..], page.next), (&keys[..1], None));
+    assert!(node.state.has_receipts);
+}
+
+#[test]
+fn a_quiesced_keyspace_does_not_delay_the_others() {
+    let quiesce = SystemRecord::Quiesce(Quiesce { keyspace: Some(keyspace_id("a")), until_ms: u64::MAX });
+    let mut node = Node::new(expiring("a").into_iter().chain(expiring("b")).chain([(quiesce_key(dot(1)), quiesce)]));
+    let mut scanned = Vec::new();
+    for _ in 0..3 {
+        if let Some(scan) = node.tick(0) {
+            scanned.push(scan.keyspace);
+            node.end_range();
+        }
+    }
+    assert_eq!(scanned, [keyspace_id("b")]);
+}
+
+#[test]
+fn every_late_write_is_swept_and_the_first_is_reported() {
+    let mut node = Node::new([dropped("old")]);
+    let put = Change { keyspace: keyspace_id("old"), ..system_change("k".into(), Vec::new(), &SystemRecord::Expiring) };
+    let dependencies = Dependencies::Changed(AppliedSet::new());
+    let late = WriteSet { dot: dot(2), hlc: Hlc::default(), dependencies, changes: vec![put] };
+    for events in [1, 0] {
+        node.state.dirty.clear();
+        assert_eq!(node.sweeper().note_late_writes(&late).len(), events);
+        assert!(node.state.has_job_to_start());
+    }
+}
+
+#[test]
+fn validation_finds_a_needless_barrier() {
+    let mut node = Node::new([dropped("old")]);
+    node.tick(0).unwrap();
+    let job = node.state.job.as_mut().unwrap();
+    assert_eq!(job.range, Range::Dropped);
+    job.wait = Some(Wait::Barrier);
+    assert!(node.state.validate().is_err());
+}
