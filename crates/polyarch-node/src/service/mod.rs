@@ -8,7 +8,6 @@ pub(crate) mod authorize;
 mod conflicts;
 pub(crate) mod local;
 pub(crate) mod merge;
-mod pending_reads;
 mod pipeline;
 mod quic;
 pub(crate) mod read_barrier;
@@ -17,7 +16,6 @@ mod redis;
 pub(crate) mod render;
 mod rule_check;
 mod stats;
-mod submission;
 mod watch;
 
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! Requests take effect in order, and responses leave in the same order. A read is evaluated when the writes before it
 //! are answered, and a later write that it could see waits for it ([`PendingReads`]).
 
+mod pending_reads;
+mod submission;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,13 +23,13 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, Room};
-use super::pending_reads::{PendingReads, ReadScope};
 use super::reads::Read;
 use super::redis::{self, Attempt};
-use super::submission::{self, named_write_sets};
 use super::{Service, blocking};
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
+use pending_reads::{PendingReads, ReadScope};
+use submission::named_write_sets;
 
 /// The longest a request may ask the node to wait for a token.
 const WAIT_MAX: Duration = Duration::from_secs(60);
