@@ -1,0 +1,39 @@
+//! What a pipeline does only for Redis commands.
+
+use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::redis::{Commands, Mode};
+use polyarch_protocol::{Input, Work};
+
+use super::{Pipeline, Transport};
+use crate::service::redis::{self, Attempt};
+
+impl<T: Transport> Pipeline<T> {
+    /// Restricts the commands to what the client may read, before they start.
+    pub(super) fn prepare_commands(&mut self, commands: &mut Commands) -> Result<(), Refusal> {
+        redis::restrict(commands, self.permissions.current())?;
+        self.has_watched_keys |= commands.uses_watch();
+        Ok(())
+    }
+
+    pub(super) async fn read_commands(&mut self, commands: Commands) -> Result<Response, Refusal> {
+        match self.service.clone().read_commands(commands).await? {
+            Attempt::Done(response) => Ok(response),
+            Attempt::Interrupted(commands) => {
+                let input = self.commands_input(commands);
+                self.call_driver(input.into()).await
+            }
+        }
+    }
+
+    /// Ends the watch that the replica may hold for this connection.
+    pub(super) fn unwatch_keys(&mut self) {
+        if self.has_watched_keys {
+            let unwatch = self.commands_input(Commands::new(Mode::Watch, Vec::new()));
+            self.unsent.push(unwatch);
+        }
+    }
+
+    fn commands_input(&mut self, commands: Commands) -> Input {
+        Input::Submit(self.take_tag(), Box::new(Work::Commands(commands).into()))
+    }
+}

@@ -1,0 +1,114 @@
+//! The evaluation of deferred requests: reads, watches, reports and some of the administration.
+
+use polyarch_protocol::Input;
+use polyarch_protocol::client::{Execution, Refusal, Request, RequestClass, Response, WatchRequest};
+use polyarch_protocol::users::NewToken;
+use tokio::time::Instant;
+
+use super::{Pipeline, Transport};
+use crate::channels::ToDriver;
+use crate::service::blocking;
+use crate::service::reads::Read;
+
+impl<T: Transport> Pipeline<T> {
+    pub(super) async fn watch(&mut self, request: &WatchRequest) -> Result<Response, Refusal> {
+        tokio::select! {
+            biased;
+            // No request is with the driver, so this returns only when the driver has ended.
+            _ = self.answers.recv() => Err(Refusal::Stopping),
+            result = self.service.watch(request, &mut self.watcher, &mut self.permissions) => result,
+        }
+    }
+
+    /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
+    pub(super) async fn evaluate(
+        &mut self,
+        request: Request,
+        class: RequestClass,
+        since: Instant,
+    ) -> Result<Result<Response, Refusal>, String> {
+        if self.answers.is_closed() {
+            // Queued scans must not keep a stopping node's store open.
+            return Ok(Err(Refusal::Stopping));
+        }
+        // Access may have been revoked while the request waited.
+        if let Err(refusal) = self.service.authorize(self.permissions.current(), &request) {
+            return Ok(Err(refusal));
+        }
+        if class.execution != Execution::Published {
+            self.transport.flush().await?;
+            return Ok(self.report(request).await);
+        }
+        if let Request::Commands(commands) = request {
+            let result = self.read_commands(commands).await;
+            self.service.latencies.reads.note(since.elapsed());
+            return Ok(result);
+        }
+        let result = match self.service.read(request) {
+            Ok(Read::Done(response)) => Ok(response),
+            Ok(Read::Range(read)) => {
+                self.transport.flush().await?;
+                self.service.clone().read_range(read, self.permissions.current().clone()).await
+            }
+            Err(refusal) => Err(refusal),
+        };
+        self.service.latencies.reads.note(since.elapsed());
+        Ok(result)
+    }
+
+    /// Evaluates a deferred request that needs the driver or a blocking thread.
+    async fn report(&mut self, request: Request) -> Result<Response, Refusal> {
+        let (service, tag) = (self.service.clone(), self.take_tag());
+        let message = match request {
+            Request::Conflicts(query) => {
+                let permissions = self.permissions.current().clone();
+                return blocking(move || service.granted_conflicts(query, &permissions)).await;
+            }
+            Request::Users => return Ok(Response::Users(service.view.published().catalog.users().views())),
+            Request::ChangeUser { name, change } => {
+                let (update, token) = service.user_update(*change).await?;
+                return Ok(
+                    match (self.call_driver(Input::UpdateUser(tag, name, update.into()).into()).await?, token) {
+                        (Response::Written(written), Some((id, secret))) => {
+                            Response::Token(NewToken::new(id, secret, written).into())
+                        }
+                        (response, _) => response,
+                    },
+                );
+            }
+            Request::ConflictValue(query) => return blocking(move || service.conflict_value(&query)).await,
+            Request::CheckMergeRule { rule, keyspace } => {
+                let check = move || service.check_merge_rule(&rule, keyspace.as_deref());
+                return blocking(check).await.map(|()| Response::Done);
+            }
+            Request::SetFieldRules { keyspace, rules } => {
+                let check = move || Ok((service.check_field_rules(&keyspace, rules)?, keyspace));
+                let (rules, keyspace) = blocking(check).await?;
+                Input::SetFieldRules(tag, keyspace, rules).into()
+            }
+            Request::Disk => return blocking(move || Ok(Response::Disk(Box::new(service.host.disk())))).await,
+            Request::Status => Input::Status(tag).into(),
+            Request::Condition => Input::Condition(tag).into(),
+            Request::Coordination => Input::Coordination(tag).into(),
+            Request::Ranges { keyspace } => Input::Ranges(tag, keyspace).into(),
+            Request::Digest => Input::Digest(tag).into(),
+            Request::ConflictRates => Input::ConflictRates(tag).into(),
+            Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
+            Request::Events { limit } => ToDriver::Events(tag, limit as usize),
+            Request::Alarms => ToDriver::Alarms(tag, service.certificates.alarms()),
+            Request::Certificates => {
+                let view = service.certificates.view(&service.view.published().catalog);
+                return Ok(Response::Certificates(Box::new(view)));
+            }
+            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
+        };
+        self.call_driver(message).await
+    }
+
+    pub(super) async fn call_driver(&mut self, message: ToDriver) -> Result<Response, Refusal> {
+        self.service.driver.send(message).map_err(|_| Refusal::Stopping)?;
+        // All earlier requests are answered and all later writes wait, so the next answer is to this request.
+        let answer = self.answers.recv().await.and_then(|mut answers| answers.pop());
+        answer.map_or(Err(Refusal::Stopping), |(_, result)| result)
+    }
+}

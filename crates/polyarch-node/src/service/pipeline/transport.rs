@@ -1,0 +1,47 @@
+//! The two ends of a pipeline.
+
+use std::time::Duration;
+
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal};
+
+use crate::service::admission::Room;
+
+/// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
+pub(in crate::service) trait Transport {
+    /// The next request, or `None` if the client sends no more. Cancel safe.
+    async fn next(&mut self) -> Result<Option<Received>, String>;
+    /// The next request, if it has arrived already.
+    fn try_next(&mut self) -> Result<Option<Received>, String>;
+    fn queue(&mut self, response: ClientResponse);
+    /// Whether to flush before more responses are queued.
+    fn is_full(&self) -> bool;
+    /// Sends the queued responses, at the client's pace.
+    async fn flush(&mut self) -> Result<(), String>;
+    /// Ends the stream of responses.
+    async fn finish(&mut self) -> Result<(), String>;
+    /// Waits until the client has received all responses.
+    async fn delivered(&mut self);
+    /// How long a stopping node waits for that.
+    fn stop_timeout(&self) -> Duration;
+}
+
+/// A request as it comes from a transport.
+pub(in crate::service) enum Received {
+    Request(ClientRequest, Room),
+    /// The transport rejected the request with this id.
+    Rejected(u64, Refusal),
+}
+
+/// Why a pipeline ends its connection.
+pub(in crate::service) enum End {
+    /// The node stops.
+    Stopping,
+    /// What the client did, or how the connection was lost.
+    Client(String),
+}
+
+impl From<String> for End {
+    fn from(reason: String) -> Self {
+        Self::Client(reason)
+    }
+}
