@@ -1,0 +1,59 @@
+//! The definition of a keyspace.
+
+use polyarch_crdt::Hlc;
+use serde::{Deserialize, Serialize};
+
+/// The kind of a keyspace, which determines how concurrent writes are merged. Variants are appended only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyspaceKind {
+    /// Last writer wins: reads return one value.
+    Lww,
+    /// Multi-value: reads return all siblings.
+    Mv,
+    /// JSON documents, merged field by field.
+    Doc,
+    /// Add-wins sets: an element that is added and removed concurrently is kept.
+    Set,
+    /// Counters: concurrent increments are summed.
+    Counter,
+}
+
+impl KeyspaceKind {
+    /// The name on the command line.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Lww => "lww",
+            Self::Mv => "mv",
+            Self::Doc => "doc",
+            Self::Set => "set",
+            Self::Counter => "counter",
+        }
+    }
+
+    /// The supported operations, for error messages.
+    pub fn takes(self) -> &'static str {
+        match self {
+            Self::Lww | Self::Mv => "put and delete",
+            Self::Doc => "put, patch, field edits and delete",
+            Self::Set => "add, remove and delete",
+            Self::Counter => "increment, put of a number, and delete, which resets the counter",
+        }
+    }
+}
+
+/// A keyspace's definition.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyspaceDefinition {
+    /// The name it was created under.
+    pub name: String,
+    /// What it shows.
+    pub kind: KeyspaceKind,
+    /// When it was created; of two under one name the older answers to it.
+    pub created: Hlc,
+}
+
+/// Whether `name` may name a keyspace: it cannot be taken for an id, and prints as itself.
+pub fn is_keyspace_name(name: &str) -> bool {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
+    name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(allowed)
+}

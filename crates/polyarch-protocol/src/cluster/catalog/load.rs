@@ -1,0 +1,219 @@
+//! The construction of a catalog from the records of the system keyspace, including the resolution of their siblings.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
+
+use super::{
+    Catalog, KeyspaceDefinition, Member, SystemRecord, cluster_key_key, is_keyspace_name, member_key, member_rules_key,
+    stored_level, topology_key,
+};
+use crate::cluster::bases::BasesReader;
+use crate::cluster::certification::{certifier_key, leader_key};
+use crate::cluster::ownership::{Boundary, Ownership};
+use crate::cluster::schema::level_key;
+use crate::cluster::topology::Topology;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+
+impl Catalog {
+    /// Reads all records of the system keyspace.
+    pub fn load<'a>(records: impl IntoIterator<Item = &'a (RecordKey, Record)>) -> Self {
+        Self::default().reloaded(records)
+    }
+
+    /// The catalog after this one. Bases that both have are shared, and not read again.
+    pub fn reloaded<'a>(&self, records: impl IntoIterator<Item = &'a (RecordKey, Record)>) -> Self {
+        let mut catalog = Self::default();
+        let mut bases = BasesReader::new(&self.bases);
+        for (key, record) in records {
+            if let Some(name) = named_by(key, "base/") {
+                bases.take(name, key, record);
+                continue;
+            }
+            let siblings = record.siblings(&FieldPath::opaque());
+            let Some(winner) = lww(siblings) else {
+                continue;
+            };
+            match SystemRecord::decode(&winner.value) {
+                Ok(SystemRecord::Member(member)) if key.key() == member_key(member.server_id) => {
+                    catalog.members.insert(member.server_id, resolved(member, siblings));
+                }
+                Ok(SystemRecord::Topology(topology)) if key.key() == topology_key() => {
+                    catalog.topology_losers = topologies(siblings).filter(|(_, lost)| *lost != topology).collect();
+                    catalog.topology = topology;
+                }
+                Ok(SystemRecord::ClusterKey(held)) if key.key() == cluster_key_key(held.id) => {
+                    catalog.cluster_keys.insert(held);
+                }
+                // Members of different releases can finish their upgrades concurrently.
+                Ok(SystemRecord::Level(_)) if key.key() == level_key() => {
+                    catalog.schema.level =
+                        siblings.iter().map(|sibling| stored_level(&sibling.value)).max().unwrap_or_default();
+                }
+                // `dropped/` sorts before the other records of a keyspace.
+                Ok(SystemRecord::Dropped(name)) if let Some(id) = named_by(key, "dropped/") => {
+                    catalog.schema.dropped.insert(id, name);
+                }
+                Ok(SystemRecord::Expiring) if let Some(id) = named_by(key, "expiring/") => {
+                    if !catalog.schema.dropped.contains_key(&id) {
+                        catalog.schema.expiring.insert(id);
+                    }
+                }
+                Ok(SystemRecord::RangeOrder(order)) if let Some(id) = named_by(key, "range-order/") => {
+                    catalog.read_ownership(id, key, winner, siblings, |held| held.order = Some((winner.dot, order)));
+                }
+                Ok(SystemRecord::Boundary(boundary)) if key.key() == boundary.key() => {
+                    let Boundary { keyspace, order, start, owner } = boundary;
+                    // A concurrent first setting may have chosen another order.
+                    if order.is_none() || order == catalog.ownership(keyspace).and_then(Ownership::order) {
+                        let insert = |held: &mut Ownership| _ = held.boundaries.insert(start, (winner.dot, owner));
+                        catalog.read_ownership(keyspace, key, winner, siblings, insert);
+                    }
+                }
+                Ok(SystemRecord::Assignment(hash)) if let Some(id) = named_by(key, "range-assignment/") => {
+                    catalog.read_ownership(id, key, winner, siblings, |held| held.assignment = hash);
+                }
+                Ok(SystemRecord::Routing(policy)) if let Some(id) = named_by(key, "routing/") => {
+                    catalog.read_ownership(id, key, winner, siblings, |held| held.policy = policy);
+                }
+                Ok(SystemRecord::Sequence(sequence)) if let Some(id) = named_by(key, "sequence/") => {
+                    catalog.sequences.insert(id, sequence);
+                }
+                Ok(SystemRecord::Revocation(revocation)) if key.key() == revocation.record_key() => {
+                    catalog.schema.revoked.insert(revocation.key_sha256, revocation);
+                }
+                Ok(SystemRecord::User(_)) if catalog.users.read(key.key(), siblings).is_some() => {}
+                Ok(SystemRecord::Quiesce(quiesce)) if let Some(gtid) = named_by(key, "quiesce/") => {
+                    catalog.schema.quiesces.insert(gtid, quiesce);
+                }
+                Ok(SystemRecord::Keyspace(definition) | SystemRecord::Redefined(definition))
+                    if is_keyspace_name(&definition.name)
+                        && let Some(id) = named_by(key, "keyspace/") =>
+                {
+                    catalog.read_keyspace(id, definition, siblings);
+                }
+                Ok(SystemRecord::Certifier) if key.key() == certifier_key() => {
+                    catalog.certification.group = Some(winner.dot);
+                }
+                Ok(SystemRecord::Leader(_)) if key.key() == leader_key() => catalog.certification.read_leader(siblings),
+                Ok(SystemRecord::CertifiedKeyspace(definition))
+                    if is_keyspace_name(&definition.name)
+                        && let Some(id) = named_by(key, "keyspace/") =>
+                {
+                    if !catalog.schema.dropped.contains_key(&id) {
+                        catalog.certification.keyspaces.insert(id);
+                        catalog.add_keyspace(id, definition);
+                    }
+                }
+                Ok(SystemRecord::FieldRules(rules)) => match named_by(key, "field-rules/") {
+                    Some(id) if catalog.schema.dropped.contains_key(&id) => {}
+                    Some(id) => {
+                        let lost = siblings.iter().filter(|sibling| sibling.value != winner.value);
+                        catalog.field_rules_losers.extend(lost.map(|sibling| (sibling.dot, id)));
+                        catalog.field_rules.insert(id, (winner.dot, rules));
+                    }
+                    None => catalog.unreadable.push(key.key_bytes()),
+                },
+                Ok(SystemRecord::MemberRules(held)) if key.key() == member_rules_key(held.server_id) => {
+                    catalog.member_rules.insert(held.server_id, held.rules.into_iter().collect());
+                }
+                // Of another version, or under a key that does not name it.
+                _ => catalog.unreadable.push(key.key_bytes()),
+            }
+        }
+        let (bases, unreadable) = bases.finish();
+        catalog.bases = bases;
+        catalog.unreadable.extend(unreadable);
+        catalog
+    }
+
+    /// Applies one record of a keyspace's ranges, and notes a concurrent one that lost. `keyspace/` sorts before them.
+    fn read_ownership(
+        &mut self,
+        id: KeyspaceId,
+        key: &RecordKey,
+        winner: &Sibling,
+        siblings: &[Sibling],
+        apply: impl FnOnce(&mut Ownership),
+    ) {
+        if self.keyspaces.contains_key(&id) {
+            let ownership = self.ownerships.entry(id).or_insert_with(|| Ownership::new(id));
+            let loser = siblings.iter().find(|sibling| sibling.value != winner.value);
+            ownership.losers.extend(loser.map(|loser| (key.key_bytes(), loser.dot)));
+            apply(ownership);
+        }
+    }
+
+    /// `latest` is the definition with the greatest timestamp among `siblings`.
+    fn read_keyspace(&mut self, id: KeyspaceId, latest: KeyspaceDefinition, siblings: &[Sibling]) {
+        let (mut created, mut redefined) = (Vec::new(), BTreeMap::new());
+        for sibling in siblings {
+            match SystemRecord::decode(&sibling.value) {
+                Ok(SystemRecord::Keyspace(definition)) if is_keyspace_name(&definition.name) => {
+                    created.push((sibling.dot, definition.name));
+                }
+                Ok(SystemRecord::Redefined(definition)) if is_keyspace_name(&definition.name) => {
+                    redefined.insert((sibling.hlc, sibling.dot), definition);
+                }
+                _ => {}
+            }
+        }
+        if self.schema.dropped.contains_key(&id) {
+            let redefined = redefined.into_iter().map(|((_, dot), definition)| (dot, definition.name));
+            return self.schema.dropped_creations.extend(created.into_iter().chain(redefined));
+        }
+        let Some(definition) = redefined.into_values().next_back() else { return self.add_keyspace(id, latest) };
+        let renamed = created.into_iter().filter(|(_, name)| *name != definition.name);
+        self.schema.renamed_creations.extend(renamed.map(|(dot, name)| (dot, (id, name))));
+        self.add_keyspace(id, definition);
+    }
+
+    fn add_keyspace(&mut self, id: KeyspaceId, definition: KeyspaceDefinition) {
+        // A certified keyspace keeps its name, or its clients would lose their guarantees to a concurrent creation.
+        let is_plain = |id| !self.certification.certifies(id);
+        let age = |id: KeyspaceId, definition: &KeyspaceDefinition| (is_plain(id), definition.created, id);
+        let holder = self.names.get(&definition.name).copied();
+        let older = holder.is_none_or(|held| age(id, &definition) < age(held, &self.keyspaces[&held]));
+        if older {
+            self.names.insert(definition.name.clone(), id);
+        }
+        self.schema.expiring.extend(id.is_redis().then_some(id));
+        self.keyspaces.insert(id, definition);
+    }
+}
+
+/// What stands of records of one member that were written at the same time, of which `latest` is the
+/// one of the greatest stamp.
+///
+/// The member writes its record as well, when its address has changed or it takes a step by itself,
+/// and may do so before it has heard of a drain or a removal. Others write it only because an
+/// operator wants it. So where the member stands is what others wrote, whatever the stamps say, and
+/// where it is reached is what it wrote itself.
+fn resolved(latest: Member, siblings: &[Sibling]) -> Member {
+    let server_id = latest.server_id;
+    let newest = |own: bool| {
+        let written = siblings.iter().filter(|sibling| (sibling.dot.origin.server_id == server_id) == own);
+        let members = written.filter_map(|sibling| match SystemRecord::decode(&sibling.value) {
+            Ok(SystemRecord::Member(member)) if member.server_id == server_id => Some((sibling, member)),
+            _ => None,
+        });
+        members.max_by_key(|(sibling, _)| (sibling.hlc, sibling.dot)).map(|(_, member)| member)
+    };
+    match (newest(true), newest(false)) {
+        (Some(own), Some(wanted)) => Member { status: wanted.status, ..own },
+        _ => latest,
+    }
+}
+
+/// All topologies among these siblings that can be read.
+fn topologies(siblings: &[Sibling]) -> impl Iterator<Item = (Dot, Topology)> {
+    siblings.iter().filter_map(|sibling| match SystemRecord::decode(&sibling.value) {
+        Ok(SystemRecord::Topology(topology)) => Some((sibling.dot, topology)),
+        _ => None,
+    })
+}
+
+/// The keyspace id or GTID after `prefix` in a key of the system keyspace. No reserved keyspace parses as an id.
+fn named_by<T: std::str::FromStr>(key: &RecordKey, prefix: &str) -> Option<T> {
+    std::str::from_utf8(key.key()).ok()?.strip_prefix(prefix)?.parse().ok()
+}

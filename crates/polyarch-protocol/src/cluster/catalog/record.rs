@@ -1,0 +1,136 @@
+//! The values of the system keyspace, and their keys.
+
+use bytes::Bytes;
+use polyarch_crdt::{ClusterKey, Dot, Origin};
+use serde::{Deserialize, Serialize};
+
+use super::{FieldRules, KeyspaceDefinition, Member, MemberRules};
+use crate::cluster::certification::Leader;
+use crate::cluster::level::Level;
+use crate::cluster::ownership::Boundary;
+use crate::cluster::revocation::Revocation;
+use crate::cluster::schema::Quiesce;
+use crate::cluster::topology::Topology;
+use crate::cluster::users::UserRecord;
+use crate::codec::{self, CodecError, Kind};
+use crate::model::chain::ChainHead;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::range::{KeyOrder, RoutingPolicy};
+use crate::model::sequence::Sequence;
+
+/// A value of the system keyspace. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SystemRecord {
+    /// A member of the cluster.
+    Member(Member),
+    /// A keyspace.
+    Keyspace(KeyspaceDefinition),
+    /// A key that seals contexts.
+    ClusterKey(ClusterKey),
+    /// Who should have links to whom.
+    Topology(Topology),
+    /// Closed epochs, named by the write set that holds this record. Never changed and never deleted.
+    Base(BaseDefinition),
+    /// What a keyspace of documents makes of fields that were written concurrently.
+    FieldRules(FieldRules),
+    /// The merge rules that a member's program has beside those that every node knows.
+    MemberRules(MemberRules),
+    /// The cluster's feature level.
+    Level(u32),
+    /// A keyspace with a derived id, after a rename or an alter. It outranks a concurrent [`SystemRecord::Keyspace`].
+    Redefined(KeyspaceDefinition),
+    /// The drop of a keyspace, with the name that it had.
+    Dropped(String),
+    /// A keyspace has keys with deadlines.
+    Expiring,
+    /// A pause of client writes.
+    Quiesce(Quiesce),
+    /// The start and the owner of a key range.
+    Boundary(Boundary),
+    /// The order of a keyspace's ranges.
+    RangeOrder(KeyOrder),
+    /// A keyspace's routing policy.
+    Routing(RoutingPolicy),
+    /// A keyspace's sequence settings, unless they are the default.
+    Sequence(Sequence),
+    /// The start of a Raft group, which is named by the write set that holds this record.
+    Certifier,
+    /// The leader of the Raft group.
+    Leader(Leader),
+    /// A certified keyspace.
+    CertifiedKeyspace(KeyspaceDefinition),
+    /// A revoked key.
+    Revocation(Revocation),
+    /// A user's permissions, password or token.
+    User(UserRecord),
+    /// A hash of all assignments of a keyspace's owners. Different siblings show that changes were concurrent.
+    Assignment([u8; 16]),
+}
+
+/// A base as it is published: what it adds to another.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BaseDefinition {
+    /// The base that it adds to, if any.
+    pub parent: Option<Dot>,
+    /// Closed epochs, each with its head.
+    #[serde(deserialize_with = "codec::closed_epochs")]
+    pub closed: Vec<(Origin, ChainHead)>,
+}
+
+impl SystemRecord {
+    /// The value's bytes.
+    pub fn encode(&self) -> Bytes {
+        codec::encode(Kind::System, self).into()
+    }
+
+    /// Reads a value of the system keyspace.
+    ///
+    /// # Errors
+    /// When the bytes are no record known here.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        codec::decode(Kind::System, bytes)
+    }
+}
+
+/// The key of a member's record.
+pub fn member_key(server_id: u32) -> Bytes {
+    format!("member/{server_id:010}").into()
+}
+
+/// The key of a keyspace's record.
+pub fn keyspace_key(id: KeyspaceId) -> Bytes {
+    format!("keyspace/{id}").into()
+}
+
+/// The key of a cluster key's record.
+pub fn cluster_key_key(key_id: u32) -> Bytes {
+    format!("cluster-key/{key_id:010}").into()
+}
+
+/// The key of a keyspace's merge rules.
+pub fn field_rules_key(id: KeyspaceId) -> Bytes {
+    format!("field-rules/{id}").into()
+}
+
+/// The key of the rules that a member has.
+pub fn member_rules_key(server_id: u32) -> Bytes {
+    format!("member-rules/{server_id:010}").into()
+}
+
+/// The key of the topology's record.
+pub fn topology_key() -> Bytes {
+    Bytes::from_static(b"topology")
+}
+
+/// The key of a base's record.
+pub fn base_key(name: Dot) -> Bytes {
+    format!("base/{name}").into()
+}
+
+/// The level in a value of the record `level`. Any other value has the lowest level.
+pub fn stored_level(value: &[u8]) -> Level {
+    match SystemRecord::decode(value) {
+        Ok(SystemRecord::Level(number)) => Level::from_number(number),
+        _ => Level::default(),
+    }
+}
