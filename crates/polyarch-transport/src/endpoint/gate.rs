@@ -1,0 +1,282 @@
+//! The admission of incoming connections.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::shares::{Place, Share, Shares, place_of};
+use super::{ADMITTED, introduction};
+use crate::config::TransportConfig;
+use crate::connection::{CloseCode, Connection, canonical};
+use crate::identity::Identity;
+use crate::liveness::{self, Flaps};
+use crate::reloadable::ReloadableCredentials;
+use crate::revocation::KeyFingerprint;
+use crate::tls::{self, Alpn, PeerRefusal};
+
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What incoming connections have to pass, and the counts of it.
+pub(super) struct Gate {
+    pub(super) credentials: ReloadableCredentials,
+    config: TransportConfig,
+    pub(super) pending: AtomicUsize,
+    pending_of: Shares<IpAddr>,
+    pub(super) connections: Arc<Semaphore>,
+    connections_of: Shares<Identity>,
+    pub(super) counters: Counters,
+    log: LogGate,
+    flaps: Flaps,
+}
+
+#[derive(Default)]
+pub(super) struct Counters {
+    pub(super) accepted: AtomicU64,
+    pub(super) refused: AtomicU64,
+    pub(super) timed_out: AtomicU64,
+    pub(super) turned_away: AtomicU64,
+    pub(super) retried: AtomicU64,
+    pub(super) connected: AtomicU64,
+    pub(super) connects_failed: AtomicU64,
+}
+
+impl Gate {
+    pub(super) fn new(credentials: ReloadableCredentials, config: &TransportConfig) -> Self {
+        Self {
+            credentials,
+            config: config.clone(),
+            pending: AtomicUsize::new(0),
+            pending_of: Shares::new(config.pending_handshakes_per_address_max),
+            connections: Arc::new(Semaphore::new(config.connections_max)),
+            connections_of: Shares::new(config.connections_per_identity_max),
+            counters: Counters::default(),
+            log: LogGate::default(),
+            flaps: Flaps::default(),
+        }
+    }
+
+    /// Decides about a caller of whom nothing but the address is known. Gives it a place, or answers it.
+    fn triage(self: &Arc<Self>, incoming: quinn::Incoming) -> Option<(quinn::Incoming, Pending)> {
+        let pending = self.pending.load(Ordering::Relaxed);
+        if pending >= self.config.pending_handshakes_before_retry && !incoming.remote_address_validated() {
+            self.counters.retried.fetch_add(1, Ordering::Relaxed);
+            // Fails only for an address that is validated.
+            let _ = incoming.retry();
+            return None;
+        }
+        let share = self.pending_of.take(place_of(incoming.remote_address()));
+        let reason = match share {
+            _ if pending >= self.config.pending_handshakes_max => "too many pending handshakes",
+            None => "too many pending handshakes from its address",
+            Some(share) => return Some((incoming, Pending::new(self, share))),
+        };
+        self.counters.turned_away.fetch_add(1, Ordering::Relaxed);
+        self.log.refused(incoming.remote_address(), &reason);
+        incoming.refuse();
+        None
+    }
+
+    /// Runs one handshake to its end, whatever that is.
+    async fn handshake(&self, incoming: quinn::Incoming, server: quinn::ServerConfig) -> Option<Connection> {
+        let address = incoming.remote_address();
+        match timeout(self.config.handshake_timeout(), self.admit(incoming, server)).await {
+            Ok(Ok(connection)) => {
+                self.counters.accepted.fetch_add(1, Ordering::Relaxed);
+                Some(connection)
+            }
+            Ok(Err(refusal)) => {
+                self.counters.refused.fetch_add(1, Ordering::Relaxed);
+                self.log.refused(address, &refusal);
+                None
+            }
+            Err(_) => {
+                self.counters.timed_out.fetch_add(1, Ordering::Relaxed);
+                self.log.refused(address, &"the handshake timed out");
+                None
+            }
+        }
+    }
+
+    async fn admit(&self, incoming: quinn::Incoming, server: quinn::ServerConfig) -> Result<Connection, Refusal> {
+        let quinn = self.shake_hands(incoming, server).await?;
+        let refuse = |code: CloseCode, refusal: Refusal| {
+            quinn.close(code.into(), refusal.to_string().as_bytes());
+            refusal
+        };
+        let (identity, key, agreed) = introduction(&quinn, &self.credentials.current())
+            .map_err(|refusal| refuse(CloseCode::NOT_ACCEPTABLE, refusal.into()))?;
+        if agreed.0 == Alpn::Peer && !identity.is_node() {
+            let refusal = PeerRefusal::NotANode { found: identity };
+            return Err(refuse(CloseCode::NOT_A_NODE, refusal.into()));
+        }
+        let share = match agreed.0 {
+            // A member that was restarted, and a twin, come while their older connections are still there.
+            Alpn::Peer => None,
+            Alpn::Client => Some(self.connections_of.take(identity.clone()).ok_or_else(|| {
+                let max = self.config.connections_per_identity_max;
+                refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyOfOne { identity: identity.clone(), max })
+            })?),
+        };
+        if agreed.0 == Alpn::Client && self.connections.available_permits() <= self.config.kept_for_peers() {
+            return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyConnections));
+        }
+        let permit = Arc::clone(&self.connections)
+            .try_acquire_owned()
+            .map_err(|_| refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyConnections))?;
+        if agreed.0 == Alpn::Peer {
+            self.config.widen_for_peer(&quinn);
+        }
+
+        let mut stream = quinn.open_uni().await?;
+        stream.write_all(ADMITTED).await.map_err(|_| Refusal::Gone)?;
+        stream.finish().map_err(|_| Refusal::Gone)?;
+        Ok(self.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: share }), key))
+    }
+
+    /// Starts the watchdog of a new connection, which closes it when the peer is silent or the peer's key is revoked.
+    pub(super) fn watched(&self, connection: Connection, key: KeyFingerprint) -> Connection {
+        let (peer, configured) = (connection.identity().clone(), self.config.idle_timeout(connection.alpn()));
+        let liveness = liveness::watch(connection.downgrade(), peer, configured, self.flaps.clone());
+        let (watched, credentials) = (connection.downgrade(), self.credentials.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = liveness => {}
+                () = credentials.revocation(key) => watched.upgrade().iter().for_each(close_revoked),
+            }
+        });
+        connection
+    }
+
+    /// Verifies the caller's certificate. With settings of its own for each caller, which learn why it was refused.
+    async fn shake_hands(
+        &self,
+        incoming: quinn::Incoming,
+        mut server: quinn::ServerConfig,
+    ) -> Result<quinn::Connection, Refusal> {
+        let refusal = Arc::new(OnceLock::new());
+        let crypto = tls::server_config(&self.credentials.current(), self.credentials.revoked(), Arc::clone(&refusal));
+        server.crypto = Arc::new(crypto.map_err(|cause| PeerRefusal::Unverified(cause.to_string()))?);
+        let shaken = async { incoming.accept_with(Arc::new(server))?.await };
+        shaken.await.map_err(|error| match refusal.get() {
+            Some(refusal) => refusal.clone().into(),
+            None => error.into(),
+        })
+    }
+}
+
+fn close_revoked(connection: &Connection) {
+    let (peer, address) = (connection.identity(), connection.remote_address());
+    tracing::warn!(%peer, %address, "closing a connection whose certificate is revoked");
+    connection.close(CloseCode::NOT_ACCEPTABLE, &PeerRefusal::Revoked.to_string());
+}
+
+/// Why an incoming connection was not admitted. For the log.
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("{0}")]
+    Handshake(#[from] quinn::ConnectionError),
+    #[error("{0}")]
+    Peer(#[from] PeerRefusal),
+    #[error("too many connections")]
+    TooManyConnections,
+    #[error("{identity} has reached the limit of {max} connections per identity")]
+    TooManyOfOne { identity: Identity, max: usize },
+    #[error("the peer disconnected before it was admitted")]
+    Gone,
+}
+
+/// Counts a pending handshake for as long as it lives, however it ends.
+struct Pending {
+    gate: Arc<Gate>,
+    _share: Share<IpAddr>,
+}
+
+impl Pending {
+    fn new(gate: &Arc<Gate>, share: Share<IpAddr>) -> Self {
+        gate.pending.fetch_add(1, Ordering::Relaxed);
+        Self { gate: Arc::clone(gate), _share: share }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.gate.pending.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Lets one refusal a second into the log as a warning. Otherwise strangers write the log, and fill the disk.
+#[derive(Default)]
+struct LogGate {
+    state: Mutex<(Option<Instant>, u64)>,
+}
+
+impl LogGate {
+    fn refused(&self, address: SocketAddr, cause: &dyn fmt::Display) {
+        let address = canonical(address);
+        match self.pass(Instant::now()) {
+            Some(0) => tracing::warn!(%address, %cause, "an incoming connection was not established"),
+            Some(not_shown) => tracing::warn!(%address, %cause, not_shown, "incoming connections were not established"),
+            None => tracing::debug!(%address, %cause, "an incoming connection was not established"),
+        }
+    }
+
+    /// How many were held back since the last that passed, or `None` if this one is held back too.
+    fn pass(&self, now: Instant) -> Option<u64> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (last, held_back) = &mut *state;
+        if last.is_some_and(|last| now.saturating_duration_since(last) < LOG_INTERVAL) {
+            *held_back += 1;
+            return None;
+        }
+        *last = Some(now);
+        Some(std::mem::take(held_back))
+    }
+}
+
+/// Takes callers as they come, and runs their handshakes side by side.
+pub(super) async fn run_acceptor(
+    quinn: quinn::Endpoint,
+    gate: Arc<Gate>,
+    server: quinn::ServerConfig,
+    accepted: mpsc::Sender<Connection>,
+) {
+    let mut handshakes = JoinSet::new();
+    loop {
+        tokio::select! {
+            incoming = quinn.accept() => {
+                let Some(incoming) = incoming else { return };
+                let Some((incoming, pending)) = gate.triage(incoming) else { continue };
+                let (server, accepted) = (server.clone(), accepted.clone());
+                handshakes.spawn(async move {
+                    if let Some(connection) = pending.gate.handshake(incoming, server).await {
+                        // Still pending while nobody takes it. An error says that the endpoint is gone.
+                        let _ = accepted.send(connection).await;
+                    }
+                });
+            }
+            Some(_) = handshakes.join_next() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_refusal_a_second_is_a_warning_and_the_rest_is_counted() {
+        let (gate, start) = (LogGate::default(), Instant::now());
+        assert_eq!(gate.pass(start), Some(0));
+        for _ in 0..5 {
+            assert_eq!(gate.pass(start + LOG_INTERVAL / 2), None);
+        }
+        assert_eq!(gate.pass(start + LOG_INTERVAL), Some(5));
+        assert_eq!(gate.pass(start + LOG_INTERVAL * 3), Some(0));
+    }
+}
