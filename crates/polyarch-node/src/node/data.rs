@@ -1,0 +1,107 @@
+//! The first step of a start, which opens the data directory and the replica.
+
+use polyarch_crdt::merge::MergeRules;
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{CoordinationConfig, Replica, ReplicaConfig};
+use polyarch_store::{DiskStore, LogFinding, OpenReport, Salvage, StateReport};
+use tracing::{error, info, warn};
+
+use crate::config::derived::{now, replica_config, store_config};
+use crate::config::settings::NodeSettings;
+use crate::error::StartError;
+use crate::lifecycle::availability_files::AvailabilityFiles;
+use crate::lifecycle::init::NodeIdentity;
+use crate::lifecycle::markers::Markers;
+use crate::view::Published;
+use crate::{LogReader, Reader};
+
+/// An open data directory.
+pub(super) struct Data {
+    pub(super) cluster_id: ClusterId,
+    pub(super) replica: Replica<DiskStore>,
+    pub(super) log: LogReader,
+    pub(super) records: Reader,
+    pub(super) markers: Markers,
+    pub(super) salvage: Result<Option<Salvage>, String>,
+    pub(super) availability_files: AvailabilityFiles,
+}
+
+impl Data {
+    /// Locks the directory and recovers its data.
+    pub(super) fn open(
+        settings: &NodeSettings,
+        identity: NodeIdentity,
+        rules: &MergeRules,
+    ) -> Result<Self, StartError> {
+        let config = &settings.config;
+        let server_id = identity.server_id;
+        let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
+        log_report(&report);
+        store.begin_log_check(log_finding).map_err(StartError::Thread)?;
+        let log = store.log_reader();
+        let records = store.reader();
+        let cluster_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
+        let own_rules = rules.registered().map(|(name, version)| (name.to_owned(), version)).collect();
+        let mut markers = Markers::open(&config.data_dir, identity, settings.cluster.restart_check)?;
+        let coordination = CoordinationConfig {
+            has_peers: !config.other_peers().is_empty(),
+            is_confirmed: markers.confirmed().is_some(),
+            confirmed_tenures: markers.confirmed().unwrap_or_default().to_vec(),
+            confirms_early: true,
+            expiry_grace_ms: u64::from(settings.cluster.expiry_grace_hours) * 3_600_000,
+            ..CoordinationConfig::default()
+        };
+        let replica_config =
+            ReplicaConfig { merge_rules: own_rules, coordination, ..replica_config(config, server_id, cluster_id) };
+        let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
+        replica.set_cache_databases(settings.redis.cache_databases.clone());
+        markers.raise_format(&replica);
+        let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
+        let has_salvage = !matches!(salvage, Ok(None));
+        let availability_files = AvailabilityFiles::open(&config.data_dir, &mut replica, has_salvage)?;
+        Ok(Self { cluster_id, replica, log, records, markers, salvage, availability_files })
+    }
+
+    /// The recovered state, as readers first see it.
+    pub(super) fn published(&self) -> Published {
+        let replica = &self.replica;
+        Published::new(replica.durable_applied().clone(), replica.catalog().clone(), replica.storage().durable_end())
+    }
+}
+
+fn log_report(report: &OpenReport) {
+    info!(replayed = report.replayed, from = %report.replayed_from, "opened the data directory");
+    match &report.state {
+        StateReport::New | StateReport::Intact => {}
+        StateReport::Behind { held, mark } => {
+            warn!(%held, %mark, "the state store had rolled back to before its checkpoint; recovered it from the log");
+        }
+        StateReport::Rebuilt { why, set_aside } => {
+            warn!(
+                %why,
+                %set_aside,
+                "the state store was unusable and was rebuilt from the log; keep the old copy until you have \
+                 verified this node"
+            );
+        }
+        other => warn!(?other, "the state store needed recovery"),
+    }
+}
+
+/// What the check of the log's older segments says: such damage stops nothing by itself.
+fn log_finding(finding: LogFinding) {
+    match finding {
+        LogFinding::Problem(problem) => {
+            error!(%problem, "an older log segment is damaged or unreadable; peers cannot replicate from it");
+        }
+        LogFinding::Done(checked) => {
+            info!(
+                segments = checked.segments,
+                bytes = checked.bytes,
+                problems = checked.problems,
+                "checked the older log segments"
+            );
+        }
+        other => warn!(?other, "unexpected result of the log check"),
+    }
+}
