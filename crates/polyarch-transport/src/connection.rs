@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quinn::VarInt;
 
-use crate::endpoint::Place;
+use crate::endpoint::ConnectionPermit;
 use crate::identity::Identity;
 use crate::liveness;
 use crate::stream::{FrameReader, FrameWriter};
@@ -34,7 +34,7 @@ struct Shared {
     has_timed_out: AtomicBool,
     /// A lower bound on its idle timeout, in milliseconds.
     idle_timeout_ms_min: AtomicU64,
-    _place: Place,
+    _permit: ConnectionPermit,
 }
 
 /// A handle that does not keep the connection open.
@@ -47,7 +47,12 @@ impl WeakConnection {
 }
 
 impl Connection {
-    pub(crate) fn new(quinn: quinn::Connection, identity: Identity, (alpn, version): (Alpn, u8), place: Place) -> Self {
+    pub(crate) fn new(
+        quinn: quinn::Connection,
+        identity: Identity,
+        (alpn, version): (Alpn, u8),
+        permit: ConnectionPermit,
+    ) -> Self {
         let (has_timed_out, idle_timeout_ms_min) = (AtomicBool::new(false), AtomicU64::new(0));
         Self {
             shared: Arc::new(Shared {
@@ -57,7 +62,7 @@ impl Connection {
                 version,
                 has_timed_out,
                 idle_timeout_ms_min,
-                _place: place,
+                _permit: permit,
             }),
         }
     }

@@ -88,7 +88,7 @@ fn log_report(report: &OpenReport) {
     }
 }
 
-/// What the check of the log's older segments says: such damage stops nothing by itself.
+/// Logs a result of the check of the older log segments. Damage there does not stop the node.
 fn log_finding(finding: LogFinding) {
     match finding {
         LogFinding::Problem(problem) => {

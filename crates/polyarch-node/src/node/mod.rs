@@ -26,10 +26,10 @@ use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
 
-/// How long a stop waits for the last answers to be delivered.
+/// How long a stop waits for the last responses to be delivered.
 const STREAMS_END_MAX: Duration = Duration::from_secs(5);
 
-/// A node that is yet to be started. From [`Node::builder`].
+/// The builder of a node, from [`Node::builder`].
 #[derive(Debug, Clone, Default)]
 #[must_use = "nothing runs before `start`"]
 pub struct NodeBuilder {
@@ -38,21 +38,22 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Adds a merge rule of the program's own, for keyspaces of documents to name. Every member has to run a program
-    /// with the same rule: until then its fields show all their values.
+    /// Adds a custom merge rule for document keyspaces. Until every member runs a binary with the same rule, reads
+    /// return all values of its fields.
     ///
     /// # Errors
-    /// When its name cannot be, or it breaks the law ([`polyarch_crdt::merge::law`]).
+    /// If the name is invalid, or the rule fails the convergence check ([`polyarch_crdt::merge::law`]).
     pub fn merge_rule(mut self, name: &str, rule: impl FieldMerge + 'static) -> Result<Self, RegisterError> {
         self.rules.register(name, Arc::new(rule))?;
         Ok(self)
     }
 
-    /// The same without asking whether it is lawful: members may then show different documents for ever. A keyspace
-    /// takes it only with `polyarch merge set --accept-unlawful`, and `polyarch status` says so from then on.
+    /// Adds a custom merge rule without the convergence check, so members may permanently return different documents. A
+    /// keyspace accepts the rule only with `polyarch merge set --accept-unlawful`, which `polyarch status` then
+    /// reports.
     ///
     /// # Errors
-    /// When its name cannot be.
+    /// If the name is invalid.
     pub fn unlawful_merge_rule(mut self, name: &str, rule: impl FieldMerge + 'static) -> Result<Self, RegisterError> {
         self.rules.register_unchecked(name, Arc::new(rule))?;
         Ok(self)
@@ -99,7 +100,7 @@ pub struct Node {
 impl Drop for Node {
     fn drop(&mut self) {
         self.tasks.drain(..).for_each(|task| task.abort());
-        // After `stop` nobody listens any more.
+        // After `stop` the driver has already ended.
         let _ = self.driver.send(ToDriver::Stop);
     }
 }
@@ -109,13 +110,12 @@ impl Node {
     /// process's soft limit of open files.
     ///
     /// # Errors
-    /// When the configuration, the certificate and the data do not fit together, or a part of the
-    /// machine does not answer.
+    /// If the configuration, the certificate and the data do not match, or a file, socket or thread cannot be opened.
     pub fn start(config: &NodeConfig) -> Result<Self, StartError> {
         Self::builder().start(config)
     }
 
-    /// A node with merge rules of the program's own.
+    /// A builder, for a node with custom merge rules.
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
     }
@@ -144,7 +144,7 @@ impl Node {
         Reloader { service: Arc::downgrade(&self.service), started: self.settings.clone() }
     }
 
-    /// Where the node listens.
+    /// The address on which the node listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -154,13 +154,13 @@ impl Node {
         self.server_id
     }
 
-    /// Waits until the driver has ended by itself, which only a bug makes it do.
+    /// Waits until the driver ends without a stop, which only a bug causes.
     pub async fn ended(&self) {
         let mut running = self.running.clone();
         while running.changed().await.is_ok() {}
     }
 
-    /// Stops in order: no new connections, what was taken is made durable, links and clients are told.
+    /// Stops the node: it accepts no new connections, makes accepted writes durable, and notifies peers and clients.
     pub async fn stop(mut self) {
         self.tasks.drain(..).for_each(|task| task.abort());
         // The driver may have ended already.
@@ -171,7 +171,7 @@ impl Node {
                 warn!("the driver thread panicked");
             }
         }
-        // What the driver answered last is still on its way out.
+        // The driver's last responses are still being sent.
         let mut streams = self.service.open_streams.subscribe();
         let _ = tokio::time::timeout(STREAMS_END_MAX, streams.wait_for(|open| *open == 0)).await;
         self.endpoint.close(CloseCode::NONE, "the node is stopping").await;

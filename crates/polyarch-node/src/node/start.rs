@@ -153,7 +153,7 @@ fn dial_config(config: &NodeConfig) -> DialConfig {
     }
 }
 
-/// Hands each connection to those who speak its protocol.
+/// Dispatches each incoming connection by its protocol.
 async fn accept(endpoint: Endpoint, links: Arc<Links>, service: Arc<Service>) {
     while let Some(connection) = endpoint.accept().await {
         match (connection.alpn(), connection.identity().server_id()) {

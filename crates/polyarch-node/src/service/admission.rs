@@ -1,9 +1,9 @@
 //! Admission control: limits on the memory that one client's requests and responses can use.
 //!
-//! A frame takes memory as its bytes come in, before anybody has looked at it. A client that begins long requests on many
-//! streams of many connections, and ends none, would fill a node without being allowed anything. So each request has to
-//! find room among those of its client before more than its first packets are read; the rest waits in the windows of
-//! QUIC, which are bounded. A request that does not go on gives its room back with its connection.
+//! A frame uses memory as its bytes arrive, before it is authorized. A client that begins long requests on many streams
+//! of many connections, and finishes none, could exhaust a node's memory without any permission. Each request therefore
+//! needs a permit from its client's budget before more than its first packets are read. The rest waits in QUIC's
+//! bounded windows. A stalled request releases its permit when its connection closes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use super::authorize::Verb;
 use crate::config::Roles;
 
-/// Bytes of requests that all connections of one client may have with a node: those that are not yet whole, and those
-/// that are not yet answered. Room for three of the longest.
+/// The bytes of incomplete and unanswered requests that all connections of one client may have on a node. Three of the
+/// longest requests fit.
 const CLIENT_BYTES_MAX: usize = 64 << 20;
-/// Streams of one client that may have answers ready at a time, each as much as one flush takes. Those of
-/// clients that read are ready for a moment.
+/// The streams of one client that may hold responses concurrently, each up to one flush. The streams of a client that
+/// reads hold them only briefly.
 const ANSWERING_MAX: usize = 32;
-/// Room is given out in so many bytes.
-const ROOM_UNIT_BYTES: usize = 1 << 10;
-/// One client's connections that were closed for what it did are told so often at most.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+/// The granularity of permits.
+const PERMIT_UNIT_BYTES: usize = 1 << 10;
+/// The least time between two log lines about closing one client's connections.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is known of each client that was ever here: one for each certificate's name.
+/// Every client that has connected, by the name in its certificate.
 pub(crate) struct Clients {
     /// Locked before `by_name`.
     roles: RwLock<Roles>,
@@ -65,11 +65,11 @@ impl Clients {
         self.by_name.lock().values().for_each(|client| *client.role.write() = roles.of(&client.name));
     }
 
-    /// The bytes of all requests that are not yet answered, in whole units of room.
+    /// The bytes of all unanswered requests, rounded up to whole permits.
     pub(crate) fn request_bytes(&self) -> usize {
         let (listed, unlisted) = (self.by_name.lock(), self.unlisted.lock());
         let clients = listed.values().chain(unlisted.values());
-        clients.map(|client| CLIENT_BYTES_MAX - client.room.available_permits() * ROOM_UNIT_BYTES).sum()
+        clients.map(|client| CLIENT_BYTES_MAX - client.budget.available_permits() * PERMIT_UNIT_BYTES).sum()
     }
 }
 
@@ -77,60 +77,60 @@ impl Clients {
 pub(crate) struct Client {
     pub(crate) name: String,
     role: RwLock<Option<Verb>>,
-    room: Arc<Semaphore>,
+    budget: Arc<Semaphore>,
     answering: Semaphore,
-    told: Mutex<Option<Instant>>,
+    logged_at: Mutex<Option<Instant>>,
 }
 
 impl Client {
     pub(crate) fn new(name: &str, role: Option<Verb>) -> Self {
-        let room = Arc::new(Semaphore::new(CLIENT_BYTES_MAX / ROOM_UNIT_BYTES));
+        let budget = Arc::new(Semaphore::new(CLIENT_BYTES_MAX / PERMIT_UNIT_BYTES));
         Self {
             name: name.to_owned(),
             role: RwLock::new(role),
-            room,
+            budget,
             answering: Semaphore::new(ANSWERING_MAX),
-            told: Mutex::default(),
+            logged_at: Mutex::default(),
         }
     }
 
-    /// The most that it may do.
+    /// Its role.
     pub(crate) fn role(&self) -> Option<Verb> {
         *self.role.read()
     }
 
-    /// Waits for room for a request of this many bytes, which must be at most a frame.
-    pub(crate) async fn reserve(&self, len: usize) -> Room {
-        Some(self.room.clone().acquire_many_owned(units(len)).await.expect("it is never closed"))
+    /// Waits for the permit for a request of this many bytes, which must be at most a frame.
+    pub(crate) async fn reserve(&self, len: usize) -> RequestPermit {
+        Some(self.budget.clone().acquire_many_owned(units(len)).await.expect("it is never closed"))
     }
 
-    /// Room for a request that is in memory already, if there is any.
-    pub(crate) fn try_reserve(&self, len: usize) -> Room {
-        self.room.clone().try_acquire_many_owned(units(len)).ok()
+    /// The permit for a request that is already in memory, if the budget allows it.
+    pub(crate) fn try_reserve(&self, len: usize) -> RequestPermit {
+        self.budget.clone().try_acquire_many_owned(units(len)).ok()
     }
 
-    /// To be held while answers are read from the disk and handed over.
+    /// The permit to hold while responses are read from disk and sent.
     pub(crate) async fn answering(&self) -> SemaphorePermit<'_> {
         self.answering.acquire().await.expect("it is never closed")
     }
 
-    /// Whether the log may have another line about it: a client is not to fill the disk with them.
-    pub(crate) fn may_be_told(&self) -> bool {
-        let mut told = self.told.lock();
-        let is_due = told.is_none_or(|told| told.elapsed() >= TELL_EVERY);
+    /// Whether another line about this client may be logged. The limit keeps a client from filling the disk.
+    pub(crate) fn may_log(&self) -> bool {
+        let mut logged_at = self.logged_at.lock();
+        let is_due = logged_at.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL);
         if is_due {
-            *told = Some(Instant::now());
+            *logged_at = Some(Instant::now());
         }
         is_due
     }
 }
 
-/// The room of a request, given back when this is dropped. `None` for one that came whole with the first packets of
-/// another while there was none left.
-pub(crate) type Room = Option<OwnedSemaphorePermit>;
+/// A request's share of its client's budget, which is released on drop. `None` for a request that arrived complete with
+/// the first packets of another while the budget was exhausted.
+pub(crate) type RequestPermit = Option<OwnedSemaphorePermit>;
 
-/// Also a request of no length takes room: it takes up more than its bytes.
+/// An empty request also needs a permit, because a request uses more memory than its bytes.
 fn units(len: usize) -> u32 {
     // A frame is much shorter than 4 GiB.
-    (1 + len / ROOM_UNIT_BYTES) as u32
+    (1 + len / PERMIT_UNIT_BYTES) as u32
 }

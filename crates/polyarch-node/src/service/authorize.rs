@@ -6,7 +6,7 @@ use polyarch_protocol::client::{Refusal, Request};
 use crate::config::Roles;
 
 impl Roles {
-    /// The most a client of this name may do.
+    /// The role of the client with this name.
     pub fn of(&self, client_name: &str) -> Option<Verb> {
         let listed = |names: &[String]| names.iter().any(|name| name == client_name || name == "*");
         match () {
@@ -17,10 +17,10 @@ impl Roles {
         }
     }
 
-    /// Whether a client may do `request`.
+    /// Checks that a client may send `request`.
     ///
     /// # Errors
-    /// [`Refusal::Forbidden`] when it may not.
+    /// [`Refusal::Forbidden`] if it may not.
     pub fn authorize(&self, client_name: &str, request: &Request) -> Result<(), Refusal> {
         check_role(client_name, self.of(client_name), Verb::of(request))
     }
@@ -50,6 +50,6 @@ mod tests {
         assert_eq!(allowed("anyone"), [false, false, true]);
         let retry = Request::RetryOrigin { origin: None };
         assert_eq!([&retry, &Request::Condition].map(|request| roles.authorize("app", request).is_ok()), [false, true]);
-        assert!(Roles::default().authorize("app", &Request::Status).is_err(), "who is not listed may nothing");
+        assert!(Roles::default().authorize("app", &Request::Status).is_err(), "an unlisted client has no permissions");
     }
 }

@@ -128,9 +128,9 @@ impl LocalConnection {
             let (len, max) = (frame.len() as u64, wire::FRAME_BYTES_MAX as u64);
             return Received::Rejected(0, Refusal::WriteTooLong { len, max });
         }
-        let room = self.client.reserve(frame.len()).await;
+        let permit = self.client.reserve(frame.len()).await;
         match ClientRequest::decode(frame) {
-            Ok(request) => Received::Request(request, room),
+            Ok(request) => Received::Request(request, permit),
             Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
         }
     }

@@ -1,8 +1,8 @@
 //! Applies merge rules to fields that were written concurrently.
 //!
-//! The rules that ship run where they are asked. A rule of the program's own runs on a thread beside, for it may panic or
-//! never end. A panic leaves that field's siblings, on every node alike. One that does not end is withdrawn: this member
-//! says that it has it no longer, so no member applies it.
+//! Built-in rules run on the calling thread. A custom rule runs on a worker thread, because it may panic or never
+//! terminate. After a panic the field keeps its siblings, on every node alike. A rule that does not terminate is
+//! withdrawn: this member announces that it no longer has the rule, so no member applies it.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -24,26 +24,26 @@ use crate::channels::{ToDriver, ToDriverSender};
 
 /// How long a rule may take for one field.
 const MERGE_MAX: Duration = Duration::from_millis(250);
-/// How long it may be looked for a case in which it breaks the law.
+/// The time limit of a convergence check.
 const CHECK_MAX: Duration = Duration::from_secs(20);
 
-/// What a node makes of fields.
+/// A node's merge rules, and their worker thread.
 pub(crate) struct Merging {
     rules: MergeRules,
     driver: ToDriverSender,
-    /// Rules that panicked or did not end: each is told once.
+    /// Rules that panicked or timed out. Each is reported once.
     failed: Mutex<BTreeSet<String>>,
-    /// Who runs the program's own rules; gone with one that did not end.
+    /// The thread that runs custom rules. It is abandoned when a rule times out.
     worker: Mutex<Option<SyncSender<Job>>>,
     merged: AtomicU64,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// What became of a field's siblings.
+/// The result of merging a field's siblings.
 pub(crate) struct FieldMerged {
     pub(crate) merged: Merged,
-    /// Why the rule that is for the field was not applied, if it was not.
+    /// The reason why the field's rule was not applied, if it was not.
     pub(crate) obstacle: Option<String>,
 }
 
@@ -58,12 +58,12 @@ impl Merging {
         self.rules.names().map(str::to_owned).collect()
     }
 
-    /// How many fields a rule has made one value of, since the process began.
+    /// The number of fields that rules have merged since the process started.
     pub(crate) fn merged(&self) -> u64 {
         self.merged.load(Ordering::Relaxed)
     }
 
-    /// What a field of a keyspace shows.
+    /// The value that a read of a field returns.
     pub(crate) fn field(
         &self,
         catalog: &Catalog,
@@ -72,7 +72,7 @@ impl Merging {
         siblings: &[Sibling],
     ) -> FieldMerged {
         let unmerged = Merged::of(path, siblings, None);
-        // Most fields have one value, and no rule is looked for.
+        // Most fields have one value, and need no rule.
         let is_contested = matches!(unmerged, Merged::Kept(_));
         let Some(rule) = is_contested.then(|| catalog.field_rule(keyspace, path)).flatten() else {
             return FieldMerged { merged: unmerged, obstacle: None };
@@ -106,14 +106,14 @@ impl Merging {
         }
         let path = path.as_str().to_owned();
         let merge = move || catch_unwind(AssertUnwindSafe(|| rule.merge(&path, &candidates)));
-        let (reason, is_endless) = match waiting(|| self.beside(merge)) {
+        let (reason, is_endless) = match wait_in_place(|| self.run_on_worker(merge)) {
             Some(Ok(value)) => return Ok(value),
             Some(Err(_)) => ("it panicked".to_owned(), false),
             None => (format!("it did not finish within {MERGE_MAX:?}"), true),
         };
         if self.failed.lock().insert(name.to_owned()) {
             let event = Event::RuleFailed { rule: name.to_owned(), reason: reason.clone() };
-            // A driver that has ended tells nothing any more.
+            // The driver may have ended.
             let _ = self.driver.send(ToDriver::Tell(event));
         }
         if is_endless {
@@ -129,48 +129,48 @@ impl Merging {
         })
     }
 
-    /// Looks for a case in which a rule breaks the law. Takes up to a second, and longer for a slow one.
+    /// Searches for a case in which a rule does not converge. Takes up to a second, or longer for a slow rule.
     ///
     /// # Errors
-    /// When there is no such rule, or it does not end.
+    /// If the rule does not exist, or times out.
     pub(crate) fn check(&self, name: &str, path: &str, samples: Vec<Value>) -> Result<Option<Breach>, String> {
         let (rule, path) = (self.rule(name)?, path.to_owned());
         let (sender, receiver) = mpsc::sync_channel(1);
         let check = move || law::check(&*rule, &path, &samples).err().map(|breach| *breach);
-        // On a thread of its own: reads are not to wait for it. Whoever asked may have gone.
+        // A separate thread keeps reads from waiting. The caller may have timed out.
         let run = move || _ = sender.send(check());
         let _ = std::thread::Builder::new().name("merge-law".to_owned()).spawn(run);
         receiver.recv_timeout(CHECK_MAX).map_err(|_| format!("merge rule `{name}` did not finish within {CHECK_MAX:?}"))
     }
 
-    /// Runs a merge on the thread beside; `None` when it takes too long.
-    fn beside<T: Send + 'static>(&self, merge: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    /// Runs a merge on the worker thread. Returns `None` after a timeout.
+    fn run_on_worker<T: Send + 'static>(&self, merge: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
-        // Whoever asked may have gone.
+        // The caller may have timed out.
         let job: Job = Box::new(move || _ = sender.send(merge()));
         let mut worker = self.worker.lock();
-        worker.get_or_insert_with(begin_worker).send(job).ok()?;
+        worker.get_or_insert_with(start_worker).send(job).ok()?;
         let merged = receiver.recv_timeout(MERGE_MAX).ok();
         if merged.is_none() {
-            // Its thread is given up: nothing ends one from outside.
+            // A thread cannot be stopped from outside, so it is abandoned.
             *worker = None;
         }
         merged
     }
 }
 
-/// Waits without holding up the other tasks of this thread, where its runtime can move them.
-fn waiting<T>(wait: impl FnOnce() -> T) -> T {
+/// Waits without blocking the other tasks of this thread, if the runtime can move them.
+fn wait_in_place<T>(wait: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|handle| handle.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
         _ => wait(),
     }
 }
 
-fn begin_worker() -> SyncSender<Job> {
+fn start_worker() -> SyncSender<Job> {
     let (sender, jobs) = mpsc::sync_channel::<Job>(1);
     let run = move || jobs.iter().for_each(|job| job());
-    // Without a thread its sender has nobody to send to, and the rule counts as one that does not end.
+    // If no thread starts, sending a job fails, which counts as a timeout.
     let _ = std::thread::Builder::new().name("merge-rules".to_owned()).spawn(run);
     sender
 }

@@ -44,7 +44,7 @@ pub(crate) struct Service {
     pub(crate) cluster_id: ClusterId,
     pub(crate) server_id: u32,
     pub(crate) requests_max: usize,
-    /// How long a client may take no answer, or leave a request unfinished.
+    /// How long a client may leave responses unread, or a request incomplete.
     pub(crate) stall_max: Duration,
     pub(crate) clients: Arc<Clients>,
     pub(crate) passwords: Arc<access::passwords::Passwords>,

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::Service;
 use super::access::principal::Principal;
-use super::admission::{Client, Room};
+use super::admission::{Client, RequestPermit};
 use super::pipeline::{End, Pipeline, Received, Transport};
 use crate::peers::snapshots::give_up;
 
@@ -39,7 +39,7 @@ impl Service {
         }
     }
 
-    /// Serves one stream. The first frame tells one of requests from one for a backup.
+    /// Serves one stream. Its first frame shows whether it carries requests or a backup.
     async fn serve_stream(
         self: Arc<Self>,
         client: Arc<Client>,
@@ -71,8 +71,8 @@ fn close(connection: &Connection, client: &Client, end: End) {
         End::Stopping => return connection.close(CloseCode::NONE, "the node is stopping"),
         End::Client(reason) => reason,
     };
-    // One that is open was not lost.
-    if connection.close_reason().is_none() && client.may_be_told() {
+    // If the connection is still open, the client caused the error.
+    if connection.close_reason().is_none() && client.may_log() {
         let (client, address) = (&client.name, connection.remote_address());
         warn!(%client, %address, %reason, "closing a client connection");
     }
@@ -81,8 +81,8 @@ fn close(connection: &Connection, client: &Client, end: End) {
 
 /// A client's stream as the transport of a pipeline.
 struct QuicStream {
-    /// The frame that was read to tell requests from a backup.
-    first: Option<(Bytes, Room)>,
+    /// The frame that was read to distinguish requests from a backup.
+    first: Option<(Bytes, RequestPermit)>,
     requests: RequestReader,
     writer: FrameWriter,
 }
@@ -132,9 +132,9 @@ impl Transport for QuicStream {
 }
 
 /// Decodes a request. A malformed one gets an error response if its id is readable, and otherwise ends the connection.
-fn decode((frame, room): (Bytes, Room)) -> Result<Received, String> {
+fn decode((frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
     match ClientRequest::decode(&frame) {
-        Ok(request) => Ok(Received::Request(request, room)),
+        Ok(request) => Ok(Received::Request(request, permit)),
         Err(error) => {
             let id = ClientRequest::peek_id(&frame).ok_or_else(|| error.to_string())?;
             Ok(Received::Rejected(id, Refusal::Malformed(error.to_string())))
@@ -146,32 +146,33 @@ fn decode((frame, room): (Bytes, Room)) -> Result<Received, String> {
 struct RequestReader {
     frames: FrameReader,
     client: Arc<Client>,
-    /// For the request that is coming in.
-    room: Room,
+    /// The permit of the request that is arriving.
+    permit: RequestPermit,
     stall_max: Duration,
 }
 
 impl RequestReader {
     fn new(frames: FrameReader, client: Arc<Client>, stall_max: Duration) -> Self {
-        Self { frames, client, room: None, stall_max }
+        Self { frames, client, permit: None, stall_max }
     }
 
     /// The next request, or `None` at the end of the stream. Cancel safe.
     ///
     /// # Errors
-    /// What the client is told: why its connection is closed.
-    async fn next(&mut self) -> Result<Option<(Bytes, Room)>, String> {
+    /// The reason for closing the connection, which is sent to the client.
+    async fn next(&mut self) -> Result<Option<(Bytes, RequestPermit)>, String> {
         let announced = self.frames.announced(wire::FRAME_BYTES_MAX).await;
         let Some(len) = announced.map_err(|error| error.to_string())? else { return Ok(None) };
-        if self.room.is_none() {
-            // What is there already takes no more memory by being answered, whatever else its client sends.
+        if self.permit.is_none() {
+            // A request that is already in memory needs no more of it, so it does not wait for the client's other
+            // requests.
             if let Some(request) = self.try_next().map_err(|error| error.to_string())? {
                 return Ok(Some(request));
             }
-            self.room = self.client.reserve(len).await;
+            self.permit = self.client.reserve(len).await;
         }
         match self.frames.next_unless_stalled(wire::FRAME_BYTES_MAX, self.stall_max).await {
-            Ok(frame) => Ok(frame.map(|frame| (frame, self.room.take()))),
+            Ok(frame) => Ok(frame.map(|frame| (frame, self.permit.take()))),
             Err(StreamError::Stalled { stall_max }) => {
                 Err(format!("a request of {len} bytes stalled for {stall_max:?}"))
             }
@@ -179,10 +180,10 @@ impl RequestReader {
         }
     }
 
-    /// A request that came with the last one.
-    fn try_next(&mut self) -> Result<Option<(Bytes, Room)>, StreamError> {
+    /// A request that has already arrived.
+    fn try_next(&mut self) -> Result<Option<(Bytes, RequestPermit)>, StreamError> {
         let Some(frame) = self.frames.try_next(wire::FRAME_BYTES_MAX)? else { return Ok(None) };
-        let room = self.client.try_reserve(frame.len());
-        Ok(Some((frame, room)))
+        let permit = self.client.try_reserve(frame.len());
+        Ok(Some((frame, permit)))
     }
 }

@@ -24,7 +24,7 @@ use crate::service::render::{self, Renderer, VIEW_BYTES};
 use crate::service::{Service, blocking};
 use crate::view::Published;
 
-/// Records of one page of a scan at most.
+/// The maximum number of records in one page of a scan.
 const PAGE_RECORDS_MAX: usize = 1_000;
 /// Bytes of records that are read for one page.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
@@ -33,7 +33,7 @@ pub(super) const PAGE_BYTES: usize = 1 << 20;
 const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
 /// Bytes of siblings that fit a frame, with room for their context.
 pub(crate) const RECORD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - (512 << 10);
-/// Elements of a set that one answer holds at most.
+/// The maximum number of a set's elements in one response.
 const ELEMENTS_MAX: usize = 250_000;
 /// The most that is read of a set. A stored element also has a keyspace id and siblings, so it is larger than in a response.
 const SET_BUDGET: ScanBudget = ScanBudget::new(ELEMENTS_MAX + 1, 3 * RECORD_BYTES_MAX);
@@ -113,7 +113,7 @@ impl Service {
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let expiry_dots = record.expiry_dots();
         let record = self.view.visible(record);
-        // After the record, so that the token includes it, and the rules are those that the token speaks of.
+        // Read after the record, so that the token includes the record and matches the rules.
         let Published { token, catalog, .. } = self.view.published();
         check_fits(bytes_of(&record))?;
         if record.fields().iter().any(Field::is_in_conflict) {
@@ -123,7 +123,7 @@ impl Service {
         Ok(Response::Record { record: self.renderer(&found).record(&record_key, &record, &expiry_dots), token })
     }
 
-    /// All elements of a set, as far as they fit an answer.
+    /// All elements of a set, if they fit in a response.
     fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
         let elements = self.view.records.scan(&range, SET_BUDGET);
@@ -152,7 +152,7 @@ impl Service {
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let record = self.view.visible(record);
         let Published { token, catalog, .. } = self.view.published();
-        // Each value may be there twice: as a sibling, and as what is shown.
+        // Each value can occur twice: as a sibling, and in the result.
         check_fits(2 * bytes_of(&record))?;
         let found = Found { catalog, ..*found };
         let fields = self.renderer(&found).explained(&record);
@@ -198,7 +198,7 @@ impl Service {
             false => ScanRange::prefix(found.keyspace, &scan.prefix),
         };
         let range = match &scan.after {
-            // Behind a set's key means behind its elements; a page ends at one of them.
+            // The position after a set's key is after all its elements, but a page can end at one of them.
             Some(after) if is_set && split_element(after).is_none() => {
                 range.after(RecordKey::new(found.keyspace, &[&sets_prefix(after)[..], &[0, 2]].concat()))
             }
@@ -221,7 +221,7 @@ impl Service {
             }
             check_fits(len).map_err(|_| too_long(&record_key, len))?;
             last = Some(record_key.key_bytes());
-            // Of a set each element is an entry under the set's key.
+            // Each element of a set is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
                 Some((set, element)) => (set.into(), render::set([(element, &*record)])),
                 None => (record_key.key_bytes(), renderer.record(&record_key, &record, &expiry_dots)),
@@ -263,12 +263,12 @@ pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {
     }
 }
 
-/// An element of a set, of the record that it is.
+/// The element of a set that a record stores.
 fn element_of((key, record): &(RecordKey, Arc<Record>)) -> Option<(&[u8], &Record)> {
     split_element(key.key()).map(|(_, element)| (element, &**record))
 }
 
-/// Bytes of a record's values, and of what an answer says of its fields: their names in the document and twice in the
+/// The size of a record in a response: its values, and for each field its name in the document and twice in the
 /// context, with a hash and dots.
 fn bytes_of(record: &Record) -> usize {
     let field = |field: &polyarch_crdt::Field| {
@@ -286,7 +286,7 @@ pub(super) fn check_fits(len: usize) -> Result<(), Refusal> {
     }
 }
 
-/// Of one that stands in the way of a scan: its key, to do something about it.
+/// The error for a record that blocks a scan. It names the key, so that the client can resolve the siblings.
 fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
     let (key, len, max) = (record_key.key_bytes(), len as u64, RECORD_BYTES_MAX as u64);
     Refusal::RecordOfScanTooLong { key, len, max }

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::service::merge::Merging;
 
-/// What is looked at to show a record.
+/// The inputs for rendering a record.
 pub(crate) struct Renderer<'a> {
     pub(crate) catalog: &'a Catalog,
     pub(crate) merging: &'a Merging,
@@ -23,8 +23,8 @@ pub(crate) struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    /// What the keyspace shows of a record, with a context that names all of its siblings. An element of a set is shown
-    /// by the set. `expiry_dots` are the write sets of the key's deadlines.
+    /// Renders a record with a context that lists all its siblings. An element of a set is rendered with its set.
+    /// `expiry_dots` are the write sets of the key's deadlines.
     pub(crate) fn record(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
         let siblings = record.siblings(&FieldPath::opaque());
         let shown: Vec<Sibling> = match self.kind {
@@ -63,14 +63,14 @@ impl Renderer<'_> {
     fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
         let Some(shown) = self.shown(record) else { return RecordView::default() };
         let (hlc, dot) = shown.last;
-        // One that is too deep was made by no node; its dots are enough to replace it.
+        // No node writes a document that is too deep. Its dots suffice to replace it.
         let context = self.context(record, expiry_dots);
         let context = context.clone().with_document(&shown.value).unwrap_or(context);
         let siblings = vec![SiblingView { dot, hlc, value: document::text(&shown.value) }];
         RecordView { siblings, context: self.sealed(record_key, &context) }
     }
 
-    /// Why a record shows what it shows.
+    /// Explains the value that a read of a record returns.
     pub(crate) fn explained(&self, record: &Record) -> Vec<ExplainedField> {
         if self.kind == KeyspaceKind::Counter {
             return explained_counter(record);
@@ -93,7 +93,7 @@ impl Renderer<'_> {
         fields.map(explained).collect()
     }
 
-    /// `shown`: what the document shows there.
+    /// `shown`: the document's value at this field.
     fn field_outcome(&self, shown: Option<&Value>, field: &polyarch_crdt::Field) -> (Option<String>, FieldOutcome) {
         let merged = self.merging.field(self.catalog, self.keyspace, field.path(), field.siblings());
         let text = |value: &Value| document::text(value);
@@ -111,7 +111,7 @@ impl Renderer<'_> {
     }
 }
 
-/// A counter: what each process added.
+/// Explains a counter by the amount that each process added.
 fn explained_counter(record: &Record) -> Vec<ExplainedField> {
     let part = |(sibling, part): (Sibling, i128)| view(Sibling { value: part.to_string().into(), ..sibling });
     let field = |value: i128| ExplainedField {
@@ -123,7 +123,7 @@ fn explained_counter(record: &Record) -> Vec<ExplainedField> {
     counter::value(record).map(field).into_iter().collect()
 }
 
-/// A set: its elements.
+/// Explains a set by its elements.
 pub(crate) fn explained_set(set: RecordView) -> Vec<ExplainedField> {
     let field = |siblings: Vec<SiblingView>| ExplainedField {
         path: FieldPath::opaque(),
@@ -134,7 +134,7 @@ pub(crate) fn explained_set(set: RecordView) -> Vec<ExplainedField> {
     Some(set.siblings).filter(|siblings| !siblings.is_empty()).map(field).into_iter().collect()
 }
 
-/// Of a value that is no document.
+/// The outcome of a value that is not a document.
 fn opaque_outcome(field: &polyarch_crdt::Field, is_lww: bool) -> FieldOutcome {
     let siblings = field.siblings();
     let latest = lww(siblings).map_or_else(Bytes::new, |latest| latest.value.clone());
@@ -153,7 +153,7 @@ pub(super) fn view(sibling: Sibling) -> SiblingView {
     SiblingView { dot: sibling.dot, hlc: sibling.hlc, value: sibling.value }
 }
 
-/// A set, of the records of its elements.
+/// Renders a set from the records of its elements.
 pub(crate) fn set<'a>(elements: impl IntoIterator<Item = (&'a [u8], &'a Record)>) -> RecordView {
     let element = |(element, record): (&[u8], &Record)| {
         let last = record.siblings(&FieldPath::opaque()).iter().max_by_key(|s| (s.hlc, s.dot))?;
@@ -162,5 +162,5 @@ pub(crate) fn set<'a>(elements: impl IntoIterator<Item = (&'a [u8], &'a Record)>
     RecordView { siblings: elements.into_iter().filter_map(element).collect(), context: None }
 }
 
-/// The stamp and the bytes that a view takes beside its values, about.
+/// The approximate size of a sibling's view without its value.
 pub(crate) const VIEW_BYTES: usize = size_of::<Hlc>() + 24;

@@ -9,18 +9,18 @@ use serde_json::Value;
 
 use crate::service::Service;
 
-/// Records of a keyspace that values are taken from.
+/// The number of records from which values are sampled.
 const RECORDS_SAMPLED: usize = 200;
-/// Bytes of those records that are read at a time.
+/// The size of one page of those records.
 const PAGE_BYTES: usize = 1 << 20;
-/// Values that are taken from them.
+/// The number of sampled values.
 const VALUES_SAMPLED: usize = 24;
-/// Longer values make the search slow and its answer hard to read.
+/// Longer values make the search slow and its result hard to read.
 const VALUE_BYTES_MAX: usize = 1_024;
 
 impl Service {
-    /// Checks each rule with values of the fields that it is for. Of those that an operator takes all the same, the
-    /// ones for which a case was found keep that mark.
+    /// Checks each rule with values of the fields that it applies to. A rule that an operator accepts despite the check
+    /// keeps its flag only if the check fails.
     pub(crate) fn check_field_rules(&self, keyspace: &str, mut rules: FieldRules) -> Result<FieldRules, Refusal> {
         for rule in &mut rules.rules {
             let pattern = rule.pattern.parse().map_err(|error: PatternError| Refusal::FieldRules(error.to_string()))?;
@@ -33,7 +33,7 @@ impl Service {
         Ok(rules)
     }
 
-    /// Looks for a case in which a rule breaks the law.
+    /// Searches for a case in which a rule does not converge.
     pub(crate) fn check_merge_rule(&self, rule: &str, keyspace: Option<&str>) -> Result<(), Refusal> {
         let everywhere = "**".parse().expect("it is a pattern");
         self.check_on(rule, keyspace.map_or(Ok(Samples::default()), |keyspace| self.samples(keyspace, &everywhere))?)
@@ -48,7 +48,7 @@ impl Service {
         }
     }
 
-    /// Different values of a keyspace's documents, of the fields that a pattern names.
+    /// Distinct values of the fields that match a pattern, from a keyspace's documents.
     fn samples(&self, keyspace: &str, pattern: &PathPattern) -> Result<Samples, Refusal> {
         let found = self.resolve(keyspace)?;
         let budget = ScanBudget::new(RECORDS_SAMPLED, PAGE_BYTES);

@@ -1,12 +1,12 @@
 //! One node's replica: every write, local or remote, enters by [`Replica::handle`] and leaves by
 //! [`Replica::poll_output`].
 //!
-//! The replica is a state machine without a clock, a disk, a socket or a random source. It
-//! computes on what is *staged* and lets out only what is *durable*: each output carries the log
-//! position that must be synced before it is performed.
+//! The replica is a state machine without a clock, a disk, a socket or a random source. It computes on the *staged*
+//! state and releases only what is *durable*: each output carries the log position that must be synced before it is
+//! performed.
 //!
-//! **Architecture Invariant:** there is one way into the log, [`Replica`]'s private `commit`, and
-//! it is the same for a client's write and a peer's.
+//! **Architecture Invariant:** [`Replica`]'s private `commit` is the only way into the log, for client and peer writes
+//! alike.
 
 mod alarms;
 mod bases;
@@ -64,7 +64,7 @@ pub use write::coordinator::context_scope;
 pub struct Replica<S> {
     config: ReplicaConfig,
     storage: S,
-    // What is staged adds up to; always at least what `durable` says.
+    // The summary of the staged state. It always includes `durable`.
     frontier: Frontier,
     durable: Durable,
     writes: WritePath,
@@ -83,10 +83,10 @@ pub struct Replica<S> {
 }
 
 impl<S: Storage> Replica<S> {
-    /// A replica over what its storage recovered. `frontier` is what that adds up to, all of it durable.
+    /// Opens a replica on recovered storage. `frontier` summarizes that storage, and all of it is durable.
     ///
     /// # Errors
-    /// When the system keyspace cannot be read.
+    /// If the system keyspace cannot be read.
     pub fn open(mut config: ReplicaConfig, mut storage: S, frontier: Frontier, now: Now) -> Result<Self, StorageError> {
         config.limits = config.limits.within_wire();
         let writes = WritePath::new(&frontier, &config, now);
@@ -125,7 +125,7 @@ impl<S: Storage> Replica<S> {
         Ok(replica)
     }
 
-    /// Takes one event. What is to be done about it comes out of [`Replica::poll_output`].
+    /// Handles one input. [`Replica::poll_output`] returns the resulting outputs.
     pub fn handle(&mut self, input: Input, now: Now) {
         self.ticks.note_pause(now);
         self.writes.note_time(now);
@@ -185,7 +185,7 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, result.map(Response::Retried));
             }
             Input::Digest(tag) => {
-                // Of all that is staged: the answer waits until that is durable.
+                // The digest covers the staged state, so the response waits until that is durable.
                 let applied = self.frontier.heads.applied().clone();
                 let digest = PeerDigest { applied, digest: self.frontier.digest.clone() };
                 self.answer(tag, Ok(Response::Digest(Box::new(digest))));
@@ -267,41 +267,41 @@ impl<S: Storage> Replica<S> {
         &mut self.storage
     }
 
-    /// Both at once, for a checkpoint: what is staged, and what it adds up to.
+    /// The storage and its frontier, for a checkpoint.
     pub fn storage_and_frontier(&mut self) -> (&mut S, &Frontier) {
         (&mut self.storage, &self.frontier)
     }
 
-    /// What is staged adds up to.
+    /// The summary of the staged state.
     pub fn frontier(&self) -> &Frontier {
         &self.frontier
     }
 
-    /// What is durably applied.
+    /// The durable applied-set.
     pub fn durable_applied(&self) -> &AppliedSet {
         &self.durable.applied
     }
 
-    /// What the system keyspace says, as staged. A new value each time it changes.
+    /// The staged catalog. Each change creates a new value.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog
     }
 
-    /// What must hold between events; checked after each one in debug builds.
+    /// Checks what must hold between two inputs. Debug builds call it after each input.
     fn validate(&self) -> Result<(), &'static str> {
         let applied = self.frontier.heads.applied();
-        let is_settled = !self.has_failed() && self.durable.staged.is_empty();
-        if is_settled && *applied != self.durable.applied {
-            return Err("nothing is staged, and yet durable is not what is applied");
+        let is_synced = !self.has_failed() && self.durable.staged.is_empty();
+        if is_synced && *applied != self.durable.applied {
+            return Err("nothing is staged, but the durable applied-set differs");
         }
-        if !is_settled && !applied.includes_all(&self.durable.applied) {
+        if !is_synced && !applied.includes_all(&self.durable.applied) {
             return Err("durable is ahead of staged");
         }
         if self.is_full() && self.peers.is_fed() {
-            return Err("the disk is full, and yet a peer feeds this node");
+            return Err("the disk is full, but a peer feeds this node");
         }
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {
-            return Err("the open epoch is not one's own");
+            return Err("the open epoch belongs to another server");
         }
         self.coordination.validate()
     }

@@ -19,8 +19,8 @@ pub(super) const CERTIFICATE_REVOKED: u64 = TLS_ALERT + 44;
 
 const NO_APPLICATION_PROTOCOL: u64 = TLS_ALERT + 120;
 
-/// RFC 8446, section 6.2: bad, unsupported, revoked, expired, unknown, of an unknown authority, access denied, badly
-/// signed (what an authority of the same name with another key looks like), required.
+/// RFC 8446, section 6.2: bad, unsupported, revoked, expired, unknown, unknown CA, access denied, bad signature (the
+/// result of a CA with the same name and another key), required.
 const CERTIFICATE_ALERTS: [u64; 9] = [
     TLS_ALERT + 42,
     TLS_ALERT + 43,
@@ -65,61 +65,61 @@ pub enum BindError {
     NoRuntime,
 }
 
-/// Why a connection was not opened. Nothing is left open.
+/// The reason that a connection was not opened. Nothing is left open.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// Nobody answered, or not to the end. Is the peer up, is UDP let through? Try again later.
+    /// The handshake did not finish in time. Check that the peer is running and that UDP is allowed, and retry.
     #[error("{address} did not respond within {after:?}")]
     TimedOut {
         /// The address that was dialled.
         address: SocketAddr,
-        /// How long was waited.
+        /// The timeout.
         after: Duration,
     },
-    /// The peer was found and is not who it should be; it was refused here.
+    /// This endpoint rejected the peer's identity.
     #[error("rejected the peer at {address}: {refusal}")]
     Peer {
         /// The address that was dialled.
         address: SocketAddr,
-        /// Why.
+        /// The reason.
         refusal: PeerRefusal,
     },
-    /// The peer knows who we are and refused us.
+    /// The peer authenticated this endpoint and rejected it.
     #[error("{address} rejected this connection, {code}: {reason:?}")]
     Refused {
         /// The address that was dialled.
         address: SocketAddr,
         /// [`CloseCode::NOT_A_NODE`], [`CloseCode::TOO_MANY_CONNECTIONS`] or [`CloseCode::NOT_ACCEPTABLE`].
         code: CloseCode,
-        /// The peer's words. For people only.
+        /// The peer's explanation, for display only.
         reason: String,
     },
-    /// The peer does not accept our certificate. Its log says more.
+    /// The peer does not accept this endpoint's certificate. The peer's log has details.
     #[error("{address} does not accept our certificate, TLS alert {alert}: {reason:?}")]
     CertificateRefused {
         /// The address that was dialled.
         address: SocketAddr,
         /// The TLS alert of RFC 8446, section 6.2.
         alert: u8,
-        /// The peer's words. For people only.
+        /// The peer's explanation, for display only.
         reason: String,
     },
-    /// The peer does not serve this, or not in this version. Compare the versions of the two programs.
+    /// The peer does not support this service or its version. Compare the versions of the two binaries.
     #[error("{address} does not support {alpn}")]
     Alpn {
         /// The address that was dialled.
         address: SocketAddr,
-        /// What was asked for.
+        /// The requested service.
         alpn: Alpn,
     },
-    /// The peer has too many handshakes under way, or is stopping. Try again later.
+    /// The peer has too many pending handshakes, or is stopping. Retry later.
     #[error("{address} is busy or stopping")]
     Busy {
         /// The address that was dialled.
         address: SocketAddr,
     },
-    /// The peer completed the handshake and then did not say that we are welcome in the way it should.
+    /// The peer completed the handshake, but did not confirm the admission correctly.
     #[error("the peer sent an invalid connection confirmation")]
     NoAdmission,
     /// The connection was lost in the handshake.
@@ -127,7 +127,7 @@ pub enum ConnectError {
     Lost {
         /// The address that was dialled.
         address: SocketAddr,
-        /// How.
+        /// The reason.
         reason: CloseReason,
     },
     /// The address cannot be dialled from this socket: port 0, or IPv6 from an IPv4 socket.
@@ -135,13 +135,13 @@ pub enum ConnectError {
     Address {
         /// The address that was dialled.
         address: SocketAddr,
-        /// What is wrong with it.
+        /// The problem with the address.
         detail: String,
     },
-    /// A client asked for a peer link. The other side would refuse it.
+    /// A client tried to open a peer link, which the other side would reject.
     #[error("{identity} is not a node; only a node opens a peer link")]
     NotANode {
-        /// Whose certificate it is.
+        /// The certificate's identity.
         identity: Identity,
     },
     /// This endpoint has as many connections as its settings allow.

@@ -10,8 +10,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::shares::{Place, Share, Shares, place_of};
-use super::{ADMITTED, introduction};
+use super::shares::{ConnectionPermit, Share, Shares, network_of};
+use super::{ADMITTED, peer_details};
 use crate::config::TransportConfig;
 use crate::connection::{CloseCode, Connection, canonical};
 use crate::identity::Identity;
@@ -22,7 +22,7 @@ use crate::tls::{self, Alpn, PeerRefusal};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What incoming connections have to pass, and the counts of it.
+/// The limits and counters of incoming connections.
 pub(super) struct Gate {
     pub(super) credentials: ReloadableCredentials,
     config: TransportConfig,
@@ -31,7 +31,7 @@ pub(super) struct Gate {
     pub(super) connections: Arc<Semaphore>,
     connections_of: Shares<Identity>,
     pub(super) counters: Counters,
-    log: LogGate,
+    log: LogLimiter,
     flaps: Flaps,
 }
 
@@ -56,12 +56,12 @@ impl Gate {
             connections: Arc::new(Semaphore::new(config.connections_max)),
             connections_of: Shares::new(config.connections_per_identity_max),
             counters: Counters::default(),
-            log: LogGate::default(),
+            log: LogLimiter::default(),
             flaps: Flaps::default(),
         }
     }
 
-    /// Decides about a caller of whom nothing but the address is known. Gives it a place, or answers it.
+    /// Decides by a caller's address alone whether its handshake starts. Otherwise sends a Retry or a rejection.
     fn triage(self: &Arc<Self>, incoming: quinn::Incoming) -> Option<(quinn::Incoming, Pending)> {
         let pending = self.pending.load(Ordering::Relaxed);
         if pending >= self.config.pending_handshakes_before_retry && !incoming.remote_address_validated() {
@@ -70,7 +70,7 @@ impl Gate {
             let _ = incoming.retry();
             return None;
         }
-        let share = self.pending_of.take(place_of(incoming.remote_address()));
+        let share = self.pending_of.take(network_of(incoming.remote_address()));
         let reason = match share {
             _ if pending >= self.config.pending_handshakes_max => "too many pending handshakes",
             None => "too many pending handshakes from its address",
@@ -82,7 +82,7 @@ impl Gate {
         None
     }
 
-    /// Runs one handshake to its end, whatever that is.
+    /// Runs one handshake, and counts its outcome.
     async fn handshake(&self, incoming: quinn::Incoming, server: quinn::ServerConfig) -> Option<Connection> {
         let address = incoming.remote_address();
         match timeout(self.config.handshake_timeout(), self.admit(incoming, server)).await {
@@ -104,23 +104,23 @@ impl Gate {
     }
 
     async fn admit(&self, incoming: quinn::Incoming, server: quinn::ServerConfig) -> Result<Connection, Refusal> {
-        let quinn = self.shake_hands(incoming, server).await?;
+        let quinn = self.verify_caller(incoming, server).await?;
         let refuse = |code: CloseCode, refusal: Refusal| {
             quinn.close(code.into(), refusal.to_string().as_bytes());
             refusal
         };
-        let (identity, key, agreed) = introduction(&quinn, &self.credentials.current())
+        let (identity, key, agreed) = peer_details(&quinn, &self.credentials.current())
             .map_err(|refusal| refuse(CloseCode::NOT_ACCEPTABLE, refusal.into()))?;
         if agreed.0 == Alpn::Peer && !identity.is_node() {
             let refusal = PeerRefusal::NotANode { found: identity };
             return Err(refuse(CloseCode::NOT_A_NODE, refusal.into()));
         }
         let share = match agreed.0 {
-            // A member that was restarted, and a twin, come while their older connections are still there.
+            // A restarted member, or a duplicate server id, connects while its older connections still exist.
             Alpn::Peer => None,
             Alpn::Client => Some(self.connections_of.take(identity.clone()).ok_or_else(|| {
                 let max = self.config.connections_per_identity_max;
-                refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyOfOne { identity: identity.clone(), max })
+                refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyOfIdentity { identity: identity.clone(), max })
             })?),
         };
         if agreed.0 == Alpn::Client && self.connections.available_permits() <= self.config.kept_for_peers() {
@@ -136,7 +136,10 @@ impl Gate {
         let mut stream = quinn.open_uni().await?;
         stream.write_all(ADMITTED).await.map_err(|_| Refusal::Gone)?;
         stream.finish().map_err(|_| Refusal::Gone)?;
-        Ok(self.watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: share }), key))
+        Ok(self.watched(
+            Connection::new(quinn, identity, agreed, ConnectionPermit { _permit: permit, _share: share }),
+            key,
+        ))
     }
 
     /// Starts the watchdog of a new connection, which closes it when the peer is silent or the peer's key is revoked.
@@ -153,8 +156,9 @@ impl Gate {
         connection
     }
 
-    /// Verifies the caller's certificate. With settings of its own for each caller, which learn why it was refused.
-    async fn shake_hands(
+    /// Verifies the caller's certificate. Each caller gets its own TLS settings, which record the reason for a
+    /// rejection.
+    async fn verify_caller(
         &self,
         incoming: quinn::Incoming,
         mut server: quinn::ServerConfig,
@@ -176,7 +180,7 @@ fn close_revoked(connection: &Connection) {
     connection.close(CloseCode::NOT_ACCEPTABLE, &PeerRefusal::Revoked.to_string());
 }
 
-/// Why an incoming connection was not admitted. For the log.
+/// The reason that an incoming connection was not admitted, for the log.
 #[derive(Debug, thiserror::Error)]
 enum Refusal {
     #[error("{0}")]
@@ -186,12 +190,12 @@ enum Refusal {
     #[error("too many connections")]
     TooManyConnections,
     #[error("{identity} has reached the limit of {max} connections per identity")]
-    TooManyOfOne { identity: Identity, max: usize },
+    TooManyOfIdentity { identity: Identity, max: usize },
     #[error("the peer disconnected before it was admitted")]
     Gone,
 }
 
-/// Counts a pending handshake for as long as it lives, however it ends.
+/// Counts a pending handshake until it is dropped.
 struct Pending {
     gate: Arc<Gate>,
     _share: Share<IpAddr>,
@@ -210,13 +214,13 @@ impl Drop for Pending {
     }
 }
 
-/// Lets one refusal a second into the log as a warning. Otherwise strangers write the log, and fill the disk.
+/// Logs at most one rejection per second as a warning, so that unauthenticated clients cannot fill the disk.
 #[derive(Default)]
-struct LogGate {
+struct LogLimiter {
     state: Mutex<(Option<Instant>, u64)>,
 }
 
-impl LogGate {
+impl LogLimiter {
     fn refused(&self, address: SocketAddr, cause: &dyn fmt::Display) {
         let address = canonical(address);
         match self.pass(Instant::now()) {
@@ -226,20 +230,20 @@ impl LogGate {
         }
     }
 
-    /// How many were held back since the last that passed, or `None` if this one is held back too.
+    /// The number of warnings suppressed since the last one, or `None` if this one is suppressed too.
     fn pass(&self, now: Instant) -> Option<u64> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let (last, held_back) = &mut *state;
+        let (last, suppressed) = &mut *state;
         if last.is_some_and(|last| now.saturating_duration_since(last) < LOG_INTERVAL) {
-            *held_back += 1;
+            *suppressed += 1;
             return None;
         }
         *last = Some(now);
-        Some(std::mem::take(held_back))
+        Some(std::mem::take(suppressed))
     }
 }
 
-/// Takes callers as they come, and runs their handshakes side by side.
+/// Accepts callers, and runs their handshakes concurrently.
 pub(super) async fn run_acceptor(
     quinn: quinn::Endpoint,
     gate: Arc<Gate>,
@@ -255,7 +259,8 @@ pub(super) async fn run_acceptor(
                 let (server, accepted) = (server.clone(), accepted.clone());
                 handshakes.spawn(async move {
                     if let Some(connection) = pending.gate.handshake(incoming, server).await {
-                        // Still pending while nobody takes it. An error says that the endpoint is gone.
+                        // The connection counts as pending until it is queued. An error means that the endpoint is
+                        // gone.
                         let _ = accepted.send(connection).await;
                     }
                 });
@@ -270,8 +275,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_refusal_a_second_is_a_warning_and_the_rest_is_counted() {
-        let (gate, start) = (LogGate::default(), Instant::now());
+    fn one_rejection_per_second_is_a_warning_and_the_rest_are_counted() {
+        let (gate, start) = (LogLimiter::default(), Instant::now());
         assert_eq!(gate.pass(start), Some(0));
         for _ in 0..5 {
             assert_eq!(gate.pass(start + LOG_INTERVAL / 2), None);

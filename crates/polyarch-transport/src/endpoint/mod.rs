@@ -2,20 +2,20 @@
 //!
 //! # Admission
 //!
-//! In TLS 1.3 a client is done before the server has looked at its certificate. So a dialler whose handshake is complete
-//! does not know yet whether it is welcome, and would learn it at some later moment as a lost connection. Therefore the
-//! accepting side, once it has verified everything, opens the first unidirectional stream, writes the one byte `1` and
-//! ends it; otherwise it closes the connection with a [`CloseCode`] of refusal. [`Endpoint::connect`] waits for either.
-//! It costs one more half round trip, once a connection, and every refusal has its reason on both sides.
+//! In TLS 1.3 a client finishes its handshake before the server has checked the client's certificate. The dialling side
+//! would therefore learn of a rejection only later, as a lost connection. Instead, the accepting side verifies
+//! everything, opens the first unidirectional stream, writes the byte `1` and ends the stream. Otherwise it closes the
+//! connection with a [`CloseCode`] of rejection. [`Endpoint::connect`] waits for either. This costs half a round trip
+//! for each connection, and both sides know the reason for every rejection.
 //!
-//! # Strangers
+//! # Unauthenticated clients
 //!
-//! Anyone can send packets to the socket, so whatever happens before admission is bounded in number
+//! Anyone can send packets to the socket, so the work before admission is limited in number
 //! ([`pending_handshakes_max`](TransportConfig::pending_handshakes_max)) and time
-//! ([`handshake_timeout_ms`](TransportConfig::handshake_timeout_ms)). Handshakes run side by side, each in its own task;
-//! [`Endpoint::accept`] sees only the finished ones. When many are pending, callers must prove their address first
-//! (QUIC's Retry), which keeps no state here. So an address is one's own, and each has only a part of the places
-//! ([`pending_handshakes_per_address_max`](TransportConfig::pending_handshakes_per_address_max)).
+//! ([`handshake_timeout_ms`](TransportConfig::handshake_timeout_ms)). Each handshake runs in its own task, and
+//! [`Endpoint::accept`] sees only finished ones. When many are pending, callers must first prove their address with
+//! QUIC's Retry, which keeps no state here. Addresses then cannot be spoofed, and each gets only a share of the pending
+//! handshakes ([`pending_handshakes_per_address_max`](TransportConfig::pending_handshakes_per_address_max)).
 
 mod error;
 mod gate;
@@ -48,25 +48,25 @@ use crate::tls::{self, Alpn, Expect, PeerRefusal};
 pub use error::{BindError, ConnectError};
 use error::{CERTIFICATE_REVOKED, TLS_ALERT, connect_error};
 use gate::{Gate, run_acceptor};
-pub(crate) use shares::Place;
+pub(crate) use shares::ConnectionPermit;
 use socket::{SocketBuffers, open_socket};
 
 /// What the accepting side writes on its first stream.
 const ADMITTED: &[u8] = &[1];
 
-/// Identities are in certificates, so the name in the handshake means nothing. It is not even sent.
+/// Identities are in certificates, so this name is unused and is not sent.
 const SERVER_NAME: &str = "polyarch";
 
 /// Admitted connections that wait for [`Endpoint::accept`]. Beyond it they count as pending handshakes.
 const ACCEPT_QUEUE: usize = 16;
 
-/// Bytes that are kept of a caller who was not yet answered at all. A first flight is two packets.
+/// The bytes that are buffered for a caller before the first response. A first flight has two packets.
 const UNANSWERED_BYTES_MAX: u64 = 16 * 1024;
 
 /// One UDP socket for outgoing and, on a node, incoming connections. Cheap to clone.
 ///
-/// When the last clone is dropped no more connections are accepted; those that are open live on. To end them all, and
-/// let the peers know, [`close`](Self::close) it.
+/// When the last clone is dropped, no more connections are accepted, but open ones continue. [`close`](Self::close)
+/// ends them all and notifies the peers.
 #[derive(Clone)]
 pub struct Endpoint {
     shared: Arc<Shared>,
@@ -94,7 +94,7 @@ impl Drop for Shared {
 }
 
 impl Endpoint {
-    /// Opens a node's endpoint: it accepts connections on `listen`, peers' and clients', and dials from there.
+    /// Opens a node's endpoint, which accepts peers and clients on `listen` and dials from that address.
     ///
     /// An IPv6 wildcard address serves IPv4 too. An IPv4 address cannot dial IPv6 ones, and a loopback address reaches
     /// nothing but this machine. Port 0 lets the system choose.
@@ -204,7 +204,7 @@ impl Endpoint {
         })
     }
 
-    /// Who one is oneself on this endpoint.
+    /// The identity of this endpoint.
     pub fn identity(&self) -> &Identity {
         self.shared.credentials.identity()
     }
@@ -223,7 +223,7 @@ impl Endpoint {
     ///
     /// # Errors
     ///
-    /// What the system says; not on a socket that works.
+    /// The error of the operating system, which a working socket does not return.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.shared.quinn.local_addr()
     }
@@ -231,20 +231,19 @@ impl Endpoint {
     /// The next incoming connection, authenticated and admitted, or `None` once the endpoint is closed or if it only
     /// dials. Cancel safe.
     ///
-    /// Nobody who connects, or pretends to, can hold it up. Connections that are not taken from here are held back at
-    /// the limit of pending handshakes.
+    /// No caller can block this. Connections that are not accepted count against the limit of pending handshakes.
     pub async fn accept(&self) -> Option<Connection> {
         self.shared.accepted.lock().await.recv().await
     }
 
-    /// Opens a connection: both sides are authenticated, and the other has admitted us.
+    /// Opens a connection. On success, both sides are authenticated and the peer has admitted this endpoint.
     ///
-    /// Gives up after [`handshake_timeout_ms`](TransportConfig::handshake_timeout_ms). Dropping the future gives up at
-    /// once.
+    /// Times out after [`handshake_timeout_ms`](TransportConfig::handshake_timeout_ms). Dropping the future cancels the
+    /// attempt immediately.
     ///
     /// # Errors
     ///
-    /// [`ConnectError`] says who refused whom, and why.
+    /// [`ConnectError`] states which side rejected the other, and why.
     pub async fn connect(&self, address: SocketAddr, expect: Expect, alpn: Alpn) -> Result<Connection, ConnectError> {
         if alpn == Alpn::Peer && !self.identity().is_node() {
             return Err(ConnectError::NotANode { identity: self.identity().clone() });
@@ -296,7 +295,7 @@ impl Endpoint {
                 self.credentials().note_rejected(current.key_fingerprint());
             }
         })?;
-        let (identity, key, agreed) = introduction(&quinn, &self.shared.credentials)
+        let (identity, key, agreed) = peer_details(&quinn, &self.shared.credentials)
             .map_err(|refusal| ConnectError::Peer { address, refusal })?;
         if agreed.0 != alpn {
             return Err(ConnectError::Alpn { address, alpn });
@@ -304,20 +303,20 @@ impl Endpoint {
         Ok(self
             .shared
             .gate
-            .watched(Connection::new(quinn, identity, agreed, Place { _permit: permit, _share: None }), key))
+            .watched(Connection::new(quinn, identity, agreed, ConnectionPermit { _permit: permit, _share: None }), key))
     }
 
-    /// Closes all connections, tells the peers why, and waits until they know, at most
-    /// [`close_timeout_ms`](TransportConfig::close_timeout_ms). [`accept`](Self::accept) gives what was admitted
-    /// before, closed, and then `None`.
+    /// Closes all connections with a reason, and waits until the peers have it, at most
+    /// [`close_timeout_ms`](TransportConfig::close_timeout_ms). [`accept`](Self::accept) then returns the already
+    /// admitted connections, closed, and finally `None`.
     pub async fn close(&self, code: CloseCode, reason: &str) {
         self.shared.quinn.close(code.into(), reason.as_bytes());
         let limit = Duration::from_millis(self.shared.config.close_timeout_ms);
-        // Peers that did not answer find out by their idle time-out.
+        // Peers that do not respond notice the close by their idle timeout.
         let _ = timeout(limit, self.shared.quinn.wait_idle()).await;
     }
 
-    /// Figures since the endpoint was opened.
+    /// Statistics since the endpoint was opened.
     pub fn stats(&self) -> EndpointStats {
         let gate = &self.shared.gate;
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -346,7 +345,7 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// Figures of an endpoint. Counts are since it was opened.
+/// The statistics of an endpoint. Counts are since it was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EndpointStats {
     /// Authenticated connections now, in both directions.
@@ -355,11 +354,11 @@ pub struct EndpointStats {
     pub handshakes_pending: usize,
     /// Incoming connections that were admitted.
     pub accepted: u64,
-    /// Incoming connections that failed, or were refused for their certificate, service or number.
+    /// Incoming connections that failed, or were rejected for their certificate, their service or a connection limit.
     pub refused: u64,
-    /// Incoming connections that were not done in time.
+    /// Incoming connections whose handshake timed out.
     pub timed_out: u64,
-    /// Incoming connections that were told to come back later: too many were pending.
+    /// Incoming connections that were rejected because too many handshakes were pending.
     pub turned_away: u64,
     /// Incoming connections that had to prove their address first.
     pub retried: u64,
@@ -367,14 +366,14 @@ pub struct EndpointStats {
     pub connected: u64,
     /// Outgoing connections that failed.
     pub connects_failed: u64,
-    /// The socket's receive buffer as the system reports it (Linux: twice of what was granted). Bytes.
+    /// The socket's receive buffer in bytes, as the system reports it. Linux reports twice the granted size.
     pub socket_receive_buffer_bytes: usize,
-    /// The socket's send buffer as the system reports it. Bytes.
+    /// The socket's send buffer in bytes, as the system reports it.
     pub socket_send_buffer_bytes: usize,
 }
 
 /// The peer's identity and key, and the agreed service and version, once the handshake has verified its certificate.
-fn introduction(
+fn peer_details(
     quinn: &quinn::Connection,
     credentials: &Credentials,
 ) -> Result<(Identity, KeyFingerprint, (Alpn, u8)), PeerRefusal> {
@@ -389,7 +388,7 @@ fn introduction(
     Ok((identity, KeyFingerprint::of_certificate(certificate)?, agreed))
 }
 
-/// Waits until the accepting side says that we are welcome. `Err(None)`: it says something else.
+/// Waits until the accepting side confirms the admission. Returns `Err(None)` if it sends anything else.
 async fn await_admission(quinn: &quinn::Connection) -> Result<(), Option<quinn::ConnectionError>> {
     let mut stream = quinn.accept_uni().await.map_err(Some)?;
     match stream.read_to_end(ADMITTED.len()).await {

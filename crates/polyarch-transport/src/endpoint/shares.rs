@@ -9,15 +9,15 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::identity::Identity;
 
-/// From where a caller comes, as far as one caller has one such place: an IPv6 host has a whole network to choose from.
-pub(super) fn place_of(address: SocketAddr) -> IpAddr {
+/// The network by which a caller is counted. An IPv6 host can choose among all addresses of its /64 prefix.
+pub(super) fn network_of(address: SocketAddr) -> IpAddr {
     match address.ip().to_canonical() {
         IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
         ip => ip,
     }
 }
 
-/// Counts what each of many has of something of which each may have only so much.
+/// A count for each key, with one limit for all keys.
 pub(super) struct Shares<K> {
     max: usize,
     taken: Arc<Mutex<HashMap<K, usize>>>,
@@ -28,7 +28,7 @@ impl<K: Clone + Eq + Hash> Shares<K> {
         Self { max, taken: Arc::default() }
     }
 
-    /// One more, unless this one has its share.
+    /// Takes one share, unless the key has reached the limit.
     pub(super) fn take(&self, key: K) -> Option<Share<K>> {
         let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
         let count = taken.entry(key.clone()).or_default();
@@ -40,7 +40,7 @@ impl<K: Clone + Eq + Hash> Shares<K> {
     }
 }
 
-/// Given back when it is dropped.
+/// One unit of a key's limit, which is released on drop.
 pub(super) struct Share<K: Eq + Hash> {
     key: K,
     taken: Arc<Mutex<HashMap<K, usize>>>,
@@ -58,10 +58,10 @@ impl<K: Eq + Hash> Drop for Share<K> {
     }
 }
 
-/// What a connection counts against until its last handle is gone.
-pub(crate) struct Place {
+/// The limits that a connection counts against until its last handle is dropped.
+pub(crate) struct ConnectionPermit {
     pub(super) _permit: OwnedSemaphorePermit,
-    /// Only of those that were accepted.
+    /// Only for accepted connections.
     pub(super) _share: Option<Share<Identity>>,
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_its_share_and_gives_it_back() {
+    fn each_key_has_its_own_limit_and_releases_it() {
         let shares = Shares::new(2);
         let of_one = [shares.take(1), shares.take(1)];
         assert!(of_one.iter().all(Option::is_some) && shares.take(1).is_none() && shares.take(2).is_some());
@@ -79,11 +79,11 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_has_one_place_whatever_address_of_its_network_it_uses() {
-        let place = |text: &str| place_of(text.parse().unwrap());
-        assert_eq!(place("[2001:db8::1]:1"), place("[2001:db8::ffff:1]:2"));
-        assert_ne!(place("[2001:db8::1]:1"), place("[2001:db8:0:1::1]:1"));
-        assert_eq!(place("[::ffff:10.0.0.1]:1"), place("10.0.0.1:2"));
-        assert_ne!(place("10.0.0.1:1"), place("10.0.0.2:1"));
+    fn all_addresses_of_one_network_count_as_one_caller() {
+        let network = |text: &str| network_of(text.parse().unwrap());
+        assert_eq!(network("[2001:db8::1]:1"), network("[2001:db8::ffff:1]:2"));
+        assert_ne!(network("[2001:db8::1]:1"), network("[2001:db8:0:1::1]:1"));
+        assert_eq!(network("[::ffff:10.0.0.1]:1"), network("10.0.0.1:2"));
+        assert_ne!(network("10.0.0.1:1"), network("10.0.0.2:1"));
     }
 }

@@ -10,10 +10,10 @@ use crate::config::TransportConfig;
 pub(super) fn open_socket(address: SocketAddr, config: &TransportConfig) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     if address.is_ipv6() {
-        // Best effort: then it serves IPv6 alone.
+        // If this fails, the socket serves only IPv6.
         let _ = socket.set_only_v6(false);
     }
-    // Best effort: the system caps it, and what it gave is in the statistics.
+    // The system may cap the sizes. The statistics report the result.
     let _ = socket.set_recv_buffer_size(config.socket_buffer_bytes);
     let _ = socket.set_send_buffer_size(config.socket_buffer_bytes);
     socket.set_nonblocking(true)?;

@@ -1,7 +1,7 @@
 //! Reads of the conflict ledger.
 //!
-//! Open conflicts are read off the records themselves: the ledger only says which. What was settled is in the ledger. A
-//! value that an entry names without having it may be in another entry of its key, or in the log.
+//! The ledger only indexes open conflicts, whose values are read from the records. Resolved conflicts are stored in the
+//! ledger. A value that an entry names but does not contain may be in another entry of its key, or in the log.
 
 mod places;
 
@@ -31,23 +31,24 @@ use crate::service::Service;
 use crate::service::access::permissions::Permissions;
 use crate::service::reads::RECORD_BYTES_MAX;
 
-/// Entries that are read at once at most, and about how many bytes of them.
+/// The maximum number of entries in one page, and its approximate size.
 const PAGE_RECORDS: usize = 1_024;
 const PAGE_BYTES: usize = 1 << 20;
 /// Entries of the first page. Many lookups need only the newest few.
 const FIRST_PAGE_RECORDS: usize = 16;
-/// Conflicts of one answer at most, and the bytes of their values after which it ends.
+/// The maximum number of conflicts in one response, and the size of their values at which it ends.
 const CONFLICTS_MAX: usize = 10_000;
-const ANSWER_BYTES: usize = 4 << 20;
-/// Entries that one answer goes through at most, and about how many bytes of them and of records: none of them may be one
-/// that is asked for.
+const RESPONSE_BYTES: usize = 4 << 20;
+/// The maximum number of entries, and approximate bytes of entries and records, that one request examines. It is
+/// possible that none of them matches.
 const EXAMINED_MAX: usize = 10_000;
 const EXAMINED_BYTES_MAX: usize = 64 << 20;
-/// Of those so many bytes are kept until its end, for the values that others name.
-const PASSED_BYTES_MAX: usize = 2 * ANSWER_BYTES;
-/// Values of one answer that are looked for in yet other entries of their keys: further ones are asked for one by one.
+/// The bytes of examined entries that a request keeps, for values that other entries only name.
+const PASSED_BYTES_MAX: usize = 2 * RESPONSE_BYTES;
+/// The number of values that one request looks up in further entries of their keys. The client requests the rest
+/// singly.
 const LOOKUPS_MAX: usize = 256;
-/// Bytes of the log that are read at once.
+/// The size of one read from the log.
 const LOG_BYTES: usize = 1 << 20;
 
 impl Service {
@@ -59,14 +60,22 @@ impl Service {
             (Some(name), Some(key)) => scopes_of_key(self.resolve(name)?.keyspace, key),
         };
         let catalog = self.view.published().catalog;
-        let (told, passed) = (Told::new(query), Vec::new());
-        let mut telling =
-            Telling { service: self, catalog, permissions, query, told, passed, examined: 0, examined_bytes: 0 };
-        let next = telling.go_through(&scopes)?;
+        let (collected, passed) = (Collected::new(query), Vec::new());
+        let mut reader = ConflictReader {
+            service: self,
+            catalog,
+            permissions,
+            query,
+            collected,
+            passed,
+            examined: 0,
+            examined_bytes: 0,
+        };
+        let next = reader.scan(&scopes)?;
         let token = self.view.published().token;
-        let Telling { told, passed, .. } = telling;
-        let mut page = ConflictPage { has_more: told.has_more, next, token, conflicts: Vec::new() };
-        page.conflicts = told.conflicts.into_values().collect();
+        let ConflictReader { collected, passed, .. } = reader;
+        let mut page = ConflictPage { has_more: collected.has_more, next, token, conflicts: Vec::new() };
+        page.conflicts = collected.conflicts.into_values().collect();
         self.complete(&mut page.conflicts, &passed)?;
         page.conflicts.retain(|conflict| query.may_be_for(conflict));
         make_fit(&mut page.conflicts);
@@ -89,21 +98,21 @@ impl Service {
             None => self.value_in_ledger(place, dot, usize::MAX)?,
             live => live,
         };
-        // The log has more than conflicts, and what was replaced in order is nobody's to read.
+        // The log also has values that were overwritten without a conflict, which clients must not read.
         Ok(found.and_then(|found| found.known.or_else(|| value_in_log(&self.donor.log, place, dot))))
     }
 
-    /// Looks for some of the values that entries name and do not have. Most are in entries close by, which the answer has
-    /// `passed`. Not in the log, where each may take the reading of a segment.
+    /// Looks up some of the values that entries only name. Most are in nearby entries, which the request has `passed`.
+    /// The log is not searched, because each value could cost the read of a segment.
     fn complete(&self, conflicts: &mut [ConflictView], passed: &[Settled]) -> Result<(), Refusal> {
-        let (close_by, mut lookups, mut bytes) = (LazyCell::new(|| known_values(passed)), 0, 0);
+        let (nearby, mut lookups, mut bytes) = (LazyCell::new(|| known_values(passed)), 0, 0);
         for conflict in conflicts.iter_mut().filter(|conflict| conflict.lacks_values()) {
             for place in self.places(&conflict.keyspace, &conflict.key, &conflict.field)? {
                 for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
-                    if bytes >= ANSWER_BYTES {
+                    if bytes >= RESPONSE_BYTES {
                         return Ok(());
                     }
-                    if let Some(found) = close_by.get(&(&place.key, &place.field, value.dot)) {
+                    if let Some(found) = nearby.get(&(&place.key, &place.field, value.dot)) {
                         value.known = Some((found.hlc, found.value.clone()));
                     } else if lookups < LOOKUPS_MAX {
                         value.known =
@@ -118,8 +127,9 @@ impl Service {
         Ok(())
     }
 
-    /// A value as settled conflicts of its key have it, the newest first: what one of them only names another may know,
-    /// and one under its own GTID does. `None` when none of so many names it.
+    /// Finds a value in the resolved conflicts of its key, newest first. One entry may contain a value that another
+    /// only names, and the entry under the value's own GTID always does. Returns `None` if none of `entries_max`
+    /// entries names it.
     fn value_in_ledger(&self, place: &Place, dot: Dot, entries_max: usize) -> Result<Option<ConflictValue>, Refusal> {
         let range = ScanRange::prefix(KeyspaceId::SETTLED, &LedgerScope::Key(place.key.clone()).settled_prefix());
         let mut found = None;
@@ -160,13 +170,13 @@ fn known_values(entries: &[Settled]) -> BTreeMap<(&RecordKey, &FieldPath, Dot), 
     known
 }
 
-/// Whether a query is for conflicts that this part of the ledger has.
+/// Whether this part of the ledger can have conflicts that match the query.
 fn is_read_for(query: &ConflictQuery, part: KeyspaceId) -> bool {
     let is_of_it = |state: &ConflictState| (*state >= ConflictState::Settled) == (part == KeyspaceId::SETTLED);
     query.states.is_empty() || query.states.iter().any(is_of_it)
 }
 
-/// One conflict may have more than a frame has room for. Its longest values are then left out, to be asked for alone.
+/// Omits the longest values of a conflict that does not fit in a frame. The client requests those singly.
 fn make_fit(conflicts: &mut [ConflictView]) {
     let mut bytes: usize = conflicts.iter().map(bytes_of).sum();
     if bytes <= RECORD_BYTES_MAX {
@@ -183,7 +193,7 @@ fn make_fit(conflicts: &mut [ConflictView]) {
     }
 }
 
-/// The bytes of a value, as far as it is known.
+/// The size of a value, or 0 if it is unknown.
 fn len(value: &ConflictValue) -> usize {
     value.known.as_ref().map_or(0, |(_, value)| value.len())
 }
@@ -212,51 +222,51 @@ fn value_in_log(log: &impl LogSource, place: &Place, dot: Dot) -> Option<(Hlc, B
     }
 }
 
-/// What an answer has so far.
-struct Told {
-    /// The newest first, or as the ledger has them.
+/// The conflicts that a request has collected so far.
+struct Collected {
+    /// Newest first, or in ledger order.
     conflicts: BTreeMap<(Reverse<Hlc>, usize), ConflictView>,
     count: usize,
     bytes: usize,
     limit: usize,
     has_more: bool,
-    /// The newest that was let go: nothing older is told, or the list had gaps.
-    let_go: Hlc,
+    /// The timestamp of the newest dropped conflict. Older ones are omitted, or the list would have gaps.
+    newest_dropped: Hlc,
 }
 
-impl Told {
+impl Collected {
     fn new(query: &ConflictQuery) -> Self {
         let limit = (query.limit as usize).clamp(1, CONFLICTS_MAX);
-        Self { conflicts: BTreeMap::new(), count: 0, bytes: 0, limit, has_more: false, let_go: Hlc::default() }
+        Self { conflicts: BTreeMap::new(), count: 0, bytes: 0, limit, has_more: false, newest_dropped: Hlc::default() }
     }
 
-    fn add(&mut self, stamp: Hlc, conflict: ConflictView) {
-        if stamp < self.let_go {
+    fn add(&mut self, timestamp: Hlc, conflict: ConflictView) {
+        if timestamp < self.newest_dropped {
             return;
         }
         self.count += 1;
         self.bytes += bytes_of(&conflict);
-        self.conflicts.insert((Reverse(stamp), self.count), conflict);
+        self.conflicts.insert((Reverse(timestamp), self.count), conflict);
     }
 
     fn is_full(&self) -> bool {
-        self.conflicts.len() >= self.limit || self.bytes >= ANSWER_BYTES
+        self.conflicts.len() >= self.limit || self.bytes >= RESPONSE_BYTES
     }
 
-    /// Lets go of the oldest that are too many.
+    /// Drops the oldest conflicts beyond the limits.
     fn shorten(&mut self) {
-        while self.conflicts.len() > 1 && (self.conflicts.len() > self.limit || self.bytes > ANSWER_BYTES) {
-            let Some(((Reverse(stamp), _), oldest)) = self.conflicts.pop_last() else { return };
-            self.let_go = self.let_go.max(stamp);
+        while self.conflicts.len() > 1 && (self.conflicts.len() > self.limit || self.bytes > RESPONSE_BYTES) {
+            let Some(((Reverse(timestamp), _), oldest)) = self.conflicts.pop_last() else { return };
+            self.newest_dropped = self.newest_dropped.max(timestamp);
             self.bytes -= bytes_of(&oldest);
             self.has_more = true;
         }
     }
 
-    /// Whether what is older than this is not told any more.
-    fn is_beyond(&self, stamp: Hlc) -> bool {
+    /// Whether a conflict with this timestamp is too old for the full list.
+    fn is_beyond(&self, timestamp: Hlc) -> bool {
         let oldest = self.conflicts.last_key_value().map(|((Reverse(oldest), _), _)| *oldest);
-        self.is_full() && oldest.is_some_and(|oldest| stamp < oldest)
+        self.is_full() && oldest.is_some_and(|oldest| timestamp < oldest)
     }
 }
 
@@ -265,21 +275,21 @@ fn bytes_of(conflict: &ConflictView) -> usize {
     128 + conflict.key.len() + conflict.field.as_str().len() + values
 }
 
-struct Telling<'a> {
+struct ConflictReader<'a> {
     service: &'a Service,
     catalog: Arc<Catalog>,
     query: &'a ConflictQuery,
     permissions: &'a Permissions,
-    told: Told,
-    /// The first settled entries that were gone through.
+    collected: Collected,
+    /// The first resolved entries that were examined.
     passed: Vec<Settled>,
     examined: usize,
     examined_bytes: usize,
 }
 
-impl Telling<'_> {
-    /// Goes through the part of the ledger that is asked for, as far as one answer does. Returns where to go on.
-    fn go_through(&mut self, scopes: &[LedgerScope]) -> Result<Option<Bytes>, Refusal> {
+impl ConflictReader<'_> {
+    /// Scans the requested part of the ledger within the limits of one request. Returns the position of the next page.
+    fn scan(&mut self, scopes: &[LedgerScope]) -> Result<Option<Bytes>, Refusal> {
         let after = match &self.query.after {
             Some(after) => {
                 let place = RecordKey::from_bytes(after.clone());
@@ -305,29 +315,29 @@ impl Telling<'_> {
                 }
                 self.examined += 1;
                 self.examined_bytes += entry.encoded_bytes();
-                let goes_on = match part {
+                let continues = match part {
                     KeyspaceId::OPEN => self.take_open(scope, &key, &entry)?,
                     _ => self.take_settled(scope, &key, entry),
                 };
-                if !goes_on {
+                if !continues {
                     break;
                 }
                 last = Some(key);
                 if self.query.order == ConflictOrder::Newest {
-                    self.told.shorten();
+                    self.collected.shorten();
                 }
             }
         }
         Ok(None)
     }
 
-    /// Whether this answer goes no further.
+    /// Whether the request has reached a limit.
     fn is_at_end(&self) -> bool {
-        let is_full = self.query.order == ConflictOrder::Ledger && self.told.is_full();
+        let is_full = self.query.order == ConflictOrder::Ledger && self.collected.is_full();
         is_full || self.examined >= EXAMINED_MAX || self.examined_bytes >= EXAMINED_BYTES_MAX
     }
 
-    /// Takes the conflicts that a record is in; says whether others may follow.
+    /// Collects the open conflicts of a record. Returns whether the scan continues.
     fn take_open(&mut self, scope: &LedgerScope, ledger_key: &RecordKey, entry: &Record) -> Result<bool, Refusal> {
         let Some(key) = RecordKey::from_bytes(ledger_key.key()).filter(|key| scope.includes(key)) else {
             return Ok(false);
@@ -345,21 +355,22 @@ impl Telling<'_> {
             let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
             let state = if state == ConflictState::Open && !claims.is_empty() { ConflictState::Claimed } else { state };
             let conflict = ConflictView { rule, claims: claims.clone(), ..self.view(&key, field.path(), state) };
-            self.tell(ConflictView { values: field.siblings().iter().map(value).collect(), ..conflict });
+            self.collect_conflict(ConflictView { values: field.siblings().iter().map(value).collect(), ..conflict });
         }
         Ok(true)
     }
 
-    /// Whether none of a record's conflicts is told, by the latest value in them: so the record need not be read.
+    /// Whether the latest value of a record's conflicts is too old for the response, so that the record need not be
+    /// read.
     fn is_too_old(&mut self, entry: &Record) -> bool {
         let latest = entry.siblings(&FieldPath::opaque()).first().map(|latest| latest.hlc).unwrap_or_default();
-        // With other states it would have to be known in which these conflicts are.
-        let is_beyond = self.query.states.is_empty() && self.told.is_beyond(latest);
-        self.told.has_more |= is_beyond;
+        // A filter by state would need the states of these conflicts.
+        let is_beyond = self.query.states.is_empty() && self.collected.is_beyond(latest);
+        self.collected.has_more |= is_beyond;
         is_beyond || latest.millis() < self.query.since_ms
     }
 
-    /// Where a conflict stands all values of which are there, and the rule that is for it.
+    /// The state of a conflict whose values are all live, and the rule that applies to it.
     fn state_of(&self, keyspace: KeyspaceId, field: &Field) -> Option<(ConflictState, Option<String>)> {
         let (_, definition) = self.catalog.called(keyspace)?;
         match definition.kind {
@@ -377,16 +388,16 @@ impl Telling<'_> {
 
     fn take_settled(&mut self, scope: &LedgerScope, key: &RecordKey, entry: Arc<Record>) -> bool {
         let Some(settled) = Settled::read(key, Arc::unwrap_or_clone(entry)) else { return true };
-        // Those of one key come the newest first.
-        if matches!(scope, LedgerScope::Key(_)) && self.told.is_beyond(settled.hlc) {
-            self.told.has_more = true;
+        // The entries of one key are ordered newest first.
+        if matches!(scope, LedgerScope::Key(_)) && self.collected.is_beyond(settled.hlc) {
+            self.collected.has_more = true;
             return false;
         }
-        // What is removed of a set concurrently is no conflict, though its entry may not know that. And nobody could ask
-        // for a value in a keyspace whose definition has not come.
-        let of_it = self.catalog.called(settled.key.keyspace());
+        // Concurrent removals from a set are not a conflict, although the entry may not record the kind. No client
+        // could request a value from a keyspace whose definition has not arrived.
+        let keyspace = self.catalog.called(settled.key.keyspace());
         let is_member = settled.key.keyspace().is_redis() && redis::Place::is_member(settled.key.key());
-        if is_member || of_it.is_none_or(|(_, definition)| definition.kind == KeyspaceKind::Set) {
+        if is_member || keyspace.is_none_or(|(_, definition)| definition.kind == KeyspaceKind::Set) {
             return true;
         }
         let reviewer = settled.reviewer();
@@ -394,7 +405,7 @@ impl Telling<'_> {
             let values: Vec<ConflictValue> = values.into_iter().map(value).collect();
             let state = ConflictState::of_settled(&values);
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
-            self.tell(ConflictView { values, settled_by, ..self.view(&settled.key, path, state) });
+            self.collect_conflict(ConflictView { values, settled_by, ..self.view(&settled.key, path, state) });
         }
         if self.examined_bytes <= PASSED_BYTES_MAX {
             self.passed.push(settled);
@@ -418,13 +429,13 @@ impl Telling<'_> {
         }
     }
 
-    /// Adds a conflict, if it is one that is asked for.
-    fn tell(&mut self, conflict: ConflictView) {
-        let stamp = conflict.latest();
+    /// Adds a conflict if it matches the query and the client may read it.
+    fn collect_conflict(&mut self, conflict: ConflictView) {
+        let timestamp = conflict.latest();
         let is_granted = self.permissions.allows(&conflict.keyspace, &conflict.key, Access::Read);
-        if is_granted && self.query.may_be_for(&conflict) && stamp.millis() >= self.query.since_ms {
-            let place = if self.query.order == ConflictOrder::Newest { stamp } else { Hlc::default() };
-            self.told.add(place, conflict);
+        if is_granted && self.query.may_be_for(&conflict) && timestamp.millis() >= self.query.since_ms {
+            let place = if self.query.order == ConflictOrder::Newest { timestamp } else { Hlc::default() };
+            self.collected.add(place, conflict);
         }
     }
 }

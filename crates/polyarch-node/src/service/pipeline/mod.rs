@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
-use super::admission::{Client, Room};
+use super::admission::{Client, RequestPermit};
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
 use order::{Deferred, Due, Order, Sent, Start};
@@ -38,7 +38,7 @@ pub(super) struct Pipeline<T> {
     client: Arc<Client>,
     permissions: CachedPermissions,
     transport: T,
-    /// This pipeline's number towards the driver.
+    /// The connection number by which the driver knows this pipeline.
     number: u64,
     answers: mpsc::UnboundedReceiver<Vec<Answer>>,
     /// Requests that go to the driver together, before this pipeline waits for anything.
@@ -62,7 +62,7 @@ impl<T: Transport> Pipeline<T> {
     pub(super) fn new(service: Arc<Service>, principal: Principal, transport: T) -> Self {
         let number = service.next_stream.fetch_add(1, Ordering::Relaxed);
         let (sender, answers) = mpsc::unbounded_channel();
-        // A driver that has stopped answers nothing, which the pipeline then finds out.
+        // If the driver has stopped, the closed channel reports that.
         let _ = service.driver.send(ToDriver::OpenClient(number, sender));
         let advanced = service.view.advanced();
         Self {
@@ -89,7 +89,7 @@ impl<T: Transport> Pipeline<T> {
         self.service.open_streams.send_modify(|open| *open += 1);
         let result = self.serve().await;
         self.unwatch_keys();
-        // What came before a bad frame is taken, however the bytes were parted on their way.
+        // Requests before an invalid frame take effect, however the bytes were divided into packets.
         self.send_requests();
         self.service.open_streams.send_modify(|open| *open -= 1);
         let _ = self.service.driver.send(ToDriver::CloseClient(self.number));
@@ -110,7 +110,7 @@ impl<T: Transport> Pipeline<T> {
             let token_until = self.held.as_ref().and_then(|held| Some(held.token.as_ref()?.1));
             tokio::select! {
                 biased;
-                // Without anything pending too: so a pipeline that is idle learns that the driver has ended.
+                // Also polled when nothing is pending, so that an idle pipeline notices that the driver has ended.
                 received = self.answers.recv_many(&mut answers, 1_024) => {
                     if received == 0 {
                         return self.stop().await;
@@ -145,8 +145,8 @@ impl<T: Transport> Pipeline<T> {
     }
 
     fn receive(&mut self, received: Received) {
-        let (request, room) = match received {
-            Received::Request(request, room) => (request, room),
+        let (request, permit) = match received {
+            Received::Request(request, permit) => (request, permit),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
         let class = request.request.class();
@@ -158,9 +158,9 @@ impl<T: Transport> Pipeline<T> {
             Err(_) => self.reject(request.id, Refusal::Token),
             Ok(Some(token)) if !self.has_reached(&token) => {
                 let until = Instant::now() + wait_of(&request);
-                self.held = Some(Held { request, class, room, token: Some((token, until)), since: Instant::now() });
+                self.held = Some(Held { request, class, permit, token: Some((token, until)), since: Instant::now() });
             }
-            Ok(_) => self.start(request, class, room),
+            Ok(_) => self.start(request, class, permit),
         }
     }
 
@@ -168,7 +168,7 @@ impl<T: Transport> Pipeline<T> {
         self.order.push_rejected(id, refusal);
     }
 
-    fn start(&mut self, mut request: ClientRequest, class: RequestClass, room: Room) {
+    fn start(&mut self, mut request: ClientRequest, class: RequestClass, permit: RequestPermit) {
         let id = request.id;
         if self.has_backlog() {
             request.wait_ms = 1;
@@ -183,13 +183,13 @@ impl<T: Transport> Pipeline<T> {
             Start::Defer => {
                 let wait = wait_of(&request);
                 let since = Instant::now();
-                self.order.push_deferred(Deferred { id, request: request.request, class, since, wait, room });
+                self.order.push_deferred(Deferred { id, request: request.request, class, since, wait, permit });
             }
-            Start::Hold => self.held = Some(Held { request, class, room, token: None, since: Instant::now() }),
+            Start::Hold => self.held = Some(Held { request, class, permit, token: None, since: Instant::now() }),
             Start::Send => {
                 let tag = self.take_tag();
                 let written_since = (class.execution == Execution::Routed).then(Instant::now);
-                self.order.push_sent(Sent { tag: tag.request, id, written_since, _room: room });
+                self.order.push_sent(Sent { tag: tag.request, id, written_since, _permit: permit });
                 self.unsent.push(submission::input(tag, request, &self.client.name, routes_writes));
             }
         }
@@ -200,10 +200,10 @@ impl<T: Transport> Pipeline<T> {
         RequestTag { connection: self.number, request: self.next_tag }
     }
 
-    /// Hands over what came together, which then shares a sync.
+    /// Sends the requests that arrived together to the driver, so that they share a sync.
     fn send_requests(&mut self) {
         if !self.unsent.is_empty() {
-            // A driver that has ended answers nothing, which the stream then finds out.
+            // If the driver has ended, the closed channel reports that.
             let _ = self.service.driver.send(ToDriver::Requests(std::mem::take(&mut self.unsent)));
         }
     }
@@ -230,7 +230,7 @@ impl<T: Transport> Pipeline<T> {
             while !self.transport.is_full()
                 && let Some(due) = self.order.pop_due()
             {
-                let Deferred { id, request, class, since, wait, room } = match due {
+                let Deferred { id, request, class, since, wait, permit } = match due {
                     Due::Ready(response) => {
                         self.transport.queue(response);
                         continue;
@@ -260,7 +260,7 @@ impl<T: Transport> Pipeline<T> {
                 };
                 let result = result.map(|response| self.permissions.current().filter_listing(response));
                 self.transport.queue(ClientResponse { id, result });
-                drop(room);
+                drop(permit);
             }
             self.transport.flush().await?;
             drop(turn);
@@ -278,7 +278,7 @@ impl<T: Transport> Pipeline<T> {
         Ok(self.transport.finish().await?)
     }
 
-    /// The driver has ended. It answered all that it took; what it did not take was not done.
+    /// Ends the stream after the driver has ended. The driver has responded to every request that it ran.
     async fn stop(&mut self) -> Result<(), End> {
         self.order.reject_sent(&Refusal::Stopping);
         if let Some(held) = self.held.take() {
@@ -290,7 +290,7 @@ impl<T: Transport> Pipeline<T> {
                 self.transport.delivered().await;
             }
         };
-        // A client that does not take them learns nothing more from this node.
+        // A client that does not read them in time gets no further response.
         let _ = timeout(stop_timeout, last_answers).await;
         Err(End::Stopping)
     }

@@ -10,7 +10,7 @@ use polyarch_protocol::client::{ClientResponse, Execution, Refusal, Request, Req
 use tokio::time::Instant;
 
 use super::pending_reads::{PendingReads, ReadScope};
-use crate::service::admission::Room;
+use crate::service::admission::RequestPermit;
 
 /// A request for more ids starts only when all earlier responses are sent, so that large responses do not accumulate.
 const PIPELINED_IDS_MAX: u32 = 128;
@@ -52,7 +52,7 @@ pub(super) struct Sent {
     pub(super) id: u64,
     /// When it started, if it is a write.
     pub(super) written_since: Option<Instant>,
-    pub(super) _room: Room,
+    pub(super) _permit: RequestPermit,
 }
 
 /// A request that waits only for those before it.
@@ -69,7 +69,7 @@ pub(super) struct Deferred {
     pub(super) since: Instant,
     /// How long it may wait for other members.
     pub(super) wait: Duration,
-    pub(super) room: Room,
+    pub(super) permit: RequestPermit,
 }
 
 impl Order {
@@ -188,10 +188,10 @@ mod tests {
         let class = request.class();
         let start = order.start(&request, class, routes_writes);
         match start {
-            Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, _room: None }),
+            Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, _permit: None }),
             Start::Defer => {
                 let since = Instant::now();
-                order.push_deferred(Deferred { id, request, class, since, wait: Duration::ZERO, room: None });
+                order.push_deferred(Deferred { id, request, class, since, wait: Duration::ZERO, permit: None });
             }
             Start::Hold => {}
         }

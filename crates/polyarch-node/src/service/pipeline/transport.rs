@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal};
 
-use crate::service::admission::Room;
+use crate::service::admission::RequestPermit;
 
 /// The source of a pipeline's requests and the destination of its responses. An error is the reason to end it.
 pub(in crate::service) trait Transport {
@@ -27,7 +27,7 @@ pub(in crate::service) trait Transport {
 
 /// A request as it comes from a transport.
 pub(in crate::service) enum Received {
-    Request(ClientRequest, Room),
+    Request(ClientRequest, RequestPermit),
     /// The transport rejected the request with this id.
     Rejected(u64, Refusal),
 }
@@ -36,7 +36,7 @@ pub(in crate::service) enum Received {
 pub(in crate::service) enum End {
     /// The node stops.
     Stopping,
-    /// What the client did, or how the connection was lost.
+    /// The client's error, or the reason why the connection was lost.
     Client(String),
 }
 

@@ -7,7 +7,7 @@ use polyarch_protocol::client::{ClientRequest, Execution, Refusal, Request, Requ
 use tokio::time::{Instant, timeout_at};
 
 use super::{Pipeline, Transport};
-use crate::service::admission::Room;
+use crate::service::admission::RequestPermit;
 
 /// How long a read waits for the forwarded writes of its connection to be replicated to this node.
 const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -19,7 +19,7 @@ const BACKLOG_TIME: Duration = Duration::from_millis(200);
 pub(super) struct Held {
     pub(super) request: ClientRequest,
     pub(super) class: RequestClass,
-    pub(super) room: Room,
+    pub(super) permit: RequestPermit,
     /// The session token that it waits for, and until when. Without one, it waits for earlier requests.
     pub(super) token: Option<(SessionToken, Instant)>,
     pub(super) since: Instant,
@@ -50,7 +50,7 @@ impl<T: Transport> Pipeline<T> {
                     *timeout_ms =
                         timeout_ms.saturating_sub(u32::try_from(held.since.elapsed().as_millis()).unwrap_or(u32::MAX));
                 }
-                self.start(held.request, held.class, held.room);
+                self.start(held.request, held.class, held.permit);
             }
         }
         self.held.is_none()
@@ -110,11 +110,11 @@ impl<T: Transport> Pipeline<T> {
     }
 }
 
-/// The write sets that `wanted` has and `applied` has not, in words; a few of them.
+/// Lists the first few write sets of `wanted` that are not in `applied`, for a message.
 pub(in crate::service) fn missing(wanted: &AppliedSet, applied: &AppliedSet) -> String {
-    let lacking = wanted.since(applied);
-    let shown: Vec<String> = lacking.iter().take(3).map(|dot| dot.to_string()).collect();
-    let more = lacking.len().saturating_sub(shown.len());
+    let missing = wanted.since(applied);
+    let shown: Vec<String> = missing.iter().take(3).map(|dot| dot.to_string()).collect();
+    let more = missing.len().saturating_sub(shown.len());
     match more {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),

@@ -46,13 +46,13 @@ impl KeyspaceKind {
 pub struct KeyspaceDefinition {
     /// The name it was created under.
     pub name: String,
-    /// What it shows.
+    /// Its kind.
     pub kind: KeyspaceKind,
-    /// When it was created; of two under one name the older answers to it.
+    /// When it was created. If two keyspaces have one name, the name resolves to the older.
     pub created: Hlc,
 }
 
-/// Whether `name` may name a keyspace: it cannot be taken for an id, and prints as itself.
+/// Whether `name` is a valid keyspace name. Such a name cannot be mistaken for an id, and needs no escaping.
 pub fn is_keyspace_name(name: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.');
     name.len() <= 128 && name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(allowed)

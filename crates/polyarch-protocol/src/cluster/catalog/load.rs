@@ -117,7 +117,7 @@ impl Catalog {
                 Ok(SystemRecord::MemberRules(held)) if key.key() == member_rules_key(held.server_id) => {
                     catalog.member_rules.insert(held.server_id, held.rules.into_iter().collect());
                 }
-                // Of another version, or under a key that does not name it.
+                // The record is of another version, or its key does not match it.
                 _ => catalog.unreadable.push(key.key_bytes()),
             }
         }
@@ -182,13 +182,11 @@ impl Catalog {
     }
 }
 
-/// What stands of records of one member that were written at the same time, of which `latest` is the
-/// one of the greatest stamp.
+/// Combines concurrent records of one member, of which `latest` has the greatest timestamp.
 ///
-/// The member writes its record as well, when its address has changed or it takes a step by itself,
-/// and may do so before it has heard of a drain or a removal. Others write it only because an
-/// operator wants it. So where the member stands is what others wrote, whatever the stamps say, and
-/// where it is reached is what it wrote itself.
+/// A member writes its own record when its address or status changes, possibly before it has learned of a drain or a
+/// removal. Other members write the record only for an operator. The status therefore comes from the other members,
+/// whatever the timestamps, and the addresses come from the member itself.
 fn resolved(latest: Member, siblings: &[Sibling]) -> Member {
     let server_id = latest.server_id;
     let newest = |own: bool| {

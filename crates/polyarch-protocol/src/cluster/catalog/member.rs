@@ -9,12 +9,12 @@ use crate::codec;
 pub struct Member {
     /// Unique in the cluster, at least 1.
     pub server_id: u32,
-    /// What people call it.
+    /// Its display name.
     pub name: String,
     /// `HOST:PORT` where other members reach it.
     #[serde(deserialize_with = "codec::addresses")]
     pub addresses: Vec<String>,
-    /// Where it stands.
+    /// Its status.
     pub status: MemberStatus,
 }
 
@@ -49,7 +49,8 @@ pub enum MemberChange {
     Drain,
     /// Removes the member from the cluster.
     Remove {
-        /// Also when it was not drained: what only it has is lost to the cluster until it rejoins.
+        /// Removes the member even if it was not drained. Writes that only it has are lost to the cluster until it
+        /// rejoins.
         force: bool,
     },
     /// Readmits a drained or removed member.
@@ -81,7 +82,7 @@ impl MemberStatus {
         match (change, self) {
             (MemberChange::Drain, Self::Active) => Ok(Self::Draining),
             (MemberChange::Drain, Self::Joining) => Err("wait until it is active, or remove it with --force"),
-            // To ask again is to wait again.
+            // A repeated drain waits again.
             (MemberChange::Drain, Self::Draining | Self::Down) => Ok(self),
             (MemberChange::Remove { .. }, Self::Down) => Ok(Self::Removed),
             (MemberChange::Remove { force: true }, Self::Active | Self::Joining | Self::Draining) => Ok(Self::Removed),
@@ -92,7 +93,7 @@ impl MemberStatus {
                 Err("drain it first; if it is permanently lost, remove it with --force")
             }
             (MemberChange::Remove { force: false }, Self::Removed) => Err("it is already removed"),
-            // Written again, against a return that this node has not heard of.
+            // The removal is written again, to override a rejoin that this node has not received.
             (MemberChange::Remove { force: true }, Self::Removed) => Ok(self),
             (MemberChange::Rejoin, Self::Draining) => Ok(Self::Active),
             (MemberChange::Rejoin, Self::Down | Self::Removed) => Ok(Self::Joining),

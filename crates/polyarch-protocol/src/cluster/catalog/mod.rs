@@ -1,9 +1,8 @@
 //! The system keyspace: members, keyspace definitions, cluster keys, the topology and bases,
 //! replicated like any data.
 //!
-//! Each is one record under a key that names it, shown as `lww`; a member's is put together from
-//! what it wrote itself and what others wrote. [`Catalog`] is what a node makes
-//! of them.
+//! Each is one record under a key that names it, and is read as `lww`. A member's record combines what the member wrote
+//! with what others wrote. [`Catalog`] is the parsed form of all records.
 
 mod keyspace;
 mod load;
@@ -33,7 +32,7 @@ pub use record::{
 };
 pub use rules::{FieldRule, FieldRules, MemberRules};
 
-/// What the system keyspace says, ready to be asked.
+/// The parsed contents of the system keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Catalog {
     keyspaces: BTreeMap<KeyspaceId, KeyspaceDefinition>,
@@ -41,8 +40,7 @@ pub struct Catalog {
     members: BTreeMap<u32, Member>,
     cluster_keys: ClusterKeys,
     topology: Topology,
-    /// Topologies that were set at the same time as the one in force and differ from it, each with its
-    /// write set.
+    /// Topologies that were set concurrently with the one in force and differ from it, each with its write set.
     topology_losers: Vec<(Dot, Topology)>,
     bases: Bases,
     schema: Schema,
@@ -52,22 +50,22 @@ pub struct Catalog {
     sequences: BTreeMap<KeyspaceId, Sequence>,
     /// With the write set that set them.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
-    /// Write sets of rules that were set at the same time as those in force, and differ.
+    /// The write sets of rules that were set concurrently with those in force, and differ.
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
-    /// Keys of records that a newer version of polyarch wrote and this one cannot read, or that do
-    /// not lie where they belong.
+    /// The keys of records that a newer version wrote and this one cannot read, or that are stored under the wrong key.
     unreadable: Vec<Bytes>,
 }
 
 impl Catalog {
-    /// The keyspace that answers to a name, or that has it as its id.
+    /// The keyspace with this name or id.
     pub fn keyspace(&self, name: &str) -> Option<(KeyspaceId, &KeyspaceDefinition)> {
         let id = self.names.get(name).copied().or_else(|| name.parse().ok())?;
         self.keyspaces.get(&id).map(|definition| (id, definition))
     }
 
-    /// What requests call a keyspace, its name or its id where an older one has the name, and its definition.
+    /// How requests address a keyspace, and its definition. That is its name, or its id if an older keyspace has the
+    /// name.
     pub fn called(&self, id: KeyspaceId) -> Option<(String, &KeyspaceDefinition)> {
         let definition = self.keyspaces.get(&id)?;
         let is_by_name = self.names.get(&definition.name) == Some(&id);
@@ -124,12 +122,12 @@ impl Catalog {
         self.keyspaces.get(&id).map(|definition| definition.kind)
     }
 
-    /// All keyspaces, each with whether its name answers to it, in order of ids.
+    /// All keyspaces in order of ids, each with whether its name resolves to it.
     pub fn keyspaces(&self) -> impl Iterator<Item = (KeyspaceId, &KeyspaceDefinition, bool)> {
         self.keyspaces.iter().map(|(id, definition)| (*id, definition, self.names.get(&definition.name) == Some(id)))
     }
 
-    /// All members, in order of server ids; those too that were removed.
+    /// All members in order of server ids, including removed ones.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
@@ -144,17 +142,17 @@ impl Catalog {
         self.members.get(&server_id)
     }
 
-    /// Who should have links to whom. Mesh, unless set.
+    /// The topology, which is a mesh unless it was set.
     pub fn topology(&self) -> &Topology {
         &self.topology
     }
 
-    /// Topologies that were set at the same time as [`Catalog::topology`] and lost, each with its write set.
+    /// Topologies that were set concurrently with [`Catalog::topology`] and lost, each with its write set.
     pub fn topology_losers(&self) -> &[(Dot, Topology)] {
         &self.topology_losers
     }
 
-    /// The bases that applied-sets may be expressed by.
+    /// The bases that applied-sets can refer to.
     pub fn bases(&self) -> &Bases {
         &self.bases
     }
@@ -169,36 +167,36 @@ impl Catalog {
         self.field_rules.get(&keyspace).map(|(dot, _)| *dot)
     }
 
-    /// Merge rules that were set at the same time as those in force and lost: each by its write set, with the keyspace.
+    /// The write sets of merge rules that lost against concurrent ones, each with its keyspace.
     pub fn field_rules_losers(&self) -> &[(Dot, KeyspaceId)] {
         &self.field_rules_losers
     }
 
-    /// The rule that is for a field, if any.
+    /// The rule that applies to a field, if any.
     pub fn field_rule(&self, keyspace: KeyspaceId, path: &FieldPath) -> Option<&FieldRule> {
         let matches = |rule: &&FieldRule| rule.pattern.parse().is_ok_and(|pattern: PathPattern| pattern.matches(path));
         self.field_rules(keyspace).iter().find(matches)
     }
 
-    /// The version of a rule that a member's program has beside those that every node knows.
+    /// The version of a custom rule in a member's binary.
     pub fn member_rule(&self, server_id: u32, rule: &str) -> Option<u32> {
         self.member_rules.get(&server_id)?.get(rule).copied()
     }
 
-    /// The rules of its own that a member has said it has.
+    /// The custom rules that a member has announced.
     pub fn member_rules(&self, server_id: u32) -> impl Iterator<Item = (&str, u32)> {
         self.member_rules.get(&server_id).into_iter().flatten().map(|(name, version)| (name.as_str(), *version))
     }
 
-    /// The rules that some keyspace names.
+    /// The rules that any keyspace uses.
     pub fn rules_in_use(&self) -> BTreeSet<&str> {
         self.field_rules.values().flat_map(|(_, held)| &held.rules).map(|rule| rule.rule.as_str()).collect()
     }
 
-    /// Whether all members have one and the same version of a rule. Every node knows those that ship; of the others
-    /// those members are given back that have it not, or in another version than most.
+    /// The members on which a rule is missing, or has another version than on most. Every member has the built-in
+    /// rules.
     ///
-    /// It depends on nothing but the system keyspace, so nodes that have applied the same apply the same rules.
+    /// The result depends only on the system keyspace, so nodes with equal applied-sets apply the same rules.
     pub fn members_without(&self, rule: &str) -> Vec<u32> {
         if RULES.iter().any(|known| known.name == rule) {
             return Vec::new();
@@ -210,12 +208,12 @@ impl Catalog {
         versions.into_iter().filter(|(_, version)| version.is_none() || *version != most).map(|(id, _)| id).collect()
     }
 
-    /// The keys that seal contexts; none before the node has heard from its cluster.
+    /// The keys that seal contexts. There are none before the node has received its cluster's data.
     pub fn cluster_keys(&self) -> &ClusterKeys {
         &self.cluster_keys
     }
 
-    /// Keys of records that a newer version wrote, or that do not lie where they belong.
+    /// The keys of records that a newer version wrote, or that are stored under the wrong key.
     pub fn unreadable(&self) -> &[Bytes] {
         &self.unreadable
     }

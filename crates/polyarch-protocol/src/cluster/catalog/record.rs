@@ -27,13 +27,13 @@ pub enum SystemRecord {
     Keyspace(KeyspaceDefinition),
     /// A key that seals contexts.
     ClusterKey(ClusterKey),
-    /// Who should have links to whom.
+    /// The planned links between members.
     Topology(Topology),
     /// Closed epochs, named by the write set that holds this record. Never changed and never deleted.
     Base(BaseDefinition),
-    /// What a keyspace of documents makes of fields that were written concurrently.
+    /// The merge rules of a document keyspace.
     FieldRules(FieldRules),
-    /// The merge rules that a member's program has beside those that every node knows.
+    /// The custom merge rules of a member's binary.
     MemberRules(MemberRules),
     /// The cluster's feature level.
     Level(u32),
@@ -67,10 +67,10 @@ pub enum SystemRecord {
     Assignment([u8; 16]),
 }
 
-/// A base as it is published: what it adds to another.
+/// A published base, as the difference from its parent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BaseDefinition {
-    /// The base that it adds to, if any.
+    /// The base that it extends, if any.
     pub parent: Option<Dot>,
     /// Closed epochs, each with its head.
     #[serde(deserialize_with = "codec::closed_epochs")]
@@ -86,7 +86,7 @@ impl SystemRecord {
     /// Reads a value of the system keyspace.
     ///
     /// # Errors
-    /// When the bytes are no record known here.
+    /// If the bytes are not a record that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         codec::decode(Kind::System, bytes)
     }

@@ -1,9 +1,9 @@
 //! The hybrid logical clock, and the check that this node's wall clock is fit to timestamp writes.
 //!
-//! A stamp decides only between writes that are truly concurrent, in `lww` keyspaces and for
-//! settings. A clock that is hours ahead would win all of those for hours, so a node that finds its
-//! clock that far ahead of a majority of the members takes no writes. (Rejected: to stop the feeds of
-//! a server whose stamps are ahead. Whatever depends on them stops too, and soon the cluster does.)
+//! A timestamp decides only between concurrent writes, in `lww` keyspaces and for settings. A clock that is hours ahead
+//! would win all of those for hours, so a node whose clock is that far ahead of a majority of the members rejects
+//! writes. (Rejected: quarantining the feeds of a server whose timestamps are ahead. All dependent write sets would
+//! stall too, and soon the cluster would.)
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ use crate::storage::Storage;
 /// This node's clock is far ahead of a majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ClockAhead {
-    /// Of each of these by this much at least, in milliseconds.
+    /// The least offset from these members, in milliseconds.
     ahead_ms: u64,
     /// The members, in order.
     of: Vec<u32>,
@@ -35,15 +35,15 @@ impl WritePath {
         config: &ReplicaConfig,
         now: Now,
     ) -> Option<Event> {
-        let stamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
-        let event = match self.clock.observe(stamp, now.wall_ms, config.timings.hlc_ahead_max_ms) {
-            Observed::TooFarAhead { ahead_ms } if self.stamped_ahead.insert(write_set.dot.origin) => {
+        let timestamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
+        let event = match self.clock.observe(timestamp, now.wall_ms, config.timings.hlc_ahead_max_ms) {
+            Observed::TooFarAhead { ahead_ms } if self.reported_ahead.insert(write_set.dot.origin) => {
                 Some(Event::StampAhead { dot: write_set.dot, hlc: write_set.hlc, ahead_ms })
             }
             Observed::Merged | Observed::TooFarAhead { .. } => None,
         };
         if write_set.dot.origin.server_id == config.server_id {
-            // A server's own stamps only rise, whichever process made them.
+            // A server's timestamps only increase, across all its processes.
             self.clock.rise_above(write_set.hlc);
         }
         event
@@ -54,13 +54,13 @@ impl WritePath {
         self.clock = recovered_clock(frontier, self.clock.last(), config, now);
     }
 
-    /// The alarm of a clock that is far ahead, while it is.
+    /// The alarm for a clock that is far ahead.
     pub(in crate::replica) fn clock_alarm(&self) -> Option<Event> {
         let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
         Some(Event::ClockAhead { ahead_ms, of })
     }
 
-    /// Why this node's clock may stamp no writes, if it may not.
+    /// The error for writes while this node's clock is far ahead.
     pub(super) fn clock_refusal(&self) -> Option<Refusal> {
         let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
         Some(Refusal::ClockAhead { ahead_ms, of })
@@ -68,8 +68,8 @@ impl WritePath {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Compares this node's clock with what linked members said of theirs. A member without a link
-    /// counts as one that is right with it.
+    /// Compares this node's clock with those that linked members have reported. A member without a link counts as in
+    /// agreement.
     pub(in crate::replica) fn compare_clocks(&mut self) {
         let mut members: BTreeSet<u32> = self.catalog.present();
         members.insert(self.config.server_id);
@@ -96,7 +96,7 @@ impl<S: Storage> Replica<S> {
         self.writes.clock_ahead = ahead;
     }
 
-    /// The clock was ahead for a time, and this server has to go on from its stamps.
+    /// The alarm for a clock that was ahead earlier, so that this server must continue from timestamps in the future.
     pub(in crate::replica) fn stamps_alarm(&self, now: Now) -> Option<Event> {
         let hlc = self.frontier.greatest_stamp(self.config.server_id);
         let ahead_ms = hlc.millis().saturating_sub(now.wall_ms);
@@ -104,17 +104,17 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-/// The clock of a process that goes on with what was recovered, or joined, and behind `last`. It goes
-/// on behind the greatest stamp of its own server, however far ahead that lies, so that no stamp is
-/// given out twice; those of others are merged as they would be if they came now.
+/// The clock after a recovery or a snapshot merge, which is also after `last`. It continues after the greatest
+/// timestamp of its own server, however far ahead, so that no timestamp is issued twice. The timestamps of other
+/// servers are merged as if they arrived now.
 pub(super) fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: Now) -> HlcClock {
     let mut clock = match seeded_bug("own-stamps-forgotten") {
         true => HlcClock::starting_after(last),
         false => HlcClock::starting_after(last.max(frontier.greatest_stamp(config.server_id))),
     };
-    for stamp in frontier.stamps().chain([frontier.hlc]) {
-        // One that is too far ahead was told of when it came.
-        let _ = clock.observe(stamp, now.wall_ms, config.timings.hlc_ahead_max_ms);
+    for timestamp in frontier.stamps().chain([frontier.hlc]) {
+        // A timestamp that is too far ahead was reported when it arrived.
+        let _ = clock.observe(timestamp, now.wall_ms, config.timings.hlc_ahead_max_ms);
     }
     clock
 }

@@ -16,7 +16,7 @@ use crate::model::write_set::{Change, Effect, has_a_place_twice};
 use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 
-/// The scope a context is sealed for: it opens for no other record.
+/// The scope for which a context is sealed. The context is valid for no other record.
 pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::RecordKey) -> [&'a [u8]; 2] {
     [cluster_id, record_key.as_bytes()]
 }
@@ -92,7 +92,7 @@ impl<S: Storage> Replica<S> {
         Ok(written.filter(|_| has_effect).unwrap_or_else(|| self.nothing_written()))
     }
 
-    /// What a client's changes become; nothing where they change nothing.
+    /// Converts a client's edits into the changes of a write set. Edits without effect produce none.
     pub(super) fn changes_of(
         &mut self,
         mut request: EditRequest,
@@ -114,8 +114,8 @@ impl<S: Storage> Replica<S> {
         for edit in request.edits {
             let before = changes.len();
             documents.extend(self.resolve(edit, writer, &mut changes)?);
-            // One may become many, and what is too much is not to be read to its end. What others wrote together may be
-            // more than one writes here, and is to be deleted all the same.
+            // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent
+            // writes can have created more values than one write may, and those must remain deletable.
             puts += changes[before..].iter().filter(|change| change.effect.value().is_some()).count();
             self.check_count(puts)?;
             check_wire_count(&changes)?;
@@ -129,7 +129,7 @@ impl<S: Storage> Replica<S> {
         }
         documents.iter().try_for_each(|document| self.check_document(document, &changes))?;
         self.check_length(&changes)?;
-        // A delete of nothing changes nothing anywhere.
+        // A delete that supersedes nothing has no effect on any node.
         changes.retain(|change| change.effect.value().is_some() || !change.supersedes.is_empty());
         Ok(changes)
     }
@@ -144,11 +144,11 @@ impl<S: Storage> Replica<S> {
                 &SystemRecord::Member(self.own_member(MemberStatus::Active)),
             ),
         ];
-        // A failure is reported where the driver waits for the sync.
+        // The driver reports a failure when it waits for the sync.
         let _ = self.write_changes(now, |_, _| changes);
     }
 
-    /// The answer to a write that changes nothing: a session that passes it on sees what is here.
+    /// The response to a write without effect. Its token covers all that this node has applied.
     pub(in crate::replica) fn nothing_written(&self) -> Written {
         let token = SessionToken { seen: self.frontier.heads.applied().beyond_base() };
         Written { dot: None, hlc: None, token: token.to_bytes().into() }

@@ -10,7 +10,7 @@ use crate::replica::{Now, Replica};
 use crate::storage::{Storage, StorageError};
 
 impl<S: Storage> Replica<S> {
-    /// Makes changes into a write set of this process's epoch and commits it.
+    /// Commits changes as a write set of this process's epoch.
     pub(in crate::replica) fn write_changes(
         &mut self,
         now: Now,
@@ -19,12 +19,12 @@ impl<S: Storage> Replica<S> {
         let dot = self.dot_of_next_write(now);
         let hlc = self.writes.clock.tick(now.wall_ms);
         let write_set = WriteSet { dot, hlc, dependencies: self.dependencies(dot), changes: changes(dot, hlc) };
-        debug_assert_eq!(write_set.check(), Ok(()), "what is written here is read everywhere");
+        debug_assert_eq!(write_set.check(), Ok(()), "every node must be able to read a local write set");
         let bytes = write_set.encode();
         match self.commit(&write_set, &bytes, now) {
             Ok(_) => self.counters.written += 1,
             Err(StorageError::Full(reason)) => {
-                self.writes.take_back(write_set.dependencies);
+                self.writes.restore_dependencies(write_set.dependencies);
                 self.fill(reason.clone(), bytes.len(), now);
                 return Err(Refusal::DiskFull { reason });
             }
@@ -51,33 +51,33 @@ impl<S: Storage> Replica<S> {
                 self.frontier.newest_epoch(self.config.server_id).map(|o| Dot::new(o, self.frontier.heads.head(o).seq));
             return Dependencies::Whole { predecessor, applied: self.frontier.heads.applied().beyond_base() };
         }
-        let unsaid = self.writes.epoch.as_mut().map(|epoch| std::mem::take(&mut epoch.unsaid));
-        Dependencies::Changed(unsaid.filter(|_| !seeded_bug("dependencies-left-out")).unwrap_or_default())
+        let new_dependencies = self.writes.epoch.as_mut().map(|epoch| std::mem::take(&mut epoch.new_dependencies));
+        Dependencies::Changed(new_dependencies.filter(|_| !seeded_bug("dependencies-left-out")).unwrap_or_default())
     }
 
     fn open_epoch(&mut self, now: Now) -> Origin {
         let server_id = self.config.server_id;
         if let (true, Some(used)) = (seeded_bug("epoch-reused"), self.frontier.newest_epoch(server_id)) {
-            self.writes.epoch = Some(Epoch { origin: used, unsaid: AppliedSet::new() });
+            self.writes.epoch = Some(Epoch { origin: used, new_dependencies: AppliedSet::new() });
             return used;
         }
         let origin = self.unused_origin(server_id, now);
         let predecessor = self.frontier.newest_epoch(server_id).map(|o| Dot::new(o, self.frontier.heads.head(o).seq));
-        self.writes.epoch = Some(Epoch { origin, unsaid: AppliedSet::new() });
+        self.writes.epoch = Some(Epoch { origin, new_dependencies: AppliedSet::new() });
         self.event(Event::EpochOpened { origin, predecessor });
         origin
     }
 
-    /// Draws an epoch that was never used, as far as this node, its peers or chance can tell. The
-    /// time is drawn from too: a machine put back with its memory has the boot id it had before.
+    /// Generates a random epoch that neither this node nor its peers know. The hash includes the time, because a
+    /// machine that is restored with its memory keeps its boot id.
     pub(in crate::replica) fn unused_origin(&mut self, server_id: u32, now: Now) -> Origin {
         loop {
             let mut hasher = blake3::Hasher::new();
             hasher
                 .update(&self.config.boot_id.to_le_bytes())
-                .update(&self.writes.epochs_drawn.to_le_bytes())
+                .update(&self.writes.epochs_generated.to_le_bytes())
                 .update(&now.wall_ms.to_le_bytes());
-            self.writes.epochs_drawn += 1;
+            self.writes.epochs_generated += 1;
             let [a, b, c, d, ..] = *hasher.finalize().as_bytes();
             let origin = Origin::new(server_id, u32::from_le_bytes([a, b, c, d]));
             let known = self.peers.heartbeats().map(|h| &h.applied).chain([self.frontier.heads.applied()]);
@@ -87,7 +87,8 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// A peer has more of this process's epoch than the process: it was set back. The next write opens another.
+    /// Closes the epoch if a peer has more of it than this process, which was therefore rolled back. The next write
+    /// opens another.
     pub(in crate::replica) fn close_epoch_if_overtaken(&mut self, seen: &AppliedSet) {
         let Some(origin) = self.writes.open_origin() else {
             return;

@@ -30,23 +30,23 @@ pub(super) struct WritePath {
     clock: HlcClock,
     /// The wall clock as [`expiry::clock`] follows it.
     wall_ms: u64,
-    /// The wall clock as the last input had it.
+    /// The wall clock of the last input.
     system_ms: u64,
     /// The wall clock is far ahead of a majority of the members.
     clock_ahead: Option<ClockAhead>,
     epoch: Option<Epoch>,
-    epochs_drawn: u64,
+    epochs_generated: u64,
     id_blocks: ids::Blocks,
-    /// Origins of which an absurd stamp was told.
-    stamped_ahead: BTreeSet<Origin>,
+    /// Origins for which a timestamp far in the future was reported.
+    reported_ahead: BTreeSet<Origin>,
 }
 
 /// This process's open epoch.
 #[derive(Debug)]
 struct Epoch {
     origin: Origin,
-    /// What was applied from others since the last own write set: the next one's dependencies.
-    unsaid: AppliedSet,
+    /// The write sets of others that were applied since the last local one. They are the dependencies of the next.
+    new_dependencies: AppliedSet,
 }
 
 impl WritePath {
@@ -57,9 +57,9 @@ impl WritePath {
             system_ms: now.wall_ms,
             clock_ahead: None,
             epoch: None,
-            epochs_drawn: 0,
+            epochs_generated: 0,
             id_blocks: ids::Blocks::new(),
-            stamped_ahead: BTreeSet::new(),
+            reported_ahead: BTreeSet::new(),
         }
     }
 
@@ -95,14 +95,14 @@ impl WritePath {
     /// Makes a write set that came from another node a dependency of the next local one.
     pub(super) fn note_applied(&mut self, dot: Dot) {
         if let Some(epoch) = &mut self.epoch {
-            epoch.unsaid.reach(dot);
+            epoch.new_dependencies.reach(dot);
         }
     }
 
-    /// A write set of one's own was not written after all: what it was to say is said by the next.
-    fn take_back(&mut self, dependencies: Dependencies) {
-        if let (Some(epoch), Dependencies::Changed(unsaid)) = (&mut self.epoch, dependencies) {
-            epoch.unsaid = unsaid;
+    /// Keeps the dependencies of a local write set that could not be written, for the next one.
+    fn restore_dependencies(&mut self, dependencies: Dependencies) {
+        if let (Some(epoch), Dependencies::Changed(new_dependencies)) = (&mut self.epoch, dependencies) {
+            epoch.new_dependencies = new_dependencies;
         }
     }
 }

@@ -34,7 +34,7 @@ enum Transfer {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Gives each range to its server, and all other keys to nobody.
+    /// Gives each range to its server. All other keys get [`Owner::Nobody`].
     pub(in crate::replica) fn set_ranges(
         &mut self,
         name: &str,

@@ -18,25 +18,25 @@ use crate::model::write_set::{Change, Effect};
 use crate::replica::Replica;
 use crate::storage::Storage;
 
-/// Whose edit it is.
+/// The author of an edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Writer {
-    /// In an `lww` keyspace its write replaces all that the node holds.
+    /// An application. In an `lww` keyspace, its write replaces all siblings that the node has.
     Application,
-    /// Who decides a conflict replaces what they were shown and no more, also there.
+    /// The reviewer of a conflict, who replaces only the values that were read, also in an `lww` keyspace.
     Reviewer,
     /// The leader, which alone writes to certified keyspaces.
     Leader,
 }
 
-/// The record that an edit is for.
-struct Place {
+/// The record that an edit changes.
+struct EditTarget {
     keyspace: KeyspaceId,
     key: Bytes,
     record_key: RecordKey,
 }
 
-impl Place {
+impl EditTarget {
     fn new(keyspace: KeyspaceId, key: Bytes) -> Self {
         let record_key = RecordKey::new(keyspace, &key);
         Self { keyspace, key, record_key }
@@ -49,7 +49,7 @@ impl Place {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Adds to `changes` what an edit becomes. Returns the document that it changes, if it does one.
+    /// Appends the changes of an edit to `changes`. Returns the document that the edit changes, if any.
     pub(super) fn resolve(
         &mut self,
         edit: Edit,
@@ -65,7 +65,7 @@ impl<S: Storage> Replica<S> {
         if self.catalog.certification().certifies(keyspace) && writer != Writer::Leader {
             return Err(Refusal::NotForCertified { keyspace: name, feature: "conflict resolution".to_owned() });
         }
-        let place = Place::new(keyspace, key);
+        let target = EditTarget::new(keyspace, key);
         if matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter) && matches!(supersede, Supersede::Shown(_)) {
             let kind = kind.as_str();
             return Err(Refusal::Context(format!(
@@ -78,24 +78,26 @@ impl<S: Storage> Replica<S> {
         };
         match (kind, action) {
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Put(value)) => {
-                changes.push(self.resolve_value(written_as, &place, Some(value), &supersede)?);
+                changes.push(self.resolve_value(written_as, &target, Some(value), &supersede)?);
             }
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Delete) => {
-                changes.push(self.resolve_value(written_as, &place, None, &supersede)?);
+                changes.push(self.resolve_value(written_as, &target, None, &supersede)?);
             }
             (
                 KeyspaceKind::Doc,
                 action @ (Action::Put(_) | Action::Delete | Action::Patch(_) | Action::SetFields(_)),
             ) => {
-                self.resolve_document(&place, &action, &supersede, changes)?;
-                return Ok(Some(place.record_key));
+                self.resolve_document(&target, &action, &supersede, changes)?;
+                return Ok(Some(target.record_key));
             }
-            (KeyspaceKind::Set, Action::Put(element)) => self.resolve_element(&place, &element, true, changes)?,
-            (KeyspaceKind::Set, Action::Add(elements)) => self.resolve_elements(&place, elements, true, changes)?,
-            (KeyspaceKind::Set, Action::Remove(elements)) => self.resolve_elements(&place, elements, false, changes)?,
-            (KeyspaceKind::Set, Action::Delete) => self.resolve_whole_set(&place, changes)?,
+            (KeyspaceKind::Set, Action::Put(element)) => self.resolve_element(&target, &element, true, changes)?,
+            (KeyspaceKind::Set, Action::Add(elements)) => self.resolve_elements(&target, elements, true, changes)?,
+            (KeyspaceKind::Set, Action::Remove(elements)) => {
+                self.resolve_elements(&target, elements, false, changes)?
+            }
+            (KeyspaceKind::Set, Action::Delete) => self.resolve_whole_set(&target, changes)?,
             (KeyspaceKind::Counter, action @ (Action::Put(_) | Action::Delete | Action::Increment(_))) => {
-                self.resolve_counter(&place, &action, changes)?;
+                self.resolve_counter(&target, &action, changes)?;
             }
             (kind, action) => {
                 return Err(Refusal::WrongKind { keyspace: name, kind, action: action.name().to_owned() });
@@ -104,11 +106,11 @@ impl<S: Storage> Replica<S> {
         Ok(None)
     }
 
-    fn staged(&mut self, place: &Place) -> Result<Record, Refusal> {
-        self.visible_record(&place.record_key)
+    fn staged(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
+        self.visible_record(&target.record_key)
     }
 
-    /// A record as the next write sees it: with all that is staged, and all that this node has proposed as the leader.
+    /// A record as the next write sees it, including staged writes and this node's proposals as the leader.
     #[inline]
     pub(in crate::replica) fn staged_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
         match self.proposed_record(key) {
@@ -127,73 +129,73 @@ impl<S: Storage> Replica<S> {
         if record.has_expiry() { record.visible(self.writes.wall_ms()).into_owned() } else { record }
     }
 
-    /// Finds out which siblings of an opaque value a change supersedes.
+    /// Determines which siblings of an opaque value a change supersedes.
     fn resolve_value(
         &mut self,
         kind: KeyspaceKind,
-        place: &Place,
+        target: &EditTarget,
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
-        let record = self.staged(place)?;
+        let record = self.staged(target)?;
         let path = FieldPath::opaque();
         let held = dots(&record, &path);
         let supersedes = match (supersede, kind) {
             (Supersede::Held, _) | (Supersede::Nothing, KeyspaceKind::Lww) => held.clone(),
             (Supersede::Nothing, _) => Vec::new(),
             (Supersede::Shown(context), kind) => {
-                let seen = self.open_context(context, &place.record_key, self.config.limits.context_dots_max)?;
+                let seen = self.open_context(context, &target.record_key, self.config.limits.context_dots_max)?;
                 match kind {
                     KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &record, &path),
-                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, place, &record, &path),
+                    _ => self.superseding(seen.dots(&path).to_vec(), &seen, target, &record, &path),
                 }
             }
         };
         self.check_siblings(&held, &supersedes, put.is_some())?;
-        let stay = record.siblings(&path).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
-        let stay_bytes: usize = stay.map(|sibling| sibling.value.len()).sum();
-        let (len, max) = (stay_bytes + put.as_ref().map_or(0, Bytes::len), self.config.limits.write_set_bytes_max);
-        if put.is_some() && stay_bytes > 0 && len > max {
+        let kept = record.siblings(&path).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
+        let kept_bytes: usize = kept.map(|sibling| sibling.value.len()).sum();
+        let (len, max) = (kept_bytes + put.as_ref().map_or(0, Bytes::len), self.config.limits.write_set_bytes_max);
+        if put.is_some() && kept_bytes > 0 && len > max {
             return Err(Refusal::RecordTooLong { len: len as u64, max: max as u64 });
         }
-        Ok(place.change(path, supersedes, put))
+        Ok(target.change(path, supersedes, put))
     }
 
-    /// What a write names of `dots`, which its writer has `seen` at a field, and are in order.
+    /// The dots that a write lists as superseded. `dots` are those that its writer has `seen` at the field, in order.
     ///
-    /// A conflict is named whole, also where some of it was superseded since, for the ledger knows of it by nothing else;
-    /// unless a write that is applied here has just done that.
+    /// A conflict is listed completely even if a part of it was superseded since, because the ledger has no other
+    /// record of it. The exception is a conflict that an applied write has just resolved.
     fn superseding(
         &self,
         dots: Vec<Dot>,
         seen: &CausalContext,
-        place: &Place,
+        target: &EditTarget,
         record: &Record,
         path: &FieldPath,
     ) -> Vec<Dot> {
-        let has_new_siblings = dots.len() > 1 && !self.conflicts.is_recently_settled(&place.record_key, path, &dots);
+        let has_new_siblings = dots.len() > 1 && !self.conflicts.is_recently_settled(&target.record_key, path, &dots);
         match (has_new_siblings || seen.has_another_shape(path)) && !seeded_bug("conflict-named-in-part") {
             true => dots,
             false => self.still_superseding(dots, record, path),
         }
     }
 
-    /// What of `dots` there is still anything to do about at a field: in order, once each.
+    /// Those of `dots` that remain to be superseded at a field, sorted and without duplicates.
     ///
-    /// What was superseded here already is so for everyone who applies this write: what is applied and no longer live, and
-    /// what is to be absorbed. To name it again beside what took its place would say that the two were in conflict.
+    /// A dot that is applied and no longer live, or that is to be absorbed, is superseded on every node that applies
+    /// this write. Listing it with its replacement would record a conflict between the two.
     fn still_superseding(&self, mut dots: Vec<Dot>, record: &Record, path: &FieldPath) -> Vec<Dot> {
         dots.sort_unstable();
         dots.dedup();
         let (live, applied) = (record.siblings(path), self.frontier.heads.applied());
         let absorb = record.field(path).map_or(&[][..], Field::absorb);
         let is_live = |dot: &Dot| live.binary_search_by_key(dot, |sibling| sibling.dot).is_ok();
-        let is_to_come = |dot: &Dot| !applied.includes(*dot) && absorb.binary_search(dot).is_err();
-        dots.retain(|dot| is_live(dot) || is_to_come(dot));
+        let is_pending = |dot: &Dot| !applied.includes(*dot) && absorb.binary_search(dot).is_err();
+        dots.retain(|dot| is_live(dot) || is_pending(dot));
         dots
     }
 
-    /// Refuses a value that would join more siblings than a field may have.
+    /// Rejects a value that would exceed a field's limit of siblings.
     fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
         let kept = held.iter().filter(|dot| supersedes.binary_search(dot).is_err()).count();
         match puts && kept >= self.config.limits.siblings_max {
@@ -206,17 +208,17 @@ impl<S: Storage> Replica<S> {
 
     fn resolve_document(
         &mut self,
-        place: &Place,
+        target: &EditTarget,
         action: &Action,
         supersede: &Supersede,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let record = self.staged(place)?;
+        let record = self.staged(target)?;
         let seen: CausalContext = match supersede {
             Supersede::Held => CausalContext::of(&record),
             Supersede::Nothing => CausalContext::empty(),
-            // Of each field there may be siblings. What no node sealed does not open, whatever its length.
-            Supersede::Shown(context) => self.open_context(context, &place.record_key, usize::MAX)?,
+            // Each field can have siblings. A context that no node sealed is rejected whatever its length.
+            Supersede::Shown(context) => self.open_context(context, &target.record_key, usize::MAX)?,
         };
         let edits = match (action, supersede) {
             (Action::Put(text), Supersede::Shown(_)) => document::replacing_shown(&seen, &document::parse(text)?)?,
@@ -231,17 +233,17 @@ impl<S: Storage> Replica<S> {
         let writes = document::field_writes(edits, seen.fields());
         for FieldWrite { path, supersedes, put } in writes {
             let held = dots(&record, &path);
-            let supersedes = self.superseding(supersedes, &seen, place, &record, &path);
+            let supersedes = self.superseding(supersedes, &seen, target, &record, &path);
             self.check_siblings(&held, &supersedes, put.is_some())?;
             if put.is_some() || !supersedes.is_empty() {
-                changes.push(place.change(path, supersedes, put));
+                changes.push(target.change(path, supersedes, put));
             }
         }
         Ok(())
     }
 
-    /// Refuses to let a document grow beyond what one write could delete, or put again. `changes`: those of one write, of
-    /// whatever keys.
+    /// Rejects a write after which one write could no longer delete or replace the document. `changes` are all changes
+    /// of the write, of any key.
     pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
         let record = self.staged_record(key)?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
@@ -253,8 +255,8 @@ impl<S: Storage> Replica<S> {
         let changes = changes.iter().filter(|change| change.keyspace == key.keyspace() && change.key == key.key());
         for change in changes.filter(|change| change.field.is_of_the_application()) {
             let is_kept = |held: &&Sibling| change.supersedes.binary_search(&held.dot).is_err();
-            let stay = record.siblings(&change.field).iter().filter(is_kept);
-            let mut values = stay.map(|held| &held.value).chain(change.effect.value()).peekable();
+            let kept = record.siblings(&change.field).iter().filter(is_kept);
+            let mut values = kept.map(|held| &held.value).chain(change.effect.value()).peekable();
             match values.peek() {
                 None => _ = fields.remove(&change.field),
                 Some(_) => _ = fields.insert(&change.field, ValueBytes::of(values)),
@@ -265,7 +267,7 @@ impl<S: Storage> Replica<S> {
         let bounds = [
             (before.fields, after.fields, limits.changes_max, "fields"),
             (before.text_bytes, after.text_bytes, limits.value_bytes_max, "bytes"),
-            // A write has room for what it depends on, too.
+            // A write set also needs space for its dependencies.
             (
                 before.write_bytes,
                 after.write_bytes,
@@ -283,7 +285,7 @@ impl<S: Storage> Replica<S> {
 
     fn resolve_elements(
         &mut self,
-        set: &Place,
+        set: &EditTarget,
         elements: Vec<Bytes>,
         is_added: bool,
         changes: &mut Vec<Change>,
@@ -292,50 +294,55 @@ impl<S: Storage> Replica<S> {
         elements.iter().try_for_each(|element| self.resolve_element(set, element, is_added, changes))
     }
 
-    /// An element is a record of its own, without a value. To add one that is there makes it outlast a removal that
-    /// has not seen this.
+    /// An element is a separate record without a value. Adding an existing element makes it survive a concurrent
+    /// removal.
     fn resolve_element(
         &mut self,
-        set: &Place,
+        set: &EditTarget,
         element: &[u8],
         is_added: bool,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let place = Place::new(set.keyspace, element_key(&set.key, element));
-        let (len, max) = (place.key.len(), self.config.limits.key_bytes_max);
+        let target = EditTarget::new(set.keyspace, element_key(&set.key, element));
+        let (len, max) = (target.key.len(), self.config.limits.key_bytes_max);
         if len > max {
             return Err(Refusal::ElementTooLong { len: len as u64, max: max as u64 });
         }
-        let held = dots(&self.staged(&place)?, &FieldPath::opaque());
+        let held = dots(&self.staged(&target)?, &FieldPath::opaque());
         if is_added || !held.is_empty() {
-            changes.push(place.change(FieldPath::opaque(), held, is_added.then(Bytes::new)));
+            changes.push(target.change(FieldPath::opaque(), held, is_added.then(Bytes::new)));
         }
         Ok(())
     }
 
-    fn resolve_whole_set(&mut self, set: &Place, changes: &mut Vec<Change>) -> Result<(), Refusal> {
-        // One more than may be written, so that too many are refused and not forgotten.
+    fn resolve_whole_set(&mut self, set: &EditTarget, changes: &mut Vec<Change>) -> Result<(), Refusal> {
+        // One more than the limit, so that an excess is rejected instead of ignored.
         let limit = wire::CHANGES_MAX + 1;
         let elements = self.storage.records(set.keyspace, &elements_prefix(&set.key), limit);
         for (record_key, record) in elements.map_err(|error| Refusal::Unreadable(error.into_reason()))? {
             let held = dots(&record, &FieldPath::opaque());
             if !held.is_empty() {
-                let place = Place::new(set.keyspace, record_key.key_bytes());
-                changes.push(place.change(FieldPath::opaque(), held, None));
+                let target = EditTarget::new(set.keyspace, record_key.key_bytes());
+                changes.push(target.change(FieldPath::opaque(), held, None));
             }
         }
         Ok(())
     }
 
-    fn resolve_counter(&mut self, place: &Place, action: &Action, changes: &mut Vec<Change>) -> Result<(), Refusal> {
-        let record = self.staged(place)?;
+    fn resolve_counter(
+        &mut self,
+        target: &EditTarget,
+        action: &Action,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Refusal> {
+        let record = self.staged(target)?;
         let origin = self.writes.open_origin();
         let writes = match action {
             Action::Increment(amount) => counter::add(&record, origin, *amount),
             Action::Put(text) => counter::set(&record, origin, number(text)?),
             _ => counter::reset(&record),
         };
-        changes.extend(writes.into_iter().map(|write| place.change(write.path, write.supersedes, write.put)));
+        changes.extend(writes.into_iter().map(|write| target.change(write.path, write.supersedes, write.put)));
         Ok(())
     }
 
@@ -348,7 +355,7 @@ impl<S: Storage> Replica<S> {
         let cluster_id = self.config.cluster_id.to_bytes();
         let scope = context_scope(&cluster_id, record_key);
         let opened = context.open(self.catalog.cluster_keys(), &scope, dots_max)?;
-        // No node can have shown what this process has not yet written.
+        // No node can have returned a dot that this process has not written yet.
         let own = self.writes.open_origin();
         let unwritten =
             opened.iter().find(|dot| Some(dot.origin) == own && !self.frontier.heads.applied().includes(*dot));
@@ -384,12 +391,12 @@ impl ValueBytes {
     }
 }
 
-/// How large a document is.
+/// The size of a document.
 struct DocumentSize {
     fields: usize,
-    /// About its JSON text.
+    /// The approximate length of its JSON text.
     text_bytes: usize,
-    /// What all fields take where each travels alone, with all its values.
+    /// The size of all fields as separate changes, with all their values.
     write_bytes: usize,
 }
 
@@ -398,7 +405,7 @@ impl DocumentSize {
         let (mut size, mut last) = (Self { fields: fields.len(), text_bytes: 0, write_bytes: 0 }, "");
         for (path, values) in fields {
             let path = path.as_str();
-            // The names of objects stand once in the text.
+            // The name of an object occurs only once in the text.
             let named = path.bytes().zip(last.bytes()).take_while(|(one, other)| one == other).count();
             size.text_bytes += path.len() - named + values.longest;
             size.write_bytes += CHANGE_BYTES + DOT_BYTES + key.key().len() + path.len() + values.all;

@@ -17,7 +17,7 @@ use crate::model::write_set::{Change, Effect};
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
-/// How long somebody may claim a key's conflicts.
+/// The longest claim on a key's conflicts.
 const CLAIM_MS_MAX: u64 = 24 * 3_600_000;
 
 impl<S: Storage> Replica<S> {
@@ -39,12 +39,12 @@ impl<S: Storage> Replica<S> {
         let said = self.storage.record(&review_key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let (own, others): (Vec<_>, Vec<_>) =
             Review::claims(&said, now.wall_ms).into_iter().partition(|claim| claim.by == reviewer);
-        // Two who claimed it without knowing of each other may both go on.
-        let may_go_on = !own.is_empty() || matches!(action, ReviewAction::Claim { takes_over: true, .. });
-        if let Some(claim) = others.into_iter().next().filter(|_| !may_go_on) {
+        // Two reviewers with concurrent claims may both proceed.
+        let may_proceed = !own.is_empty() || matches!(action, ReviewAction::Claim { takes_over: true, .. });
+        if let Some(claim) = others.into_iter().next().filter(|_| !may_proceed) {
             return Err(Refusal::Claimed(claim));
         }
-        // Of two who claimed it without knowing of each other, one who claims it again leaves the other's claim.
+        // A reviewer who renews one of two concurrent claims leaves the other in place.
         let ends_all = matches!(action, ReviewAction::Resolve { .. } | ReviewAction::Claim { takes_over: true, .. });
         let (mut changes, effect) = match action {
             ReviewAction::Claim { for_ms, .. } => {
@@ -91,8 +91,8 @@ fn resolved_records(keyspace: KeyspaceId, key: &[u8], changes: &[Change]) -> BTr
     fields.map(Change::record_key).chain([RecordKey::new(keyspace, &Place::head(key))]).collect()
 }
 
-/// What is said has a longer key than the client's, and is a change or two more than the client makes. A write set beyond
-/// the format's bounds would stop this node's log for good, and its origin everywhere else.
+/// A review record has a longer key than the client's, and adds one or two changes. A write set beyond the limits of
+/// the format would permanently stop this node's log, and the feed of its origin on all other nodes.
 fn check_readable(changes: &[Change]) -> Result<(), Refusal> {
     let key = changes.iter().map(|change| change.key.len()).max().unwrap_or(0);
     if key > wire::KEY_BYTES_MAX {

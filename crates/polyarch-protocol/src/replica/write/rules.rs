@@ -11,7 +11,7 @@ use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
-/// Rules of one keyspace at most: all of them are looked at for a field.
+/// The maximum number of rules in a keyspace. A read may match a field against all of them.
 const FIELD_RULES_MAX: usize = 256;
 
 impl<S: Storage> Replica<S> {
@@ -40,12 +40,13 @@ impl<S: Storage> Replica<S> {
         self.write_system_at(catalog::field_rules_key(id), &SystemRecord::FieldRules(rules), now)
     }
 
-    /// A rule of this program's own does not end: no member applies it from now on, so that all go on showing the same.
+    /// Withdraws a custom rule that does not terminate. No member applies it from now on, so all return the same
+    /// values.
     pub(in crate::replica) fn withdraw_rule(&mut self, rule: &str) {
         self.config.merge_rules.retain(|(name, _)| name != rule);
     }
 
-    /// Writes down which rules this member's program has beside those that every node knows, where that is not known.
+    /// Records the custom rules of this member's binary, unless the catalog already has them.
     pub(in crate::replica) fn announce_rules(&mut self, now: Now) {
         let server_id = self.config.server_id;
         let is_known = self.catalog.member_rules(server_id).eq(self
@@ -55,12 +56,12 @@ impl<S: Storage> Replica<S> {
             .map(|(name, version)| (name.as_str(), *version)));
         if !is_known && self.writes_refused().is_none() && self.catalog.member(server_id).is_some() {
             let rules = self.config.merge_rules.clone();
-            // A failure of the storage has been told, and nobody waits for an answer.
+            // A storage failure is already reported, and no client waits for a response.
             let _ = self.write_system(&SystemRecord::MemberRules(MemberRules { server_id, rules }), now);
         }
     }
 
-    /// The rules that are not applied, or unlawful, with the keyspaces that name them.
+    /// The rules that are disabled or do not converge, with the keyspaces that use them.
     pub(in crate::replica) fn doubtful_rules(&self) -> Vec<MergeRuleView> {
         let of_keyspace = |(id, definition, _): (_, &catalog::KeyspaceDefinition, _)| {
             let view = |rule: &catalog::FieldRule| MergeRuleView {
@@ -73,12 +74,12 @@ impl<S: Storage> Replica<S> {
         };
         let mut rules: Vec<MergeRuleView> = self.catalog.keyspaces().flat_map(of_keyspace).collect();
         rules.retain(|rule| rule.is_unlawful || !rule.members.is_empty());
-        // A rule may be for several patterns.
+        // One rule can have several patterns.
         rules.dedup();
         rules
     }
 
-    /// Says which rules are no longer applied, since members' programs differ, and which are again.
+    /// Logs the rules that become disabled because the members' binaries differ, and those that are enabled again.
     pub(in crate::replica) fn tell_of_rules(&mut self, before: &Catalog, after: &Catalog) {
         for (dot, keyspace) in after.field_rules_losers() {
             if !before.field_rules_losers().iter().any(|(known, _)| known == dot) {
@@ -98,7 +99,7 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-/// The alarm of merge rules that lost against others, which were set at the same time.
+/// The alarm for merge rules that lost against concurrent ones.
 pub(in crate::replica) fn lost(catalog: &Catalog, dot: Dot, keyspace: KeyspaceId) -> Event {
     let name = catalog.keyspaces().find(|(id, ..)| *id == keyspace).map(|(_, definition, _)| definition.name.clone());
     Event::FieldRulesLost { dot, keyspace: name.unwrap_or_else(|| keyspace.to_string()) }

@@ -9,11 +9,11 @@ use crate::model::write_set::Change;
 use crate::replica::Replica;
 use crate::storage::Storage;
 
-/// The most that a dot takes in a write set: 5, 5 and 10 bytes.
+/// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;
-/// The most that a change takes beside its key, value and dots: the keyspace's id and lengths.
+/// The maximum encoded size of a change without its key, value and dots: the keyspace's id and the lengths.
 pub(super) const CHANGE_BYTES: usize = 40;
-/// The most that a write set takes beside its changes and dependencies.
+/// The maximum encoded size of a write set without its changes and dependencies.
 const WRITE_SET_BYTES: usize = 64;
 
 impl<S: Storage> Replica<S> {
@@ -41,12 +41,12 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Refuses what would not fit its write set, before anything of the epoch is touched. Counts at
-    /// least what the encoded form takes: a longer one could not be kept here nor read elsewhere.
+    /// Rejects changes that would not fit in a write set, before the epoch is modified. The estimate is an upper bound,
+    /// because a longer write set could neither be stored here nor be read by peers.
     pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
         let applied = self.frontier.heads.applied();
         let depends_on = match &self.writes.epoch {
-            Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.unsaid.len(),
+            Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.new_dependencies.len(),
             _ => applied.len_beyond_base(),
         };
         let dependencies = depends_on * DOT_BYTES;

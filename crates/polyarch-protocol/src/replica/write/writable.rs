@@ -12,15 +12,15 @@ impl<S: Storage> Replica<S> {
         self.writes_refused().map_or(Ok(()), Err)
     }
 
-    /// Whether this node may write records of the system keyspace: draining it may, removed it may
-    /// not, for nobody would hear of it.
+    /// Whether this node may write to the system keyspace. A draining node may. A removed node may not, because no
+    /// member would receive the write.
     pub(in crate::replica) fn check_administrable(&self) -> Result<(), Refusal> {
         let removed = self.own_status().filter(|status| *status == MemberStatus::Removed);
         self.system_writes_refused().or(removed.map(Refusal::MemberIs)).map_or(Ok(()), Err)
     }
 
-    /// Whether this node may take its own removal back: only where there is no other member. The
-    /// others would not hear of it, and go on refusing it.
+    /// Whether this node may undo its own removal. That needs a cluster without other members, which would not receive
+    /// the write and would continue to reject the node.
     pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
         let is_alone = self.catalog.present().into_iter().all(|id| id == self.config.server_id);
         match is_alone && self.membership.removal_reported_by().is_none() {
@@ -29,14 +29,14 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Why clients' writes are refused now, if they are.
+    /// The reason why client writes are rejected, if they are.
     pub fn writes_refused(&self) -> Option<Refusal> {
         let refusing = self.own_status().filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
         let loading = self.is_loading().then_some(Refusal::NotJoined);
         self.system_writes_refused().or(refusing.map(Refusal::MemberIs)).or(loading)
     }
 
-    /// Why no write at all can be made now, if none can.
+    /// The reason why all writes are rejected, including those to the system keyspace.
     fn system_writes_refused(&self) -> Option<Refusal> {
         if let Some(reason) = self.faults.failure() {
             return Some(Refusal::WritesStopped(reason.to_owned()));
