@@ -67,7 +67,8 @@ impl Clients {
 
     /// The bytes of all unanswered requests, rounded up to whole permits.
     pub(crate) fn request_bytes(&self) -> usize {
-        let (listed, unlisted) = (self.by_name.lock(), self.unlisted.lock());
+        let listed = self.by_name.lock();
+        let unlisted = self.unlisted.lock();
         let clients = listed.values().chain(unlisted.values());
         clients.map(|client| CLIENT_BYTES_MAX - client.budget.available_permits() * PERMIT_UNIT_BYTES).sum()
     }

@@ -125,7 +125,8 @@ impl LocalConnection {
     /// The decoder enforces the limits of the wire format, on which the replica and its peers rely.
     async fn admit(&self, frame: &[u8]) -> Received {
         if frame.len() > wire::FRAME_BYTES_MAX {
-            let (len, max) = (frame.len() as u64, wire::FRAME_BYTES_MAX as u64);
+            let len = frame.len() as u64;
+            let max = wire::FRAME_BYTES_MAX as u64;
             return Received::Rejected(0, Refusal::WriteTooLong { len, max });
         }
         let permit = self.client.reserve(frame.len()).await;

@@ -49,7 +49,8 @@ pub(crate) struct FieldMerged {
 
 impl Merging {
     pub(crate) fn new(rules: MergeRules, driver: ToDriverSender) -> Self {
-        let (failed, worker) = (Mutex::default(), Mutex::default());
+        let failed = Mutex::default();
+        let worker = Mutex::default();
         Self { rules, driver, failed, worker, merged: AtomicU64::new(0) }
     }
 
@@ -134,7 +135,8 @@ impl Merging {
     /// # Errors
     /// If the rule does not exist, or times out.
     pub(crate) fn check(&self, name: &str, path: &str, samples: Vec<Value>) -> Result<Option<Breach>, String> {
-        let (rule, path) = (self.rule(name)?, path.to_owned());
+        let rule = self.rule(name)?;
+        let path = path.to_owned();
         let (sender, receiver) = mpsc::sync_channel(1);
         let check = move || law::check(&*rule, &path, &samples).err().map(|breach| *breach);
         // A separate thread keeps reads from waiting. The caller may have timed out.

@@ -64,8 +64,7 @@ pub(crate) struct Service {
 
 /// Runs work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
-    spawn_blocking(work).await.unwrap_or_else(|error| match error.is_cancelled() {
-        true => Err(Refusal::Stopping),
-        false => Err(Refusal::Unreadable(error.to_string())),
+    spawn_blocking(work).await.unwrap_or_else(|error| {
+        if error.is_cancelled() { Err(Refusal::Stopping) } else { Err(Refusal::Unreadable(error.to_string())) }
     })
 }

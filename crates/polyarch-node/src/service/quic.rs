@@ -29,7 +29,9 @@ impl Service {
             return;
         };
         while let Ok((writer, reader)) = connection.accept_bi().await {
-            let (service, client, connection) = (self.clone(), client.clone(), connection.clone());
+            let service = self.clone();
+            let client = client.clone();
+            let connection = connection.clone();
             tokio::spawn(async move {
                 let requests = RequestReader::new(reader, client.clone(), service.stall_max);
                 if let Err(end) = service.serve_stream(client.clone(), writer, requests).await {
@@ -73,7 +75,8 @@ fn close(connection: &Connection, client: &Client, end: End) {
     };
     // If the connection is still open, the client caused the error.
     if connection.close_reason().is_none() && client.may_log() {
-        let (client, address) = (&client.name, connection.remote_address());
+        let client = &client.name;
+        let address = connection.remote_address();
         warn!(%client, %address, %reason, "closing a client connection");
     }
     connection.close(CloseCode::NONE, &reason);

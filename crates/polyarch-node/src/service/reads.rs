@@ -177,7 +177,8 @@ impl Service {
         let names: BTreeSet<&str> = rules.rules.iter().map(|rule| rule.rule.as_str()).collect();
         let disagreements = names.iter().map(|name| ((*name).to_owned(), catalog.members_without(name)));
         let disagreements = disagreements.filter(|(_, members)| !members.is_empty()).collect();
-        let (known, merged) = (self.merging.known(), self.merging.merged());
+        let known = self.merging.known();
+        let merged = self.merging.merged();
         let version = catalog.field_rules_version(keyspace);
         let view = FieldRulesView { version, hash: rules.hash(), rules, disagreements, known, merged };
         Ok(Response::FieldRules(Box::new(view)))
@@ -193,9 +194,10 @@ impl Service {
             return self.scan_redis(&found, scan, limit);
         }
         let is_set = found.kind == KeyspaceKind::Set;
-        let range = match is_set {
-            true => ScanRange::prefix(found.keyspace, &sets_prefix(&scan.prefix)),
-            false => ScanRange::prefix(found.keyspace, &scan.prefix),
+        let range = if is_set {
+            ScanRange::prefix(found.keyspace, &sets_prefix(&scan.prefix))
+        } else {
+            ScanRange::prefix(found.keyspace, &scan.prefix)
         };
         let range = match &scan.after {
             // The position after a set's key is after all its elements, but a page can end at one of them.
@@ -209,7 +211,9 @@ impl Service {
         let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let token = self.view.published().token;
         let renderer = self.renderer(&found);
-        let (mut page, mut bytes, mut last) = (Vec::new(), 0, None);
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
         let mut has_more = read.is_full();
         for (record_key, record) in read.records {
             let expiry_dots = record.expiry_dots();
@@ -280,15 +284,18 @@ fn bytes_of(record: &Record) -> usize {
 }
 
 pub(super) fn check_fits(len: usize) -> Result<(), Refusal> {
-    match len > RECORD_BYTES_MAX {
-        true => Err(Refusal::RecordTooLong { len: len as u64, max: RECORD_BYTES_MAX as u64 }),
-        false => Ok(()),
+    if len > RECORD_BYTES_MAX {
+        Err(Refusal::RecordTooLong { len: len as u64, max: RECORD_BYTES_MAX as u64 })
+    } else {
+        Ok(())
     }
 }
 
 /// The error for a record that blocks a scan. It names the key, so that the client can resolve the siblings.
 fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
-    let (key, len, max) = (record_key.key_bytes(), len as u64, RECORD_BYTES_MAX as u64);
+    let key = record_key.key_bytes();
+    let len = len as u64;
+    let max = RECORD_BYTES_MAX as u64;
     Refusal::RecordOfScanTooLong { key, len, max }
 }
 

@@ -547,9 +547,10 @@ impl ClientRequest {
     /// If the bytes are not a request that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let request: Self = codec::decode(Kind::Request, bytes)?;
-        match request.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
-            true => Err(CodecError::Malformed),
-            false => Ok(request),
+        if request.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
+            Err(CodecError::Malformed)
+        } else {
+            Ok(request)
         }
     }
 }

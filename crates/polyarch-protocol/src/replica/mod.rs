@@ -230,9 +230,10 @@ impl<S: Storage> Replica<S> {
                 self.tick_coordination(now);
             }
         }
-        match is_sync {
-            true => self.advance_after_sync(now),
-            false => self.advance_coordination(now),
+        if is_sync {
+            self.advance_after_sync(now);
+        } else {
+            self.advance_coordination(now);
         }
         self.follow_catalog();
         self.finish_loading_if_caught_up();

@@ -144,9 +144,11 @@ impl Gate {
 
     /// Starts the watchdog of a new connection, which closes it when the peer is silent or the peer's key is revoked.
     pub(super) fn watched(&self, connection: Connection, key: KeyFingerprint) -> Connection {
-        let (peer, configured) = (connection.identity().clone(), self.config.idle_timeout(connection.alpn()));
+        let peer = connection.identity().clone();
+        let configured = self.config.idle_timeout(connection.alpn());
         let liveness = liveness::watch(connection.downgrade(), peer, configured, self.flaps.clone());
-        let (watched, credentials) = (connection.downgrade(), self.credentials.clone());
+        let watched = connection.downgrade();
+        let credentials = self.credentials.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = liveness => {}
@@ -175,7 +177,8 @@ impl Gate {
 }
 
 fn close_revoked(connection: &Connection) {
-    let (peer, address) = (connection.identity(), connection.remote_address());
+    let peer = connection.identity();
+    let address = connection.remote_address();
     tracing::warn!(%peer, %address, "closing a connection whose certificate is revoked");
     connection.close(CloseCode::NOT_ACCEPTABLE, &PeerRefusal::Revoked.to_string());
 }
@@ -256,7 +259,8 @@ pub(super) async fn run_acceptor(
             incoming = quinn.accept() => {
                 let Some(incoming) = incoming else { return };
                 let Some((incoming, pending)) = gate.triage(incoming) else { continue };
-                let (server, accepted) = (server.clone(), accepted.clone());
+                let server = server.clone();
+                let accepted = accepted.clone();
                 handshakes.spawn(async move {
                     if let Some(connection) = pending.gate.handshake(incoming, server).await {
                         // The connection counts as pending until it is queued. An error means that the endpoint is
@@ -276,7 +280,8 @@ mod tests {
 
     #[test]
     fn one_rejection_per_second_is_a_warning_and_the_rest_are_counted() {
-        let (gate, start) = (LogLimiter::default(), Instant::now());
+        let gate = LogLimiter::default();
+        let start = Instant::now();
         assert_eq!(gate.pass(start), Some(0));
         for _ in 0..5 {
             assert_eq!(gate.pass(start + LOG_INTERVAL / 2), None);

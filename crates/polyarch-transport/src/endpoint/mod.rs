@@ -173,7 +173,8 @@ impl Endpoint {
         server: Option<quinn::ServerConfig>,
     ) -> Result<Self, BindError> {
         let runtime = tokio::runtime::Handle::try_current().map_err(|_| BindError::NoRuntime)?;
-        let (transport, peer_transport) = (config.to_quinn(congestion)?, config.to_quinn_for_peers(congestion)?);
+        let transport = config.to_quinn(congestion)?;
+        let peer_transport = config.to_quinn_for_peers(congestion)?;
         let credentials = reloadable.current();
         // Many processes may share a client's key, and each restarts on a new port.
         let endpoint_config = match server {

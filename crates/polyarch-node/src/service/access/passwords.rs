@@ -86,7 +86,8 @@ impl Passwords {
         if tokens::hash(password.expose().as_bytes()).is_some() {
             return Err(Refusal::InvalidUserChange("a password must not have the form of a token".to_owned()));
         }
-        let (_turn, salt) = (self.hashing.lock().await, random_bytes());
+        let _turn = self.hashing.lock().await;
+        let salt = random_bytes();
         blocking(move || Ok(PasswordHash { salt, hash: argon2id(password.expose().as_bytes(), &salt)?.into() })).await
     }
 

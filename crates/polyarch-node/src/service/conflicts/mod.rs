@@ -60,7 +60,8 @@ impl Service {
             (Some(name), Some(key)) => scopes_of_key(self.resolve(name)?.keyspace, key),
         };
         let catalog = self.view.published().catalog;
-        let (collected, passed) = (Collected::new(query), Vec::new());
+        let collected = Collected::new(query);
+        let passed = Vec::new();
         let mut reader = ConflictReader {
             service: self,
             catalog,
@@ -105,7 +106,9 @@ impl Service {
     /// Looks up some of the values that entries only name. Most are in nearby entries, which the request has `passed`.
     /// The log is not searched, because each value could cost the read of a segment.
     fn complete(&self, conflicts: &mut [ConflictView], passed: &[Settled]) -> Result<(), Refusal> {
-        let (nearby, mut lookups, mut bytes) = (LazyCell::new(|| known_values(passed)), 0, 0);
+        let nearby = LazyCell::new(|| known_values(passed));
+        let mut lookups = 0;
+        let mut bytes = 0;
         for conflict in conflicts.iter_mut().filter(|conflict| conflict.lacks_values()) {
             for place in self.places(&conflict.keyspace, &conflict.key, &conflict.field)? {
                 for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
@@ -463,7 +466,8 @@ mod tests {
 
     #[test]
     fn a_value_is_read_from_the_log_unless_a_snapshot_brought_it() {
-        let (one, other) = (Origin::new(1, 7), Origin::new(2, 7));
+        let one = Origin::new(1, 7);
+        let other = Origin::new(2, 7);
         let mut log = Log::default();
         log.mark();
         let first = log.append(one);

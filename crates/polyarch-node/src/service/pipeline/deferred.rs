@@ -58,7 +58,8 @@ impl<T: Transport> Pipeline<T> {
 
     /// Evaluates a deferred request that needs the driver or a blocking thread.
     async fn report(&mut self, request: Request) -> Result<Response, Refusal> {
-        let (service, tag) = (self.service.clone(), self.take_tag());
+        let service = self.service.clone();
+        let tag = self.take_tag();
         let message = match request {
             Request::Conflicts(query) => {
                 let permissions = self.permissions.current().clone();

@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_write_waits_until_all_reads_of_its_keys_are_evaluated() {
-        let (mut reads, scope) = (PendingReads::default(), ReadScope::Key("a".into()));
+        let mut reads = PendingReads::default();
+        let scope = ReadScope::Key("a".into());
         (0..2).for_each(|_| reads.add(&scope));
         assert!(!reads.would_see(&delete(&["b"])));
         assert!(reads.would_see(&Request::CreateKeyspace { name: "k".to_owned(), kind: KeyspaceKind::Mv }));

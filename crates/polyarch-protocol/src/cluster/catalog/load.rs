@@ -146,7 +146,8 @@ impl Catalog {
 
     /// `latest` is the definition with the greatest timestamp among `siblings`.
     fn read_keyspace(&mut self, id: KeyspaceId, latest: KeyspaceDefinition, siblings: &[Sibling]) {
-        let (mut created, mut redefined) = (Vec::new(), BTreeMap::new());
+        let mut created = Vec::new();
+        let mut redefined = BTreeMap::new();
         for sibling in siblings {
             match SystemRecord::decode(&sibling.value) {
                 Ok(SystemRecord::Keyspace(definition)) if is_keyspace_name(&definition.name) => {

@@ -144,21 +144,24 @@ impl<S: Storage> Replica<S> {
         let finished: Vec<_> = waiting.extract_if(.., |waiting| is_met(waiting) || is_late(waiting)).collect();
         let finished: Vec<_> = finished.into_iter().map(|waiting| (is_met(&waiting), waiting)).collect();
         for (is_met, finished) in finished {
-            match is_met {
-                true => self.answer(finished.tag, Ok(finished.response)),
-                false => self.give_up(&finished, &members),
+            if is_met {
+                self.answer(finished.tag, Ok(finished.response));
+            } else {
+                self.give_up(&finished, &members);
             }
         }
         let concerns = &mut self.coordination.concerns;
-        match waiting.is_empty() {
-            true => *concerns = Concerns::default(),
-            false => concerns.waiting = waiting,
+        if waiting.is_empty() {
+            *concerns = Concerns::default();
+        } else {
+            concerns.waiting = waiting;
         }
     }
 
     /// The members that have a write on disk once this node has synced it.
     fn holders(&self, waiting: &Waiting, members: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
-        let (own, acknowledged) = (self.config.server_id, &self.coordination.concerns.acknowledged);
+        let own = self.config.server_id;
+        let acknowledged = &self.coordination.concerns.acknowledged;
         let has = move |member: &u32| waiting.round.is_some_and(|round| acknowledged.get(member) >= Some(&round));
         members.iter().copied().filter(move |member| *member == own || has(member))
     }

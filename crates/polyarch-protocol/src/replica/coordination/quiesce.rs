@@ -65,15 +65,13 @@ impl<S: Storage> Replica<S> {
                 self.quiesce_deletes(|_, held| held.keyspace == Some(keyspace))?
             }
         };
-        match changes.is_empty() {
-            true => Ok(self.nothing_written()),
-            false => self.write_changes(now, |_, _| changes),
-        }
+        if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
     }
 
     /// The deletes of the selected quiesces, and of those past their time limit.
     fn quiesce_deletes(&mut self, is_selected: impl Fn(Dot, &Quiesce) -> bool) -> Result<Vec<Change>, Refusal> {
-        let (catalog, now_ms) = (self.catalog.clone(), self.writes.wall_ms());
+        let catalog = self.catalog.clone();
+        let now_ms = self.writes.wall_ms();
         let quiesces = catalog.schema().quiesces().iter();
         let ended = quiesces.filter(|(gtid, held)| held.until_ms <= now_ms || is_selected(**gtid, held));
         self.system_deletes(ended.map(|(gtid, _)| quiesce_key(*gtid)))

@@ -81,7 +81,8 @@ impl<S: Storage> Replica<S> {
     }
 
     fn respond_where(&mut self, is_due: impl Fn(Report) -> bool) {
-        let (responder, applied) = (&mut self.coordination.responder, self.frontier.heads.applied());
+        let responder = &mut self.coordination.responder;
+        let applied = self.frontier.heads.applied();
         let is_reached = |waiting: &Waiting| applied.includes_all(&waiting.set) || seeded_bug("reach-answered-early");
         let reached: Vec<_> =
             responder.waiting.extract_if(.., |_, waiting| is_due(waiting.report) && is_reached(waiting)).collect();
@@ -114,7 +115,8 @@ impl<S: Storage> Replica<S> {
     }
 
     fn report(&mut self, caller: Caller, keyspace: Option<KeyspaceId>, digest: u128) {
-        let (server_id, clock_ms) = (self.config.server_id, self.writes.wall_ms());
+        let server_id = self.config.server_id;
+        let clock_ms = self.writes.wall_ms();
         let report = MemberReport {
             server_id,
             applied: self.frontier.heads.applied().beyond_base(),
@@ -122,9 +124,10 @@ impl<S: Storage> Replica<S> {
             is_quiesced: self.catalog.schema().quiesced_until(keyspace, clock_ms).is_some(),
             clock_ms,
         };
-        match caller.server_id == server_id {
-            true => self.coordination.barriers.take_report(server_id, caller.id, report),
-            false => self.reply(caller, CallBody::Reached(Some(report))),
+        if caller.server_id == server_id {
+            self.coordination.barriers.take_report(server_id, caller.id, report);
+        } else {
+            self.reply(caller, CallBody::Reached(Some(report)));
         }
     }
 }

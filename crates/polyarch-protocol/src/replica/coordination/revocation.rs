@@ -17,7 +17,8 @@ impl<S: Storage> Replica<S> {
     pub(super) fn revoke(&mut self, revocation: Revocation, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Revocation)?;
         self.check_administrable()?;
-        let (revoked, holder) = (self.catalog.schema().revoked(), &revocation.holder);
+        let revoked = self.catalog.schema().revoked();
+        let holder = &revocation.holder;
         if holder.len() > HOLDER_BYTES_MAX || !holder.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Refusal::Malformed("the holder of a revoked key must be an identity or empty".to_owned()));
         }

@@ -48,7 +48,8 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn log_user_changes(&mut self, before: &Catalog, after: &Catalog) {
-        let (before, after) = (before.users(), after.users());
+        let before = before.users();
+        let after = after.users();
         let changed = after.iter().filter_map(|(name, user)| match before.get(name) {
             None => Some((name, "added")),
             Some(old) if old.account != user.account => Some((name, "permissions changed")),

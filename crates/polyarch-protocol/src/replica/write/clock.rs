@@ -108,9 +108,10 @@ impl<S: Storage> Replica<S> {
 /// timestamp of its own server, however far ahead, so that no timestamp is issued twice. The timestamps of other
 /// servers are merged as if they arrived now.
 pub(super) fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: Now) -> HlcClock {
-    let mut clock = match seeded_bug("own-stamps-forgotten") {
-        true => HlcClock::starting_after(last),
-        false => HlcClock::starting_after(last.max(frontier.greatest_stamp(config.server_id))),
+    let mut clock = if seeded_bug("own-stamps-forgotten") {
+        HlcClock::starting_after(last)
+    } else {
+        HlcClock::starting_after(last.max(frontier.greatest_stamp(config.server_id)))
     };
     for timestamp in frontier.stamps().chain([frontier.hlc]) {
         // A timestamp that is too far ahead was reported when it arrived.

@@ -37,7 +37,8 @@ impl<S: Storage> Replica<S> {
             };
             if !self.holds(condition, kind, &record_key, &record, &expiry_dots)? && !seeded_bug("conditions-ignored") {
                 self.coordination.counters.conditions_failed += 1;
-                let (keyspace, key) = (condition.keyspace.clone(), condition.key.clone());
+                let keyspace = condition.keyspace.clone();
+                let key = condition.key.clone();
                 return Err(Refusal::Changed { keyspace, key, dots: current_dots(&record, kind) });
             }
         }
@@ -68,15 +69,16 @@ impl<S: Storage> Replica<S> {
             }
             (Check::Value(text), KeyspaceKind::Doc) => {
                 // Merge rules run outside the replica, so a document with a conflict has no value here.
-                let (expected, shown) =
-                    (document::parse(text)?, document::show(record, |_, all| document::latest(all)));
+                let expected = document::parse(text)?;
+                let shown = document::show(record, |_, all| document::latest(all));
                 record.contested().next().is_none() && shown.is_some_and(|shown| shown.value == expected)
             }
             (Check::Value(text), KeyspaceKind::Counter) => {
                 counter::value(record) == Some(super::resolve::number(text)?)
             }
             (Check::Unchanged(_) | Check::Value(_), _) => {
-                let (keyspace, action) = (condition.keyspace.clone(), "this condition".to_owned());
+                let keyspace = condition.keyspace.clone();
+                let action = "this condition".to_owned();
                 return Err(Refusal::WrongKind { keyspace, kind, action });
             }
         })
@@ -84,7 +86,8 @@ impl<S: Storage> Replica<S> {
 
     /// The record of one element of a set, or an empty record if the set is empty.
     fn any_element(&mut self, keyspace: KeyspaceId, set: &Bytes) -> Result<Record, Refusal> {
-        let (prefix, mut limit) = (elements_prefix(set), 1);
+        let prefix = elements_prefix(set);
+        let mut limit = 1;
         loop {
             let records = self.storage.records(keyspace, &prefix, limit);
             let records = records.map_err(|error| Refusal::Unreadable(error.into_reason()))?;

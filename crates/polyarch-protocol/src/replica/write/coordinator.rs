@@ -24,10 +24,7 @@ pub fn context_scope<'a>(cluster_id: &'a [u8; 16], record_key: &'a crate::Record
 impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
         let changes = self.changes_of(request, &[], Writer::Application)?;
-        match changes.is_empty() {
-            true => Ok(self.nothing_written()),
-            false => self.write_changes(now, |_, _| changes),
-        }
+        if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
     }
 
     /// Runs a commit that was routed to this node.
@@ -110,7 +107,8 @@ impl<S: Storage> Replica<S> {
             check_wire_count(&changes)?;
         }
         let updates = self.deadline_updates(&request.edits, expiries, writer)?;
-        let (mut puts, mut documents) = (0, BTreeSet::new());
+        let mut puts = 0;
+        let mut documents = BTreeSet::new();
         for edit in request.edits {
             let before = changes.len();
             documents.extend(self.resolve(edit, writer, &mut changes)?);

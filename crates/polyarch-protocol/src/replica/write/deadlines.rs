@@ -30,9 +30,10 @@ impl<S: Storage> Replica<S> {
         expiries: &[KeyExpiry],
         writer: Writer,
     ) -> Result<Updates, Refusal> {
-        match expiries.is_empty() && self.catalog.schema().expiring().is_empty() {
-            true => Ok(Updates::new()),
-            false => self.find_updates(edits, expiries, writer),
+        if expiries.is_empty() && self.catalog.schema().expiring().is_empty() {
+            Ok(Updates::new())
+        } else {
+            self.find_updates(edits, expiries, writer)
         }
     }
 
@@ -63,7 +64,8 @@ impl<S: Storage> Replica<S> {
             self.check_key(key)?;
             let (keyspace, definition) = self.definition(name)?;
             if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
-                let (keyspace, action) = (name.clone(), "expiry".to_owned());
+                let keyspace = name.clone();
+                let action = "expiry".to_owned();
                 return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action });
             }
             self.check_not_quiesced(keyspace)?;
@@ -87,9 +89,10 @@ impl<S: Storage> Replica<S> {
         let mut writes: BTreeMap<RecordKey, Vec<FieldWrite>> = BTreeMap::new();
         for change in changes {
             let key = change.record_key();
-            match updates.contains_key(&key) {
-                true => writes.entry(key).or_default().push(change.into_field_write()),
-                false => completed.push(change),
+            if updates.contains_key(&key) {
+                writes.entry(key).or_default().push(change.into_field_write());
+            } else {
+                completed.push(change);
             }
         }
         let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
@@ -104,7 +107,8 @@ impl<S: Storage> Replica<S> {
                 update,
                 format,
             );
-            let (keyspace, key) = (key.keyspace(), key.key_bytes());
+            let keyspace = key.keyspace();
+            let key = key.key_bytes();
             let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
             if sets_deadline && !self.catalog.schema().expiring().contains(&keyspace) {
                 first_expiries.insert(keyspace);

@@ -93,7 +93,8 @@ impl<S: Storage> Replica<S> {
         let Some(origin) = self.writes.open_origin() else {
             return;
         };
-        let (had, peer_has) = (self.frontier.heads.applied().seq(origin), seen.seq(origin));
+        let had = self.frontier.heads.applied().seq(origin);
+        let peer_has = seen.seq(origin);
         if peer_has > had {
             self.writes.epoch = None;
             self.lose_confirmation();

@@ -70,9 +70,11 @@ impl<S: Storage> Replica<S> {
 
     /// Returns the ids, and the write set that reserved them.
     fn issue_ids(&mut self, request: &IdRequest, now: Now) -> Result<(Vec<u64>, Dot), Refusal> {
-        let (named, server_id, count) =
-            (self.check_id_request(request)?, self.config.server_id, u64::from(request.count));
-        let (keyspace, sequence) = (if request.is_snowflake { SNOWFLAKE } else { named }, self.catalog.sequence(named));
+        let named = self.check_id_request(request)?;
+        let server_id = self.config.server_id;
+        let count = u64::from(request.count);
+        let keyspace = if request.is_snowflake { SNOWFLAKE } else { named };
+        let sequence = self.catalog.sequence(named);
         let (mark, held) = self.mark(keyspace, server_id)?;
         // An operator, or an earlier process whose writes have come back, may have raised the mark.
         let block = self.writes.id_blocks.get(&keyspace).copied().filter(|block| block.end >= mark);
@@ -91,7 +93,8 @@ impl<S: Storage> Replica<S> {
             server_id,
             is_snowflake: request.is_snowflake,
         };
-        let (ids, next) = (ids.ok_or_else(exhausted)?, first + count);
+        let ids = ids.ok_or_else(exhausted)?;
+        let next = first + count;
         let block = match block.filter(|block| block.end >= next) {
             Some(block) => Block { next, ..block },
             None => {
@@ -108,7 +111,8 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn skip_ids(&mut self, name: &str, count: u64, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Ids)?;
         self.check_writable()?;
-        let (keyspace, mut changes) = (self.keyspace_id(name)?, Vec::new());
+        let keyspace = self.keyspace_id(name)?;
+        let mut changes = Vec::new();
         let members: Vec<u32> = self.catalog.members().map(|member| member.server_id).collect();
         for server_id in members {
             let (mark, held) = self.mark(keyspace, server_id)?;

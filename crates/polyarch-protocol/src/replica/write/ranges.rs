@@ -204,7 +204,8 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn ranges_view(&self, name: &str) -> Result<RangesView, Refusal> {
         let keyspace = self.keyspace_id(name)?;
-        let (ownership, counts) = (self.ownership(keyspace), self.coordination.routing.counts(keyspace));
+        let ownership = self.ownership(keyspace);
+        let counts = self.coordination.routing.counts(keyspace);
         Ok(RangesView {
             keyspace,
             order: ownership.order(),

@@ -93,7 +93,7 @@ impl<S: Storage> Replica<S> {
             (KeyspaceKind::Set, Action::Put(element)) => self.resolve_element(&target, &element, true, changes)?,
             (KeyspaceKind::Set, Action::Add(elements)) => self.resolve_elements(&target, elements, true, changes)?,
             (KeyspaceKind::Set, Action::Remove(elements)) => {
-                self.resolve_elements(&target, elements, false, changes)?
+                self.resolve_elements(&target, elements, false, changes)?;
             }
             (KeyspaceKind::Set, Action::Delete) => self.resolve_whole_set(&target, changes)?,
             (KeyspaceKind::Counter, action @ (Action::Put(_) | Action::Delete | Action::Increment(_))) => {
@@ -154,7 +154,8 @@ impl<S: Storage> Replica<S> {
         self.check_siblings(&held, &supersedes, put.is_some())?;
         let kept = record.siblings(&path).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
         let kept_bytes: usize = kept.map(|sibling| sibling.value.len()).sum();
-        let (len, max) = (kept_bytes + put.as_ref().map_or(0, Bytes::len), self.config.limits.write_set_bytes_max);
+        let len = kept_bytes + put.as_ref().map_or(0, Bytes::len);
+        let max = self.config.limits.write_set_bytes_max;
         if put.is_some() && kept_bytes > 0 && len > max {
             return Err(Refusal::RecordTooLong { len: len as u64, max: max as u64 });
         }
@@ -174,9 +175,10 @@ impl<S: Storage> Replica<S> {
         path: &FieldPath,
     ) -> Vec<Dot> {
         let has_new_siblings = dots.len() > 1 && !self.conflicts.is_recently_settled(&target.record_key, path, &dots);
-        match (has_new_siblings || seen.has_another_shape(path)) && !seeded_bug("conflict-named-in-part") {
-            true => dots,
-            false => self.still_superseding(dots, record, path),
+        if (has_new_siblings || seen.has_another_shape(path)) && !seeded_bug("conflict-named-in-part") {
+            dots
+        } else {
+            self.still_superseding(dots, record, path)
         }
     }
 
@@ -187,7 +189,8 @@ impl<S: Storage> Replica<S> {
     fn still_superseding(&self, mut dots: Vec<Dot>, record: &Record, path: &FieldPath) -> Vec<Dot> {
         dots.sort_unstable();
         dots.dedup();
-        let (live, applied) = (record.siblings(path), self.frontier.heads.applied());
+        let live = record.siblings(path);
+        let applied = self.frontier.heads.applied();
         let absorb = record.field(path).map_or(&[][..], Field::absorb);
         let is_live = |dot: &Dot| live.binary_search_by_key(dot, |sibling| sibling.dot).is_ok();
         let is_pending = |dot: &Dot| !applied.includes(*dot) && absorb.binary_search(dot).is_err();
@@ -198,11 +201,10 @@ impl<S: Storage> Replica<S> {
     /// Rejects a value that would exceed a field's limit of siblings.
     fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
         let kept = held.iter().filter(|dot| supersedes.binary_search(dot).is_err()).count();
-        match puts && kept >= self.config.limits.siblings_max {
-            true => {
-                Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.config.limits.siblings_max as u64 })
-            }
-            false => Ok(()),
+        if puts && kept >= self.config.limits.siblings_max {
+            Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.config.limits.siblings_max as u64 })
+        } else {
+            Ok(())
         }
     }
 
@@ -304,7 +306,8 @@ impl<S: Storage> Replica<S> {
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let target = EditTarget::new(set.keyspace, element_key(&set.key, element));
-        let (len, max) = (target.key.len(), self.config.limits.key_bytes_max);
+        let len = target.key.len();
+        let max = self.config.limits.key_bytes_max;
         if len > max {
             return Err(Refusal::ElementTooLong { len: len as u64, max: max as u64 });
         }
@@ -402,7 +405,8 @@ struct DocumentSize {
 
 impl DocumentSize {
     fn of(key: &RecordKey, fields: &BTreeMap<&FieldPath, ValueBytes>) -> Self {
-        let (mut size, mut last) = (Self { fields: fields.len(), text_bytes: 0, write_bytes: 0 }, "");
+        let mut size = Self { fields: fields.len(), text_bytes: 0, write_bytes: 0 };
+        let mut last = "";
         for (path, values) in fields {
             let path = path.as_str();
             // The name of an object occurs only once in the text.

@@ -70,7 +70,8 @@ impl<S: Storage> Replica<S> {
         let said = said.siblings(&FieldPath::opaque()).iter().filter(is_replaced);
         let supersedes: Vec<Dot> = said.map(|sibling| sibling.dot).collect();
         if !supersedes.is_empty() || effect.value().is_some() {
-            let (key, field) = (review_key.key_bytes(), FieldPath::opaque());
+            let key = review_key.key_bytes();
+            let field = FieldPath::opaque();
             changes.push(Change { keyspace: KeyspaceId::REVIEWS, key, field, supersedes, effect });
         }
         if changes.is_empty() {
@@ -98,8 +99,9 @@ fn check_readable(changes: &[Change]) -> Result<(), Refusal> {
     if key > wire::KEY_BYTES_MAX {
         return Err(Refusal::KeyTooLong { len: key as u64, max: wire::KEY_BYTES_MAX as u64 });
     }
-    match changes.len() > wire::CHANGES_MAX {
-        true => Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 }),
-        false => Ok(()),
+    if changes.len() > wire::CHANGES_MAX {
+        Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 })
+    } else {
+        Ok(())
     }
 }

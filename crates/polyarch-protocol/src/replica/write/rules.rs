@@ -27,7 +27,8 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::UnknownKeyspace(name.to_owned()));
         };
         if definition.kind != KeyspaceKind::Doc {
-            let (keyspace, kind) = (name.to_owned(), definition.kind);
+            let keyspace = name.to_owned();
+            let kind = definition.kind;
             return Err(Refusal::WrongKind { keyspace, kind, action: "a merge rule".to_owned() });
         }
         if rules.rules.len() > FIELD_RULES_MAX {
@@ -87,7 +88,8 @@ impl<S: Storage> Replica<S> {
             }
         }
         for rule in after.rules_in_use() {
-            let (had, has) = (before.members_without(rule), after.members_without(rule));
+            let had = before.members_without(rule);
+            let has = after.members_without(rule);
             match (had.is_empty(), has.is_empty()) {
                 (_, false) if had != has || !before.rules_in_use().contains(rule) => {
                     self.event(Event::RuleNotApplied { rule: rule.to_owned(), members: has });

@@ -87,9 +87,10 @@ impl<S: Storage> Replica<S> {
         sequence: Sequence,
         is_certified: bool,
     ) -> Result<KeyspaceId, Refusal> {
-        let settings = match sequence == Sequence::default() {
-            true => kind.as_str().to_owned(),
-            false => format!("{},{},{}", kind.as_str(), sequence.increment, sequence.span),
+        let settings = if sequence == Sequence::default() {
+            kind.as_str().to_owned()
+        } else {
+            format!("{},{},{}", kind.as_str(), sequence.increment, sequence.span)
         };
         let settings = if is_certified { format!("certified,{settings}") } else { settings };
         self.first_unused_id(|generation| KeyspaceId::derived(name, &settings, generation))
@@ -135,12 +136,14 @@ impl<S: Storage> Replica<S> {
         self.check_feature(Feature::Truncate)?;
         self.check_writable()?;
         let (old, definition) = self.definition(name)?;
-        let (definition, sequence) = (definition.clone(), self.catalog.sequence(old));
+        let definition = definition.clone();
+        let sequence = self.catalog.sequence(old);
         self.check_not_quiesced(old)?;
         let is_certified = self.is_certified(name);
-        let new = match old.is_redis() {
-            true => self.derive_redis_id(&definition.name)?,
-            false => self.derive_id(&definition.name, definition.kind, sequence, is_certified)?,
+        let new = if old.is_redis() {
+            self.derive_redis_id(&definition.name)?
+        } else {
+            self.derive_id(&definition.name, definition.kind, sequence, is_certified)?
         };
         let mut changes = self.drop_changes(name)?;
         // With the old timestamp it keeps its rank among keyspaces of the same name.
@@ -188,7 +191,8 @@ impl<S: Storage> Replica<S> {
         self.check_writable()?;
         self.check_not_certified(name, "a change of kind")?;
         let (id, definition) = self.definition(name)?;
-        let (definition, keyspace) = (definition.clone(), name.to_owned());
+        let definition = definition.clone();
+        let keyspace = name.to_owned();
         match (definition.kind, kind) {
             _ if id.is_redis() => Err(Refusal::NotForRedis { keyspace, feature: "a change of kind".to_owned() }),
             (from, to) if from == to => Ok(self.nothing_written()),
@@ -232,7 +236,8 @@ impl<S: Storage> Replica<S> {
         for key in keys {
             let supersedes = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
             if !supersedes.is_empty() {
-                let (keyspace, field) = (KeyspaceId::SYSTEM, FieldPath::opaque());
+                let keyspace = KeyspaceId::SYSTEM;
+                let field = FieldPath::opaque();
                 changes.push(Change { keyspace, key, field, supersedes, effect: Effect::Delete });
             }
         }

@@ -35,9 +35,10 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
-        match changes > self.config.limits.changes_max {
-            true => Err(Refusal::TooManyChanges { len: changes as u64, max: self.config.limits.changes_max as u64 }),
-            false => Ok(()),
+        if changes > self.config.limits.changes_max {
+            Err(Refusal::TooManyChanges { len: changes as u64, max: self.config.limits.changes_max as u64 })
+        } else {
+            Ok(())
         }
     }
 
@@ -50,14 +51,9 @@ impl<S: Storage> Replica<S> {
             _ => applied.len_beyond_base(),
         };
         let dependencies = depends_on * DOT_BYTES;
-        let (len, max) = (
-            WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>(),
-            self.config.limits.write_set_bytes_max,
-        );
-        match len > max {
-            true => Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }),
-            false => Ok(()),
-        }
+        let len = WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>();
+        let max = self.config.limits.write_set_bytes_max;
+        if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
     }
 }
 
@@ -72,9 +68,10 @@ pub(in crate::replica) fn check_key(limits: &Limits, key: &[u8]) -> Result<(), R
 }
 
 pub(in crate::replica) fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {
-    match changes.len() > wire::CHANGES_MAX {
-        true => Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 }),
-        false => Ok(()),
+    if changes.len() > wire::CHANGES_MAX {
+        Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 })
+    } else {
+        Ok(())
     }
 }
 

@@ -23,9 +23,10 @@ impl<S: Storage> Replica<S> {
     /// the write and would continue to reject the node.
     pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
         let is_alone = self.catalog.present().into_iter().all(|id| id == self.config.server_id);
-        match is_alone && self.membership.removal_reported_by().is_none() {
-            true => self.system_writes_refused().map_or(Ok(()), Err),
-            false => self.check_administrable(),
+        if is_alone && self.membership.removal_reported_by().is_none() {
+            self.system_writes_refused().map_or(Ok(()), Err)
+        } else {
+            self.check_administrable()
         }
     }
 
