@@ -16,9 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
-use polyarch_crdt::redis::Command;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response, Written};
+use polyarch_protocol::client::{
+    BucketPage, ClientRequest, Refusal, Request, RequestClass, Response, RetryAdvice, Written,
+};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use polyarch_protocol::redis::Replies;
@@ -44,7 +45,7 @@ pub(crate) const UNTIL_DEADLINE: u32 = u32::MAX;
 impl Client {
     /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
     pub(crate) async fn call<T>(&self, request: Request, extract: fn(Response) -> Option<T>) -> Result<T, Error> {
-        match self.concern.filter(|_| is_write(&request)) {
+        match self.concern.filter(|_| request.class().is_write) {
             // Boxed, so that it does not enlarge the future of every call.
             Some(concern) => Box::pin(self.call_replicated(request, concern, extract)).await,
             None => self.call_any(request, extract).await.map(|(_, answer)| answer),
@@ -58,10 +59,11 @@ impl Client {
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
         let request = self.as_sent(request);
-        let mut deadline = Deadline::start(if is_bulk(&request) { self.timeout.for_bulk() } else { self.timeout });
+        let class = request.class();
+        let mut deadline = Deadline::start(if class.is_bulk { self.timeout.for_bulk() } else { self.timeout });
         let token = match &self.seen {
             Some(seen) => seen.token(),
-            None if is_record_read(&request) => self.nodes.routes.take_token(),
+            None if class.reads_values => self.nodes.routes.take_token(),
             None => None,
         };
         let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
@@ -78,7 +80,7 @@ impl Client {
         deadline: &mut Deadline,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
-        let is_write = is_write(&request.request);
+        let RequestClass { is_write, since, .. } = request.request.class();
         let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
         let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
         let nodes = match (needs_leader, can_wait) {
@@ -96,7 +98,7 @@ impl Client {
                 Some(owner) => owner,
                 None => course.link().await?,
             };
-            if request.request.since() > link.version() {
+            if since > link.version() {
                 let feature =
                     format!("the node at {} runs an older release, so this request", self.nodes.address(index));
                 course.take_detour(index, Refusal::UpgradeNotFinished { feature })?;
@@ -252,39 +254,35 @@ impl Course<'_> {
 
     /// Moves to another node if the refusal is specific to this node. Any other refusal ends the call.
     async fn refused(&mut self, index: usize, link: &Arc<Link>, refusal: Refusal) -> Result<(), Error> {
-        match refusal {
-            // Another node may be more up to date, be the owner, or reach it.
-            Refusal::Behind { .. } | Refusal::NotOwner { .. } | Refusal::OwnerUnreachable { .. } => {
+        match (refusal.retry_advice(), &refusal) {
+            (RetryAdvice::Elsewhere, _) => self.take_detour(index, refusal),
+            // A late attempt would end as a timeout, which hides the cause.
+            (RetryAdvice::WithQuorum, _) if self.deadline.at() > Instant::now() + 2 * MEMBERS_MARGIN.1 => {
                 self.take_detour(index, refusal)
             }
-            // Another node may reach the majority. A late attempt would end as a timeout, which hides the cause.
-            Refusal::NoQuorum { .. } if self.deadline.at() > Instant::now() + 2 * MEMBERS_MARGIN.1 => {
-                self.take_detour(index, refusal)
-            }
-            Refusal::LeaderChanged => {
+            (RetryAdvice::WithNewLeader, _) => {
                 self.setbacks += 1;
                 sleep_until((Instant::now() + backoff(self.setbacks - 1)).min(self.deadline.at())).await;
                 if self.deadline.allows_retry() { Ok(()) } else { Err(Error::Refused(refusal)) }
             }
-            Refusal::OutcomeUnknown { owner } => {
-                let cause = format!("the node forwarded it to member {owner}, which did not respond");
-                Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })
-            }
-            // These conditions persist, so the call does not return to this node.
-            Refusal::MemberIs(_) | Refusal::Twin { .. } | Refusal::DiskFull { .. } | Refusal::WatchGap => {
+            (RetryAdvice::AvoidingNode, _) => {
                 self.nodes.leave(index, link, false);
                 self.take_detour(index, refusal)
             }
-            Refusal::Stopping | Refusal::NotJoined | Refusal::Joining | Refusal::WritesStopped(_) => {
+            (RetryAdvice::AnyNode, _) => {
                 self.nodes.leave(index, link, refusal == Refusal::Stopping);
                 self.go_on(index, Error::Refused(refusal)).await
             }
-            Refusal::StorageFailed(_) => {
+            (_, Refusal::OutcomeUnknown { owner }) => {
+                let cause = format!("the node forwarded it to member {owner}, which did not respond");
+                Err(Error::OutcomeUnknown { node: self.nodes.address(index).clone(), cause })
+            }
+            (_, Refusal::StorageFailed(_)) => {
                 // The node accepts no writes until it restarts. This write may be durable, so it is not resent.
                 self.nodes.leave(index, link, false);
                 Err(Error::Refused(refusal))
             }
-            refusal => Err(Error::Refused(refusal)),
+            _ => Err(Error::Refused(refusal)),
         }
     }
 
@@ -339,79 +337,6 @@ impl Course<'_> {
             }
             None => Err(Error::Refused(refusal)),
         }
-    }
-}
-
-/// Whether the node chooses the size of the response.
-fn is_bulk(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Scan(_)
-            | Request::StaleScan(_)
-            | Request::ScanBuckets(_)
-            | Request::Conflicts(_)
-            | Request::Digest
-            | Request::Watch(_)
-    ) || matches!(request, Request::Commands(commands) if commands.any(Command::reads_range))
-}
-
-fn is_record_read(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::Get { .. }
-            | Request::StaleGet { .. }
-            | Request::StaleScan(_)
-            | Request::Scan(_)
-            | Request::Explain { .. }
-            | Request::Lifetime { .. }
-    ) || matches!(request, Request::Commands(commands) if !commands.writes())
-}
-
-fn is_write(request: &Request) -> bool {
-    match request {
-        Request::Write(_)
-        | Request::Edit(_)
-        | Request::SetFieldRules { .. }
-        | Request::CreateKeyspace { .. }
-        | Request::SetTopology(_)
-        | Request::ChangeMember { .. }
-        | Request::ChangeUser { .. }
-        | Request::Review(_) => true,
-        Request::Commit(commit) => !commit.edits.is_empty() || !commit.expiries.is_empty(),
-        Request::Commands(commands) => commands.writes(),
-        Request::Administer { command, .. } => !command.is_idempotent(),
-        // Cutting a link, healing it and retrying a feed are idempotent, and always go to the same node.
-        Request::Get { .. }
-        | Request::Explain { .. }
-        | Request::GetFieldRules { .. }
-        | Request::CheckMergeRule { .. }
-        | Request::Scan(_)
-        | Request::StaleGet { .. }
-        | Request::StaleScan(_)
-        | Request::ListKeyspaces
-        | Request::Status
-        | Request::Condition
-        | Request::Alarms
-        | Request::Conflicts(_)
-        | Request::ConflictValue(_)
-        | Request::ConflictRates
-        | Request::Certificates
-        | Request::Coordination
-        | Request::Disk
-        | Request::Users
-        | Request::Ranges { .. }
-        // Ids whose response is lost are a gap.
-        | Request::NextIds(_)
-        | Request::KeyspaceStats { .. }
-        | Request::Lifetime { .. }
-        | Request::Watch(_)
-        | Request::Events { .. }
-        | Request::Digest
-        | Request::ScanBuckets(_)
-        | Request::CutLink { .. }
-        | Request::HealLink { .. }
-        | Request::RetryOrigin { .. }
-        | Request::ChainHash { .. } => false,
     }
 }
 

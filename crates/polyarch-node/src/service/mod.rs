@@ -8,7 +8,6 @@ pub(crate) mod authorize;
 mod conflicts;
 pub(crate) mod local;
 pub(crate) mod merge;
-mod pending_reads;
 mod pipeline;
 mod quic;
 pub(crate) mod read_barrier;
@@ -17,7 +16,6 @@ mod redis;
 pub(crate) mod render;
 mod rule_check;
 mod stats;
-mod submission;
 mod watch;
 
 use std::sync::Arc;
@@ -46,7 +44,7 @@ pub(crate) struct Service {
     pub(crate) cluster_id: ClusterId,
     pub(crate) server_id: u32,
     pub(crate) requests_max: usize,
-    /// How long a client may take no answer, or leave a request unfinished.
+    /// How long a client may leave responses unread, or a request incomplete.
     pub(crate) stall_max: Duration,
     pub(crate) clients: Arc<Clients>,
     pub(crate) passwords: Arc<access::passwords::Passwords>,
@@ -66,8 +64,7 @@ pub(crate) struct Service {
 
 /// Runs work on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
-    spawn_blocking(work).await.unwrap_or_else(|error| match error.is_cancelled() {
-        true => Err(Refusal::Stopping),
-        false => Err(Refusal::Unreadable(error.to_string())),
+    spawn_blocking(work).await.unwrap_or_else(|error| {
+        if error.is_cancelled() { Err(Refusal::Stopping) } else { Err(Refusal::Unreadable(error.to_string())) }
     })
 }

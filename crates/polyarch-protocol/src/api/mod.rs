@@ -2,6 +2,7 @@
 
 pub mod admin;
 pub mod certificates;
+mod class;
 pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
@@ -42,7 +43,8 @@ use crate::limits::wire;
 use crate::model::chain::ChainHash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replication::digest_diff::PeerDigest;
-pub use refusal::Refusal;
+pub use class::{Execution, RequestClass, Verb};
+pub use refusal::{Refusal, RefusalKind, RefusalOutcome, RetryAdvice};
 pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusView};
 
 /// One request, numbered by the client.
@@ -506,28 +508,6 @@ impl Request {
             _ => None,
         }
     }
-
-    /// The first version of the client protocol that has this request.
-    pub fn since(&self) -> u8 {
-        match self {
-            Self::Commit(_)
-            | Self::Administer { .. }
-            | Self::Certificates
-            | Self::Coordination
-            | Self::Disk
-            | Self::Users
-            | Self::ChangeUser { .. }
-            | Self::KeyspaceStats { .. }
-            | Self::Lifetime { .. }
-            | Self::Watch(_)
-            | Self::Ranges { .. }
-            | Self::Commands(_)
-            | Self::NextIds(_)
-            | Self::StaleGet { .. }
-            | Self::StaleScan(_) => 2,
-            _ => 1,
-        }
-    }
 }
 
 impl RecordOutline {
@@ -567,9 +547,10 @@ impl ClientRequest {
     /// If the bytes are not a request that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let request: Self = codec::decode(Kind::Request, bytes)?;
-        match request.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
-            true => Err(CodecError::Malformed),
-            false => Ok(request),
+        if request.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
+            Err(CodecError::Malformed)
+        } else {
+            Ok(request)
         }
     }
 }

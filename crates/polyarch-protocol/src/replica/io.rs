@@ -25,7 +25,7 @@ use crate::storage::LogPosition;
 /// Identifies a request for the caller; the replica only returns it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestTag {
-    /// The client's connection, as the driver numbers it. Numbers from 2^62 to 2^63 are reserved.
+    /// The client's connection, as the driver numbers it.
     pub connection: u64,
     /// The request's number on that connection.
     pub request: u64,

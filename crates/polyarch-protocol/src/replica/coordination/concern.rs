@@ -11,7 +11,7 @@ use super::RESEND_MS;
 use crate::api::commit::WriteConcern;
 use crate::api::{Refusal, Response};
 use crate::cluster::level::Feature;
-use crate::replica::{Now, Replica, RequestTag};
+use crate::replica::{Now, Replica, Requester};
 use crate::replication::call::{CallBody, Report};
 use crate::storage::Storage;
 
@@ -36,7 +36,7 @@ pub(super) struct Concerns {
 
 #[derive(Debug)]
 struct Waiting {
-    tag: RequestTag,
+    tag: Requester,
     response: Response,
     gtid: Option<Dot>,
     /// The write set, or the node's applied-set if nothing was written.
@@ -82,7 +82,7 @@ impl<S: Storage> Replica<S> {
     /// Responds to a committed write when its concern is met, or at the deadline.
     pub(in crate::replica) fn await_concern(
         &mut self,
-        tag: RequestTag,
+        tag: Requester,
         response: Response,
         gtid: Option<Dot>,
         concern: WriteConcern,
@@ -144,21 +144,24 @@ impl<S: Storage> Replica<S> {
         let finished: Vec<_> = waiting.extract_if(.., |waiting| is_met(waiting) || is_late(waiting)).collect();
         let finished: Vec<_> = finished.into_iter().map(|waiting| (is_met(&waiting), waiting)).collect();
         for (is_met, finished) in finished {
-            match is_met {
-                true => self.answer(finished.tag, Ok(finished.response)),
-                false => self.give_up(&finished, &members),
+            if is_met {
+                self.answer(finished.tag, Ok(finished.response));
+            } else {
+                self.give_up(&finished, &members);
             }
         }
         let concerns = &mut self.coordination.concerns;
-        match waiting.is_empty() {
-            true => *concerns = Concerns::default(),
-            false => concerns.waiting = waiting,
+        if waiting.is_empty() {
+            *concerns = Concerns::default();
+        } else {
+            concerns.waiting = waiting;
         }
     }
 
     /// The members that have a write on disk once this node has synced it.
     fn holders(&self, waiting: &Waiting, members: &BTreeSet<u32>) -> impl Iterator<Item = u32> {
-        let (own, acknowledged) = (self.config.server_id, &self.coordination.concerns.acknowledged);
+        let own = self.config.server_id;
+        let acknowledged = &self.coordination.concerns.acknowledged;
         let has = move |member: &u32| waiting.round.is_some_and(|round| acknowledged.get(member) >= Some(&round));
         members.iter().copied().filter(move |member| *member == own || has(member))
     }

@@ -34,7 +34,7 @@ enum Transfer {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Gives each range to its server, and all other keys to nobody.
+    /// Gives each range to its server. All other keys get [`Owner::Nobody`].
     pub(in crate::replica) fn set_ranges(
         &mut self,
         name: &str,
@@ -204,7 +204,8 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn ranges_view(&self, name: &str) -> Result<RangesView, Refusal> {
         let keyspace = self.keyspace_id(name)?;
-        let (ownership, counts) = (self.ownership(keyspace), self.routing_counts_of(keyspace));
+        let ownership = self.ownership(keyspace);
+        let counts = self.coordination.routing.counts(keyspace);
         Ok(RangesView {
             keyspace,
             order: ownership.order(),

@@ -1,0 +1,183 @@
+//! A running node.
+
+mod data;
+mod start;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use polyarch_crdt::merge::{FieldMerge, MergeRules, RegisterError};
+use polyarch_transport::{ClientName, CloseCode, Endpoint};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tracing::{info, warn};
+
+use crate::channels::{ToDriver, ToDriverSender};
+use crate::config::NodeConfig;
+use crate::config::settings::NodeSettings;
+use crate::driver::hand_over;
+use crate::connector::Connector;
+use crate::error::StartError;
+use crate::host::LineCounter;
+use crate::reload::Reloader;
+use crate::service::Service;
+use crate::service::access::principal::Principal;
+use crate::service::admission::Client;
+use crate::service::local::LocalConnection;
+
+/// How long a stop waits for the last responses to be delivered.
+const STREAMS_END_MAX: Duration = Duration::from_secs(5);
+
+/// The builder of a node, from [`Node::builder`].
+#[derive(Debug, Clone, Default)]
+#[must_use = "nothing runs before `start`"]
+pub struct NodeBuilder {
+    pub(crate) rules: MergeRules,
+    dropped_log_lines: Option<LineCounter>,
+}
+
+impl NodeBuilder {
+    /// Adds a custom merge rule for document keyspaces. Until every member runs a binary with the same rule, reads
+    /// return all values of its fields.
+    ///
+    /// # Errors
+    /// If the name is invalid, or the rule fails the convergence check ([`polyarch_crdt::merge::law`]).
+    pub fn merge_rule(mut self, name: &str, rule: impl FieldMerge + 'static) -> Result<Self, RegisterError> {
+        self.rules.register(name, Arc::new(rule))?;
+        Ok(self)
+    }
+
+    /// Adds a custom merge rule without the convergence check, so members may permanently return different documents. A
+    /// keyspace accepts the rule only with `polyarch merge set --accept-unlawful`, which `polyarch status` then
+    /// reports.
+    ///
+    /// # Errors
+    /// If the name is invalid.
+    pub fn unlawful_merge_rule(mut self, name: &str, rule: impl FieldMerge + 'static) -> Result<Self, RegisterError> {
+        self.rules.register_unchecked(name, Arc::new(rule))?;
+        Ok(self)
+    }
+
+    /// Exports the number of lines that the application's logger has dropped, as `polyarch_log_lines_dropped_total`.
+    pub fn dropped_log_lines(mut self, count: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
+        self.dropped_log_lines = Some(LineCounter(Arc::new(count)));
+        self
+    }
+
+    /// As [`Node::start`].
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start(self, config: &NodeConfig) -> Result<Node, StartError> {
+        self.start_with(&config.clone().into())
+    }
+
+    /// As [`Node::start`], with the tables that [`NodeConfig`] has no field for.
+    ///
+    /// # Errors
+    /// As [`Node::start`].
+    pub fn start_with(self, settings: &NodeSettings) -> Result<Node, StartError> {
+        Node::start_with(settings, self)
+    }
+}
+
+/// A node that runs until it is stopped. Dropped without [`Node::stop`], it stops without waiting.
+pub struct Node {
+    endpoint: Endpoint,
+    address: SocketAddr,
+    server_id: u32,
+    driver: ToDriverSender,
+    driver_thread: Option<std::thread::JoinHandle<()>>,
+    /// Closed once the driver has ended.
+    running: watch::Receiver<()>,
+    tasks: Vec<JoinHandle<()>>,
+    service: Arc<Service>,
+    settings: Arc<NodeSettings>,
+    runtime: Handle,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.tasks.drain(..).for_each(|task| task.abort());
+        // After `stop` the driver has already ended.
+        let _ = self.driver.send(ToDriver::Stop);
+    }
+}
+
+impl Node {
+    /// Opens the data, listens, and dials the other members. Must be called on a tokio runtime. It raises the
+    /// process's soft limit of open files.
+    ///
+    /// # Errors
+    /// If the configuration, the certificate and the data do not match, or a file, socket or thread cannot be opened.
+    pub fn start(config: &NodeConfig) -> Result<Self, StartError> {
+        Self::builder().start(config)
+    }
+
+    /// A builder, for a node with custom merge rules.
+    pub fn builder() -> NodeBuilder {
+        NodeBuilder::default()
+    }
+
+    /// Opens a connection from within this process, as the client of this name. `[roles]` and the user of that name decide
+    /// what the client may do.
+    ///
+    /// The client shares its limits with QUIC connections of the same name. It needs no certificate. A name that
+    /// no certificate could have (1 to 63 characters of `a-z0-9._-`) has no role.
+    pub fn connect(&self, client_name: &str) -> LocalConnection {
+        let client = match client_name.parse::<ClientName>() {
+            Ok(_) => self.service.clients.of(client_name),
+            Err(_) => Arc::new(Client::new(&client_name.escape_debug().to_string(), None)),
+        };
+        LocalConnection::open(self.service.clone(), Principal::trusted(client, &self.service), &self.runtime)
+    }
+
+    /// A handle with which a gateway authenticates users and connects them to this node.
+    pub fn connector(&self) -> Connector {
+        Connector::new(&self.service, self.settings.clone(), self.running.clone(), self.runtime.clone())
+    }
+
+    /// A handle that reloads the node's certificates and roles on request. Changed certificate files are also reloaded
+    /// without it.
+    pub fn reloader(&self) -> Reloader {
+        Reloader { service: Arc::downgrade(&self.service), started: self.settings.clone() }
+    }
+
+    /// The address on which the node listens.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The node's server id.
+    pub fn server_id(&self) -> u32 {
+        self.server_id
+    }
+
+    /// Waits until the driver ends without a stop, which only a bug causes.
+    pub async fn ended(&self) {
+        let mut running = self.running.clone();
+        while running.changed().await.is_ok() {}
+    }
+
+    /// Stops the node: it accepts no new connections, makes accepted writes durable, and notifies peers and clients.
+    /// A Raft leader first hands over to another voter.
+    pub async fn stop(mut self) {
+        hand_over(&self.driver, &self.settings).await;
+        self.tasks.drain(..).for_each(|task| task.abort());
+        // The driver may have ended already.
+        let _ = self.driver.send(ToDriver::Stop);
+        if let Some(thread) = self.driver_thread.take() {
+            let joined = tokio::task::spawn_blocking(move || thread.join()).await;
+            if !matches!(joined, Ok(Ok(()))) {
+                warn!("the driver thread panicked");
+            }
+        }
+        // The driver's last responses are still being sent.
+        let mut streams = self.service.open_streams.subscribe();
+        let _ = tokio::time::timeout(STREAMS_END_MAX, streams.wait_for(|open| *open == 0)).await;
+        self.endpoint.close(CloseCode::NONE, "the node is stopping").await;
+        info!("stopped");
+    }
+}

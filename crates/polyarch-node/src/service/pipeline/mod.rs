@@ -1,0 +1,302 @@
+//! The path of all client requests: authorization, the wait for a session token, ordering and group commit.
+
+mod commands;
+mod deferred;
+mod order;
+mod pending_reads;
+mod submission;
+mod transport;
+mod waits;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use polyarch_crdt::{AppliedSet, SessionToken};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Execution, Refusal, Request, RequestClass};
+use polyarch_protocol::{Input, RequestTag, Watcher};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::Service;
+use super::access::principal::{CachedPermissions, Principal};
+use super::admission::{Client, RequestPermit};
+use crate::channels::ToDriver;
+use crate::channels::answers::Answer;
+use order::{Deferred, Due, Order, Sent, Start};
+use submission::named_write_sets;
+pub(super) use transport::{End, Received, Transport};
+use waits::Held;
+pub(super) use waits::missing;
+
+/// The longest a request may ask the node to wait for a token.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The requests of one connection or stream.
+pub(super) struct Pipeline<T> {
+    service: Arc<Service>,
+    client: Arc<Client>,
+    permissions: CachedPermissions,
+    transport: T,
+    /// The connection number by which the driver knows this pipeline.
+    number: u64,
+    answers: mpsc::UnboundedReceiver<Vec<Answer>>,
+    /// Requests that go to the driver together, before this pipeline waits for anything.
+    unsent: Vec<Input>,
+    order: Order,
+    next_tag: u64,
+    /// A request that cannot start yet. No later request is received meanwhile.
+    held: Option<Held>,
+    advanced: watch::Receiver<u64>,
+    /// The position of the last watch request in the log.
+    watcher: Option<Watcher>,
+    /// The forwarded writes of this connection that later reads wait for.
+    forwarded: AppliedSet,
+    /// When a read last waited for a leader in vain.
+    no_quorum_at: Option<Instant>,
+    /// Whether the replica may hold a Redis watch of this connection.
+    has_watched_keys: bool,
+}
+
+impl<T: Transport> Pipeline<T> {
+    pub(super) fn new(service: Arc<Service>, principal: Principal, transport: T) -> Self {
+        let number = service.next_stream.fetch_add(1, Ordering::Relaxed);
+        let (sender, answers) = mpsc::unbounded_channel();
+        // If the driver has stopped, the closed channel reports that.
+        let _ = service.driver.send(ToDriver::OpenClient(number, sender));
+        let advanced = service.view.advanced();
+        Self {
+            service,
+            client: principal.client.clone(),
+            permissions: CachedPermissions::new(principal),
+            transport,
+            number,
+            answers,
+            unsent: Vec::new(),
+            order: Order::default(),
+            next_tag: 0,
+            held: None,
+            advanced,
+            watcher: None,
+            forwarded: AppliedSet::new(),
+            no_quorum_at: None,
+            has_watched_keys: false,
+        }
+    }
+
+    /// Serves requests until the client sends no more or the node stops.
+    pub(super) async fn run(mut self) -> Result<(), End> {
+        self.service.open_streams.send_modify(|open| *open += 1);
+        let result = self.serve().await;
+        self.unwatch_keys();
+        // Requests before an invalid frame take effect, however the bytes were divided into packets.
+        self.send_requests();
+        self.service.open_streams.send_modify(|open| *open -= 1);
+        let _ = self.service.driver.send(ToDriver::CloseClient(self.number));
+        result
+    }
+
+    async fn serve(&mut self) -> Result<(), End> {
+        let mut answers = Vec::new();
+        self.receive_arrived()?;
+        loop {
+            self.send_requests();
+            self.send_answers().await?;
+            if self.release_held() {
+                self.receive_arrived()?;
+                continue;
+            }
+            let may_read = self.may_read();
+            let token_until = self.held.as_ref().and_then(|held| Some(held.token.as_ref()?.1));
+            tokio::select! {
+                biased;
+                // Also polled when nothing is pending, so that an idle pipeline notices that the driver has ended.
+                received = self.answers.recv_many(&mut answers, 1_024) => {
+                    if received == 0 {
+                        return self.stop().await;
+                    }
+                    self.answered(answers.drain(..).flatten());
+                }
+                request = self.transport.next(), if may_read => match request? {
+                    Some(first) => {
+                        self.receive(first);
+                        self.receive_arrived()?;
+                    }
+                    None => return self.finish().await,
+                },
+                _ = self.advanced.changed(), if token_until.is_some() => {}
+                () = sleep_until(token_until.unwrap_or_else(Instant::now)), if token_until.is_some() => {}
+            }
+        }
+    }
+
+    fn may_read(&self) -> bool {
+        self.held.is_none() && self.order.len() < self.service.requests_max
+    }
+
+    /// Receives the requests that have arrived already, so that they share a sync.
+    fn receive_arrived(&mut self) -> Result<(), String> {
+        while self.may_read()
+            && let Some(request) = self.transport.try_next()?
+        {
+            self.receive(request);
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, received: Received) {
+        let (request, permit) = match received {
+            Received::Request(request, permit) => (request, permit),
+            Received::Rejected(id, refusal) => return self.reject(id, refusal),
+        };
+        let class = request.request.class();
+        let request = ClientRequest { request: request.request.normalized(), ..request };
+        if let Err(refusal) = self.service.authorize(self.permissions.current(), &request.request) {
+            return self.reject(request.id, refusal);
+        }
+        match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
+            Err(_) => self.reject(request.id, Refusal::Token),
+            Ok(Some(token)) if !self.has_reached(&token) => {
+                let until = Instant::now() + wait_of(&request);
+                self.held = Some(Held { request, class, permit, token: Some((token, until)), since: Instant::now() });
+            }
+            Ok(_) => self.start(request, class, permit),
+        }
+    }
+
+    fn reject(&mut self, id: u64, refusal: Refusal) {
+        self.order.push_rejected(id, refusal);
+    }
+
+    fn start(&mut self, mut request: ClientRequest, class: RequestClass, permit: RequestPermit) {
+        let id = request.id;
+        if self.has_backlog() {
+            request.wait_ms = 1;
+        }
+        if let Request::Commands(commands) = &mut request.request
+            && let Err(refusal) = self.prepare_commands(commands)
+        {
+            return self.reject(id, refusal);
+        }
+        let routes_writes = self.service.view.routes_writes();
+        match self.order.start(&request.request, class, routes_writes) {
+            Start::Defer => {
+                let wait = wait_of(&request);
+                let since = Instant::now();
+                self.order.push_deferred(Deferred { id, request: request.request, class, since, wait, permit });
+            }
+            Start::Hold => self.held = Some(Held { request, class, permit, token: None, since: Instant::now() }),
+            Start::Send => {
+                let tag = self.take_tag();
+                let written_since = (class.execution == Execution::Routed).then(Instant::now);
+                self.order.push_sent(Sent { tag: tag.request, id, written_since, _permit: permit });
+                self.unsent.push(submission::input(tag, request, &self.client.name, routes_writes));
+            }
+        }
+    }
+
+    fn take_tag(&mut self) -> RequestTag {
+        self.next_tag += 1;
+        RequestTag { connection: self.number, request: self.next_tag }
+    }
+
+    /// Sends the requests that arrived together to the driver, so that they share a sync.
+    fn send_requests(&mut self) {
+        if !self.unsent.is_empty() {
+            // If the driver has ended, the closed channel reports that.
+            let _ = self.service.driver.send(ToDriver::Requests(std::mem::take(&mut self.unsent)));
+        }
+    }
+
+    fn answered(&mut self, answers: impl IntoIterator<Item = Answer>) {
+        let now = Instant::now();
+        for (tag, result) in answers {
+            self.order.complete(tag, result, |sent, result| {
+                if let Some(since) = sent.written_since {
+                    self.service.latencies.writes.note(now - since);
+                    let of_others =
+                        named_write_sets(result).iter().filter(|dot| dot.origin.server_id != self.service.server_id);
+                    of_others.for_each(|dot| self.forwarded.reach(*dot));
+                }
+            });
+        }
+    }
+
+    /// Sends all responses that are due, some at a time.
+    async fn send_answers(&mut self) -> Result<(), String> {
+        while self.order.is_due() {
+            let client = self.client.clone();
+            let mut turn = client.answering().await;
+            while !self.transport.is_full()
+                && let Some(due) = self.order.pop_due()
+            {
+                let Deferred { id, request, class, since, wait, permit } = match due {
+                    Due::Ready(response) => {
+                        self.transport.queue(response);
+                        continue;
+                    }
+                    Due::Deferred(deferred) => deferred,
+                };
+                let result = match request {
+                    Request::Watch(request) => {
+                        self.transport.flush().await?;
+                        // The client's other streams must not wait for a change.
+                        drop(turn);
+                        let result = self.watch(&request).await;
+                        turn = client.answering().await;
+                        result
+                    }
+                    request if self.must_wait(&request, class) => {
+                        self.transport.flush().await?;
+                        drop(turn);
+                        let waited = self.wait_to_read(&request, class, since, wait).await;
+                        turn = client.answering().await;
+                        match waited {
+                            Ok(()) => self.evaluate(request, class, since).await?,
+                            Err(refusal) => Err(refusal),
+                        }
+                    }
+                    request => self.evaluate(request, class, since).await?,
+                };
+                let result = result.map(|response| self.permissions.current().filter_listing(response));
+                self.transport.queue(ClientResponse { id, result });
+                drop(permit);
+            }
+            self.transport.flush().await?;
+            drop(turn);
+        }
+        Ok(())
+    }
+
+    /// The client sends no more: answers what is pending, then ends the stream.
+    async fn finish(&mut self) -> Result<(), End> {
+        while !self.order.is_empty() {
+            let Some(answers) = self.answers.recv().await else { return self.stop().await };
+            self.answered(answers);
+            self.send_answers().await?;
+        }
+        Ok(self.transport.finish().await?)
+    }
+
+    /// Ends the stream after the driver has ended. The driver has responded to every request that it ran.
+    async fn stop(&mut self) -> Result<(), End> {
+        self.order.reject_sent(&Refusal::Stopping);
+        if let Some(held) = self.held.take() {
+            self.reject(held.request.id, Refusal::Stopping);
+        }
+        let stop_timeout = self.transport.stop_timeout();
+        let last_answers = async {
+            if self.send_answers().await.is_ok() && self.transport.finish().await.is_ok() {
+                self.transport.delivered().await;
+            }
+        };
+        // A client that does not read them in time gets no further response.
+        let _ = timeout(stop_timeout, last_answers).await;
+        Err(End::Stopping)
+    }
+}
+
+/// How long a request may wait for its session token or for other members.
+fn wait_of(request: &ClientRequest) -> Duration {
+    Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX)
+}

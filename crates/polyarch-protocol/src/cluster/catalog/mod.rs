@@ -1,0 +1,220 @@
+//! The system keyspace: members, keyspace definitions, cluster keys, the topology and bases,
+//! replicated like any data.
+//!
+//! Each is one record under a key that names it, and is read as `lww`. A member's record combines what the member wrote
+//! with what others wrote. [`Catalog`] is the parsed form of all records.
+
+mod keyspace;
+mod load;
+mod member;
+mod record;
+mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use polyarch_crdt::merge::{PathPattern, RULES};
+use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
+
+use crate::cluster::bases::Bases;
+use crate::cluster::certification::Certification;
+use crate::cluster::ownership::Ownership;
+use crate::cluster::schema::Schema;
+use crate::cluster::topology::Topology;
+use crate::cluster::users::Users;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::sequence::Sequence;
+pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
+pub use member::{Member, MemberChange, MemberStatus};
+pub use record::{
+    BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, keyspace_key, member_key,
+    member_rules_key, stored_level, topology_key,
+};
+pub use rules::{FieldRule, FieldRules, MemberRules};
+
+/// The parsed contents of the system keyspace.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Catalog {
+    keyspaces: BTreeMap<KeyspaceId, KeyspaceDefinition>,
+    names: BTreeMap<String, KeyspaceId>,
+    members: BTreeMap<u32, Member>,
+    cluster_keys: ClusterKeys,
+    topology: Topology,
+    /// Topologies that were set concurrently with the one in force and differ from it, each with its write set.
+    topology_losers: Vec<(Dot, Topology)>,
+    bases: Bases,
+    schema: Schema,
+    users: Users,
+    certification: Certification,
+    ownerships: BTreeMap<KeyspaceId, Ownership>,
+    sequences: BTreeMap<KeyspaceId, Sequence>,
+    /// With the write set that set them.
+    field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
+    /// The write sets of rules that were set concurrently with those in force, and differ.
+    field_rules_losers: Vec<(Dot, KeyspaceId)>,
+    member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
+    /// The keys of records that a newer version wrote and this one cannot read, or that are stored under the wrong key.
+    unreadable: Vec<Bytes>,
+}
+
+impl Catalog {
+    /// The keyspace with this name or id.
+    pub fn keyspace(&self, name: &str) -> Option<(KeyspaceId, &KeyspaceDefinition)> {
+        let id = self.names.get(name).copied().or_else(|| name.parse().ok())?;
+        self.keyspaces.get(&id).map(|definition| (id, definition))
+    }
+
+    /// How requests address a keyspace, and its definition. That is its name, or its id if an older keyspace has the
+    /// name.
+    pub fn called(&self, id: KeyspaceId) -> Option<(String, &KeyspaceDefinition)> {
+        let definition = self.keyspaces.get(&id)?;
+        let is_by_name = self.names.get(&definition.name) == Some(&id);
+        Some((if is_by_name { definition.name.clone() } else { id.to_string() }, definition))
+    }
+
+    /// The name of a keyspace for messages, also after it was dropped.
+    pub(crate) fn name_of(&self, id: KeyspaceId) -> String {
+        let dropped = || self.schema.dropped_name(id).map_or_else(|| id.to_string(), str::to_owned);
+        self.called(id).map_or_else(dropped, |(name, _)| name)
+    }
+
+    /// The feature level, dropped and expiring keyspaces, and quiesces.
+    pub fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    /// The users.
+    pub fn users(&self) -> &Users {
+        &self.users
+    }
+
+    /// Whether any keyspace has ever had an owner or a routing policy.
+    pub fn has_ranges(&self) -> bool {
+        !self.ownerships.is_empty()
+    }
+
+    /// The Raft group and the certified keyspaces.
+    pub fn certification(&self) -> &Certification {
+        &self.certification
+    }
+
+    /// Whether a write may have to run on another member: at an owner, or at the leader.
+    pub fn routes_writes(&self) -> bool {
+        self.has_ranges() || !self.certification.keyspaces.is_empty()
+    }
+
+    /// The ranges and the routing policy of a keyspace, if it has either.
+    pub fn ownership(&self, id: KeyspaceId) -> Option<&Ownership> {
+        self.ownerships.get(&id)
+    }
+
+    /// All keyspaces that have ranges or a routing policy.
+    pub fn ownerships(&self) -> impl Iterator<Item = (KeyspaceId, &Ownership)> {
+        self.ownerships.iter().map(|(id, ownership)| (*id, ownership))
+    }
+
+    /// The sequence settings of a keyspace.
+    pub fn sequence(&self, id: KeyspaceId) -> Sequence {
+        self.sequences.get(&id).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {
+        self.keyspaces.get(&id).map(|definition| definition.kind)
+    }
+
+    /// All keyspaces in order of ids, each with whether its name resolves to it.
+    pub fn keyspaces(&self) -> impl Iterator<Item = (KeyspaceId, &KeyspaceDefinition, bool)> {
+        self.keyspaces.iter().map(|(id, definition)| (*id, definition, self.names.get(&definition.name) == Some(id)))
+    }
+
+    /// All members in order of server ids, including removed ones.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.members.values()
+    }
+
+    /// The members that have not been removed.
+    pub fn present(&self) -> BTreeSet<u32> {
+        self.members().filter(|member| member.status != MemberStatus::Removed).map(|member| member.server_id).collect()
+    }
+
+    /// One member.
+    pub fn member(&self, server_id: u32) -> Option<&Member> {
+        self.members.get(&server_id)
+    }
+
+    /// The topology, which is a mesh unless it was set.
+    pub fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// Topologies that were set concurrently with [`Catalog::topology`] and lost, each with its write set.
+    pub fn topology_losers(&self) -> &[(Dot, Topology)] {
+        &self.topology_losers
+    }
+
+    /// The bases that applied-sets can refer to.
+    pub fn bases(&self) -> &Bases {
+        &self.bases
+    }
+
+    /// The merge rules of a keyspace, in order.
+    pub fn field_rules(&self, keyspace: KeyspaceId) -> &[FieldRule] {
+        self.field_rules.get(&keyspace).map_or(&[], |(_, held)| &held.rules)
+    }
+
+    /// The write set that set the merge rules of a keyspace.
+    pub fn field_rules_version(&self, keyspace: KeyspaceId) -> Option<Dot> {
+        self.field_rules.get(&keyspace).map(|(dot, _)| *dot)
+    }
+
+    /// The write sets of merge rules that lost against concurrent ones, each with its keyspace.
+    pub fn field_rules_losers(&self) -> &[(Dot, KeyspaceId)] {
+        &self.field_rules_losers
+    }
+
+    /// The rule that applies to a field, if any.
+    pub fn field_rule(&self, keyspace: KeyspaceId, path: &FieldPath) -> Option<&FieldRule> {
+        let matches = |rule: &&FieldRule| rule.pattern.parse().is_ok_and(|pattern: PathPattern| pattern.matches(path));
+        self.field_rules(keyspace).iter().find(matches)
+    }
+
+    /// The version of a custom rule in a member's binary.
+    pub fn member_rule(&self, server_id: u32, rule: &str) -> Option<u32> {
+        self.member_rules.get(&server_id)?.get(rule).copied()
+    }
+
+    /// The custom rules that a member has announced.
+    pub fn member_rules(&self, server_id: u32) -> impl Iterator<Item = (&str, u32)> {
+        self.member_rules.get(&server_id).into_iter().flatten().map(|(name, version)| (name.as_str(), *version))
+    }
+
+    /// The rules that any keyspace uses.
+    pub fn rules_in_use(&self) -> BTreeSet<&str> {
+        self.field_rules.values().flat_map(|(_, held)| &held.rules).map(|rule| rule.rule.as_str()).collect()
+    }
+
+    /// The members on which a rule is missing, or has another version than on most. Every member has the built-in
+    /// rules.
+    ///
+    /// The result depends only on the system keyspace, so nodes with equal applied-sets apply the same rules.
+    pub fn members_without(&self, rule: &str) -> Vec<u32> {
+        if RULES.iter().any(|known| known.name == rule) {
+            return Vec::new();
+        }
+        let versions: Vec<(u32, Option<u32>)> =
+            self.present().into_iter().map(|id| (id, self.member_rule(id, rule))).collect();
+        let count = |version: Option<u32>| versions.iter().filter(|(_, other)| *other == version).count();
+        let most = versions.iter().filter_map(|(_, version)| *version).max_by_key(|v| (count(Some(*v)), *v));
+        versions.into_iter().filter(|(_, version)| version.is_none() || *version != most).map(|(id, _)| id).collect()
+    }
+
+    /// The keys that seal contexts. There are none before the node has received its cluster's data.
+    pub fn cluster_keys(&self) -> &ClusterKeys {
+        &self.cluster_keys
+    }
+
+    /// The keys of records that a newer version wrote, or that are stored under the wrong key.
+    pub fn unreadable(&self) -> &[Bytes] {
+        &self.unreadable
+    }
+}

@@ -1,0 +1,82 @@
+//! The size limits of a write.
+
+use bytes::Bytes;
+
+use crate::api::Refusal;
+use crate::api::edit::EditRequest;
+use crate::limits::{Limits, wire};
+use crate::model::write_set::Change;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// The maximum encoded size of a dot: 5, 5 and 10 bytes.
+pub(super) const DOT_BYTES: usize = 20;
+/// The maximum encoded size of a change without its key, value and dots: the keyspace's id and the lengths.
+pub(super) const CHANGE_BYTES: usize = 40;
+/// The maximum encoded size of a write set without its changes and dependencies.
+const WRITE_SET_BYTES: usize = 64;
+
+impl<S: Storage> Replica<S> {
+    pub(super) fn check_size(&self, request: &EditRequest) -> Result<(), Refusal> {
+        let limits = &self.config.limits;
+        self.check_count(request.edits.iter().map(|edit| edit.action.changes()).sum())?;
+        for edit in &request.edits {
+            self.check_key(&edit.key)?;
+            let value = edit.action.value_bytes();
+            if value > limits.value_bytes_max {
+                return Err(Refusal::ValueTooLong { len: value as u64, max: limits.value_bytes_max as u64 });
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
+        check_key(&self.config.limits, key)
+    }
+
+    pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
+        if changes > self.config.limits.changes_max {
+            Err(Refusal::TooManyChanges { len: changes as u64, max: self.config.limits.changes_max as u64 })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Rejects changes that would not fit in a write set, before the epoch is modified. The estimate is an upper bound,
+    /// because a longer write set could neither be stored here nor be read by peers.
+    pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
+        let applied = self.frontier.heads.applied();
+        let depends_on = match &self.writes.epoch {
+            Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.new_dependencies.len(),
+            _ => applied.len_beyond_base(),
+        };
+        let dependencies = depends_on * DOT_BYTES;
+        let len = WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>();
+        let max = self.config.limits.write_set_bytes_max;
+        if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
+    }
+}
+
+pub(in crate::replica) fn check_key(limits: &Limits, key: &[u8]) -> Result<(), Refusal> {
+    match key.len() {
+        0 => Err(Refusal::KeyEmpty),
+        len if len > limits.key_bytes_max => {
+            Err(Refusal::KeyTooLong { len: len as u64, max: limits.key_bytes_max as u64 })
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(in crate::replica) fn check_wire_count(changes: &[Change]) -> Result<(), Refusal> {
+    if changes.len() > wire::CHANGES_MAX {
+        Err(Refusal::TooManyChanges { len: changes.len() as u64, max: wire::CHANGES_MAX as u64 })
+    } else {
+        Ok(())
+    }
+}
+
+/// An upper bound of a change's encoded size.
+pub(in crate::replica) fn change_bytes(change: &Change) -> usize {
+    let place = change.key.len() + change.field.as_str().len();
+    CHANGE_BYTES + place + change.effect.value().map_or(0, Bytes::len) + change.supersedes.len() * DOT_BYTES
+}
