@@ -5,7 +5,7 @@ use crate::code::{has_word, shipped_lines};
 use crate::tree::{Manifest, RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-const PURE: &[&str] = &["polyarch-crdt", "polyarch-protocol"];
+const PURE: &[&str] = &["polyarch-crdt", "polyarch-protocol", "polyarch-redis"];
 
 /// What a pure crate may depend on. None of these does anything but compute.
 const PURE_DEPENDENCIES: &[&str] = &[
@@ -14,6 +14,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "crdts",
     "lz4_flex",
     "polyarch-crdt",
+    "polyarch-redis",
     "postcard",
     "serde",
     "serde_json",

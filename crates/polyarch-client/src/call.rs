@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
-use polyarch_crdt::redis::Command;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Response, Written};
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use polyarch_protocol::redis::Replies;
+use polyarch_redis::Command;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::Dot;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_crdt::redis::Component;
 use polyarch_protocol::client::{Refusal, Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, NewestConflicts, ReviewAction,
     ReviewRequest,
 };
 use polyarch_protocol::edit::Action;
+use polyarch_redis::Component;
 
 use crate::batch::written;
 use crate::client::Client;

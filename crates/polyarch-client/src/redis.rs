@@ -10,14 +10,14 @@
 //! # }
 //! ```
 
-pub use polyarch_crdt::redis::{
-    Command, CommandError, ExpireIf, Expiry, KeyFilter, Operation, Page, Reply, SetOperator, Type,
-};
 use polyarch_protocol::admin;
 use polyarch_protocol::client::{Refusal, Request, Response, Written};
 use polyarch_protocol::limits::wire::CHANGES_MAX;
 use polyarch_protocol::redis::{Commands, Mode};
 pub use polyarch_protocol::redis::{DatabaseId, Replies};
+pub use polyarch_redis::{
+    Command, CommandError, ExpireIf, Expiry, KeyFilter, Operation, Page, Reply, SetOperator, Type,
+};
 
 use crate::batch::written;
 use crate::client::Client;

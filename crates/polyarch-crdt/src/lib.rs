@@ -28,7 +28,6 @@ pub mod lifetime;
 pub mod merge;
 mod number;
 mod record;
-pub mod redis;
 mod seeded;
 mod token;
 mod view;

@@ -15,14 +15,17 @@ pub const STATEMENTS_MAX: usize = 8;
 
 /// A deadline with the statements that led to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lifetime {
-    pub(crate) deadline_ms: u64,
-    pub(crate) history: History,
+#[non_exhaustive]
+pub struct Lifetime {
+    /// In Unix milliseconds.
+    pub deadline_ms: u64,
+    /// The statements that led to the deadline.
+    pub history: History,
 }
 
 /// The statements of an uninterrupted lifetime.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct History {
+pub struct History {
     /// The newest statements, in order of time.
     statements: Vec<Statement>,
     /// The time of the earliest statement that is not listed. 0 stands for the unknown history of a 0.3 deadline.
@@ -38,8 +41,13 @@ struct Statement {
 }
 
 impl Lifetime {
+    /// A lifetime that ends at `deadline_ms`.
+    pub fn new(deadline_ms: u64, history: History) -> Self {
+        Self { deadline_ms, history }
+    }
+
     /// Whether this lifetime keeps `other`'s deadline from passing.
-    pub(crate) fn extends(&self, other: &Self) -> bool {
+    pub fn extends(&self, other: &Self) -> bool {
         // A slow clock can give a deadline that is earlier than the end of the lifetime before it.
         let follows_this = other.history.statements.last().is_some_and(|last| last.at_ms >= self.deadline_ms);
         if self.deadline_ms <= other.deadline_ms || follows_this {
@@ -60,12 +68,12 @@ impl Lifetime {
 
 impl History {
     /// The history of a deadline in the format of 0.3, which stores none. It extends every shorter concurrent lifetime.
-    pub(crate) fn unknown(stored: &Sibling) -> Self {
+    pub fn unknown(stored: &Sibling) -> Self {
         Self { unlisted_since_ms: Some(0), ..Self::default().with(stored.hlc.millis(), stored.dot) }
     }
 
     /// Adds the statement that the write set `dot` made.
-    pub(crate) fn with(mut self, at_ms: u64, dot: Dot) -> Self {
+    pub fn with(mut self, at_ms: u64, dot: Dot) -> Self {
         let statement = Statement { at_ms, tag: dot.origin.server_id << 8 | u32::from(dot.seq as u8) };
         if let Err(index) = self.statements.binary_search(&statement) {
             self.statements.insert(index, statement);
@@ -74,7 +82,7 @@ impl History {
     }
 
     /// What a statement stores of the lifetimes that it replaces.
-    pub(crate) fn continuing<'a>(replaced: impl IntoIterator<Item = &'a Lifetime>) -> Self {
+    pub fn continuing<'a>(replaced: impl IntoIterator<Item = &'a Lifetime>) -> Self {
         let mut statements = Vec::new();
         let mut unlisted = Vec::new();
         for Lifetime { history, .. } in replaced {

@@ -433,7 +433,7 @@ impl Record {
     }
 
     /// Removes the siblings for which `keep` does not hold.
-    pub(crate) fn retain_siblings(&mut self, keep: impl Fn(&FieldPath, &Sibling) -> bool) {
+    pub fn retain_siblings(&mut self, keep: impl Fn(&FieldPath, &Sibling) -> bool) {
         for Field { path, siblings, .. } in &mut self.fields {
             siblings.retain(|sibling| keep(path, sibling));
         }

@@ -5,12 +5,12 @@ use std::sync::{Arc, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Reply, Source, SourcePage, Transaction};
 use polyarch_crdt::{Dot, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, split_element};
+use polyarch_redis::{Command, Reply, Source, SourcePage, Transaction};
 use polyarch_store::files::Directory;
 use polyarch_store::state::{ScanBudget, ScanRange, StateBackend, StateError};
 use polyarch_store::{

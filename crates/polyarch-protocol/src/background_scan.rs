@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Source, SourcePage, Transaction};
 use polyarch_crdt::{Record, expiry};
+use polyarch_redis::{Source, SourcePage, Transaction};
 
 use crate::model::digest::record_hash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, redis, seeded_bug};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
+use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 

@@ -5,8 +5,8 @@
 //! therefore returned once, after its dependencies.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Part, Place, Type, path_of_field};
 use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
+use polyarch_redis::{Part, Place, Type, path_of_field};
 
 use crate::api::Refusal;
 use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};

@@ -1,7 +1,7 @@
 //! Polyarch's Redis gateway: RESP2 and RESP3 on a node's request pipeline.
 //!
 //! The gateway only translates. Commands run in the node, which also authorizes them; their rules are in
-//! [`polyarch_crdt::redis`].
+//! [`polyarch_redis`].
 
 mod connection;
 mod cursors;

@@ -4,7 +4,7 @@
 //! from its start.)
 
 use bytes::{Buf, Bytes, BytesMut};
-use polyarch_crdt::redis::parse_integer;
+use polyarch_redis::parse_integer;
 
 /// The longest inline request.
 const LINE_BYTES_MAX: usize = 64 << 10;

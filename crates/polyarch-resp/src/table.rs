@@ -1,7 +1,7 @@
 //! The table of all commands.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, ExpireIf, Expiry, KeyFilter, Operation as Op, SetOperator, Type};
+use polyarch_redis::{Command, ExpireIf, Expiry, KeyFilter, Operation as Op, SetOperator, Type};
 
 use crate::session::server::{self, Client};
 use crate::translate::{Arguments, Shape, Time, Translated, keys, scans, strings};

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use polyarch_crdt::redis::CommandError;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::Refusal;
+use polyarch_redis::CommandError;
 
 /// A reply. Clients' bytes appear only in [`Value::Bulk`], whose length is announced, or escaped in an [`Error`].
 #[derive(Debug, Clone)]

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_client::RecordKey;
 use polyarch_client::redis::{DatabaseId, Type};
-use polyarch_crdt::redis::{Place, path_of_field};
+use polyarch_redis::{Place, path_of_field};
 use serde::{Deserialize, Serialize};
 
 use super::input::{List, from_base64};

@@ -15,6 +15,5 @@ mod oracle;
 mod outcomes;
 mod permutations;
 mod pieces;
-mod redis;
 mod second_oracle;
 mod views;

@@ -8,7 +8,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_crdt::redis::Component;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Request, Response, Supersede};
@@ -18,6 +17,7 @@ use polyarch_protocol::conflict::{
 };
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::users::Access;
+use polyarch_redis::Component;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use polyarch_crdt::redis::Command;
 use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, RequestTag, Watcher, Work};
+use polyarch_redis::Command;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 

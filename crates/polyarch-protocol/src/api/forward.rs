@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
-use polyarch_crdt::redis::Reply;
+use polyarch_redis::Reply;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

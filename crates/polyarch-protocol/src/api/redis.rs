@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_crdt::redis::{Command, Reply, SourcePage};
+use polyarch_redis::{Command, Reply, SourcePage};
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! The errors with which a node rejects a request.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::CommandError;
 use polyarch_crdt::{ContextError, Dot, Origin};
+use polyarch_redis::CommandError;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};

@@ -31,8 +31,8 @@ pub(crate) mod review;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Place, with_hidden_increments};
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
+use polyarch_redis::{Place, with_hidden_increments};
 
 use crate::ledger::pending::{LedgerNotes, SettledField, Values};
 use crate::ledger::recent_values::RecentValues;

@@ -8,8 +8,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::Place;
 use polyarch_crdt::{Dot, Origin};
+use polyarch_redis::Place;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 

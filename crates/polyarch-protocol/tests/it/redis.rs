@@ -1,11 +1,11 @@
 //! Redis commands in the replica: batches, limits, watches, forwarding, the sweeper and the ledger.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::Reply::{Done, Integer};
-use polyarch_crdt::redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Part, Reply, SetOperator};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
 use polyarch_protocol::{Work, admin};
+use polyarch_redis::Reply::{Done, Integer};
+use polyarch_redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Part, Reply, SetOperator};
 
 use crate::ledger::settled_in_log_of;
 use crate::support::{Cluster, Node, config, pin};

@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
-use polyarch_crdt::redis::{self, CommandError, ExpireIf, KeyFilter, Page, Reply, SetOperator, Type};
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SealedContext};
 use polyarch_protocol::admin::{Command, Release};
 use polyarch_protocol::call::{Call, CallBody, MemberReport, Report};
@@ -27,6 +26,7 @@ use polyarch_protocol::users::{
     Access, Account, Grant, NewToken, PasswordHash, Role, Token, UserChange, UserPart, UserRecord,
 };
 use polyarch_protocol::{BasedSet, KeyspaceId, Work};
+use polyarch_redis::{self as redis, CommandError, ExpireIf, KeyFilter, Page, Reply, SetOperator, Type};
 use serde_json::json;
 
 const DOT: Dot = Dot::new(Origin::new(3, 7), 42);

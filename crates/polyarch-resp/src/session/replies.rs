@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use polyarch_crdt::AppliedSet;
-use polyarch_crdt::redis::Reply;
 use polyarch_node::PendingResponse;
 use polyarch_protocol::client::{Refusal, Response};
+use polyarch_redis::Reply;
 
 use crate::cursors::Cursors;
 use crate::translate::Shape;

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::matches;
 use polyarch_node::Availability;
 use polyarch_protocol::redis::DatabaseId;
+use polyarch_redis::matches;
 
 use crate::Gateway;
 use crate::table::{self, COMMANDS, Handler, Spec};

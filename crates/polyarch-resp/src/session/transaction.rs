@@ -1,9 +1,9 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`. A transaction is one request to the node.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Operation};
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, Mode};
+use polyarch_redis::{Command, Operation};
 
 use super::replies::{Layout, Step};
 use super::{Session, replication};

@@ -1,6 +1,6 @@
 //! The options of `EXPIRE` and `FLUSHDB`.
 
-use polyarch_crdt::redis::{Command, ExpireIf, Operation};
+use polyarch_redis::{Command, ExpireIf, Operation};
 
 use super::{Arguments, Time, Translated};
 use crate::value::{Error, echoed};

@@ -9,8 +9,8 @@ pub(crate) mod strings;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, CommandError, Expiry, Operation, Reply, Type, parse_integer};
 use polyarch_protocol::redis::DatabaseId;
+use polyarch_redis::{Command, CommandError, Expiry, Operation, Reply, Type, parse_integer};
 
 use crate::cursors::Cursors;
 use crate::value::{Error, Value};

@@ -1,6 +1,6 @@
 //! The options of `KEYS`, `SCAN`, `HSCAN` and `SSCAN`.
 
-use polyarch_crdt::redis::{Command, KeyFilter, Operation, Page, Type};
+use polyarch_redis::{Command, KeyFilter, Operation, Page, Type};
 
 use super::{Arguments, Shape, Translated};
 use crate::value::{Error, echoed};

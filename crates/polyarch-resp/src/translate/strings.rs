@@ -1,6 +1,6 @@
 //! The options of string commands.
 
-use polyarch_crdt::redis::{Expiry, Operation};
+use polyarch_redis::{Expiry, Operation};
 
 use super::{Arguments, Time, Translated};
 use crate::value::Error;

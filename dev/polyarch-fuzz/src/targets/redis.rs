@@ -1,8 +1,8 @@
 //! Redis requests: as bytes for the gateway's parser, and as commands for a replica.
 
 use bytes::{Bytes, BytesMut};
-use polyarch_crdt::redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
 use polyarch_resp::{Parser, ProtocolError, RequestLimits};
 
 use crate::script::Script;

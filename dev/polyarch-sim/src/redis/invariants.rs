@@ -1,8 +1,8 @@
 //! The invariants of Redis scenarios.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Operation, Part, Place, Reply, Type};
 use polyarch_protocol::RecordKey;
+use polyarch_redis::{Command, Operation, Part, Place, Reply, Type};
 
 use super::model::Model;
 use super::workload::{COUNTERS, ELEMENTS, EXPIRING, HASH, SET};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Operation};
+use polyarch_redis::{Command, Operation};
 
 use super::workload::ELEMENTS;
 use crate::registers::{Seen, Written};

@@ -4,7 +4,7 @@
 //! type, and every transaction that can create it also gives it a deadline.
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation};
+use polyarch_redis::{Command, ExpireIf, Expiry, Operation};
 
 use crate::rng::Rng;
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_crdt::redis::{Command, Part, Source, SourcePage, Transaction};
 use polyarch_protocol::client::Response;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Work, admin};
+use polyarch_redis::{Command, Part, Source, SourcePage, Transaction};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 
 use super::{Drawn, Phase, World};

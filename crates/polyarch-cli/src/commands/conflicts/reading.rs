@@ -5,7 +5,7 @@ use polyarch_client::{
     Supersede, Written,
 };
 use polyarch_crdt::document::{self, DocumentError};
-use polyarch_crdt::redis::Component;
+use polyarch_redis::Component;
 use serde_json::Value;
 
 use super::ConflictId;

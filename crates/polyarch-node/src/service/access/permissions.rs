@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::Command;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, Request, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
+use polyarch_redis::Command;
 
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
-use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling, redis};
+use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::commit::Lifetime;
@@ -22,6 +22,7 @@ use polyarch_protocol::conflict::{
 };
 use polyarch_protocol::users::Access;
 use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
+use polyarch_redis as redis;
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
 use self::places::{Place, logical_field, scopes_of_key};

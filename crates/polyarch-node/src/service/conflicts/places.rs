@@ -1,8 +1,8 @@
 //! The mapping between stored records and the keys and fields that clients use. They differ in `redis` keyspaces.
 
 use polyarch_crdt::FieldPath;
-use polyarch_crdt::redis::{self, Component, Part, Type, field_of_path, path_of_field};
 use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey};
+use polyarch_redis::{self as redis, Component, Part, Type, field_of_path, path_of_field};
 
 /// Where a value is stored.
 pub(super) struct Place {

@@ -9,10 +9,10 @@ mod source;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Operation, Transaction};
 use polyarch_protocol::client::{Refusal, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode, Replies};
 use polyarch_protocol::users::Access;
+use polyarch_redis::{Command, Operation, Transaction};
 
 use super::access::permissions::Permissions;
 use super::{Service, blocking};

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::redis::{Command, Component, Database, KeyFilter, Page, Place, Reply, Transaction};
 use polyarch_crdt::{FieldPath, Record};
 use polyarch_protocol::admin::KeyspaceStats;
 use polyarch_protocol::client::{RecordView, Refusal, Response, ScanRequest};
 use polyarch_protocol::edit::{ExplainedField, Explanation, FieldOutcome};
 use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_redis::{Command, Component, Database, KeyFilter, Page, Place, Reply, Transaction};
 
 use super::source::{PublishedRecords, Usage};
 use crate::service::reads::{Found, PAGE_BYTES, check_fits, lifetime_at};
@@ -73,8 +73,7 @@ impl Service {
         }
         let values: usize = record.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.value.len()).sum();
         stats.bytes = (place.element.map_or(place.key.len(), |(_, element)| element.len()) + values) as u64;
-        stats.conflicting_keys =
-            u64::from(polyarch_crdt::redis::with_hidden_increments(record).contested().next().is_some());
+        stats.conflicting_keys = u64::from(polyarch_redis::with_hidden_increments(record).contested().next().is_some());
         Ok(stats)
     }
 

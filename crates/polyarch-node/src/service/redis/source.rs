@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_crdt::redis::{Source, SourcePage};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::redis::ReplyBytes;
 use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_redis::{Source, SourcePage};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::view::View;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::Command;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_redis::Command;
 
 use super::streams::Queued;
 use crate::api::Refusal;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation, Reply, Summary, Transaction, Type, field_of_path};
+use polyarch_redis::{Command, ExpireIf, Expiry, Operation, Reply, Summary, Transaction, Type, field_of_path};
 
 use super::source::{Staged, Usage};
 use crate::api::commit::{Check, Condition, KeyExpiry};

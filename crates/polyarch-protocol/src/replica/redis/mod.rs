@@ -5,8 +5,8 @@ mod source;
 mod sweep;
 mod watches;
 
-use polyarch_crdt::redis::{Command, Part, Place, Transaction};
 use polyarch_crdt::{Dot, Origin};
+use polyarch_redis::{Command, Part, Place, Transaction};
 use smallvec::SmallVec;
 
 use super::write::coordinator::check_wire_count;

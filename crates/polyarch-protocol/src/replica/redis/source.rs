@@ -1,7 +1,7 @@
 //! The staged records as the source of a Redis transaction.
 
 use polyarch_crdt::Record;
-use polyarch_crdt::redis::{Source, SourcePage};
+use polyarch_redis::{Source, SourcePage};
 
 use crate::api::Refusal;
 use crate::api::redis::ReplyBytes;

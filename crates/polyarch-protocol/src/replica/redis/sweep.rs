@@ -1,7 +1,7 @@
 //! The sweeper's deletes in a `redis` keyspace.
 
 use polyarch_crdt::AppliedSet;
-use polyarch_crdt::redis::Transaction;
+use polyarch_redis::Transaction;
 
 use super::source::{Staged, Usage};
 use crate::api::{Refusal, Written};

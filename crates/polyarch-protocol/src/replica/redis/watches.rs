@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::redis::{Part, Place, Transaction};
+use polyarch_redis::{Part, Place, Transaction};
 
 use super::source::{Staged, Usage};
 use crate::api::Refusal;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::redis::Place;
 use polyarch_crdt::{Dot, FieldPath, Sibling};
+use polyarch_redis::Place;
 
 use super::resolve::Writer;
 use crate::api::conflict::{ReviewAction, ReviewRequest};

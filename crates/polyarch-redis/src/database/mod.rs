@@ -1,20 +1,24 @@
 //! Transactions: commands that run on a private copy of the records that they touch.
 
+pub(crate) mod elements;
+pub(crate) mod inspect;
+mod sweep;
+
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::{Dot, Hlc, Origin, Record, lww};
 
-use super::collections::Elements;
-use super::draft::{Draft, Part};
-use super::head::{Clock, Head};
-use super::timeline::Timeline;
-use super::{Command, CommandError, Operation, Place, Reply, Type, glob};
-use crate::document::FieldWrite;
-use crate::{Dot, Hlc, Origin, Record, lww};
+use crate::database::elements::Elements;
+use crate::records::draft::{Draft, Part};
+use crate::records::head::{Clock, Head};
+use crate::records::timeline::Timeline;
+use crate::{Command, CommandError, Operation, Place, Reply, Type, glob};
 
 /// The most records that are requested from a [`Source`] at a time.
-pub(super) const PAGE_RECORDS: usize = 512;
+pub(crate) const PAGE_RECORDS: usize = 512;
 
 /// The stored records of one keyspace.
 pub trait Source {
@@ -62,13 +66,13 @@ pub struct SourcePage {
 #[derive(Debug)]
 pub struct Transaction {
     dot: Dot,
-    pub(super) now_ms: u64,
+    pub(crate) now_ms: u64,
     /// See [`Transaction::with_histories`].
     timestamp: Option<Hlc>,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// Bytes of write set that remain for deleting collections and databases.
-    pub(super) delete_bytes: usize,
+    pub(crate) delete_bytes: usize,
     is_incomplete: bool,
 }
 
@@ -126,11 +130,11 @@ impl Transaction {
 #[derive(Debug)]
 pub struct Database<'a, S> {
     source: S,
-    pub(super) transaction: &'a mut Transaction,
+    pub(crate) transaction: &'a mut Transaction,
 }
 
 /// Why a command ended early.
-pub(super) enum Failure<E> {
+pub(crate) enum Failure<E> {
     Command(CommandError),
     Source(E),
 }
@@ -141,7 +145,7 @@ impl<E> From<E> for Failure<E> {
     }
 }
 
-pub(super) type Outcome<T, S> = Result<T, Failure<<S as Source>::Error>>;
+pub(crate) type Outcome<T, S> = Result<T, Failure<<S as Source>::Error>>;
 
 impl<S: Source> Database<'_, S> {
     /// Runs a command. A flush that is [incomplete](Transaction::is_incomplete) stores its position in `command`.
@@ -214,14 +218,14 @@ impl<S: Source> Database<'_, S> {
         }
     }
 
-    pub(super) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, S::Error> {
+    pub(crate) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, S::Error> {
         match self.transaction.drafts.get(record_key) {
             Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
             None => Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot)),
         }
     }
 
-    pub(super) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
+    pub(crate) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
         let Transaction { drafts, is_incomplete, .. } = &mut *self.transaction;
         // A command that refills an expired collection must not undo the deletes of its batch, or it would never end.
         if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
@@ -231,7 +235,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Stores a part of a large delete, unless the limit for those is reached.
-    pub(super) fn store_separable(&mut self, record_key: Bytes, mut draft: Draft) -> ControlFlow<()> {
+    pub(crate) fn store_separable(&mut self, record_key: Bytes, mut draft: Draft) -> ControlFlow<()> {
         let transaction = &mut *self.transaction;
         transaction.is_incomplete |= transaction.delete_bytes == 0;
         if transaction.is_incomplete {
@@ -244,46 +248,46 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Whether a key or an element matches a pattern, if there is one.
-    pub(super) fn is_match(&mut self, pattern: Option<&[u8]>, text: &[u8]) -> Result<bool, S::Error> {
+    pub(crate) fn is_match(&mut self, pattern: Option<&[u8]>, text: &[u8]) -> Result<bool, S::Error> {
         let Some(pattern) = pattern else { return Ok(true) };
         self.source.count_work(pattern.len().saturating_mul(text.len() + 1))?;
         Ok(glob::matches(pattern, text))
     }
 
-    pub(super) fn note_modified(&mut self, head: &Head) {
+    pub(crate) fn note_modified(&mut self, head: &Head) {
         self.transaction.modified.push(head.key());
     }
 
     /// Stores the head of a key that a command has modified.
-    pub(super) fn store_head(&mut self, head: Head) {
+    pub(crate) fn store_head(&mut self, head: Head) {
         self.note_modified(&head);
         self.store(head.record_key, head.draft);
     }
 
     /// Counts bytes towards the memory of the transaction.
-    pub(super) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, S::Error> {
+    pub(crate) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, S::Error> {
         self.source.reserve(bytes.len()).map(|()| bytes)
     }
 
-    pub(super) fn reserved_option(&mut self, bytes: Option<Bytes>) -> Result<Option<Bytes>, S::Error> {
+    pub(crate) fn reserved_option(&mut self, bytes: Option<Bytes>) -> Result<Option<Bytes>, S::Error> {
         self.source.reserve(bytes.as_ref().map_or(0, Bytes::len)).map(|()| bytes)
     }
 
-    pub(super) fn head(&mut self, key: &[u8]) -> Result<Head, S::Error> {
+    pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, S::Error> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
         self.interpret(record_key, draft)
     }
 
     /// The head of a key that must be absent or of the given type.
-    pub(super) fn head_of(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
+    pub(crate) fn head_of(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
         let head = self.head(key)?;
         if head.of.is_none_or(|held| held == of) { Ok(head) } else { Err(Failure::Command(CommandError::WrongType)) }
     }
 
     /// The type is that of the latest string or marker. A marker counts only while it has a live element, since
     /// concurrent removals can empty a collection.
-    pub(super) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, S::Error> {
+    pub(crate) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, S::Error> {
         let timeline = Timeline::of(&draft);
         let horizon = timeline.horizon();
         draft.hide(horizon);
@@ -300,7 +304,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Deletes all that is stored of a key, including expired and hidden values. The caller stores the head.
-    pub(super) fn clear(&mut self, head: &mut Head) -> Result<(), S::Error> {
+    pub(crate) fn clear(&mut self, head: &mut Head) -> Result<(), S::Error> {
         self.delete_elements(head, 1)?;
         head.clear();
         Ok(())
@@ -308,7 +312,7 @@ impl<S: Source> Database<'_, S> {
 
     /// `inseparable` is the number of visible elements of each type that are deleted only together with the head. With
     /// one, the key exists until the last batch.
-    pub(super) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), S::Error> {
+    pub(crate) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), S::Error> {
         let horizon = head.timeline.horizon();
         for of in [Type::Hash, Type::Set].into_iter().filter(|of| head.draft.has(of.part())) {
             let mut deleted = 0;
@@ -330,7 +334,7 @@ impl<S: Source> Database<'_, S> {
 
     /// Like [`Database::head_of`], but without a scan if the head has no other type. An empty collection can then appear
     /// to exist.
-    pub(super) fn collection(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
+    pub(crate) fn collection(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
         if draft.has_value() || draft.has(if of == Type::Hash { Part::Set } else { Part::Hash }) {
@@ -343,7 +347,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Visits the records with a prefix in key order. `expected` is about how many will be visited.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         &mut self,
         prefix: &[u8],
         after: Option<Bytes>,

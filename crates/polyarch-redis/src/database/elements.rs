@@ -4,33 +4,33 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::Bytes;
+use polyarch_crdt::Hlc;
 
-use super::database::{Database, Failure, Outcome, PAGE_RECORDS, Source};
-use super::draft::{Draft, Part};
-use super::head::Head;
-use super::keys::PageBuilder;
-use super::{CommandError, Page, Place, Reply, SetOperator, Type};
-use crate::Hlc;
+use crate::commands::keys::PageBuilder;
+use crate::database::{Database, Failure, Outcome, PAGE_RECORDS, Source};
+use crate::records::draft::{Draft, Part};
+use crate::records::head::Head;
+use crate::{CommandError, Page, Place, Reply, SetOperator, Type};
 
 /// A collection of up to this many elements is scanned in one page, as in Redis.
 const PAGE_ELEMENTS_MIN: u32 = 128;
 
 /// The visible elements of one type that a key has.
 #[derive(Clone, Copy)]
-pub(super) struct Elements<'a> {
-    pub(super) key: &'a [u8],
-    pub(super) of: Type,
-    pub(super) horizon: Option<Hlc>,
+pub(crate) struct Elements<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) of: Type,
+    pub(crate) horizon: Option<Hlc>,
 }
 
 impl Head {
-    pub(super) fn elements(&self, of: Type) -> Elements<'_> {
+    pub(crate) fn elements(&self, of: Type) -> Elements<'_> {
         Elements { key: &self.record_key[1..], of, horizon: self.timeline.horizon() }
     }
 }
 
 impl<S: Source> Database<'_, S> {
-    pub(super) fn element(&mut self, key: &[u8], of: Type, element: &[u8]) -> Outcome<Option<Bytes>, S> {
+    pub(crate) fn element(&mut self, key: &[u8], of: Type, element: &[u8]) -> Outcome<Option<Bytes>, S> {
         let head = self.collection(key, of)?;
         Ok(self.element_of(&head, element)?)
     }
@@ -47,19 +47,19 @@ impl<S: Source> Database<'_, S> {
         Ok(draft)
     }
 
-    pub(super) fn get_field(&mut self, key: &[u8], field: &[u8]) -> Outcome<Reply, S> {
+    pub(crate) fn get_field(&mut self, key: &[u8], field: &[u8]) -> Outcome<Reply, S> {
         let value = self.element(key, Type::Hash, field)?;
         Ok(Reply::Value(self.reserved_option(value)?))
     }
 
-    pub(super) fn get_elements(&mut self, key: &[u8], of: Type, elements: &[Bytes]) -> Outcome<Vec<Option<Bytes>>, S> {
+    pub(crate) fn get_elements(&mut self, key: &[u8], of: Type, elements: &[Bytes]) -> Outcome<Vec<Option<Bytes>>, S> {
         let head = self.collection(key, of)?;
         let values =
             elements.iter().map(|one| self.element_of(&head, one).and_then(|value| self.reserved_option(value)));
         Ok(values.collect::<Result<_, _>>()?)
     }
 
-    pub(super) fn get_hash(&mut self, key: &[u8], fields: bool, values: bool) -> Outcome<Reply, S> {
+    pub(crate) fn get_hash(&mut self, key: &[u8], fields: bool, values: bool) -> Outcome<Reply, S> {
         let (head, mut items) = (self.collection(key, Type::Hash)?, Vec::new());
         self.each_element(&head, |this, field, value| {
             for item in [fields.then_some(field), values.then_some(value)].into_iter().flatten() {
@@ -70,7 +70,7 @@ impl<S: Source> Database<'_, S> {
         Ok(if fields && values { Reply::Map(items) } else { Reply::List(items) })
     }
 
-    pub(super) fn count_elements(&mut self, key: &[u8], of: Type) -> Outcome<Reply, S> {
+    pub(crate) fn count_elements(&mut self, key: &[u8], of: Type) -> Outcome<Reply, S> {
         let (head, mut count) = (self.collection(key, of)?, 0);
         self.each_element(&head, |_, _, _| {
             count += 1;
@@ -79,7 +79,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Integer(count))
     }
 
-    pub(super) fn scan_elements(
+    pub(crate) fn scan_elements(
         &mut self,
         key: &[u8],
         of: Type,
@@ -107,7 +107,7 @@ impl<S: Source> Database<'_, S> {
         Ok(builder.finish())
     }
 
-    pub(super) fn combine(&mut self, operator: SetOperator, keys: &[Bytes]) -> Outcome<Reply, S> {
+    pub(crate) fn combine(&mut self, operator: SetOperator, keys: &[Bytes]) -> Outcome<Reply, S> {
         let (mut heads, mut distinct) = (Vec::new(), BTreeSet::new());
         // Repeated and absent keys must not multiply the work. The first key has a role of its own in a difference.
         for (at, key) in keys.iter().enumerate().filter(|(at, key)| *at == 0 || distinct.insert(*key)) {
@@ -138,7 +138,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// An existing member is written again, so that it survives a concurrent removal.
-    pub(super) fn put_elements(
+    pub(crate) fn put_elements(
         &mut self,
         key: &[u8],
         of: Type,
@@ -161,7 +161,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Integer(added))
     }
 
-    pub(super) fn increment_field(&mut self, key: &[u8], field: &[u8], amount: i64) -> Outcome<Reply, S> {
+    pub(crate) fn increment_field(&mut self, key: &[u8], field: &[u8], amount: i64) -> Outcome<Reply, S> {
         let mut head = self.collection_to_extend(key, Type::Hash)?;
         let record_key = Place::element(key, Type::Hash, field);
         let mut draft = self.element_draft(&head, &record_key)?;
@@ -172,7 +172,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Integer(sum))
     }
 
-    pub(super) fn remove_elements(&mut self, key: &[u8], of: Type, elements: &[Bytes]) -> Outcome<Reply, S> {
+    pub(crate) fn remove_elements(&mut self, key: &[u8], of: Type, elements: &[Bytes]) -> Outcome<Reply, S> {
         let (head, mut removed) = (self.collection(key, of)?, 0);
         for element in elements.iter().filter(|_| head.of.is_some()) {
             let record_key = Place::element(key, of, element);
@@ -204,7 +204,7 @@ impl<S: Source> Database<'_, S> {
         Ok(head)
     }
 
-    pub(super) fn has_elements(&mut self, elements: Elements<'_>, after: Option<&[u8]>) -> Result<bool, S::Error> {
+    pub(crate) fn has_elements(&mut self, elements: Elements<'_>, after: Option<&[u8]>) -> Result<bool, S::Error> {
         let mut is_found = false;
         self.visit_elements(elements, after, 1, |_, _, _| {
             is_found = true;
@@ -214,7 +214,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Visits all elements of a collection, each with its value.
-    pub(super) fn each_element(
+    pub(crate) fn each_element(
         &mut self,
         head: &Head,
         mut visit: impl FnMut(&mut Self, Bytes, Bytes) -> Result<(), S::Error>,
@@ -226,7 +226,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Visits the live elements after the element `after`.
-    pub(super) fn visit_elements(
+    pub(crate) fn visit_elements(
         &mut self,
         Elements { key, of, horizon }: Elements<'_>,
         after: Option<&[u8]>,

@@ -2,17 +2,17 @@
 //!
 //! A cell's value is its latest string plus the totals of all origins. A reset supersedes the totals that it has seen and
 //! leaves a *mark* of each, because a concurrent increment carries the old total in its new one. Unlike in
-//! [`counter`](crate::counter), an origin without a live total starts again at 0. A mark therefore matters only to
+//! [`polyarch_crdt::counter`], an origin without a live total starts again at 0. A mark therefore matters only to
 //! increments that were concurrent with it, and the sweeper can remove it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::{Dot, Hlc, Origin, Sibling, lww, seeded_bug};
 use serde::{Deserialize, Serialize};
 
-use super::draft::{Draft, Part, decode};
-use super::{CommandError, hides_increments};
-use crate::{Dot, Hlc, Origin, Sibling, lww, seeded_bug};
+use crate::records::draft::{Draft, Part, decode};
+use crate::{CommandError, hides_increments};
 
 /// What an origin has added since its write set number `start`.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -35,12 +35,12 @@ impl Mark {
 }
 
 impl Draft {
-    pub(super) fn has_value(&self) -> bool {
+    pub(crate) fn has_value(&self) -> bool {
         self.has(Part::Value) || self.has(Part::Totals)
     }
 
     /// A string that is not an integer is returned without the totals.
-    pub(super) fn value(&self) -> Option<Bytes> {
+    pub(crate) fn value(&self) -> Option<Bytes> {
         let string = lww(self.get(Part::Value)).map(|latest| latest.value.clone());
         if !self.has(Part::Totals) {
             return string;
@@ -50,7 +50,7 @@ impl Draft {
     }
 
     /// What each origin has added since the last reset.
-    pub(super) fn increments(&self) -> impl Iterator<Item = (&Sibling, i128)> {
+    pub(crate) fn increments(&self) -> impl Iterator<Item = (&Sibling, i128)> {
         let marks = self.marks();
         self.decoded::<Total>(Part::Totals).map(move |(sibling, total)| {
             let mark = marks.get(&sibling.dot.origin).filter(|mark| mark.applies_to(sibling.dot.origin, total));
@@ -58,12 +58,12 @@ impl Draft {
         })
     }
 
-    pub(super) fn set_value(&mut self, value: Bytes) {
+    pub(crate) fn set_value(&mut self, value: Bytes) {
         self.reset();
         self.put(Part::Value, value);
     }
 
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         if hides_increments(&self.record) {
             // The conflict ledger records the values that one change supersedes together.
             let hidden: Vec<Dot> = self.get(Part::Totals).iter().map(|total| total.dot).collect();
@@ -73,7 +73,7 @@ impl Draft {
     }
 
     /// Removes the strings and totals that a key's horizon hides.
-    pub(super) fn hide(&mut self, horizon: Option<Hlc>) {
+    pub(crate) fn hide(&mut self, horizon: Option<Hlc>) {
         if let Some(horizon) = horizon {
             self.reset_if(|one| one.hlc <= horizon);
         }
@@ -94,7 +94,7 @@ impl Draft {
     }
 
     /// Adds to the cell and returns its new value. `not_integer` is the error for a cell that holds other text.
-    pub(super) fn increment(&mut self, amount: i64, not_integer: CommandError) -> Result<i64, CommandError> {
+    pub(crate) fn increment(&mut self, amount: i64, not_integer: CommandError) -> Result<i64, CommandError> {
         let before = self.value().as_deref().map_or(Some(0), parse_integer).ok_or(not_integer)?;
         let after = before.checked_add(amount).ok_or(CommandError::Overflow)?;
         let Dot { origin, seq } = self.own;
@@ -106,7 +106,7 @@ impl Draft {
     }
 
     /// Removes the marks that apply to no live total, if no increment that was concurrent with them can still arrive.
-    pub(super) fn remove_unused_marks(&mut self, is_stable: impl Fn(&Sibling) -> bool) {
+    pub(crate) fn remove_unused_marks(&mut self, is_stable: impl Fn(&Sibling) -> bool) {
         let totals: Vec<(Origin, Total)> =
             self.decoded(Part::Totals).map(|(one, total)| (one.dot.origin, total)).collect();
         let is_used = |mark: &Mark| totals.iter().any(|(origin, total)| mark.applies_to(*origin, *total));

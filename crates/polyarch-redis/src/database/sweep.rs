@@ -3,12 +3,12 @@
 use std::ops::ControlFlow::Continue;
 
 use bytes::Bytes;
+use polyarch_crdt::{Dot, Origin, Record, Sibling};
 
-use super::database::{Database, PAGE_RECORDS, Source};
-use super::draft::{Draft, Part};
-use super::head::Head;
-use super::{Place, Type};
-use crate::{Dot, Origin, Record, Sibling};
+use crate::database::{Database, PAGE_RECORDS, Source};
+use crate::records::draft::{Draft, Part};
+use crate::records::head::Head;
+use crate::{Place, Type};
 
 impl<S: Source> Database<'_, S> {
     /// Deletes the garbage of one record. The transaction's time must be one that all members have passed. `is_stable`

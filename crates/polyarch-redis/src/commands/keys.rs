@@ -3,19 +3,19 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
 
-use super::database::{Database, Failure, Outcome, PAGE_RECORDS, Source};
-use super::draft::CHANGE_BYTES;
-use super::head::Head;
-use super::{CommandError, ExpireIf, Expiry, KeyFilter, Page, Place, Reply, glob};
-use crate::expiry::NEVER;
+use crate::database::{Database, Failure, Outcome, PAGE_RECORDS, Source};
+use crate::records::draft::CHANGE_BYTES;
+use crate::records::head::Head;
+use crate::{CommandError, ExpireIf, Expiry, KeyFilter, Page, Place, Reply, glob};
 
 /// A page of a scan ends after this many entries or bytes, whatever its count.
 const PAGE_ENTRIES_MAX: u32 = 10_000;
 const PAGE_BYTES: usize = 1 << 20;
 
 impl<S: Source> Database<'_, S> {
-    pub(super) fn delete_keys(&mut self, keys: &[Bytes]) -> Outcome<Reply, S> {
+    pub(crate) fn delete_keys(&mut self, keys: &[Bytes]) -> Outcome<Reply, S> {
         let mut deleted = 0;
         for key in keys {
             let head = self.head(key)?;
@@ -26,7 +26,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Also deletes a key that has expired here, because another node may have extended it.
-    pub(super) fn delete(&mut self, mut head: Head) -> Result<(), S::Error> {
+    pub(crate) fn delete(&mut self, mut head: Head) -> Result<(), S::Error> {
         if head.of.is_some() {
             self.note_modified(&head);
         }
@@ -36,7 +36,7 @@ impl<S: Source> Database<'_, S> {
         Ok(())
     }
 
-    pub(super) fn flush(&mut self, after: &mut Option<Bytes>) -> Outcome<Reply, S> {
+    pub(crate) fn flush(&mut self, after: &mut Option<Bytes>) -> Outcome<Reply, S> {
         self.scan(&Place::head(b""), after.as_deref().map(Place::head), PAGE_RECORDS, |this, record_key, draft| {
             let mut head = this.interpret(record_key, draft)?;
             if head.of.is_some() {
@@ -54,11 +54,11 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn count_existing<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Result<usize, S::Error> {
+    pub(crate) fn count_existing<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Result<usize, S::Error> {
         keys.map(|key| Ok(usize::from(self.head(key)?.of.is_some()))).sum()
     }
 
-    pub(super) fn deadline_since(&mut self, key: &[u8], since_ms: u64) -> Outcome<Reply, S> {
+    pub(crate) fn deadline_since(&mut self, key: &[u8], since_ms: u64) -> Outcome<Reply, S> {
         Ok(Reply::Integer(match self.deadline(key)? {
             None => -2,
             Some(NEVER) => -1,
@@ -66,7 +66,7 @@ impl<S: Source> Database<'_, S> {
         }))
     }
 
-    pub(super) fn expire(&mut self, key: &[u8], expiry: Expiry, condition: ExpireIf) -> Outcome<Reply, S> {
+    pub(crate) fn expire(&mut self, key: &[u8], expiry: Expiry, condition: ExpireIf) -> Outcome<Reply, S> {
         let head = self.head(key)?;
         let (old, new) = (head.deadline_ms, expiry.deadline_ms(self.transaction.now_ms));
         let holds = condition.has_deadline.is_none_or(|has| has == (old != NEVER))
@@ -75,7 +75,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Returns whether anything was written.
-    pub(super) fn change_deadline(&mut self, mut head: Head, deadline_ms: u64) -> Result<bool, S::Error> {
+    pub(crate) fn change_deadline(&mut self, mut head: Head, deadline_ms: u64) -> Result<bool, S::Error> {
         if head.of.is_none() || (head.deadline_ms, deadline_ms) == (NEVER, NEVER) {
             return Ok(false);
         }
@@ -87,7 +87,7 @@ impl<S: Source> Database<'_, S> {
         Ok(true)
     }
 
-    pub(super) fn rename(&mut self, from: &[u8], to: &[u8], if_absent: bool) -> Outcome<Reply, S> {
+    pub(crate) fn rename(&mut self, from: &[u8], to: &[u8], if_absent: bool) -> Outcome<Reply, S> {
         let (old, new) = (self.head(from)?, self.head(to)?);
         let of = old.of.ok_or(Failure::Command(CommandError::NoSuchKey))?;
         let reply = |is_renamed: bool| if if_absent { Reply::count(is_renamed) } else { Reply::Done };
@@ -111,7 +111,7 @@ impl<S: Source> Database<'_, S> {
         Ok(reply(true))
     }
 
-    pub(super) fn list_keys(&mut self, filter: &KeyFilter) -> Outcome<Reply, S> {
+    pub(crate) fn list_keys(&mut self, filter: &KeyFilter) -> Outcome<Reply, S> {
         let mut keys = Vec::new();
         self.visit_keys(filter, None, PAGE_RECORDS, |this, key, is_match| {
             keys.extend(is_match.then(|| this.reserved(key)).transpose()?);
@@ -120,7 +120,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::List(keys))
     }
 
-    pub(super) fn count_keys(&mut self, filter: &KeyFilter) -> Outcome<Reply, S> {
+    pub(crate) fn count_keys(&mut self, filter: &KeyFilter) -> Outcome<Reply, S> {
         let mut count = 0;
         self.visit_keys(filter, None, PAGE_RECORDS, |_, _, is_match| {
             count += i64::from(is_match);
@@ -129,7 +129,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Integer(count))
     }
 
-    pub(super) fn scan_keys(&mut self, filter: &KeyFilter, page: &Page) -> Outcome<Reply, S> {
+    pub(crate) fn scan_keys(&mut self, filter: &KeyFilter, page: &Page) -> Outcome<Reply, S> {
         let mut builder = PageBuilder::new(page.count);
         self.visit_keys(filter, page.after.as_deref(), builder.expected(), |this, key, is_match| {
             let flow = builder.examine(&key);
@@ -181,7 +181,7 @@ fn ranges(filter: &KeyFilter) -> Vec<&[u8]> {
 }
 
 /// Collects a [`Reply::Page`]. It has a next position only if another entry follows.
-pub(super) struct PageBuilder {
+pub(crate) struct PageBuilder {
     items: Vec<Bytes>,
     bytes: usize,
     remaining: u32,
@@ -190,16 +190,16 @@ pub(super) struct PageBuilder {
 }
 
 impl PageBuilder {
-    pub(super) fn new(count: u32) -> Self {
+    pub(crate) fn new(count: u32) -> Self {
         Self { items: Vec::new(), bytes: 0, remaining: count.clamp(1, PAGE_ENTRIES_MAX), last: None, next: None }
     }
 
-    pub(super) fn expected(&self) -> usize {
+    pub(crate) fn expected(&self) -> usize {
         self.remaining as usize + 1
     }
 
     /// Breaks if the entry belongs to the next page.
-    pub(super) fn examine(&mut self, entry: &Bytes) -> ControlFlow<()> {
+    pub(crate) fn examine(&mut self, entry: &Bytes) -> ControlFlow<()> {
         if self.remaining == 0 || self.bytes >= PAGE_BYTES {
             self.next = self.last.take();
             return Break(());
@@ -208,12 +208,12 @@ impl PageBuilder {
         Continue(())
     }
 
-    pub(super) fn push(&mut self, item: Bytes) {
+    pub(crate) fn push(&mut self, item: Bytes) {
         self.bytes += item.len();
         self.items.push(item);
     }
 
-    pub(super) fn finish(self) -> Reply {
+    pub(crate) fn finish(self) -> Reply {
         Reply::Page { items: self.items, next: self.next }
     }
 }

@@ -11,9 +11,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use polyarch_crdt::FieldPath;
 use serde::{Deserialize, Serialize};
-
-use crate::FieldPath;
 
 /// The type of a key's value. A counter is a string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

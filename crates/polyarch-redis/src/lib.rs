@@ -7,28 +7,18 @@
 //! **Architecture Invariant:** a live hash field or set member has a live type marker in its head. Every write of an
 //! element writes a marker, and a head is deleted only with or after its elements.
 
-mod cell;
-mod collections;
-mod command;
-mod conflicts;
+mod commands;
 mod database;
-mod draft;
 mod glob;
-mod head;
-mod inspect;
-mod keys;
-mod place;
-mod reply;
-mod strings;
-mod sweep;
-mod timeline;
+mod records;
+mod typed;
 
-pub use cell::parse_integer;
-pub use command::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
-pub use conflicts::{hides_increments, increments, with_hidden_increments};
+pub use database::inspect::{Component, Summary};
 pub use database::{Database, Source, SourcePage, Transaction};
-pub use draft::Part;
 pub use glob::matches;
-pub use inspect::{Component, Summary};
-pub use place::{Place, Type, field_of_path, path_of_field};
-pub use reply::{CommandError, Reply};
+pub use records::cell::parse_integer;
+pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
+pub use records::draft::Part;
+pub use records::place::{Place, Type, field_of_path, path_of_field};
+pub use typed::command::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
+pub use typed::reply::{CommandError, Reply};

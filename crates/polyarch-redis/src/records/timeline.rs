@@ -1,18 +1,18 @@
 //! Which of a key's deadlines pass, and what they remove.
 //!
-//! A deadline acts like a `DEL` at that moment, unless a concurrent [lifetime](crate::lifetime) extends it. It removes the
+//! A deadline acts like a `DEL` at that moment, unless a concurrent [lifetime](polyarch_crdt::lifetime) extends it. It removes the
 //! values whose timestamps are up to its *cutoff*. The *horizon* is the latest cutoff that has a later write. It follows
 //! from stored timestamps, so it is the same for every reader. Older values are hidden until the sweeper deletes them.
 //!
 //! A write that replaces such a deadline moves it to [`Part::Passed`], because an older write can still arrive. It keeps
 //! the whole lifetime, because an extension can still arrive too.
 
+use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::lifetime::{History, Lifetime};
+use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
-use super::draft::{Draft, Part, decode};
-use crate::expiry::NEVER;
-use crate::lifetime::{History, Lifetime};
-use crate::{Dot, Hlc, Sibling, seeded_bug};
+use crate::records::draft::{Draft, Part, decode};
 
 /// The most deadlines in [`Part::Passed`]. An older one matters only if all of these turn out to be extended.
 const PASSED_MAX: usize = 4;
@@ -21,14 +21,14 @@ const MILLIS_MAX: u64 = (1 << 48) - 1;
 
 /// A value of [`Part::Ttl`], as 0.3 stores it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Ttl {
-    pub(super) deadline_ms: u64,
-    pub(super) subject: Subject,
+pub(crate) struct Ttl {
+    pub(crate) deadline_ms: u64,
+    pub(crate) subject: Subject,
 }
 
 /// The value that a deadline was set for.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Subject {
+pub(crate) enum Subject {
     /// A hash, a set, or a counter without a string.
     Key,
     /// The string of the deadline's own write set.
@@ -38,13 +38,13 @@ pub(super) enum Subject {
 
 /// What follows a [`Ttl`] since level 4.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Details {
-    pub(super) at_ms: u64,
-    pub(super) earlier: History,
+pub(crate) struct Details {
+    pub(crate) at_ms: u64,
+    pub(crate) earlier: History,
     /// The strings that the writer had in addition to the subject.
-    pub(super) other_strings: Vec<Dot>,
+    pub(crate) other_strings: Vec<Dot>,
     /// The latest timestamp of the writer's values, if it is ahead of the writer's own.
-    pub(super) seen: Option<Hlc>,
+    pub(crate) seen: Option<Hlc>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,10 +82,10 @@ struct Entry {
 
 /// The deadlines of a head. It is empty if they are all in the format of 0.3, whose rules then apply.
 #[derive(Debug, Default)]
-pub(super) struct Timeline(Vec<Entry>);
+pub(crate) struct Timeline(Vec<Entry>);
 
 impl Ttl {
-    pub(super) fn string(self, stored: &Sibling) -> Option<Dot> {
+    pub(crate) fn string(self, stored: &Sibling) -> Option<Dot> {
         match self.subject {
             Subject::Key => None,
             Subject::OwnString => Some(stored.dot),
@@ -99,12 +99,12 @@ impl Deadline {
     /// be later than the deadline itself.
     fn new(deadline_ms: u64, history: History, seen: Hlc) -> Self {
         let last_before = Hlc::new(deadline_ms.saturating_sub(1).min(MILLIS_MAX), u16::MAX);
-        Self { lifetime: Lifetime { deadline_ms, history }, cutoff: last_before.max(seen) }
+        Self { lifetime: Lifetime::new(deadline_ms, history), cutoff: last_before.max(seen) }
     }
 }
 
 impl Timeline {
-    pub(super) fn of(draft: &Draft) -> Self {
+    pub(crate) fn of(draft: &Draft) -> Self {
         // With the seeded bug, the rules of 0.3 apply, under which only the kept copy protects a deadline.
         if (draft.record.fields().len() == 1 && draft.has(Part::Value)) || seeded_bug("deadline-not-kept") {
             return Self::default();
@@ -153,46 +153,46 @@ impl Timeline {
     }
 
     /// Whether the rules of 0.3 apply instead.
-    pub(super) fn is_released_format(&self) -> bool {
+    pub(crate) fn is_released_format(&self) -> bool {
         self.0.iter().all(|entry| entry.source == Source::Assumed)
     }
 
     /// Values up to this timestamp are hidden.
-    pub(super) fn horizon(&self) -> Option<Hlc> {
+    pub(crate) fn horizon(&self) -> Option<Hlc> {
         self.in_state(State::Past).map(|deadline| deadline.cutoff).max()
     }
 
     /// The deadline of the values after the horizon, if any lifetime is stated for them.
-    pub(super) fn deadline_ms(&self) -> Option<u64> {
+    pub(crate) fn deadline_ms(&self) -> Option<u64> {
         self.in_state(State::Pending).map(|deadline| deadline.lifetime.deadline_ms).min()
     }
 
     /// Adds the deadline that applies if no lifetime is stated, so that it too can pass.
-    pub(super) fn assume(&mut self, deadline_ms: u64, draft: &Draft) {
+    pub(crate) fn assume(&mut self, deadline_ms: u64, draft: &Draft) {
         let deadline = Deadline::new(deadline_ms, History::default(), draft.latest_write());
         self.0.push(Entry { deadline, source: Source::Assumed, state: State::Pending });
     }
 
     /// The time of a new statement. It must not seem to be in time for a deadline that its writer found to be past.
-    pub(super) fn statement_ms(&self, now_ms: u64) -> u64 {
+    pub(crate) fn statement_ms(&self, now_ms: u64) -> u64 {
         self.in_state(State::Past).map(|deadline| deadline.lifetime.deadline_ms).fold(now_ms, u64::max)
     }
 
     /// What a new statement stores of the key's current lifetime.
-    pub(super) fn history(&self, draft: &Draft) -> History {
+    pub(crate) fn history(&self, draft: &Draft) -> History {
         if !self.is_released_format() {
             let current = self.0.iter().filter(|entry| !self.is_obsolete(entry));
             return History::continuing(current.map(|entry| &entry.deadline.lifetime));
         }
         let stated = draft.get(Part::Ttl).iter().map(History::unknown);
         let strings = draft.get(Part::Value).iter().map(|string| history_of_string(draft, string));
-        let lifetimes: Vec<_> = stated.chain(strings).map(|history| Lifetime { deadline_ms: NEVER, history }).collect();
+        let lifetimes: Vec<_> = stated.chain(strings).map(|history| Lifetime::new(NEVER, history)).collect();
         History::continuing(&lifetimes)
     }
 
     /// Moves the deadlines that are past or have passed by `now_ms` to [`Part::Passed`]. `timestamp` is at most that of
     /// the write, which the horizon must not hide even if it comes from a clock that is far ahead.
-    pub(super) fn retire(&mut self, draft: &mut Draft, now_ms: u64, timestamp: Hlc) {
+    pub(crate) fn retire(&mut self, draft: &mut Draft, now_ms: u64, timestamp: Hlc) {
         let mut is_changed = false;
         for entry in &mut self.0 {
             if entry.state == State::Pending && entry.deadline.lifetime.deadline_ms <= now_ms {
@@ -223,13 +223,13 @@ impl Timeline {
     }
 
     /// Whether there is something to [remove](Timeline::remove_past) once all writes before `now_ms` have arrived.
-    pub(super) fn has_past_before(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_past_before(&self, now_ms: u64) -> bool {
         let mut obsolete = self.0.iter().filter(|entry| self.is_obsolete(entry)).peekable();
         obsolete.peek().is_some() && obsolete.all(|entry| entry.deadline.cutoff.millis() < now_ms)
     }
 
     /// Removes the deadlines up to the horizon. The values that they hide must be gone, or they would return.
-    pub(super) fn remove_past(&mut self, draft: &mut Draft) {
+    pub(crate) fn remove_past(&mut self, draft: &mut Draft) {
         let obsolete: Vec<Source> =
             self.0.iter().filter(|entry| self.is_obsolete(entry)).map(|entry| entry.source).collect();
         draft.remove_if(Part::Ttl, |stored| obsolete.contains(&Source::Ttl(stored.dot)));
@@ -238,7 +238,7 @@ impl Timeline {
     }
 
     /// Forgets the current lifetime, whose statements the caller has removed.
-    pub(super) fn end_lifetime(&mut self) {
+    pub(crate) fn end_lifetime(&mut self) {
         self.0.retain(|entry| entry.source == Source::Passed);
     }
 

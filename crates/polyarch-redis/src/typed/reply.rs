@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Type;
+use crate::Type;
 
-/// The result of one [`Command`](super::Command). Variants are appended only.
+/// The result of one [`Command`](crate::Command). Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// Success, without a result.
@@ -28,7 +28,7 @@ pub enum Reply {
     Page {
         /// Keys, members, or fields each followed by its value.
         items: Vec<Bytes>,
-        /// [`Page::after`](super::Page::after) of the next page, or `None` at the end.
+        /// [`Page::after`](crate::Page::after) of the next page, or `None` at the end.
         next: Option<Bytes>,
     },
     /// The type of a key, or `None` if it is absent.
@@ -59,7 +59,7 @@ pub enum CommandError {
 }
 
 impl Reply {
-    pub(super) fn count(count: impl Into<usize>) -> Self {
+    pub(crate) fn count(count: impl Into<usize>) -> Self {
         Self::Integer(count.into() as i64)
     }
 }

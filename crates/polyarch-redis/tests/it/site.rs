@@ -5,10 +5,8 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::redis::{
-    Command, Operation, Place, Reply, Source, SourcePage, Transaction, Type, with_hidden_increments,
-};
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Hlc, HlcClock, Origin, Record};
+use polyarch_redis::{Command, Operation, Place, Reply, Source, SourcePage, Transaction, Type, with_hidden_increments};
 
 /// The key of all commands.
 pub(crate) const KEY: &[u8] = b"k";
@@ -100,7 +98,7 @@ impl Site {
     /// The string under the name "", or each hash field with its value, or each set member with an empty value.
     pub(crate) fn content(&self, now_ms: u64) -> BTreeMap<String, String> {
         let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
-        let members = Command::Combine(polyarch_crdt::redis::SetOperator::Union, vec![KEY.into()]);
+        let members = Command::Combine(polyarch_redis::SetOperator::Union, vec![KEY.into()]);
         let reply = match self.read(now_ms, Operation::Type) {
             Reply::Type(Some(Type::Hash)) => self.read(now_ms, Operation::GetHash { fields: true, values: true }),
             Reply::Type(Some(Type::Set)) => Transaction::read_only(now_ms).on(self).execute(&mut { members }).unwrap(),

@@ -9,39 +9,39 @@
 //! that name it, and other values have the latest that names no live string.
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::lifetime::History;
+use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
-use super::draft::{Draft, Part};
-use super::timeline::{Details, Subject, Timeline, Ttl};
-use super::{Type, parse_integer};
-use crate::expiry::NEVER;
-use crate::lifetime::History;
-use crate::{Dot, Hlc, Sibling, lww, seeded_bug};
+use crate::records::draft::{Draft, Part};
+use crate::records::timeline::{Details, Subject, Timeline, Ttl};
+use crate::{Type, parse_integer};
 
 /// The time of a transaction.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Clock {
-    pub(super) now_ms: u64,
+pub(crate) struct Clock {
+    pub(crate) now_ms: u64,
     /// At most the timestamp of the commit. `None` if deadlines are written in the format of 0.3.
-    pub(super) timestamp: Option<Hlc>,
+    pub(crate) timestamp: Option<Hlc>,
 }
 
 /// A head record, as a command finds it.
 #[derive(Debug)]
-pub(super) struct Head {
-    pub(super) record_key: Bytes,
+pub(crate) struct Head {
+    pub(crate) record_key: Bytes,
     /// Without the strings and totals that the horizon hides.
-    pub(super) draft: Draft,
+    pub(crate) draft: Draft,
     /// `None` if the key is absent or has expired.
-    pub(super) of: Option<Type>,
+    pub(crate) of: Option<Type>,
     /// [`NEVER`] if the key is absent or has no deadline.
-    pub(super) deadline_ms: u64,
-    pub(super) timeline: Timeline,
+    pub(crate) deadline_ms: u64,
+    pub(crate) timeline: Timeline,
     clock: Clock,
 }
 
 impl Type {
     /// The part of a head that shows this type.
-    pub(super) fn part(self) -> Part {
+    pub(crate) fn part(self) -> Part {
         match self {
             Self::String => Part::Value,
             Self::Hash => Part::Hash,
@@ -51,7 +51,7 @@ impl Type {
 }
 
 impl Head {
-    pub(super) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<Type>, clock: Clock) -> Self {
+    pub(crate) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<Type>, clock: Clock) -> Self {
         let mut head = Self { record_key, draft, of, deadline_ms: NEVER, timeline, clock };
         if of.is_none() {
             return head;
@@ -69,16 +69,16 @@ impl Head {
         head
     }
 
-    pub(super) fn key(&self) -> Bytes {
+    pub(crate) fn key(&self) -> Bytes {
         self.record_key.slice(1..)
     }
 
-    pub(super) fn string(&self) -> Option<Bytes> {
+    pub(crate) fn string(&self) -> Option<Bytes> {
         if self.of == Some(Type::String) { self.draft.value() } else { None }
     }
 
     /// Removes the values and the lifetime. The caller has deleted the elements.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.clear_values();
         self.draft.remove(Part::Ttl);
         self.timeline.end_lifetime();
@@ -86,7 +86,7 @@ impl Head {
 
     /// As [`Head::clear`], but a counter or a collection leaves its deadline for the writes that are concurrent with the
     /// delete. Their clients saw an existing key, so they set none. The next write that creates the key removes it.
-    pub(super) fn delete(&mut self) {
+    pub(crate) fn delete(&mut self) {
         let can_be_added_to = self.string().is_none_or(|value| parse_integer(&value).is_some());
         let has_deadline = !self.timeline.is_released_format() && self.timeline.deadline_ms() != Some(NEVER);
         if can_be_added_to && has_deadline {
@@ -105,12 +105,12 @@ impl Head {
     }
 
     /// What a new deadline stores of the key's current lifetime.
-    pub(super) fn history(&self) -> History {
+    pub(crate) fn history(&self) -> History {
         if self.of.is_some() { self.timeline.history(&self.draft) } else { History::default() }
     }
 
     /// Replaces the deadlines that apply. [`NEVER`] is stored too, so that it wins over a concurrent deadline.
-    pub(super) fn set_deadline(&mut self, deadline_ms: u64, earlier: History) {
+    pub(crate) fn set_deadline(&mut self, deadline_ms: u64, earlier: History) {
         let shown = self.shown_string();
         let subject = match shown {
             None => Subject::Key,
@@ -138,7 +138,7 @@ impl Head {
     }
 
     /// Records the write of a hash field or a set member.
-    pub(super) fn mark_as(&mut self, of: Type) {
+    pub(crate) fn mark_as(&mut self, of: Type) {
         self.draft.remove(of.part());
         self.draft.put(of.part(), Bytes::from_static(of.as_str().as_bytes()));
         self.of = Some(of);
@@ -146,7 +146,7 @@ impl Head {
     }
 
     /// Copies the deadline for the total or marker that was just written, and removes the copies of replaced ones.
-    pub(super) fn keep_deadline(&mut self) {
+    pub(crate) fn keep_deadline(&mut self) {
         self.retire_deadlines();
         let others: Vec<Dot> = self.totals_and_markers().filter(|dot| *dot != self.draft.own).collect();
         self.draft.remove_if(Part::Kept, |one| !others.contains(&one.dot));
@@ -156,7 +156,7 @@ impl Head {
     }
 
     /// Removes the horizon and the markers that it hides. The caller has deleted the hidden elements.
-    pub(super) fn remove_horizon(&mut self) {
+    pub(crate) fn remove_horizon(&mut self) {
         let horizon = self.timeline.horizon();
         for part in [Part::Hash, Part::Set, Part::Kept] {
             self.draft.remove_if(part, |one| Some(one.hlc) <= horizon);
@@ -165,7 +165,7 @@ impl Head {
     }
 
     /// The stored deadlines that can apply to the key's value.
-    pub(super) fn deadlines(&self) -> impl Iterator<Item = (&Sibling, u64)> {
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = (&Sibling, u64)> {
         let shown = self.shown_string();
         let is_live = |dot: &Dot| self.draft.get(Part::Value).iter().any(|string| string.dot == *dot);
         let applying = self.draft.decoded::<Ttl>(Part::Ttl).filter(move |(sibling, ttl)| {

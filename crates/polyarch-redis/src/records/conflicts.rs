@@ -5,9 +5,10 @@
 
 use std::borrow::Cow;
 
-use super::draft::{Draft, Part};
-use super::parse_integer;
-use crate::{Dot, FieldPath, Origin, Record, Sibling, lww};
+use polyarch_crdt::{Dot, FieldPath, Origin, Record, Sibling, lww};
+
+use crate::parse_integer;
+use crate::records::draft::{Draft, Part};
 
 /// Whether a record has totals that its latest string or type marker hides. This never holds outside `redis` keyspaces.
 pub fn hides_increments(record: &Record) -> bool {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::redis::{Operation, Reply};
 use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_redis::{Operation, Reply};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -12,7 +12,6 @@ use proptest::test_runner::RngSeed;
 use super::command;
 use super::model::{Addition, Event, Model, STRING_UNIT};
 use super::site::{Site, WriteSet};
-use crate::support::cases;
 
 const START_MS: u64 = 1_000_000;
 const SKEW_MS: u64 = 30;
@@ -228,7 +227,8 @@ fn offsets() -> impl Strategy<Value = [u64; 3]> {
 
 /// `PROPTEST_RNG_SEED` selects other histories.
 fn seeded(count: u32) -> ProptestConfig {
-    let mut config = cases(count);
+    let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(count);
+    let mut config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
     if config.rng_seed == RngSeed::Random {
         config.rng_seed = RngSeed::Fixed(1);
     }

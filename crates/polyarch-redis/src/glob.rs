@@ -20,7 +20,7 @@ pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
 }
 
 /// The bytes that every match starts with.
-pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
     pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
 }
 

@@ -1,6 +1,6 @@
 //! Deadlines across sites, by example.
 
-use polyarch_crdt::redis::{Operation, Reply};
+use polyarch_redis::{Operation, Reply};
 
 use super::command;
 use super::site::Site;

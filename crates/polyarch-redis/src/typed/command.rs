@@ -1,10 +1,10 @@
 //! Typed Redis commands.
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
 use serde::{Deserialize, Serialize};
 
-use super::Type;
-use crate::expiry::NEVER;
+use crate::Type;
 
 /// A command on one database. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,7 +172,7 @@ pub struct Page {
 }
 
 impl Expiry {
-    pub(super) fn deadline_ms(self, now_ms: u64) -> u64 {
+    pub(crate) fn deadline_ms(self, now_ms: u64) -> u64 {
         match self {
             Self::Never => NEVER,
             Self::In(ms) => now_ms.saturating_add_signed(ms).min(i64::MAX as u64),

@@ -1,14 +1,14 @@
 //! Commands on strings and counters.
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
 
-use super::database::{Database, Failure, Outcome, Source};
-use super::head::Head;
-use super::{CommandError, Expiry, Reply, Type};
-use crate::expiry::NEVER;
+use crate::database::{Database, Failure, Outcome, Source};
+use crate::records::head::Head;
+use crate::{CommandError, Expiry, Reply, Type};
 
 impl<S: Source> Database<'_, S> {
-    pub(super) fn get(&mut self, key: &[u8], expiry: Option<Expiry>) -> Outcome<Reply, S> {
+    pub(crate) fn get(&mut self, key: &[u8], expiry: Option<Expiry>) -> Outcome<Reply, S> {
         let head = self.head_of(key, Type::String)?;
         let value = self.reserved_option(head.string())?;
         if let Some(expiry) = expiry {
@@ -17,19 +17,19 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Value(value))
     }
 
-    pub(super) fn get_and_delete(&mut self, key: &[u8]) -> Outcome<Reply, S> {
+    pub(crate) fn get_and_delete(&mut self, key: &[u8]) -> Outcome<Reply, S> {
         let head = self.head_of(key, Type::String)?;
         let value = self.reserved_option(head.string())?;
         self.delete(head)?;
         Ok(Reply::Value(value))
     }
 
-    pub(super) fn get_many(&mut self, keys: &[Bytes]) -> Outcome<Reply, S> {
+    pub(crate) fn get_many(&mut self, keys: &[Bytes]) -> Outcome<Reply, S> {
         let values = keys.iter().map(|key| self.head(key).and_then(|head| self.reserved_option(head.string())));
         Ok(Reply::Values(values.collect::<Result<_, _>>()?))
     }
 
-    pub(super) fn get_range(&mut self, key: &[u8], first: i64, last: i64) -> Outcome<Reply, S> {
+    pub(crate) fn get_range(&mut self, key: &[u8], first: i64, last: i64) -> Outcome<Reply, S> {
         let value = self.head_of(key, Type::String)?.string().unwrap_or_default();
         let len = value.len() as i64;
         let index = |at: i64| if at < 0 { (len + at).max(0) } else { at };
@@ -39,7 +39,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Value(Some(self.reserved(Bytes::copy_from_slice(range))?)))
     }
 
-    pub(super) fn set(
+    pub(crate) fn set(
         &mut self,
         key: &[u8],
         value: &Bytes,
@@ -57,7 +57,7 @@ impl<S: Source> Database<'_, S> {
         Ok(if returns_old { Reply::Value(old) } else { Reply::Done })
     }
 
-    pub(super) fn set_many(&mut self, pairs: &[(Bytes, Bytes)]) -> Outcome<Reply, S> {
+    pub(crate) fn set_many(&mut self, pairs: &[(Bytes, Bytes)]) -> Outcome<Reply, S> {
         for (key, value) in pairs {
             let head = self.head(key)?;
             self.put_string(head, value.clone(), NEVER)?;
@@ -65,14 +65,14 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Done)
     }
 
-    pub(super) fn set_many_if_absent(&mut self, pairs: &[(Bytes, Bytes)]) -> Outcome<Reply, S> {
+    pub(crate) fn set_many_if_absent(&mut self, pairs: &[(Bytes, Bytes)]) -> Outcome<Reply, S> {
         match self.count_existing(pairs.iter().map(|(key, _)| key))? {
             0 => self.set_many(pairs).map(|_| Reply::Integer(1)),
             _ => Ok(Reply::Integer(0)),
         }
     }
 
-    pub(super) fn append(&mut self, key: &[u8], suffix: &[u8]) -> Outcome<Reply, S> {
+    pub(crate) fn append(&mut self, key: &[u8], suffix: &[u8]) -> Outcome<Reply, S> {
         let head = self.head_of(key, Type::String)?;
         let value = self.reserved([&head.string().unwrap_or_default(), suffix].concat().into())?;
         let (len, deadline_ms) = (value.len(), head.deadline_ms);
@@ -80,7 +80,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::count(len))
     }
 
-    pub(super) fn increment(&mut self, key: &[u8], amount: i64) -> Outcome<Reply, S> {
+    pub(crate) fn increment(&mut self, key: &[u8], amount: i64) -> Outcome<Reply, S> {
         let mut head = self.head_of(key, Type::String)?;
         if head.of.is_none() {
             self.clear(&mut head)?;
@@ -91,7 +91,7 @@ impl<S: Source> Database<'_, S> {
         Ok(Reply::Integer(sum))
     }
 
-    pub(super) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), S::Error> {
+    pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), S::Error> {
         if deadline_ms <= self.transaction.now_ms {
             return self.delete(head);
         }

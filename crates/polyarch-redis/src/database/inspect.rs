@@ -3,14 +3,14 @@
 use std::ops::ControlFlow::{Break, Continue};
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
 use serde_json::{Map, Value, json};
 
-use super::collections::Elements;
-use super::database::{Database, PAGE_RECORDS, Source};
-use super::draft::{Draft, Part};
-use super::{Type, path_of_field, with_hidden_increments};
-use crate::expiry::NEVER;
-use crate::{Dot, FieldPath, Record, Sibling, lww};
+use crate::database::elements::Elements;
+use crate::database::{Database, PAGE_RECORDS, Source};
+use crate::records::draft::{Draft, Part};
+use crate::{Type, path_of_field, with_hidden_increments};
 
 /// A view of a collection ends after this many elements or bytes.
 const ELEMENTS_MAX: usize = 1_000;

@@ -6,7 +6,7 @@ mod model;
 mod site;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, ExpireIf, Expiry, Operation};
+use polyarch_redis::{Command, ExpireIf, Expiry, Operation};
 
 use site::KEY;
 

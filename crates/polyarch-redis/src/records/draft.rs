@@ -1,19 +1,18 @@
 //! A record with the changes that a transaction has made to it.
 
 use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::{Dot, FieldPath, Hlc, Record, Sibling, append_encoded};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
-
-use crate::document::FieldWrite;
-use crate::{Dot, FieldPath, Hlc, Record, Sibling, append_encoded};
 
 /// The timestamp of values that are not committed yet. They are later than all others.
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
 const VERSION: u8 = 1;
 /// Upper bounds of what a change and a superseded dot add to a write set.
-pub(super) const CHANGE_BYTES: usize = 50;
+pub(crate) const CHANGE_BYTES: usize = 50;
 const DOT_BYTES: usize = 20;
 
 /// A field of the records of a `redis` keyspace.
@@ -62,42 +61,42 @@ impl Part {
     }
 
     /// The values of this part in a record.
-    pub(super) fn siblings(self, record: &Record) -> &[Sibling] {
+    pub(crate) fn siblings(self, record: &Record) -> &[Sibling] {
         let field = record.fields().iter().find(|field| field.path().as_str() == self.path());
         field.map_or(&[], |field| field.siblings())
     }
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Draft {
-    pub(super) record: Record,
+pub(crate) struct Draft {
+    pub(crate) record: Record,
     /// The dot of the transaction's own values.
-    pub(super) own: Dot,
+    pub(crate) own: Dot,
     superseded: SmallVec<[(Part, Dot); 2]>,
     /// Whether the change is a delete that may be committed ahead of the rest of its command.
-    pub(super) is_separable: bool,
+    pub(crate) is_separable: bool,
 }
 
 impl Draft {
-    pub(super) fn new(record: Record, own: Dot) -> Self {
+    pub(crate) fn new(record: Record, own: Dot) -> Self {
         Self { record, own, superseded: SmallVec::new(), is_separable: false }
     }
 
-    pub(super) fn get(&self, part: Part) -> &[Sibling] {
+    pub(crate) fn get(&self, part: Part) -> &[Sibling] {
         part.siblings(&self.record)
     }
 
-    pub(super) fn has(&self, part: Part) -> bool {
+    pub(crate) fn has(&self, part: Part) -> bool {
         !self.get(part).is_empty()
     }
 
     /// The latest timestamp of the strings, totals and markers. That of a marker is at least those of its elements.
-    pub(super) fn latest_write(&self) -> Hlc {
+    pub(crate) fn latest_write(&self) -> Hlc {
         self.written().map(|one| one.hlc).max().unwrap_or_default()
     }
 
     /// The timestamps of the strings, totals and markers of other transactions.
-    pub(super) fn committed_writes(&self) -> impl Iterator<Item = Hlc> {
+    pub(crate) fn committed_writes(&self) -> impl Iterator<Item = Hlc> {
         self.written().filter(|one| one.dot != self.own).map(|one| one.hlc)
     }
 
@@ -106,11 +105,11 @@ impl Draft {
     }
 
     /// The readable values of a part that holds structured data.
-    pub(super) fn decoded<T: DeserializeOwned>(&self, part: Part) -> impl Iterator<Item = (&Sibling, T)> {
+    pub(crate) fn decoded<T: DeserializeOwned>(&self, part: Part) -> impl Iterator<Item = (&Sibling, T)> {
         self.get(part).iter().filter_map(|sibling| Some((sibling, decode(sibling)?)))
     }
 
-    pub(super) fn remove_if(&mut self, part: Part, is_removed: impl Fn(&Sibling) -> bool) {
+    pub(crate) fn remove_if(&mut self, part: Part, is_removed: impl Fn(&Sibling) -> bool) {
         let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
         if !dots.is_empty() {
             self.record.retain_siblings(|path, one| path.as_str() != part.path() || !dots.contains(&one.dot));
@@ -119,30 +118,30 @@ impl Draft {
     }
 
     /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
-    pub(super) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
+    pub(crate) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
         if dot != self.own {
             self.superseded.push((part, dot));
         }
     }
 
-    pub(super) fn remove(&mut self, part: Part) {
+    pub(crate) fn remove(&mut self, part: Part) {
         self.remove_if(part, |_| true);
     }
 
     /// Adds a value, which replaces only an earlier one of this transaction.
-    pub(super) fn put(&mut self, part: Part, value: Bytes) {
+    pub(crate) fn put(&mut self, part: Part, value: Bytes) {
         let dot = self.own;
         self.remove_if(part, |one| one.dot == dot);
         self.record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
     }
 
-    pub(super) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
+    pub(crate) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
         let mut bytes = vec![VERSION];
         append_encoded(value, &mut bytes);
         self.put(part, bytes.into());
     }
 
-    pub(super) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
+    pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
         Part::ALL.into_iter().filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
             let mut supersedes: Vec<Dot> =
@@ -154,12 +153,12 @@ impl Draft {
     }
 
     /// An upper bound of the size of the changes in a write set.
-    pub(super) fn write_bytes(&self, record_key: &[u8]) -> usize {
+    pub(crate) fn write_bytes(&self, record_key: &[u8]) -> usize {
         let bytes = |write: FieldWrite| write.supersedes.len() * DOT_BYTES + write.put.map_or(0, |value| value.len());
         self.writes().map(|write| CHANGE_BYTES + record_key.len() + bytes(write)).sum()
     }
 }
 
-pub(super) fn decode<T: DeserializeOwned>(sibling: &Sibling) -> Option<T> {
+pub(crate) fn decode<T: DeserializeOwned>(sibling: &Sibling) -> Option<T> {
     postcard::from_bytes(sibling.value.strip_prefix(&[VERSION])?).ok()
 }

@@ -1,0 +1,4 @@
+//! The commands.
+
+pub(crate) mod keys;
+pub(crate) mod strings;

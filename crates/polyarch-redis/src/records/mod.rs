@@ -1,0 +1,8 @@
+//! The stored form of keys: record keys, fields, counters and deadlines.
+
+pub(crate) mod cell;
+pub(crate) mod conflicts;
+pub(crate) mod draft;
+pub(crate) mod head;
+pub(crate) mod place;
+pub(crate) mod timeline;
