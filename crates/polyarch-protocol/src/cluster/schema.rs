@@ -73,6 +73,11 @@ impl Schema {
         &self.expiring
     }
 
+    /// Whether a `redis` keyspace exists.
+    pub fn has_redis_keyspaces(&self) -> bool {
+        self.expiring.iter().any(|keyspace| keyspace.is_redis())
+    }
+
     /// The revoked keys, by their hashes.
     pub fn revoked(&self) -> &BTreeMap<[u8; 32], Revocation> {
         &self.revoked

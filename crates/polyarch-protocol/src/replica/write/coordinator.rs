@@ -113,8 +113,7 @@ impl<S: Storage> Replica<S> {
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
         self.conflicts.set_gives_context(request.edits.iter().any(gives_context));
         let mut changes = Vec::with_capacity(request.edits.len());
-        // Every `redis` keyspace is expiring.
-        if !self.catalog.schema().expiring().is_empty() {
+        if self.catalog.schema().has_redis_keyspaces() {
             self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
             check_wire_count(&changes)?;
         }
