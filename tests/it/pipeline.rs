@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use crate::support::{Cluster, EQUAL_MAX};
 use polyarch_client::KeyspaceKind;
-use polyarch_node::api::{Refusal, Request, Response, ScanRequest, Supersede, WriteChange, WriteRequest};
+use polyarch_node::api::{
+    DatabaseId, Invocation, Refusal, Request, Response, ScanRequest, Supersede, Value, WriteChange, WriteRequest,
+};
 use polyarch_node::{LocalConnection, Node, NodeConfig};
 
 const ROUNDS: usize = 50;
@@ -64,6 +66,20 @@ async fn a_pipelined_read_over_quic_sees_the_write_before_it_and_not_the_one_aft
         let record = read.expect("it is answered").expect("the key exists");
         assert!(record.values().eq([first.as_bytes()]), "{record:?}");
     }
+}
+
+#[tokio::test]
+async fn redis_commands_in_process_are_authorized_by_their_rows() {
+    let mut cluster = Cluster::prepare(1);
+    let node = embedded(&mut cluster).await;
+    let call = async |client, line: &'static str| {
+        let invocation = Invocation::new(line.split(' ')).expect("the table has the command");
+        node.connect(client).redis_call(DatabaseId::default(), [invocation]).await.map(|replies| replies.values)
+    };
+    assert_eq!(call("admin", "INCR n").await, Ok(vec![Value::Integer(1)]));
+    assert!(matches!(call("reader", "INCR n").await, Err(Refusal::Forbidden { .. })));
+    assert_eq!(call("reader", "GET n").await, Ok(vec![Value::bulk(1)]));
+    node.stop().await;
 }
 
 #[tokio::test]

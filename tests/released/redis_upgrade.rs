@@ -1,6 +1,6 @@
 //! Redis data and deadlines during a rolling upgrade from the binary that `POLYARCH_OLD_BINARY` names.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::support::redis::open_gateway;
@@ -33,13 +33,24 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
     }
 }
 
-#[test]
-fn all_releases_return_the_same_redis_data_during_an_upgrade() {
+/// Release 0.2.0 reports the version 0.1.0, and has no Redis gateway.
+fn older_with_gateway() -> PathBuf {
     let older = older();
     let mut version = Command::new(&older);
     version.arg("--version");
-    // Release 0.2.0 reports this version, and has no Redis gateway.
-    let older = if finish(version, b"").ok().text().contains("0.1.0") { BINARY.into() } else { older };
+    if finish(version, b"").ok().text().contains("0.1.0") { BINARY.into() } else { older }
+}
+
+fn upgrade(cluster: &mut Cluster, id: u32) {
+    let node = cluster.node(id);
+    node.stop();
+    node.set_binary(Path::new(BINARY));
+    node.serve();
+}
+
+#[test]
+fn all_releases_return_the_same_redis_data_during_an_upgrade() {
+    let older = older_with_gateway();
     let mut cluster = Cluster::start_of(&older, 3, &open_gateway());
     write_and_compare(&cluster, 1);
     for id in NODES {
@@ -47,12 +58,45 @@ fn all_releases_return_the_same_redis_data_during_an_upgrade() {
             cluster.at(3, "upgrade finish --timeout 10s").exits(4).says("older release");
             cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
         }
-        let node = cluster.node(id);
-        node.stop();
-        node.set_binary(Path::new(BINARY));
-        node.serve();
+        upgrade(&mut cluster, id);
         write_and_compare(&cluster, id + 1);
     }
     cluster.at(1, "upgrade finish").ok();
     write_and_compare(&cluster, 5);
+}
+
+/// Database `N` is pinned to node `N`, and each node writes to that of the other.
+fn forward_both_ways(cluster: &Cluster) {
+    cluster.wait_for_links(EQUAL_MAX);
+    for (id, owner) in [(1, 2), (2, 1)] {
+        let mut redis = cluster.redis(id);
+        redis.expect(
+            &format!(
+                "SELECT {owner}; FLUSHDB; SET k 1 EXAT 4000000000; SET k 2 NX GET; HMSET h f 1; INCR h; SET k v EX 0"
+            ),
+            "OK; OK; OK; 1; OK; WRONGTYPE Operation against a key holding the wrong kind of value; \
+             ERR invalid expire time in 'set' command",
+        );
+        let replies =
+            redis.run("MULTI; INCR k; EXPIRETIME k; HSCAN h 0 NOVALUES; SCAN 0 TYPE list; KEYS *; TYPE h; EXEC");
+        assert!(replies.ends_with("[2 4000000000 [0 [f]] [0 []] [h k] hash]"), "{replies}");
+    }
+}
+
+#[test]
+fn redis_commands_reach_an_owner_of_either_release() {
+    let mut cluster = Cluster::start_of(&older_with_gateway(), 2, &open_gateway());
+    cluster.wait_for_links(EQUAL_MAX);
+    for id in [1, 2] {
+        cluster.at(1, &format!("keyspace create redis-{id} --kind redis")).ok();
+        cluster.at(1, &format!("keyspace pin redis-{id} {id}")).ok();
+    }
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    for id in [1, 2] {
+        upgrade(&mut cluster, id);
+        forward_both_ways(&cluster);
+    }
+    cluster.at(1, "upgrade finish").ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    forward_both_ways(&cluster);
 }

@@ -21,7 +21,6 @@ use polyarch_protocol::client::{BucketPage, ClientRequest, Refusal, Request, Res
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use polyarch_protocol::redis::Replies;
-use polyarch_redis::Command;
 use tokio::time::{Instant, sleep_until};
 
 use crate::client::Client;
@@ -352,7 +351,7 @@ fn is_bulk(request: &Request) -> bool {
             | Request::Conflicts(_)
             | Request::Digest
             | Request::Watch(_)
-    ) || matches!(request, Request::Commands(commands) if commands.any(Command::reads_range))
+    ) || matches!(request, Request::Commands(commands) if commands.reads_range())
 }
 
 fn is_record_read(request: &Request) -> bool {

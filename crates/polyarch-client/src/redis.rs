@@ -1,9 +1,15 @@
-//! Typed Redis commands, for keyspaces of kind `redis`. They need no gateway.
+//! Redis commands, for keyspaces of kind `redis`. They need no gateway.
+//!
+//! [`Client::redis_call`] takes any data command as its argument list. [`Client::redis`] takes the typed form that the
+//! commands of release 0.3 have.
 //!
 //! ```no_run
-//! use polyarch_client::redis::{Command, DatabaseId, Operation};
+//! use polyarch_client::redis::{Command, DatabaseId, Invocation, Operation};
 //!
-//! # async fn run(client: polyarch_client::Client) -> Result<(), polyarch_client::Error> {
+//! # async fn run(client: polyarch_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+//! let visit = Invocation::new(["INCR", "visits"])?;
+//! println!("{:?}", client.redis_call(DatabaseId::default(), [visit]).await?.values);
+//!
 //! let visit = Command::Key("visits".into(), Operation::Increment(1));
 //! println!("{:?}", client.redis(DatabaseId::default(), [visit]).await?.replies);
 //! # Ok(())
@@ -11,12 +17,12 @@
 //! ```
 
 use polyarch_protocol::admin;
-use polyarch_protocol::client::{Refusal, Request, Response, Written};
-use polyarch_protocol::limits::wire::CHANGES_MAX;
+use polyarch_protocol::client::{Request, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode};
 pub use polyarch_protocol::redis::{DatabaseId, Replies};
 pub use polyarch_redis::{
-    Command, CommandError, ExpireIf, Expiry, KeyFilter, Operation, Page, Reply, SetOperator, Type,
+    Command, CommandError, ErrorReply, ExpireIf, Expiry, Invocation, KeyFilter, Operation, Page, Reply, SetOperator,
+    Type, Value,
 };
 
 use crate::batch::written;
@@ -24,7 +30,21 @@ use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
-    /// Runs one Redis command, or several as `MULTI` and `EXEC` do. Sessions, write concern and key owners apply as to
+    /// Runs one Redis command, or several as `MULTI` and `EXEC` do. Their replies are in [`Replies::values`]. Sessions,
+    /// write concern and key owners apply as to any other request. The node must run release 0.4 or later.
+    ///
+    /// # Errors
+    /// As for [`Client::put`]. A command that fails alone has a [`Value::Error`], and the others still run.
+    pub async fn redis_call(
+        &self,
+        database: DatabaseId,
+        commands: impl IntoIterator<Item = Invocation>,
+    ) -> Result<Replies, Error> {
+        let request = Commands::in_database(database, commands).map_err(Error::Refused)?;
+        self.call(Request::Commands(request), replies).await.map(Replies::with_decoded_values)
+    }
+
+    /// Runs one typed Redis command, or several as `MULTI` and `EXEC` do. Sessions, write concern and key owners apply as to
     /// any other request.
     ///
     /// # Errors
@@ -35,16 +55,7 @@ impl Client {
         commands: impl IntoIterator<Item = Command>,
     ) -> Result<Replies, Error> {
         let commands: Vec<_> = commands.into_iter().map(|command| (database, command)).collect();
-        let mode = match commands.len() {
-            1 => Mode::Single,
-            0..=CHANGES_MAX => Mode::Transaction,
-            // The node would close the connection.
-            len => return Err(Error::Refused(Refusal::TooManyChanges { len: len as u64, max: CHANGES_MAX as u64 })),
-        };
-        let replies = |response| match response {
-            Response::Replies(replies) => Some(replies),
-            _ => None,
-        };
+        let mode = Mode::for_count(commands.len()).map_err(Error::Refused)?;
         self.call(Request::Commands(Commands::new(mode, commands)), replies).await
     }
 
@@ -54,5 +65,12 @@ impl Client {
     /// As for [`Client::create_keyspace`].
     pub async fn create_database(&self, database: DatabaseId) -> Result<Written, Error> {
         self.administer(admin::Command::CreateDatabase(database), written).await
+    }
+}
+
+fn replies(response: Response) -> Option<Replies> {
+    match response {
+        Response::Replies(replies) => Some(replies),
+        _ => None,
     }
 }

@@ -176,8 +176,8 @@ impl BackupReader {
         let found = self.catalog.keyspace(keyspace).filter(|(id, _)| id.is_redis());
         let (keyspace, _) = found.ok_or_else(|| self.unknown_keyspace(keyspace))?;
         let mut transaction = Transaction::read_only(now_ms());
-        let mut database = transaction.on(StoredRecords { store: &self.store, keyspace });
-        commands.into_iter().map(|mut command| Ok(database.execute(&mut command)?)).collect()
+        let source = || StoredRecords { store: &self.store, keyspace };
+        commands.into_iter().map(|command| Ok(transaction.run_typed(source(), &command)?)).collect()
     }
 
     fn unknown_keyspace(&self, name: &str) -> BackupReadError {

@@ -89,7 +89,9 @@ pub mod api {
     pub use polyarch_protocol::commit::{Check, Commit, Condition, Idempotency, KeyExpiry, Lifetime, WriteConcern};
     pub use polyarch_protocol::edit::{Action, Edit, EditRequest};
     pub use polyarch_protocol::ranges::IdRequest;
+    pub use polyarch_protocol::redis::{DatabaseId, Replies};
     pub use polyarch_protocol::users::{Access, Grant, Role, UserChange};
+    pub use polyarch_redis::{ErrorReply, Invocation, Value};
 }
 
 /// Whether this build has the cargo feature `seeded-bugs`, with which an environment variable can switch off durability.

@@ -96,12 +96,14 @@ fn keys((records, next): Page, matches: impl Fn(&Record) -> bool) -> Found {
 }
 
 fn redis_garbage((records, next): Page, elements: impl Source, now_ms: u64) -> Option<Found> {
-    let (mut transaction, mut keys) = (Transaction::read_only(now_ms), Vec::new());
-    let mut database = transaction.on(elements);
-    for (key, record) in records {
-        keys.extend(database.has_garbage(key.key(), &record).ok()?.then_some(key));
-    }
-    Some(Found::Keys(keys, next))
+    let keys = Transaction::read_only(now_ms).with(elements, |database| {
+        let mut keys = Vec::new();
+        for (key, record) in records {
+            keys.extend(database.has_garbage(key.key(), &record)?.then_some(key));
+        }
+        Ok(keys)
+    });
+    Some(Found::Keys(keys.ok()?, next))
 }
 
 /// The hash fields and set members of a `redis` keyspace, for finding empty collections.

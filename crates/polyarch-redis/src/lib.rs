@@ -1,24 +1,47 @@
-//! The keyspace kind `redis`: strings, counters, hashes, sets and deadlines in one namespace.
+//! Polyarch's Redis commands and data types, free of clocks, disks, sockets and threads.
 //!
-//! Each key has a *head* record, and each hash field and set member has a record of its own ([`Place`]). A [`Database`]
-//! runs [`Command`]s on a private copy of the records that they touch, and the difference becomes one write set. The
-//! kind only chooses what a write supersedes and what a read returns: records merge as in every other keyspace.
+//! A command is its argument list, an [`Invocation`]. It has one row in the table, a [`Spec`], from which authorization,
+//! routing and `COMMAND` learn all that they need. The row names the function that runs it, and both are in `commands/`.
+//! A type other than the string is one implementation of [`Collection`], in `types/`.
 //!
-//! **Architecture Invariant:** a live hash field or set member has a live type marker in its head. Every write of an
-//! element writes a marker, and a head is deleted only with or after its elements.
+//! Each key has a *head* record, and each element of a collection has a record of its own ([`Place`]). A [`Transaction`]
+//! runs commands on a private copy of the records that they touch, and the difference becomes one write set. The commands
+//! only choose what a write supersedes and what a read returns: records merge as in every other keyspace.
+//!
+//! The typed [`Command`] and [`Reply`] are a frozen form of the commands of release 0.3. `typed/` converts them.
+//!
+//! **Architecture Invariant:** a live element has a live type marker in its head. Every write of an element writes a
+//! marker, and a head is deleted only with or after its elements.
 
+mod arguments;
 mod commands;
 mod database;
+mod error;
 mod glob;
+mod invocation;
 mod records;
+mod spec;
 mod typed;
+mod types;
+mod value;
 
+pub use arguments::Arguments;
+pub use commands::expiry::{ExpireIf, Expiry};
+pub use commands::sets::SetOperator;
+pub use commands::{command_named, commands};
 pub use database::inspect::{Component, Summary};
-pub use database::{Database, Source, SourcePage, Transaction};
+pub use database::source::{Aborted, Source, SourcePage};
+pub use database::{Database, Transaction};
+pub use error::{CommandError, ErrorReply, echoed};
 pub use glob::matches;
+pub use invocation::Invocation;
 pub use records::cell::parse_integer;
 pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
 pub use records::draft::Part;
-pub use records::place::{Place, Type, field_of_path, path_of_field};
-pub use typed::command::{Command, ExpireIf, Expiry, KeyFilter, Operation, Page, SetOperator};
-pub use typed::reply::{CommandError, Reply};
+pub use records::place::{Place, field_of_path, path_of_field};
+pub use spec::{Flag, KeySpec, Spec, check_arity};
+pub use typed::command::{Command, KeyFilter, Operation, Page, Type};
+pub use typed::reply::Reply;
+pub use typed::to_typed::{ReplyShape, to_typed};
+pub use types::{COLLECTIONS, Collection, CollectionType, HASH, KeyType, SET};
+pub use value::{Value, encode_resp};

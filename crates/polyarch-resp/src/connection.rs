@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use polyarch_gateway::Stream;
+use polyarch_redis::ErrorReply;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
@@ -19,7 +20,6 @@ use crate::memory::Reservation;
 use crate::parser::Parser;
 use crate::session::server::Client;
 use crate::session::{Next, Session, Wait};
-use crate::value::Error;
 
 /// The least free space for a read, and the most that is read at a time.
 const READ_BYTES_MIN: usize = 16 << 10;
@@ -86,12 +86,12 @@ impl Connection<'_> {
     }
 
     /// Starts the commands that have arrived. An error ends the connection.
-    async fn execute_input(&mut self) -> Result<Next, Error> {
+    async fn execute_input(&mut self) -> Result<Next, ErrorReply> {
         while !self.is_output_full() {
             let request = self.parser.parse(&mut self.input, self.session.limits());
             let code = if self.session.has_logged_in() { "ERR" } else { "NOAUTH Authentication required." };
             let Some(request) =
-                request.map_err(|error| Error::with_code(code, format_args!("Protocol error: {error}")))?
+                request.map_err(|error| ErrorReply::with_code(code, format_args!("Protocol error: {error}")))?
             else {
                 break;
             };
@@ -107,14 +107,14 @@ impl Connection<'_> {
         self.session.output().len() >= if self.session.has_logged_in() { OUTPUT_BYTES_MAX } else { READ_BYTES_MIN }
     }
 
-    fn account(&mut self) -> Result<(), Error> {
+    fn account(&mut self) -> Result<(), ErrorReply> {
         let bytes = self.input.len() + self.parser.memory_bytes() + self.session.memory_bytes();
         self.has_grown |= self.input.len() + self.session.output().len() > READ_BYTES_MAX;
         match self.memory.resize(bytes) {
             true => Ok(()),
-            false => {
-                Err(Error::fixed("OOM the buffers of all Redis connections are full, so this connection is closed"))
-            }
+            false => Err(ErrorReply::fixed(
+                "OOM the buffers of all Redis connections are full, so this connection is closed",
+            )),
         }
     }
 

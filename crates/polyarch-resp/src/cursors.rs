@@ -9,8 +9,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-
-use crate::value::Error;
+use polyarch_redis::ErrorReply;
 
 /// Beyond this, the oldest cursors expire.
 const BYTES_MAX: usize = 32 << 20;
@@ -49,12 +48,12 @@ impl Cursors {
     }
 
     /// The position of a cursor, which is `None` for 0.
-    pub(crate) fn position(&self, cursor: &[u8]) -> Result<Option<Bytes>, Error> {
-        let unknown = Error::fixed("ERR invalid cursor: it has expired or is from another node. Start again at 0");
+    pub(crate) fn position(&self, cursor: &[u8]) -> Result<Option<Bytes>, ErrorReply> {
+        let unknown = ErrorReply::fixed("ERR invalid cursor: it has expired or is from another node. Start again at 0");
         match str::from_utf8(cursor).ok().and_then(|text| text.parse().ok()) {
             Some(0) => Ok(None),
             Some(cursor) => self.0.lock().positions.get(&cursor).cloned().map(Some).ok_or(unknown),
-            None => Err(Error::fixed("ERR invalid cursor")),
+            None => Err(ErrorReply::fixed("ERR invalid cursor")),
         }
     }
 }

@@ -1,16 +1,15 @@
 //! Polyarch's Redis gateway: RESP2 and RESP3 on a node's request pipeline.
 //!
-//! The gateway only translates. Commands run in the node, which also authorizes them; their rules are in
+//! The gateway only parses. Data commands run in the node, which also authorizes them; their rules are in
 //! [`polyarch_redis`].
 
 mod connection;
 mod cursors;
+mod errors;
 mod memory;
 mod parser;
 mod session;
 mod table;
-mod translate;
-mod value;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;

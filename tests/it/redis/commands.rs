@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use polyarch::client::redis::{DatabaseId, Invocation, Value};
 use polyarch_client::{Action, Error, Refusal, ReviewAction, ReviewRequest};
 use redis::Commands as _;
 
@@ -157,4 +158,21 @@ async fn a_resolution_does_not_replace_a_later_write() {
     let result = client.review(ReviewRequest { keyspace: "redis-0".into(), key: "h".into(), action }).await;
     assert!(matches!(result, Err(Error::Refused(Refusal::Changed { .. }))), "{result:?}");
     redis.expect("HGET h later", "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_sends_argument_lists_and_continues_a_scan() {
+    let cluster = cluster(1);
+    let client = cluster.client_of(1);
+    let call = async |invocations| client.redis_call(DatabaseId::default(), invocations).await.unwrap().values;
+    let parse = |line: &'static str| Invocation::new(line.split(' ')).unwrap();
+    let values = call(vec![parse("MSET a 1 b 2"), parse("HGET a f"), parse("MGET a c")]).await;
+    let [done, Value::Error(error), read] = &values[..] else { panic!("{values:?}") };
+    assert_eq!((done, read), (&Value::OK, &Value::Array(vec![Value::bulk(1), Value::Null])));
+    assert!(error.text().starts_with("WRONGTYPE"));
+
+    let mut scan = parse("SCAN 0 COUNT 1");
+    assert_eq!(call(vec![scan.clone()]).await, [Value::Page { items: vec!["a".into()], next: Some("a".into()) }]);
+    scan.set_position("a".into());
+    assert_eq!(call(vec![scan]).await, [Value::Page { items: vec!["b".into()], next: None }]);
 }

@@ -11,6 +11,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use polyarch_protocol::limits::wire;
+use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
+use polyarch_redis::Invocation;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
@@ -77,6 +79,21 @@ impl LocalConnection {
         self.send(request).await.await
     }
 
+    /// Runs one Redis command, or several as `MULTI` and `EXEC` do. Their replies are in [`Replies::values`].
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call). A command that fails alone has an error as its value, and the others still run.
+    pub async fn redis_call(
+        &self,
+        database: DatabaseId,
+        commands: impl IntoIterator<Item = Invocation>,
+    ) -> Result<Replies, Refusal> {
+        match self.call(Request::Commands(Commands::in_database(database, commands)?)).await? {
+            Response::Replies(replies) => Ok(replies),
+            _ => unreachable!("the response to commands has their replies"),
+        }
+    }
+
     /// Sends a request without waiting for its response, so that several writes can share a sync. Waits while the client
     /// has too many unanswered requests.
     pub async fn send(&self, request: Request) -> PendingResponse {
@@ -110,7 +127,7 @@ impl LocalConnection {
             // Within these bounds the decoder accepts all commands, so they need not be encoded.
             Request::Commands(commands)
                 if let (None, 0..=wire::CHANGES_MAX, bytes @ 0..=wire::WRITE_SET_BYTES_MAX) =
-                    (&request.token, commands.commands.len(), commands.encoded_bytes()) =>
+                    (&request.token, commands.invocations().len(), commands.encoded_bytes()) =>
             {
                 Received::Request(request, self.client.reserve(bytes).await)
             }

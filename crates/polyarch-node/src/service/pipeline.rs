@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, WatchRequest};
-use polyarch_protocol::redis::{Commands, Mode};
+use polyarch_protocol::redis::Commands;
 use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, RequestTag, Watcher, Work};
-use polyarch_redis::Command;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -161,7 +160,7 @@ impl<T: Transport> Pipeline<T> {
         self.service.open_streams.send_modify(|open| *open += 1);
         let result = self.serve().await;
         if self.has_watched_keys {
-            let unwatch = self.commands_input(Commands::new(Mode::Watch, Vec::new()));
+            let unwatch = self.commands_input(Commands::unwatch());
             self.unsent.push(unwatch);
         }
         // What came before a bad frame is taken, however the bytes were parted on their way.
@@ -313,7 +312,7 @@ impl<T: Transport> Pipeline<T> {
 
     /// Whether a Redis read goes to the driver with the writes before it, so that later writes share their sync.
     fn joins_group(&self, request: &Request) -> bool {
-        matches!(request, Request::Commands(commands) if !commands.any(Command::reads_range))
+        matches!(request, Request::Commands(commands) if !commands.reads_range())
             && matches!(self.pending.back(), Some(Pending::Sent { .. }))
             && !self.service.view.routes_writes()
     }

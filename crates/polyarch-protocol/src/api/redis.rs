@@ -1,16 +1,18 @@
 //! Requests for `redis` keyspaces.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_redis::{Command, Reply, SourcePage};
+use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, ReplyShape, SourcePage, Value, to_typed};
 use postcard::ser_flavors::Size;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
-use crate::api::{Refusal, Written};
+use crate::api::{Refusal, Written, forward};
 use crate::cluster::catalog::Catalog;
 use crate::codec;
+use crate::limits::wire::CHANGES_MAX;
 use crate::model::keyspace::KeyspaceId;
 use crate::scan::ScanPage;
 
@@ -75,15 +77,41 @@ impl TryFrom<u8> for DatabaseId {
 }
 
 /// Commands that run in order, at one moment, and become one write set. A command that fails does not affect the others.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(from = "EncodedCommands")]
 #[non_exhaustive]
 pub struct Commands {
     /// How they run.
     pub mode: Mode,
-    /// Each with its database.
-    #[serde(deserialize_with = "codec::changes")]
-    pub commands: Vec<(DatabaseId, Command)>,
+    /// What is authorized, routed and run, whatever the form.
+    invocations: Vec<(DatabaseId, Invocation)>,
+    form: Form,
 }
+
+/// The form in which [`Commands`] are sent and their replies return.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Form {
+    /// Argument lists and [`Replies::values`].
+    Invocations,
+    /// Typed commands and [`Replies::replies`].
+    Typed(Vec<(DatabaseId, Command)>),
+    /// The client sent argument lists, which an owner receives as typed commands.
+    Translated(Vec<(DatabaseId, Command)>, Box<[ReplyShape]>),
+}
+
+/// The first five variants have the numbers of their modes.
+#[derive(Deserialize)]
+enum EncodedCommands {
+    Single(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Transaction(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Watched(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Watch(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    WatchMore(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Invocations(Mode, #[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Invocation)>),
+}
+
+/// The number of [`EncodedCommands::Invocations`].
+const INVOCATIONS_TAG: u32 = 5;
 
 /// How [`Commands`] run. Watches belong to a connection. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,19 +123,38 @@ pub enum Mode {
     Transaction,
     /// A transaction that runs only if no watched key has changed. It ends the watch.
     Watched,
-    /// Starts a watch of the commands' keys instead of running the commands. Without keys, it only ends the previous watch.
+    /// Starts a watch of the commands' keys instead of running the commands. It ends the previous watch.
     Watch,
     /// Adds the commands' keys to the watch.
     WatchMore,
+    /// Ends the watch, and runs no command.
+    Unwatch,
+}
+
+impl Mode {
+    /// The mode of one command, or of several that run as a transaction.
+    ///
+    /// # Errors
+    /// If they are too many for a request.
+    pub fn for_count(commands: usize) -> Result<Self, Refusal> {
+        match commands {
+            1 => Ok(Self::Single),
+            0..=CHANGES_MAX => Ok(Self::Transaction),
+            len => Err(Refusal::TooManyChanges { len: len as u64, max: CHANGES_MAX as u64 }),
+        }
+    }
 }
 
 /// The result of [`Commands`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Replies {
-    /// One for each command that ran.
+    /// One for each typed command that ran.
     #[serde(deserialize_with = "codec::changes")]
     pub replies: Vec<Reply>,
+    /// One for each [`Invocation`] that ran.
+    #[serde(skip)]
+    pub values: Vec<Value>,
     /// Whether no command ran because a watched key has changed.
     pub is_aborted: bool,
     /// The write set, if there is one, and the session token.
@@ -115,46 +162,204 @@ pub struct Replies {
 }
 
 impl Replies {
-    /// The result of commands that ran.
+    /// The result of typed commands that ran.
     pub fn new(replies: Vec<Reply>, written: Written) -> Self {
-        Self { replies, is_aborted: false, written }
+        Self { replies, values: Vec::new(), is_aborted: false, written }
+    }
+
+    fn of_values(values: Vec<Value>, written: Written) -> Self {
+        Self { values, ..Self::new(Vec::new(), written) }
+    }
+
+    /// The replies as they are sent. A [`Value`] travels encoded in a [`Reply::Value`].
+    pub(crate) fn encoded(&self) -> Cow<'_, [Reply]> {
+        if self.values.is_empty() {
+            return Cow::Borrowed(&self.replies);
+        }
+        self.values.iter().map(|value| Reply::Value(Some(forward::encode(value)))).collect()
+    }
+
+    /// Restores [`Replies::values`] in the response to argument lists that came over the network.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_decoded_values(mut self) -> Self {
+        let decode = |reply| match reply {
+            Reply::Value(Some(bytes)) if let Some(value) = Value::decode(&bytes) => value,
+            _ => Value::Error(ErrorReply::fixed("ERR the reply is malformed, so the outcome is unknown")),
+        };
+        self.values = self.replies.drain(..).map(decode).collect();
+        self
+    }
+}
+
+impl Serialize for Replies {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.encoded(), self.is_aborted, &self.written).serialize(serializer)
     }
 }
 
 impl Commands {
-    /// A request.
+    /// A request of argument lists.
+    pub fn of(mode: Mode, invocations: Vec<(DatabaseId, Invocation)>) -> Self {
+        Self { mode, invocations, form: Form::Invocations }
+    }
+
+    /// One argument list, or several as a transaction.
+    ///
+    /// # Errors
+    /// If they are too many for a request.
+    pub fn in_database(
+        database: DatabaseId,
+        invocations: impl IntoIterator<Item = Invocation>,
+    ) -> Result<Self, Refusal> {
+        let invocations: Vec<_> = invocations.into_iter().map(|invocation| (database, invocation)).collect();
+        Ok(Self::of(Mode::for_count(invocations.len())?, invocations))
+    }
+
+    /// A request of typed commands.
     pub fn new(mode: Mode, commands: Vec<(DatabaseId, Command)>) -> Self {
-        Self { mode, commands }
+        let invocations = commands.iter().map(|(database, command)| (*database, command.to_invocation())).collect();
+        Self { mode, invocations, form: Form::Typed(commands) }
+    }
+
+    /// The request that ends a connection's watch.
+    pub fn unwatch() -> Self {
+        Self::of(Mode::Unwatch, Vec::new())
+    }
+
+    /// The commands, each with its database.
+    pub fn invocations(&self) -> &[(DatabaseId, Invocation)] {
+        &self.invocations
+    }
+
+    /// The typed commands, if the request is sent in that form.
+    pub fn typed(&self) -> Option<&[(DatabaseId, Command)]> {
+        match &self.form {
+            Form::Invocations => None,
+            Form::Typed(commands) | Form::Translated(commands, _) => Some(commands),
+        }
+    }
+
+    /// Whether any command has a flag.
+    pub fn has(&self, flag: Flag) -> bool {
+        self.invocations.iter().any(|(_, invocation)| invocation.has(flag))
     }
 
     /// Whether any command can change data.
     pub fn writes(&self) -> bool {
-        self.any(Command::writes)
+        self.has(Flag::Write)
     }
 
-    /// Whether the request starts, extends or checks a watch.
+    /// Whether the reply grows with the size of a collection or of a database.
+    pub fn reads_range(&self) -> bool {
+        self.has(Flag::Range)
+    }
+
+    /// Whether any command is a write that at most one of several competing clients should win.
+    pub fn is_conditional(&self) -> bool {
+        self.has(Flag::Conditional)
+    }
+
+    /// Whether the request starts, extends, checks or ends a watch.
     pub fn uses_watch(&self) -> bool {
-        matches!(self.mode, Mode::Watched | Mode::Watch | Mode::WatchMore)
-    }
-
-    /// Whether a predicate holds for any command.
-    pub fn any(&self, predicate: impl Fn(&Command) -> bool) -> bool {
-        self.commands.iter().any(|(_, command)| predicate(command))
+        match self.mode {
+            Mode::Single | Mode::Transaction => false,
+            Mode::Watched | Mode::Watch | Mode::WatchMore | Mode::Unwatch => true,
+        }
     }
 
     /// The keys that the commands name.
     pub fn keys(&self) -> impl Iterator<Item = (DatabaseId, &Bytes)> {
-        self.commands.iter().flat_map(|(database, command)| command.keys().map(|key| (*database, key)))
+        self.invocations.iter().flat_map(|(database, invocation)| invocation.keys().map(|key| (*database, key)))
     }
 
     /// The most stored values that the replies can contain.
     pub fn returned_values_max(&self) -> usize {
-        self.commands.iter().map(|(_, command)| command.returned_values_max()).fold(0, usize::saturating_add)
+        self.invocations.iter().map(|(_, invocation)| invocation.returned_values_max()).fold(0, usize::saturating_add)
     }
 
     /// The size on the wire.
     pub fn encoded_bytes(&self) -> usize {
         postcard::serialize_with_flavor(self, Size::default()).unwrap_or(usize::MAX)
+    }
+
+    /// Limits the listings to the key prefixes that the client may read in their databases.
+    pub fn limit_listings(&mut self, readable: impl Fn(DatabaseId) -> Vec<Bytes>) {
+        for (database, invocation) in &mut self.invocations {
+            if invocation.spec().keys == KeySpec::Readable {
+                invocation.set_prefixes(readable(*database));
+            }
+        }
+        if let Form::Typed(commands) = &mut self.form {
+            for (database, command) in commands {
+                command.filter_mut().into_iter().for_each(|filter| filter.prefixes = Some(readable(*database)));
+            }
+        }
+    }
+
+    /// Runs each command with `run`.
+    ///
+    /// # Errors
+    /// The first error of `run`.
+    pub fn run_each<E>(
+        &mut self,
+        mut run: impl FnMut(DatabaseId, &mut Invocation) -> Result<Value, E>,
+    ) -> Result<Vec<Value>, E> {
+        self.invocations.iter_mut().map(|(database, invocation)| run(*database, invocation)).collect()
+    }
+
+    /// The result of the commands, in the form that their sender expects.
+    pub fn replies(&self, values: Vec<Value>, written: Written) -> Replies {
+        let Form::Typed(commands) = &self.form else { return Replies::of_values(values, written) };
+        let replies = commands.iter().zip(values).map(|((_, command), value)| command.typed_reply(value));
+        Replies::new(replies.collect(), written)
+    }
+
+    /// Gives the request a [typed](Self::typed) form for owners of release 0.3, if that release has all its commands.
+    pub(crate) fn translate(&mut self, now_ms: u64) {
+        let translate = |(database, invocation): &(DatabaseId, Invocation)| {
+            to_typed(invocation, now_ms).map(|(command, shape)| ((*database, command), shape))
+        };
+        if self.form == Form::Invocations
+            && let Some((commands, shapes)) =
+                self.invocations.iter().map(translate).collect::<Option<(Vec<_>, Vec<_>)>>()
+        {
+            self.form = Form::Translated(commands, shapes.into());
+        }
+    }
+
+    /// Like [`Commands::replies`], from the replies of the owner to which the request was forwarded.
+    pub(crate) fn forwarded_replies(&self, replies: Vec<Reply>, written: Written) -> Replies {
+        match &self.form {
+            Form::Invocations => Replies::new(replies, written).with_decoded_values(),
+            Form::Typed(_) => Replies::new(replies, written),
+            Form::Translated(_, shapes) => Replies::of_values(
+                shapes.iter().zip(replies).map(|(shape, reply)| shape.apply(reply)).collect(),
+                written,
+            ),
+        }
+    }
+}
+
+impl Serialize for Commands {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.typed() {
+            Some(commands) if self.mode != Mode::Unwatch => (self.mode, commands).serialize(serializer),
+            _ => (INVOCATIONS_TAG, self.mode, &self.invocations).serialize(serializer),
+        }
+    }
+}
+
+impl From<EncodedCommands> for Commands {
+    fn from(encoded: EncodedCommands) -> Self {
+        match encoded {
+            EncodedCommands::Single(commands) => Self::new(Mode::Single, commands),
+            EncodedCommands::Transaction(commands) => Self::new(Mode::Transaction, commands),
+            EncodedCommands::Watched(commands) => Self::new(Mode::Watched, commands),
+            EncodedCommands::Watch(commands) => Self::new(Mode::Watch, commands),
+            EncodedCommands::WatchMore(commands) => Self::new(Mode::WatchMore, commands),
+            EncodedCommands::Invocations(mode, invocations) => Self::of(mode, invocations),
+        }
     }
 }
 

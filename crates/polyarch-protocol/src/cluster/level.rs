@@ -75,6 +75,8 @@ pub enum Feature {
     RedisKeyspaces,
     /// Writes to `redis` keyspaces.
     RedisWrites,
+    /// Redis commands that are forwarded as argument lists, and therefore those that 0.3 does not have.
+    RedisInvocations,
     /// Deadlines that store when they were set, so that only an extension in time counts.
     DeadlineHistories,
     /// Contexts and conditions that cover the lifetime of a key.
@@ -116,6 +118,7 @@ impl Feature {
             Self::Users => (Level::V3, "user management"),
             Self::RedisKeyspaces => (Level::V3, "a `redis` keyspace"),
             Self::RedisWrites => (Level::V3, "a Redis write"),
+            Self::RedisInvocations => (Level::V4, "forwarding this Redis command to the owner of its keys"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -1,11 +1,13 @@
 //! Redis commands in the replica: batches, limits, watches, forwarding, the sweeper and the ledger.
 
 use bytes::Bytes;
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, Written};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
 use polyarch_protocol::{Work, admin};
 use polyarch_redis::Reply::{Done, Integer};
-use polyarch_redis::{Command, ExpireIf, Expiry, KeyFilter, Operation, Part, Reply, SetOperator};
+use polyarch_redis::{
+    Command, ExpireIf, Expiry, HASH, Invocation, KeyFilter, Operation, Part, Reply, SET, SetOperator, Value,
+};
 
 use crate::ledger::settled_in_log_of;
 use crate::support::{Cluster, Node, config, pin};
@@ -188,6 +190,48 @@ fn forwarded_commands_get_their_own_replies() {
     assert!(matches!(call(&mut cluster.nodes[0], Mode::Watch, [on("n", Operation::Type)]), Err(Refusal::Watch(_))));
 }
 
+fn argument_lists(mode: Mode, lines: &[&'static str]) -> Commands {
+    let invocation = |line: &&'static str| Invocation::new(line.split(' ')).expect("the table has the command");
+    Commands::of(mode, lines.iter().map(|line| (DatabaseId::default(), invocation(line))).collect())
+}
+
+#[test]
+fn forwarded_argument_lists_get_their_values() {
+    let mut cluster = Cluster::upgraded(2);
+    cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
+    cluster.command(0, pin("redis-0", 2)).expect("it is a member");
+    let commands = argument_lists(Mode::Transaction, &["SET k v", "MGET k absent", "SET k v NO", "SCAN 0"]);
+    let request = cluster.nodes[0].submit(Work::Commands(commands).into());
+    cluster.run_ms(2_000);
+    let result = result(&mut cluster.nodes[0], request).expect("the owner is reachable");
+    let page = Value::Page { items: vec!["k".into()], next: None };
+    let syntax = Value::Error(polyarch_redis::ErrorReply::SYNTAX);
+    assert_eq!(result.values, [Value::OK, Value::Array(vec![Value::bulk("v"), Value::Null]), syntax, page]);
+    assert_eq!(result.written.dot.map(|dot| dot.origin.server_id), Some(2));
+}
+
+#[test]
+fn argument_lists_and_their_values_have_frozen_bytes() {
+    let commands = argument_lists(Mode::Transaction, &["GET k"]);
+    let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Commands(commands.clone()) };
+    let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00";
+    assert_eq!(request.encode(), frame);
+    assert_eq!(ClientRequest::decode(frame), Ok(request));
+    for first_letter in *b"XS" {
+        let mut invalid = *frame;
+        invalid[12] = first_letter;
+        assert!(ClientRequest::decode(&invalid).is_err(), "an unknown command or a wrong arity");
+    }
+
+    let replies = commands.replies(vec![Value::bulk("v")], Written { dot: None, hlc: None, token: Bytes::new() });
+    let frame = ClientResponse { id: 0, result: Ok(Response::Replies(replies.clone())) }.encode();
+    assert!(frame.ends_with(b"\x1d\x01\x02\x01\x03\x03\x01v\x00\x00\x00\x00"), "{frame:?}");
+    let Ok(ClientResponse { result: Ok(Response::Replies(decoded)), .. }) = ClientResponse::decode(&frame) else {
+        panic!("the response does not decode");
+    };
+    assert_eq!(decoded.with_decoded_values(), replies);
+}
+
 #[test]
 fn only_reads_work_before_the_upgrade_is_finished() {
     let mut node = Node::founded(1);
@@ -241,9 +285,9 @@ pub(crate) fn stored_samples() -> Vec<(&'static str, Vec<u8>)> {
         ("kept", Part::Kept, vec![increment("k")]),
         ("marks", Part::Marks, vec![delete("k")]),
         ("field", Part::Value, field()),
-        ("hash-marker", Part::Hash, field()),
+        ("hash-marker", Part::Marker(HASH), field()),
         ("member", Part::Value, vec![add("s", 0..1)]),
-        ("set-marker", Part::Set, vec![add("s", 0..1)]),
+        ("set-marker", Part::Marker(SET), vec![add("s", 0..1)]),
         ("ttl-of-key", Part::Ttl, vec![expire("s", 1_000)]),
     ];
     let sample = |(name, part, commands): (&'static str, Part, Vec<Command>)| {

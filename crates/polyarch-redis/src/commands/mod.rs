@@ -1,4 +1,32 @@
-//! The commands.
+//! The table of data commands. Each file has the rows, the options and the behaviour of one group.
 
+pub(crate) mod expiry;
+mod hashes;
 pub(crate) mod keys;
+pub(crate) mod listings;
+pub(crate) mod sets;
 pub(crate) mod strings;
+
+use std::sync::LazyLock;
+
+use crate::Spec;
+
+static GROUPS: [&[Spec]; 6] =
+    [expiry::COMMANDS, hashes::COMMANDS, keys::COMMANDS, listings::COMMANDS, sets::COMMANDS, strings::COMMANDS];
+
+static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
+    let mut all: Vec<&Spec> = GROUPS.into_iter().flatten().collect();
+    all.sort_unstable_by_key(|spec| spec.name);
+    all
+});
+
+/// All data commands, sorted by name.
+pub fn commands() -> &'static [&'static Spec] {
+    &BY_NAME
+}
+
+/// The data command with this name, in any case.
+pub fn command_named(name: &[u8]) -> Option<&'static Spec> {
+    let at = BY_NAME.binary_search_by(|spec| spec.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase)));
+    at.ok().map(|at| BY_NAME[at])
+}

@@ -5,12 +5,12 @@ use std::ops::ControlFlow::{Break, Continue};
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use crate::database::elements::Elements;
-use crate::database::{Database, PAGE_RECORDS, Source};
+use crate::database::{Database, PAGE_RECORDS};
 use crate::records::draft::{Draft, Part};
-use crate::{Type, path_of_field, with_hidden_increments};
+use crate::{Aborted, KeyType, path_of_field, with_hidden_increments};
 
 /// A view of a collection ends after this many elements or bytes.
 const ELEMENTS_MAX: usize = 1_000;
@@ -20,7 +20,7 @@ const ELEMENT_BYTES_MAX: usize = 256 << 10;
 #[derive(Debug, Clone)]
 pub struct Summary {
     /// The type, or `None` if the key is absent.
-    pub of: Option<Type>,
+    pub of: Option<KeyType>,
     /// A record as an `lww` keyspace would have it. The value of a collection is JSON with the keys `type`, `fields` or
     /// `members`, and `truncated`.
     pub record: Record,
@@ -48,12 +48,12 @@ impl Component {
     pub const TYPE_PATH: &str = "type";
 }
 
-impl<S: Source> Database<'_, S> {
+impl Database<'_> {
     /// The deadline of a key, which may be [`NEVER`]. `None` if the key is absent.
     ///
     /// # Errors
     /// If the source fails.
-    pub fn deadline(&mut self, key: &[u8]) -> Result<Option<u64>, S::Error> {
+    pub fn deadline(&mut self, key: &[u8]) -> Result<Option<u64>, Aborted> {
         self.head(key).map(|head| head.of.map(|_| head.deadline_ms))
     }
 
@@ -61,10 +61,13 @@ impl<S: Source> Database<'_, S> {
     ///
     /// # Errors
     /// If the source fails.
-    pub fn summary(&mut self, key: &[u8]) -> Result<Summary, S::Error> {
+    pub fn summary(&mut self, key: &[u8]) -> Result<Summary, Aborted> {
         let (head, mut record) = (self.head(key)?, Record::default());
         if let Some(of) = head.of {
-            let value = head.string().map_or_else(|| self.json(head.elements(of)), Ok)?;
+            let value = match of {
+                KeyType::String => head.string().unwrap_or_default(),
+                KeyType::Collection(of) => self.json(head.elements(of))?,
+            };
             let writes = head.draft.get(of.part()).iter().chain(head.draft.get(Part::Totals));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
@@ -73,16 +76,16 @@ impl<S: Source> Database<'_, S> {
         Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
     }
 
-    /// Lists what is stored of a key, including hidden values. Of a hash, it lists the first fields.
+    /// Lists what is stored of a key, including hidden values. Of elements with values, it lists the first.
     ///
     /// # Errors
     /// If the source fails.
-    pub fn explain(&mut self, key: &[u8]) -> Result<Vec<Component>, S::Error> {
+    pub fn explain(&mut self, key: &[u8]) -> Result<Vec<Component>, Aborted> {
         let head = self.head(key)?;
         let Some(of) = head.of else { return Ok(Vec::new()) };
-        let mut components = cell(&FieldPath::opaque(), &head.draft, of == Type::String).to_vec();
-        let siblings = [head.draft.get(Part::Hash), head.draft.get(Part::Set)].concat();
-        let result = (of != Type::String).then(|| of.as_str().into());
+        let mut components = cell(&FieldPath::opaque(), &head.draft, of == KeyType::String).to_vec();
+        let siblings = Part::markers().flat_map(|marker| head.draft.get(marker)).cloned().collect();
+        let result = (of != KeyType::String).then(|| of.name().into());
         components.push(Component { path: Component::TYPE_PATH.into(), rule: "lww", siblings, result });
         let time = |ms: u64| Bytes::from(if ms == NEVER { "never".to_owned() } else { ms.to_string() });
         let siblings = head.deadlines().map(|(one, ms)| with_value(one, time(ms))).collect();
@@ -92,30 +95,28 @@ impl<S: Source> Database<'_, S> {
             siblings,
             result: Some(time(head.deadline_ms)),
         });
-        if head.draft.has(Part::Hash) {
-            let (fields, _) = self.first_elements(head.elements(Type::Hash))?;
+        for collection in head.draft.collections().filter(|collection| collection.has_values()) {
+            let (elements, _) = self.first_elements(head.elements(collection))?;
+            let is_visible = of == KeyType::Collection(collection);
             components
-                .extend(fields.iter().flat_map(|(field, draft)| cell(&path_of_field(field), draft, of == Type::Hash)));
+                .extend(elements.iter().flat_map(|(element, draft)| cell(&path_of_field(element), draft, is_visible)));
         }
         components.retain(|component| !component.siblings.is_empty());
         Ok(components)
     }
 
-    fn json(&mut self, all: Elements<'_>) -> Result<Bytes, S::Error> {
+    fn json(&mut self, all: Elements<'_>) -> Result<Bytes, Aborted> {
         let of = all.of;
         let (elements, is_truncated) = self.first_elements(all)?;
         let text =
             |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned);
-        let field = |(field, draft): &(Bytes, Draft)| (text(field), text(&draft.value().unwrap_or_default()).into());
-        let (name, content) = match of {
-            Type::Hash => ("fields", Value::Object(elements.iter().map(field).collect::<Map<_, _>>())),
-            _ => ("members", elements.iter().map(|(member, _)| text(member)).collect()),
-        };
-        Ok(json!({ "type": of.as_str(), name: content, "truncated": is_truncated }).to_string().into())
+        let texts = elements.iter().map(|(element, draft)| (text(element), text(&draft.value().unwrap_or_default())));
+        let (name, content) = of.to_json(texts.collect());
+        Ok(json!({ "type": of.name(), name: content, "truncated": is_truncated }).to_string().into())
     }
 
     /// The first elements, and whether more follow.
-    fn first_elements(&mut self, all: Elements<'_>) -> Result<(Vec<Element>, bool), S::Error> {
+    fn first_elements(&mut self, all: Elements<'_>) -> Result<(Vec<Element>, bool), Aborted> {
         let (mut elements, mut bytes, mut is_truncated) = (Vec::new(), 0, false);
         self.visit_elements(all, None, PAGE_RECORDS, |_, element, draft| {
             is_truncated = elements.len() >= ELEMENTS_MAX || bytes >= ELEMENT_BYTES_MAX;

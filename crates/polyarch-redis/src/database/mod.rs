@@ -2,71 +2,32 @@
 
 pub(crate) mod elements;
 pub(crate) mod inspect;
+pub(crate) mod source;
 mod sweep;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{Dot, Hlc, Origin, Record, lww};
+use polyarch_crdt::{Dot, Hlc, Origin, lww};
 
 use crate::database::elements::Elements;
+use crate::database::source::{Aborted, Erased, Source};
 use crate::records::draft::{Draft, Part};
 use crate::records::head::{Clock, Head};
 use crate::records::timeline::Timeline;
-use crate::{Command, CommandError, Operation, Place, Reply, Type, glob};
+use crate::{COLLECTIONS, CollectionType, CommandError, ErrorReply, Invocation, KeyType, Place, Value, glob};
 
 /// The most records that are requested from a [`Source`] at a time.
 pub(crate) const PAGE_RECORDS: usize = 512;
-
-/// The stored records of one keyspace.
-pub trait Source {
-    /// A failure that ends the whole transaction.
-    type Error;
-
-    /// The record with this key, or an empty one.
-    ///
-    /// # Errors
-    /// If it cannot be read.
-    fn get(&mut self, key: &[u8]) -> Result<Record, Self::Error>;
-
-    /// Up to `limit` records with a prefix, in key order, starting after the key `after`.
-    ///
-    /// # Errors
-    /// If they cannot be read.
-    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Self::Error>;
-
-    /// Accounts for one stored key or value that a command returns or copies.
-    ///
-    /// # Errors
-    /// If the transaction would use too much memory.
-    fn reserve(&mut self, bytes: usize) -> Result<(), Self::Error>;
-
-    /// Accounts for work that reads no stored record, and takes about as long as reading `bytes` of one. By default it
-    /// is unlimited.
-    ///
-    /// # Errors
-    /// If the transaction would take too long.
-    fn count_work(&mut self, _bytes: usize) -> Result<(), Self::Error> {
-        Ok(())
-    }
-}
-
-/// The result of [`Source::scan`].
-#[derive(Debug, Default)]
-pub struct SourcePage {
-    /// The records with their keys.
-    pub records: Vec<(Bytes, Record)>,
-    /// Whether more records may follow.
-    pub has_more: bool,
-}
 
 /// The uncommitted changes of commands to one keyspace.
 #[derive(Debug)]
 pub struct Transaction {
     dot: Dot,
-    pub(crate) now_ms: u64,
+    now_ms: u64,
     /// See [`Transaction::with_histories`].
     timestamp: Option<Hlc>,
     drafts: BTreeMap<Bytes, Draft>,
@@ -74,14 +35,27 @@ pub struct Transaction {
     /// Bytes of write set that remain for deleting collections and databases.
     pub(crate) delete_bytes: usize,
     is_incomplete: bool,
+    /// Whether the running command has stored a record.
+    has_stored: bool,
+    /// The key after which the running command continues in its next batch.
+    pub(crate) resume_after: Option<Bytes>,
 }
 
 impl Transaction {
     /// A transaction at the time `now_ms`, which will be committed as `dot`. The origin of a process that has not
     /// written yet is [`Origin::RESERVED`]. Deletes of collections and databases stop after about `delete_bytes_max`.
     pub fn new(dot: Dot, now_ms: u64, delete_bytes_max: usize) -> Self {
-        let (drafts, modified) = Default::default();
-        Self { dot, now_ms, timestamp: None, drafts, modified, delete_bytes: delete_bytes_max, is_incomplete: false }
+        Self {
+            dot,
+            now_ms,
+            timestamp: None,
+            drafts: BTreeMap::new(),
+            modified: Vec::new(),
+            delete_bytes: delete_bytes_max,
+            is_incomplete: false,
+            has_stored: false,
+            resume_after: None,
+        }
     }
 
     /// Writes deadlines with their histories, which 0.3 does not know. `timestamp` is at most that of the commit.
@@ -99,9 +73,26 @@ impl Transaction {
         Self::new(Dot::new(Origin::RESERVED, 1), now_ms, 0)
     }
 
-    /// The keyspace as this transaction sees it.
-    pub fn on<S: Source>(&mut self, source: S) -> Database<'_, S> {
-        Database { source, transaction: self }
+    /// Runs a command. One that is [incomplete](Transaction::is_incomplete) can store its position in `invocation`.
+    ///
+    /// # Errors
+    /// If the source fails. The transaction must then be discarded.
+    pub fn run<S: Source>(&mut self, source: S, invocation: &mut Invocation) -> Result<Value, S::Error> {
+        self.with(source, |database| database.run(invocation))
+    }
+
+    /// Calls `use_database` with the keyspace as this transaction sees it.
+    ///
+    /// # Errors
+    /// If the source fails. The transaction must then be discarded.
+    pub fn with<S: Source, T>(
+        &mut self,
+        source: S,
+        use_database: impl FnOnce(&mut Database<'_>) -> Result<T, Aborted>,
+    ) -> Result<T, S::Error> {
+        let mut source = Erased { source, error: None };
+        let result = use_database(&mut Database { source: &mut source, transaction: self });
+        result.map_err(|_| source.error.expect("only the source aborts a transaction"))
     }
 
     /// Whether a delete stopped at its limit. The replies are then invalid, and so are the writes until
@@ -127,98 +118,63 @@ impl Transaction {
 }
 
 /// A keyspace's stored records, with the changes of a [`Transaction`] on top.
-#[derive(Debug)]
-pub struct Database<'a, S> {
-    source: S,
+pub struct Database<'a> {
+    source: &'a mut dyn Source<Error = Aborted>,
     pub(crate) transaction: &'a mut Transaction,
 }
 
 /// Why a command ended early.
-pub(crate) enum Failure<E> {
-    Command(CommandError),
-    Source(E),
+pub(crate) enum Failure {
+    /// The command fails alone, before it has written anything.
+    Reply(ErrorReply),
+    Aborted(Aborted),
 }
 
-impl<E> From<E> for Failure<E> {
-    fn from(error: E) -> Self {
-        Self::Source(error)
+impl From<Aborted> for Failure {
+    fn from(aborted: Aborted) -> Self {
+        Self::Aborted(aborted)
     }
 }
 
-pub(crate) type Outcome<T, S> = Result<T, Failure<<S as Source>::Error>>;
+impl<E: Into<ErrorReply>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self::Reply(error.into())
+    }
+}
 
-impl<S: Source> Database<'_, S> {
-    /// Runs a command. A flush that is [incomplete](Transaction::is_incomplete) stores its position in `command`.
+pub(crate) type Outcome<T> = Result<T, Failure>;
+
+impl Database<'_> {
+    /// Runs a command, as [`Transaction::run`] does.
+    ///
+    /// **Architecture Invariant:** a command writes only if its row says so, because that is what authorized and routed it.
     ///
     /// # Errors
-    /// If the source fails. The transaction must then be discarded.
-    pub fn execute(&mut self, command: &mut Command) -> Result<Reply, S::Error> {
-        let outcome = match command {
-            Command::Key(key, operation) => self.operate(key, operation),
-            Command::GetMany(keys) => self.get_many(keys),
-            Command::SetMany(pairs) => self.set_many(pairs),
-            Command::SetManyIfAbsent(pairs) => self.set_many_if_absent(pairs),
-            Command::Delete(keys) => self.delete_keys(keys),
-            Command::Exists(keys) => Ok(Reply::count(self.count_existing(keys.iter())?)),
-            Command::Rename { keys: [from, to], if_absent } => self.rename(from, to, *if_absent),
-            Command::Combine(operator, keys) => self.combine(*operator, keys),
-            Command::Keys(filter) => self.list_keys(filter),
-            Command::Count(filter) => self.count_keys(filter),
-            Command::Scan(filter, page) => self.scan_keys(filter, page),
-            Command::Flush { after } => self.flush(after),
-        };
+    /// If the source fails.
+    pub fn run(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
+        self.transaction.has_stored = false;
+        let outcome = (invocation.spec().run)(self, invocation.arguments());
+        assert!(
+            invocation.writes() || !self.transaction.has_stored,
+            "`{}` is a read but wrote",
+            invocation.spec().name
+        );
+        if let Some(position) = self.transaction.resume_after.take() {
+            invocation.set_position(position);
+        }
         match outcome {
-            Ok(reply) => Ok(reply),
-            Err(Failure::Command(error)) => Ok(Reply::Error(error)),
-            Err(Failure::Source(error)) => Err(error),
+            Ok(value) => Ok(value),
+            // An error can repeat an argument.
+            Err(Failure::Reply(error)) => self.reserve(error.text().len()).map(|()| Value::Error(error)),
+            Err(Failure::Aborted(aborted)) => Err(aborted),
         }
     }
 
-    fn operate(&mut self, key: &[u8], operation: &Operation) -> Outcome<Reply, S> {
-        let length = |value: Option<Bytes>| Reply::count(value.map_or(0, |value| value.len()));
-        match operation {
-            Operation::Type => Ok(Reply::Type(self.head(key)?.of)),
-            Operation::TimeToLive => self.deadline_since(key, self.transaction.now_ms),
-            Operation::Deadline => self.deadline_since(key, 0),
-            Operation::Expire(expiry, condition) => self.expire(key, *expiry, *condition),
-            Operation::Get => self.get(key, None),
-            Operation::GetAndDelete => self.get_and_delete(key),
-            Operation::GetAndExpire(expiry) => self.get(key, Some(*expiry)),
-            Operation::GetRange(first, last) => self.get_range(key, *first, *last),
-            Operation::Length => Ok(length(self.head_of(key, Type::String)?.string())),
-            Operation::Set { value, expiry, if_exists, returns_old } => {
-                self.set(key, value, *expiry, *if_exists, *returns_old)
-            }
-            Operation::Append(suffix) => self.append(key, suffix),
-            Operation::Increment(amount) => self.increment(key, *amount),
-            Operation::GetField(field) => self.get_field(key, field),
-            Operation::GetFields(fields) => Ok(Reply::Values(self.get_elements(key, Type::Hash, fields)?)),
-            Operation::FieldLength(field) => self.element(key, Type::Hash, field).map(length),
-            Operation::GetHash { fields, values } => self.get_hash(key, *fields, *values),
-            Operation::SetFields(pairs) => self.put_elements(key, Type::Hash, pairs.iter().cloned()),
-            Operation::SetFieldIfAbsent(field, value) => match self.element(key, Type::Hash, field)? {
-                Some(_) => Ok(Reply::Integer(0)),
-                None => self.put_elements(key, Type::Hash, [(field.clone(), value.clone())]),
-            },
-            Operation::IncrementField(field, amount) => self.increment_field(key, field, *amount),
-            Operation::RemoveFields(fields) => self.remove_elements(key, Type::Hash, fields),
-            Operation::HasField(field) => Ok(Reply::count(self.element(key, Type::Hash, field)?.is_some())),
-            Operation::CountFields => self.count_elements(key, Type::Hash),
-            Operation::ScanFields(pattern, page) => self.scan_elements(key, Type::Hash, pattern.as_deref(), page),
-            Operation::AddMembers(members) => {
-                self.put_elements(key, Type::Set, members.iter().map(|member| (member.clone(), Bytes::new())))
-            }
-            Operation::RemoveMembers(members) => self.remove_elements(key, Type::Set, members),
-            Operation::HasMember(member) => Ok(Reply::count(self.element(key, Type::Set, member)?.is_some())),
-            Operation::HasMembers(members) => {
-                Ok(Reply::Flags(self.get_elements(key, Type::Set, members)?.iter().map(Option::is_some).collect()))
-            }
-            Operation::CountMembers => self.count_elements(key, Type::Set),
-            Operation::ScanMembers(pattern, page) => self.scan_elements(key, Type::Set, pattern.as_deref(), page),
-        }
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.transaction.now_ms
     }
 
-    pub(crate) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, S::Error> {
+    pub(crate) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, Aborted> {
         match self.transaction.drafts.get(record_key) {
             Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
             None => Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot)),
@@ -226,6 +182,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     pub(crate) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
+        self.transaction.has_stored = true;
         let Transaction { drafts, is_incomplete, .. } = &mut *self.transaction;
         // A command that refills an expired collection must not undo the deletes of its batch, or it would never end.
         if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
@@ -237,6 +194,7 @@ impl<S: Source> Database<'_, S> {
     /// Stores a part of a large delete, unless the limit for those is reached.
     pub(crate) fn store_separable(&mut self, record_key: Bytes, mut draft: Draft) -> ControlFlow<()> {
         let transaction = &mut *self.transaction;
+        transaction.has_stored = true;
         transaction.is_incomplete |= transaction.delete_bytes == 0;
         if transaction.is_incomplete {
             return ControlFlow::Break(());
@@ -248,7 +206,7 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Whether a key or an element matches a pattern, if there is one.
-    pub(crate) fn is_match(&mut self, pattern: Option<&[u8]>, text: &[u8]) -> Result<bool, S::Error> {
+    pub(crate) fn is_match(&mut self, pattern: Option<&[u8]>, text: &[u8]) -> Result<bool, Aborted> {
         let Some(pattern) = pattern else { return Ok(true) };
         self.source.count_work(pattern.len().saturating_mul(text.len() + 1))?;
         Ok(glob::matches(pattern, text))
@@ -265,84 +223,63 @@ impl<S: Source> Database<'_, S> {
     }
 
     /// Counts bytes towards the memory of the transaction.
-    pub(crate) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, S::Error> {
-        self.source.reserve(bytes.len()).map(|()| bytes)
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Aborted> {
+        self.source.reserve(bytes)
     }
 
-    pub(crate) fn reserved_option(&mut self, bytes: Option<Bytes>) -> Result<Option<Bytes>, S::Error> {
-        self.source.reserve(bytes.as_ref().map_or(0, Bytes::len)).map(|()| bytes)
+    pub(crate) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, Aborted> {
+        self.reserve(bytes.len()).map(|()| bytes)
     }
 
-    pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, S::Error> {
+    pub(crate) fn reserved_option(&mut self, bytes: Option<Bytes>) -> Result<Option<Bytes>, Aborted> {
+        self.reserve(bytes.as_ref().map_or(0, Bytes::len)).map(|()| bytes)
+    }
+
+    pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, Aborted> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
         self.interpret(record_key, draft)
     }
 
     /// The head of a key that must be absent or of the given type.
-    pub(crate) fn head_of(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
+    pub(crate) fn head_of(&mut self, key: &[u8], of: KeyType) -> Outcome<Head> {
         let head = self.head(key)?;
-        if head.of.is_none_or(|held| held == of) { Ok(head) } else { Err(Failure::Command(CommandError::WrongType)) }
+        if head.of.is_none_or(|held| held == of) { Ok(head) } else { Err(CommandError::WrongType.into()) }
     }
 
     /// The type is that of the latest string or marker. A marker counts only while it has a live element, since
     /// concurrent removals can empty a collection.
-    pub(crate) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, S::Error> {
+    pub(crate) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, Aborted> {
         let timeline = Timeline::of(&draft);
         let horizon = timeline.horizon();
         draft.hide(horizon);
-        let latest = |of: Type| lww(draft.get(of.part())).map(|one| (one.hlc, one.dot));
-        let (mut of, mut written) = (draft.has_value().then_some(Type::String), latest(Type::String));
-        for collection in [Type::Hash, Type::Set] {
-            if latest(collection) > written
+        let latest = |part: Part| lww(draft.get(part)).map(|one| (one.hlc, one.dot));
+        let mut of = draft.has_value().then_some(KeyType::String);
+        let mut written = latest(Part::Value);
+        for collection in COLLECTIONS {
+            let marked = latest(Part::Marker(collection));
+            if marked > written
                 && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon }, None)?
             {
-                (of, written) = (Some(collection), latest(collection));
+                of = Some(KeyType::Collection(collection));
+                written = marked;
             }
         }
         Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
     }
 
-    /// Deletes all that is stored of a key, including expired and hidden values. The caller stores the head.
-    pub(crate) fn clear(&mut self, head: &mut Head) -> Result<(), S::Error> {
-        self.delete_elements(head, 1)?;
-        head.clear();
-        Ok(())
-    }
-
-    /// `inseparable` is the number of visible elements of each type that are deleted only together with the head. With
-    /// one, the key exists until the last batch.
-    pub(crate) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), S::Error> {
-        let horizon = head.timeline.horizon();
-        for of in [Type::Hash, Type::Set].into_iter().filter(|of| head.draft.has(of.part())) {
-            let mut deleted = 0;
-            self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
-                if draft.has_value() {
-                    let is_visible = Some(draft.latest_write()) > horizon;
-                    draft.reset();
-                    deleted += usize::from(is_visible);
-                    if deleted > inseparable || !is_visible {
-                        return Ok(this.store_separable(record_key, draft));
-                    }
-                    this.store(record_key, draft);
-                }
-                Ok(ControlFlow::Continue(()))
-            })?;
-        }
-        Ok(())
-    }
-
     /// Like [`Database::head_of`], but without a scan if the head has no other type. An empty collection can then appear
     /// to exist.
-    pub(crate) fn collection(&mut self, key: &[u8], of: Type) -> Outcome<Head, S> {
+    pub(crate) fn collection(&mut self, key: &[u8], of: CollectionType) -> Outcome<Head> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
-        if draft.has_value() || draft.has(if of == Type::Hash { Part::Set } else { Part::Hash }) {
-            return self.head_of(key, of);
+        if draft.has_value() || draft.collections().any(|other| other != of) {
+            return self.head_of(key, KeyType::Collection(of));
         }
         let timeline = Timeline::of(&draft);
         let horizon = timeline.horizon();
-        let of = draft.get(of.part()).iter().any(|marker| Some(marker.hlc) > horizon).then_some(of);
+        let is_marked = draft.get(Part::Marker(of)).iter().any(|marker| Some(marker.hlc) > horizon);
+        let of = is_marked.then_some(KeyType::Collection(of));
         Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
     }
 
@@ -352,8 +289,8 @@ impl<S: Source> Database<'_, S> {
         prefix: &[u8],
         after: Option<Bytes>,
         expected: usize,
-        mut visit: impl FnMut(&mut Self, Bytes, Draft) -> Result<ControlFlow<()>, S::Error>,
-    ) -> Result<(), S::Error> {
+        mut visit: impl FnMut(&mut Self, Bytes, Draft) -> Result<ControlFlow<()>, Aborted>,
+    ) -> Result<(), Aborted> {
         let mut after = after.filter(|after| **after >= *prefix);
         let (mut stored, mut has_more) = (Vec::new().into_iter().peekable(), true);
         let mut limit = expected.clamp(1, PAGE_RECORDS);
@@ -379,5 +316,44 @@ impl<S: Source> Database<'_, S> {
                 return Ok(());
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use polyarch_crdt::Record;
+
+    use super::*;
+    use crate::spec::{ONE, spec};
+    use crate::{Flag, SET, SourcePage, Spec};
+
+    struct Empty;
+
+    impl Source for Empty {
+        type Error = Infallible;
+
+        fn get(&mut self, _: &[u8]) -> Result<Record, Infallible> {
+            Ok(Record::default())
+        }
+
+        fn scan(&mut self, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<SourcePage, Infallible> {
+            Ok(SourcePage::default())
+        }
+
+        fn reserve(&mut self, _: usize) -> Result<(), Infallible> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "`peek` is a read but wrote")]
+    fn a_command_whose_row_says_that_it_reads_cannot_write() {
+        static PEEK: Spec = spec("peek", 2, &[Flag::Read], ONE, |db, args| {
+            db.put_elements(args.key(), SET, [Default::default()]).map(Value::Integer)
+        });
+        let mut invocation = PEEK.invoke(vec!["peek".into(), "k".into()]).unwrap();
+        let _ = Transaction::read_only(0).run(Empty, &mut invocation);
     }
 }

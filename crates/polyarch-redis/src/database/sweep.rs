@@ -5,12 +5,12 @@ use std::ops::ControlFlow::Continue;
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin, Record, Sibling};
 
-use crate::database::{Database, PAGE_RECORDS, Source};
+use crate::database::{Database, PAGE_RECORDS};
 use crate::records::draft::{Draft, Part};
 use crate::records::head::Head;
-use crate::{Place, Type};
+use crate::{Aborted, Place};
 
-impl<S: Source> Database<'_, S> {
+impl Database<'_> {
     /// Deletes the garbage of one record. The transaction's time must be one that all members have passed. `is_stable`
     /// returns whether all writes that were concurrent with a value have been applied.
     ///
@@ -18,7 +18,7 @@ impl<S: Source> Database<'_, S> {
     ///
     /// # Errors
     /// If the source fails.
-    pub fn sweep(&mut self, record_key: Bytes, is_stable: impl Fn(&Sibling) -> bool) -> Result<(), S::Error> {
+    pub fn sweep(&mut self, record_key: Bytes, is_stable: impl Fn(&Sibling) -> bool) -> Result<(), Aborted> {
         let mut draft = self.draft(&record_key)?;
         let is_settled = draft.record.fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
         draft.remove_unused_marks(is_stable);
@@ -40,9 +40,9 @@ impl<S: Source> Database<'_, S> {
         Ok(())
     }
 
-    fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), S::Error> {
+    fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), Aborted> {
         let Some(horizon) = head.timeline.horizon() else { return Ok(()) };
-        for of in [Type::Hash, Type::Set].into_iter().filter(|of| head.draft.has(of.part())) {
+        for of in head.draft.collections() {
             self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
                 if draft.committed_writes().all(|written| written > horizon) {
                     return Ok(Continue(()));
@@ -58,7 +58,7 @@ impl<S: Source> Database<'_, S> {
     ///
     /// # Errors
     /// If the source fails.
-    pub fn has_garbage(&mut self, record_key: &[u8], record: &Record) -> Result<bool, S::Error> {
+    pub fn has_garbage(&mut self, record_key: &[u8], record: &Record) -> Result<bool, Aborted> {
         let is_permanent = |part| matches!(part, Some(Part::Value | Part::Totals) | None);
         if record.fields().iter().all(|field| is_permanent(Part::of(field.path()))) {
             return Ok(false);

@@ -1,6 +1,6 @@
 //! Increments that a concurrent value hides, for the conflict ledger.
 //!
-//! Totals cannot be added to a string that is not an integer, or to a hash or a set. The ledger treats each such total as
+//! Totals cannot be added to a string that is not an integer, or to a collection. The ledger treats each such total as
 //! one more sibling of the string field, so it needs no rules of its own for them.
 
 use std::borrow::Cow;
@@ -19,7 +19,7 @@ pub fn hides_increments(record: &Record) -> bool {
     let string = lww(siblings(Part::Value));
     let is_later = |marker: &Sibling| string.is_none_or(|string| (marker.hlc, marker.dot) > (string.hlc, string.dot));
     string.is_some_and(|string| parse_integer(&string.value).is_none())
-        || siblings(Part::Hash).iter().chain(siblings(Part::Set)).any(is_later)
+        || Part::markers().flat_map(siblings).any(is_later)
 }
 
 /// What each origin has added to a record since its last reset, as a decimal string.

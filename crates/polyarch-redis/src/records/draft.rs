@@ -7,6 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
+use crate::{COLLECTIONS, CollectionType};
+
 /// The timestamp of values that are not committed yet. They are later than all others.
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
@@ -20,10 +22,8 @@ const DOT_BYTES: usize = 20;
 pub enum Part {
     /// A string, or the empty value of a set member.
     Value,
-    /// The marker of a hash.
-    Hash,
-    /// The marker of a set.
-    Set,
+    /// The marker of a collection.
+    Marker(CollectionType),
     /// Deadlines.
     Ttl,
     /// Deadlines that have passed, and hide the values that were written before them.
@@ -37,16 +37,22 @@ pub enum Part {
 }
 
 impl Part {
-    const ALL: [Self; 8] =
-        [Self::Value, Self::Hash, Self::Set, Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals];
+    /// In the order of their changes in a write set.
+    fn all() -> impl Iterator<Item = Self> {
+        let others = [Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals];
+        [Self::Value].into_iter().chain(Self::markers()).chain(others)
+    }
 
-    /// The field's path. Those of the three types contain each other, so the ledger records concurrent types as it
-    /// records concurrent shapes of a document.
+    /// The markers of all collections.
+    pub fn markers() -> impl Iterator<Item = Self> {
+        COLLECTIONS.into_iter().map(Self::Marker)
+    }
+
+    /// The field's path.
     pub fn path(self) -> &'static str {
         match self {
             Self::Value => "",
-            Self::Hash => "/type",
-            Self::Set => "/type/set",
+            Self::Marker(of) => of.marker_path(),
             Self::Ttl => "ttl",
             Self::Passed => "passed",
             Self::Kept => "kept",
@@ -57,12 +63,13 @@ impl Part {
 
     /// The part with this path.
     pub fn of(path: &FieldPath) -> Option<Self> {
-        Self::ALL.into_iter().find(|part| part.path() == path.as_str())
+        Self::all().find(|part| part.path() == path.as_str())
     }
 
     /// The values of this part in a record.
     pub(crate) fn siblings(self, record: &Record) -> &[Sibling] {
-        let field = record.fields().iter().find(|field| field.path().as_str() == self.path());
+        let path = self.path();
+        let field = record.fields().iter().find(|field| field.path().as_str() == path);
         field.map_or(&[], |field| field.siblings())
     }
 }
@@ -90,6 +97,11 @@ impl Draft {
         !self.get(part).is_empty()
     }
 
+    /// The types whose markers the record has.
+    pub(crate) fn collections(&self) -> impl Iterator<Item = CollectionType> {
+        COLLECTIONS.into_iter().filter(|of| self.has(Part::Marker(*of)))
+    }
+
     /// The latest timestamp of the strings, totals and markers. That of a marker is at least those of its elements.
     pub(crate) fn latest_write(&self) -> Hlc {
         self.written().map(|one| one.hlc).max().unwrap_or_default()
@@ -101,7 +113,7 @@ impl Draft {
     }
 
     fn written(&self) -> impl Iterator<Item = &Sibling> {
-        [Part::Value, Part::Totals, Part::Hash, Part::Set].into_iter().flat_map(|part| self.get(part))
+        [Part::Value, Part::Totals].into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
     }
 
     /// The readable values of a part that holds structured data.
@@ -142,7 +154,7 @@ impl Draft {
     }
 
     pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
-        Part::ALL.into_iter().filter_map(|part| {
+        Part::all().filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
             let mut supersedes: Vec<Dot> =
                 self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();

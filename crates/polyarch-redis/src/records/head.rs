@@ -15,7 +15,7 @@ use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
 use crate::records::draft::{Draft, Part};
 use crate::records::timeline::{Details, Subject, Timeline, Ttl};
-use crate::{Type, parse_integer};
+use crate::{CollectionType, KeyType, parse_integer};
 
 /// The time of a transaction.
 #[derive(Debug, Clone, Copy)]
@@ -32,26 +32,15 @@ pub(crate) struct Head {
     /// Without the strings and totals that the horizon hides.
     pub(crate) draft: Draft,
     /// `None` if the key is absent or has expired.
-    pub(crate) of: Option<Type>,
+    pub(crate) of: Option<KeyType>,
     /// [`NEVER`] if the key is absent or has no deadline.
     pub(crate) deadline_ms: u64,
     pub(crate) timeline: Timeline,
     clock: Clock,
 }
 
-impl Type {
-    /// The part of a head that shows this type.
-    pub(crate) fn part(self) -> Part {
-        match self {
-            Self::String => Part::Value,
-            Self::Hash => Part::Hash,
-            Self::Set => Part::Set,
-        }
-    }
-}
-
 impl Head {
-    pub(crate) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<Type>, clock: Clock) -> Self {
+    pub(crate) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<KeyType>, clock: Clock) -> Self {
         let mut head = Self { record_key, draft, of, deadline_ms: NEVER, timeline, clock };
         if of.is_none() {
             return head;
@@ -74,7 +63,7 @@ impl Head {
     }
 
     pub(crate) fn string(&self) -> Option<Bytes> {
-        if self.of == Some(Type::String) { self.draft.value() } else { None }
+        if self.of == Some(KeyType::String) { self.draft.value() } else { None }
     }
 
     /// Removes the values and the lifetime. The caller has deleted the elements.
@@ -99,7 +88,7 @@ impl Head {
     fn clear_values(&mut self) {
         self.retire_deadlines();
         self.draft.reset();
-        [Part::Hash, Part::Set, Part::Kept].into_iter().for_each(|part| self.draft.remove(part));
+        Part::markers().chain([Part::Kept]).for_each(|part| self.draft.remove(part));
         self.of = None;
         self.deadline_ms = NEVER;
     }
@@ -137,11 +126,11 @@ impl Head {
         self.draft.put_encoded(Part::Ttl, &(ttl, details));
     }
 
-    /// Records the write of a hash field or a set member.
-    pub(crate) fn mark_as(&mut self, of: Type) {
-        self.draft.remove(of.part());
-        self.draft.put(of.part(), Bytes::from_static(of.as_str().as_bytes()));
-        self.of = Some(of);
+    /// Records the write of an element.
+    pub(crate) fn mark_as(&mut self, of: CollectionType) {
+        self.draft.remove(Part::Marker(of));
+        self.draft.put(Part::Marker(of), Bytes::from_static(of.name().as_bytes()));
+        self.of = Some(KeyType::Collection(of));
         self.keep_deadline();
     }
 
@@ -158,7 +147,7 @@ impl Head {
     /// Removes the horizon and the markers that it hides. The caller has deleted the hidden elements.
     pub(crate) fn remove_horizon(&mut self) {
         let horizon = self.timeline.horizon();
-        for part in [Part::Hash, Part::Set, Part::Kept] {
+        for part in Part::markers().chain([Part::Kept]) {
             self.draft.remove_if(part, |one| Some(one.hlc) <= horizon);
         }
         self.timeline.remove_past(&mut self.draft);
@@ -195,13 +184,13 @@ impl Head {
     }
 
     fn shown_string(&self) -> Option<Dot> {
-        lww(self.draft.get(Part::Value)).filter(|_| self.of == Some(Type::String)).map(|latest| latest.dot)
+        lww(self.draft.get(Part::Value)).filter(|_| self.of == Some(KeyType::String)).map(|latest| latest.dot)
     }
 
     /// Those after the horizon.
     fn totals_and_markers(&self) -> impl Iterator<Item = Dot> {
         let horizon = self.timeline.horizon();
-        let all = [Part::Totals, Part::Hash, Part::Set].into_iter().flat_map(|part| self.draft.get(part));
+        let all = [Part::Totals].into_iter().chain(Part::markers()).flat_map(|part| self.draft.get(part));
         all.filter(move |one| Some(one.hlc) > horizon).map(|one| one.dot)
     }
 }

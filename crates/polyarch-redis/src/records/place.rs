@@ -12,37 +12,16 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
-use serde::{Deserialize, Serialize};
 
-/// The type of a key's value. A counter is a string.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Type {
-    /// Bytes, or an integer.
-    String,
-    /// Fields with string values.
-    Hash,
-    /// Distinct members.
-    Set,
-}
-
-impl Type {
-    /// The name that `TYPE` returns.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Hash => "hash",
-            Self::Set => "set",
-        }
-    }
-}
+use crate::{COLLECTIONS, CollectionType};
 
 /// The logical key and element that a record stores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place<'a> {
     /// The key that clients use.
     pub key: Cow<'a, [u8]>,
-    /// The hash field or set member. `None` for the head.
-    pub element: Option<(Type, &'a [u8])>,
+    /// The element with the type of its collection. `None` for the head.
+    pub element: Option<(CollectionType, &'a [u8])>,
 }
 
 impl<'a> Place<'a> {
@@ -51,32 +30,30 @@ impl<'a> Place<'a> {
         [b"k", key].concat().into()
     }
 
-    /// The record key of a hash field or a set member. With an empty `element`, it is the prefix of all of them.
-    pub fn element(key: &[u8], of: Type, element: &[u8]) -> Bytes {
-        let (tag, end) = if of == Type::Hash { (b'h', 2) } else { (b's', 1) };
+    /// The record key of an element. With an empty `element`, it is the prefix of all of them.
+    pub fn element(key: &[u8], of: CollectionType, element: &[u8]) -> Bytes {
         let mut bytes = Vec::with_capacity(key.len() + element.len() + 3);
-        bytes.push(tag);
+        bytes.push(of.key_tag());
         for byte in key {
             bytes.push(*byte);
             bytes.extend((*byte == 0).then_some(0xff));
         }
-        bytes.extend_from_slice(&[0, end]);
+        bytes.extend_from_slice(&[0, of.key_terminator()]);
         bytes.extend_from_slice(element);
         bytes.into()
     }
 
-    /// Parses a record key. Returns `None` if it has none of the three forms.
+    /// Parses a record key. Returns `None` if it has none of these forms.
     pub fn parse(record_key: &'a [u8]) -> Option<Self> {
-        let (of, end, mut rest) = match record_key {
-            [b'k', key @ ..] => return Some(Self { key: key.into(), element: None }),
-            [b'h', rest @ ..] => (Type::Hash, 2, rest),
-            [b's', rest @ ..] => (Type::Set, 1, rest),
-            _ => return None,
-        };
+        if let [b'k', key @ ..] = record_key {
+            return Some(Self { key: key.into(), element: None });
+        }
+        let of = collection_of(record_key)?;
+        let mut rest = &record_key[1..];
         let mut key = Vec::new();
         loop {
             match rest {
-                [0, last, element @ ..] if *last == end => {
+                [0, last, element @ ..] if *last == of.key_terminator() => {
                     return Some(Self { key: key.into(), element: Some((of, element)) });
                 }
                 [byte @ 0, 0xff, tail @ ..] | [byte @ 1..=0xff, tail @ ..] => {
@@ -88,10 +65,14 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// Whether a record key is that of a set member.
+    /// Whether a record key is that of an element without a value, such as a set member.
     pub fn is_member(record_key: &[u8]) -> bool {
-        record_key.starts_with(b"s")
+        collection_of(record_key).is_some_and(|of| !of.has_values())
     }
+}
+
+fn collection_of(record_key: &[u8]) -> Option<CollectionType> {
+    COLLECTIONS.into_iter().find(|of| record_key.first() == Some(&of.key_tag()))
 }
 
 /// The JSON Pointer that names a hash field outside the Redis protocol. `%` and invalid UTF-8 are percent-encoded.

@@ -1,12 +1,11 @@
 //! Typed Redis commands.
 
 use bytes::Bytes;
-use polyarch_crdt::expiry::NEVER;
 use serde::{Deserialize, Serialize};
 
-use crate::Type;
+use crate::{ExpireIf, Expiry, Flag, SetOperator};
 
-/// A command on one database. Variants are appended only.
+/// A command on one database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// An operation on one key.
@@ -43,7 +42,7 @@ pub enum Command {
     },
 }
 
-/// An operation on one key. Variants are appended only.
+/// An operation on one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
     /// `TYPE`.
@@ -120,35 +119,26 @@ pub enum Operation {
     ScanMembers(Option<Bytes>, Page),
 }
 
-/// When a key expires. A time that has passed deletes the key.
+/// The type of a key's value. A counter is a string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expiry {
-    /// The key has no deadline.
-    Never,
-    /// Milliseconds from now, by the clock of the node that runs the command.
-    In(i64),
-    /// Unix milliseconds.
-    At(i64),
+pub enum Type {
+    /// Bytes, or an integer.
+    String,
+    /// Fields with string values.
+    Hash,
+    /// Distinct members.
+    Set,
 }
 
-/// The conditions of `EXPIRE`. The default is none.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExpireIf {
-    /// `NX` is `Some(false)`, and `XX` is `Some(true)`.
-    pub has_deadline: Option<bool>,
-    /// `LT` is `Some(false)`, and `GT` is `Some(true)`.
-    pub is_later: Option<bool>,
-}
-
-/// How [`Command::Combine`] combines sets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SetOperator {
-    /// The members of all sets.
-    Intersection,
-    /// The members of any set.
-    Union,
-    /// The members of only the first set.
-    Difference,
+impl Type {
+    /// The name that `TYPE` returns.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+        }
+    }
 }
 
 /// The keys that a listing returns. The default is all.
@@ -169,16 +159,6 @@ pub struct Page {
     pub after: Option<Bytes>,
     /// About how many to examine.
     pub count: u32,
-}
-
-impl Expiry {
-    pub(crate) fn deadline_ms(self, now_ms: u64) -> u64 {
-        match self {
-            Self::Never => NEVER,
-            Self::In(ms) => now_ms.saturating_add_signed(ms).min(i64::MAX as u64),
-            Self::At(ms) => ms.max(0) as u64,
-        }
-    }
 }
 
 impl Command {
@@ -205,43 +185,21 @@ impl Command {
 
     /// Whether the command can change data.
     pub fn writes(&self) -> bool {
-        use Operation::*;
-        match self {
-            Self::GetMany(_) | Self::Exists(_) => false,
-            Self::Key(_, Type | TimeToLive | Deadline | Get | GetRange(..) | Length) => false,
-            Self::Key(_, GetField(_) | GetFields(_) | FieldLength(_) | HasField(_) | HasMember(_) | HasMembers(_)) => {
-                false
-            }
-            _ => !self.reads_range(),
-        }
+        self.to_invocation().writes()
     }
 
     /// Whether the command is a read whose cost grows with the size of a collection or of the database.
     pub fn reads_range(&self) -> bool {
-        use Operation::{CountFields, CountMembers, GetHash, ScanFields, ScanMembers};
-        matches!(self, Self::Combine(..) | Self::Keys(_) | Self::Count(_) | Self::Scan(..))
-            || matches!(
-                self,
-                Self::Key(_, GetHash { .. } | CountFields | CountMembers | ScanFields(..) | ScanMembers(..))
-            )
+        self.to_invocation().has(Flag::Range)
     }
 
     /// Whether the command is a write that at most one of several competing clients should win.
     pub fn is_conditional(&self) -> bool {
-        use Operation::{GetAndDelete, Set, SetFieldIfAbsent};
-        matches!(self, Self::SetManyIfAbsent(_) | Self::Rename { if_absent: true, .. })
-            || matches!(self, Self::Key(_, Set { if_exists: Some(_), .. } | SetFieldIfAbsent(..) | GetAndDelete))
+        self.to_invocation().has(Flag::Conditional)
     }
 
     /// The most stored values that the reply can contain.
     pub fn returned_values_max(&self) -> usize {
-        use Operation::*;
-        match self {
-            Self::GetMany(names) | Self::Key(_, GetFields(names)) => names.len(),
-            Self::Key(_, Get | GetAndDelete | GetAndExpire(_) | GetRange(..) | GetField(_)) => 1,
-            Self::Key(_, Set { returns_old, .. }) => usize::from(*returns_old),
-            _ if self.reads_range() => usize::MAX,
-            _ => 0,
-        }
+        self.to_invocation().returned_values_max()
     }
 }

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::Type;
+use crate::{CommandError, Type};
 
-/// The result of one [`Command`](crate::Command). Variants are appended only.
+/// The result of one [`Command`](crate::Command).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// Success, without a result.
@@ -35,31 +35,4 @@ pub enum Reply {
     Type(Option<Type>),
     /// The command failed and had no effect.
     Error(CommandError),
-}
-
-/// Why one command failed. Client libraries match on these texts. Variants are appended only.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
-pub enum CommandError {
-    /// The key has another type.
-    #[error("Operation against a key holding the wrong kind of value")]
-    WrongType,
-    /// The string is not a 64-bit integer.
-    #[error("value is not an integer or out of range")]
-    NotInteger,
-    /// The hash field is not a 64-bit integer.
-    #[error("hash value is not an integer")]
-    FieldNotInteger,
-    /// The sum does not fit in 64 bits.
-    #[error("increment or decrement would overflow")]
-    Overflow,
-    /// The key to rename is absent.
-    #[error("no such key")]
-    NoSuchKey,
-}
-
-impl Reply {
-    pub(crate) fn count(count: impl Into<usize>) -> Self {
-        Self::Integer(count.into() as i64)
-    }
 }

@@ -1,9 +1,11 @@
-//! The rules of `redis` keyspaces for concurrent commands.
+//! The command table, and the rules of `redis` keyspaces for concurrent commands.
 
 mod deadlines;
 mod histories;
 mod model;
 mod site;
+mod table;
+mod typed;
 
 use bytes::Bytes;
 use polyarch_redis::{Command, ExpireIf, Expiry, Operation};

@@ -6,7 +6,10 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Hlc, HlcClock, Origin, Record};
-use polyarch_redis::{Command, Operation, Place, Reply, Source, SourcePage, Transaction, Type, with_hidden_increments};
+use polyarch_redis::{
+    Command, HASH, Invocation, Operation, Place, Reply, Source, SourcePage, Transaction, Type, Value,
+    with_hidden_increments,
+};
 
 /// The key of all commands.
 pub(crate) const KEY: &[u8] = b"k";
@@ -44,22 +47,37 @@ impl Site {
 
     /// Runs commands as one transaction. It is committed even if it changes nothing.
     pub(crate) fn run(&mut self, now_ms: u64, commands: Vec<Command>) -> Vec<Reply> {
-        let mut transaction = Transaction::new(self.next_dot(), now_ms, usize::MAX);
-        if !self.is_released {
-            transaction = transaction.with_histories(self.clock.clone().tick(now_ms));
-        }
-        let execute = |mut command| transaction.on(&*self).execute(&mut command).unwrap();
+        let mut transaction = self.transaction(now_ms);
+        let execute = |command| transaction.run_typed(&*self, &command).unwrap();
         let replies = commands.into_iter().map(execute).collect();
         self.commit(&transaction, now_ms);
         replies
+    }
+
+    /// Like [`Site::run`], for one argument list.
+    pub(crate) fn invoke(&mut self, now_ms: u64, mut invocation: Invocation) -> Value {
+        let mut transaction = self.transaction(now_ms);
+        let value = transaction.run(&*self, &mut invocation).unwrap();
+        self.commit(&transaction, now_ms);
+        value
+    }
+
+    fn transaction(&self, now_ms: u64) -> Transaction {
+        let transaction = Transaction::new(self.next_dot(), now_ms, usize::MAX);
+        if self.is_released { transaction } else { transaction.with_histories(self.clock.clone().tick(now_ms)) }
     }
 
     /// Sweeps all records. The site must have every write that any site has made.
     pub(crate) fn sweep(&mut self, now_ms: u64, earliest_clock_ms: u64) {
         let mut transaction = Transaction::new(self.next_dot(), earliest_clock_ms, usize::MAX);
         for (key, record) in &self.records {
-            if Transaction::read_only(earliest_clock_ms).on(&*self).has_garbage(key, record).unwrap() {
-                transaction.on(&*self).sweep(key.clone(), |one| one.hlc.millis() <= earliest_clock_ms).unwrap();
+            if Transaction::read_only(earliest_clock_ms)
+                .with(&*self, |database| database.has_garbage(key, record))
+                .unwrap()
+            {
+                transaction
+                    .with(&*self, |database| database.sweep(key.clone(), |one| one.hlc.millis() <= earliest_clock_ms))
+                    .unwrap();
             }
         }
         self.commit(&transaction, now_ms);
@@ -92,7 +110,7 @@ impl Site {
     }
 
     pub(crate) fn read(&self, now_ms: u64, operation: Operation) -> Reply {
-        Transaction::read_only(now_ms).on(self).execute(&mut Command::Key(KEY.into(), operation)).unwrap()
+        Transaction::read_only(now_ms).run_typed(self, &Command::Key(KEY.into(), operation)).unwrap()
     }
 
     /// The string under the name "", or each hash field with its value, or each set member with an empty value.
@@ -101,7 +119,7 @@ impl Site {
         let members = Command::Combine(polyarch_redis::SetOperator::Union, vec![KEY.into()]);
         let reply = match self.read(now_ms, Operation::Type) {
             Reply::Type(Some(Type::Hash)) => self.read(now_ms, Operation::GetHash { fields: true, values: true }),
-            Reply::Type(Some(Type::Set)) => Transaction::read_only(now_ms).on(self).execute(&mut { members }).unwrap(),
+            Reply::Type(Some(Type::Set)) => Transaction::read_only(now_ms).run_typed(self, &members).unwrap(),
             _ => self.read(now_ms, Operation::Get),
         };
         match reply {
@@ -114,7 +132,7 @@ impl Site {
 
     /// Whether the conflict ledger lists the key's head or this hash field as open.
     pub(crate) fn is_in_ledger(&self, field: &str) -> bool {
-        let keys = [Place::head(KEY), Place::element(KEY, Type::Hash, field.as_bytes())];
+        let keys = [Place::head(KEY), Place::element(KEY, HASH, field.as_bytes())];
         let mut records = keys.iter().filter_map(|key| self.records.get(key));
         records.any(|record| with_hidden_increments(record).contested().next().is_some())
     }

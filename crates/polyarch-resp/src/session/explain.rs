@@ -2,14 +2,14 @@
 
 use polyarch_protocol::client::{Refusal, Request, Response, SiblingView};
 use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
+use polyarch_redis::{Arguments, ErrorReply, Value};
 
 use super::Session;
 use super::replies::UNEXPECTED;
-use crate::translate::Arguments;
-use crate::value::{Error, Value};
+use crate::errors::refused;
 
 impl Session<'_> {
-    pub(super) async fn explain(&self, arguments: &Arguments<'_>) -> Result<Value, Error> {
+    pub(super) async fn explain(&self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
         let request = Request::Explain { keyspace: self.client.database.keyspace().to_owned(), key: arguments.at(1) };
         match self.node()?.call(request).await {
             Ok(Response::Explained(explanation)) => {
@@ -17,7 +17,7 @@ impl Session<'_> {
             }
             Ok(_) => Err(UNEXPECTED),
             Err(Refusal::UnknownKeyspace(_)) => Ok(Value::Array(Vec::new())),
-            Err(refusal) => Err(refusal.into()),
+            Err(refusal) => Err(refused(refusal)),
         }
     }
 }

@@ -1,35 +1,31 @@
 //! `AUTH`, `HELLO` and `RESET`.
 
 use polyarch_node::{AuthError, Login, Principal};
+use polyarch_redis::{Arguments, ErrorReply, Value, echoed};
 
 use super::Session;
 use super::server::{REDIS_VERSION, label};
+use crate::errors::{NO_AUTH, unavailable};
 use crate::table::{Control, Handler, Spec};
-use crate::translate::Arguments;
-use crate::value::{Error, Value, echoed};
 
 impl Session<'_> {
-    pub(super) fn check_login(&self, spec: &Spec) -> Result<(), Error> {
+    pub(super) fn check_login(&self, spec: &Spec) -> Result<(), ErrorReply> {
         // `NOAUTH` would hide the cause, because no client can log in. Load balancers probe with `PING`.
         if let Some(refusal) = self.gateway.connector.availability().refusal()
-            && (matches!(spec.handler, Handler::Read(..) | Handler::Write(..)) || spec.name == "ping")
+            && (matches!(spec.handler, Handler::Data(..)) || spec.name == "ping")
         {
-            return Err(Error::unavailable(refusal));
+            return Err(unavailable(refusal));
         }
         match spec.handler {
             Handler::Control(Control::Auth | Control::Hello | Control::Quit | Control::Reset) => Ok(()),
             // The node checks the credentials of its requests.
-            Handler::Read(..) | Handler::Write(..) if self.has_logged_in() => Ok(()),
+            Handler::Data(..) if self.has_logged_in() => Ok(()),
             _ => self.check_credentials(),
         }
     }
 
-    fn check_credentials(&self) -> Result<(), Error> {
-        if self.login.as_ref().is_some_and(|(principal, _)| principal.is_valid()) {
-            Ok(())
-        } else {
-            Err(Error::NO_AUTH)
-        }
+    fn check_credentials(&self) -> Result<(), ErrorReply> {
+        if self.login.as_ref().is_some_and(|(principal, _)| principal.is_valid()) { Ok(()) } else { Err(NO_AUTH) }
     }
 
     /// A new identity has a new connection to the node, which aborts a watch.
@@ -40,38 +36,38 @@ impl Session<'_> {
         }
     }
 
-    pub(super) async fn auth(&mut self, arguments: &Arguments<'_>) -> Result<Value, Error> {
+    pub(super) async fn auth(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
         match arguments.all {
             [_, secret] => self.authenticate(b"default", secret).await?,
             [_, user, secret] => self.authenticate(user, secret).await?,
-            _ => return Err(Error::SYNTAX),
+            _ => return Err(ErrorReply::SYNTAX),
         }
         Ok(Value::OK)
     }
 
-    async fn authenticate(&mut self, user: &[u8], secret: &[u8]) -> Result<(), Error> {
+    async fn authenticate(&mut self, user: &[u8], secret: &[u8]) -> Result<(), ErrorReply> {
         let login = Login::Secret { user: &String::from_utf8_lossy(user), secret };
         let principal = self.gateway.connector.authenticate(login, self.client.peer.ip()).await;
         self.log_in(Some(principal.map_err(|error| match error {
-            AuthError::Rejected => Error::fixed("WRONGPASS invalid username-password pair or user is disabled."),
-            AuthError::Unavailable(refusal) => Error::unavailable(refusal),
-            error => Error::new(error),
+            AuthError::Rejected => ErrorReply::fixed("WRONGPASS invalid username-password pair or user is disabled."),
+            AuthError::Unavailable(refusal) => unavailable(refusal),
+            error => ErrorReply::new(error),
         })?));
         Ok(())
     }
 
-    pub(super) async fn hello(&mut self, arguments: &Arguments<'_>) -> Result<Value, Error> {
+    pub(super) async fn hello(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
         let is_resp3 = match arguments.all.get(1).map(|_| arguments.integer(1)).transpose()? {
             None => self.client.is_resp3,
             Some(version @ (2 | 3)) => version == 3,
-            Some(_) => return Err(Error::fixed("NOPROTO unsupported protocol version")),
+            Some(_) => return Err(ErrorReply::fixed("NOPROTO unsupported protocol version")),
         };
         let (mut credentials, mut name, mut index) = (None, self.client.name.clone(), 2);
         while let Some([option, rest @ ..]) = arguments.all.get(index..) {
             match (arguments.keyword(index).as_str(), rest) {
                 ("auth", [user, secret, ..]) => (credentials, index) = (Some((user, secret)), index + 3),
                 ("setname", [new, ..]) => (name, index) = (label(new)?, index + 2),
-                _ => return Err(Error::new(format_args!("Syntax error in HELLO option '{}'", echoed(option)))),
+                _ => return Err(ErrorReply::new(format_args!("Syntax error in HELLO option '{}'", echoed(option)))),
             }
         }
         match credentials {
@@ -94,6 +90,6 @@ impl Session<'_> {
         self.unwatch().await;
         (self.queue, self.client.database, self.client.is_resp3, self.client.name) = Default::default();
         self.log_in(self.initial.clone());
-        Value::Status("RESET")
+        Value::status("RESET")
     }
 }

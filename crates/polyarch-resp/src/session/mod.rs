@@ -10,13 +10,13 @@ mod transaction;
 use bytes::{Bytes, BytesMut};
 use polyarch_node::{LocalConnection, Principal};
 use polyarch_protocol::client::Request;
-use polyarch_protocol::redis::{Commands, Mode};
+use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_redis::{Arguments, ErrorReply, Invocation, Value};
 
 use crate::Gateway;
+use crate::errors::NO_AUTH;
 use crate::parser::RequestLimits;
-use crate::table::{Control, Handler, Spec};
-use crate::translate::Arguments;
-use crate::value::{Error, Value};
+use crate::table::{Control, Databases, Handler, Spec};
 pub(crate) use replication::Wait;
 use replies::{Layout, ReplyQueue};
 use server::Client;
@@ -72,8 +72,8 @@ impl<'a> Session<'a> {
         self.replies.collect(self.client.is_resp3, &self.gateway.cursors).await;
     }
 
-    pub(crate) fn reply(&mut self, result: Result<Value, Error>) {
-        self.replies.push(result.unwrap_or_else(Value::Error), self.client.is_resp3);
+    pub(crate) fn reply(&mut self, result: Result<Value, ErrorReply>) {
+        self.replies.push(result.unwrap_or_else(Value::Error), self.client.is_resp3, &self.gateway.cursors);
     }
 
     /// Starts a command. Writes do not wait for their replies, so that a pipeline shares one sync.
@@ -89,7 +89,7 @@ impl<'a> Session<'a> {
                 self.reply(result);
                 Ok(Next::Continue)
             }
-            Ok(spec) => self.run(spec, &self.arguments(spec, &request)).await,
+            Ok(spec) => self.run(spec, request).await,
         };
         if self.replies.is_full() {
             self.collect_replies().await;
@@ -100,19 +100,13 @@ impl<'a> Session<'a> {
         })
     }
 
-    fn arguments<'r>(&self, spec: &Spec, request: &'r [Bytes]) -> Arguments<'r>
-    where
-        'a: 'r,
-    {
-        Arguments { name: spec.name, all: request, cursors: &self.gateway.cursors }
-    }
-
-    async fn run(&mut self, spec: &Spec, arguments: &Arguments<'_>) -> Result<Next, Error> {
+    async fn run(&mut self, spec: &Spec, request: Vec<Bytes>) -> Result<Next, ErrorReply> {
+        let arguments = Arguments::new(spec.name, &request);
         match spec.handler {
-            Handler::Read(_, translate) | Handler::Write(_, translate) => {
-                let mut commands = Vec::with_capacity(1);
-                let shape = translate(arguments)?.append_to(&mut commands, self.client.database);
-                self.send(Commands::new(Mode::Single, commands), Layout::Single(shape)).await?;
+            Handler::Data(data, databases) => {
+                let mut invocations = Vec::with_capacity(1);
+                self.append_to(&mut invocations, data.invoke(request)?, databases)?;
+                self.send(Commands::of(Mode::Single, invocations), Layout::Single).await?;
             }
             Handler::Local(run) => {
                 let result = run(&mut self.client, arguments);
@@ -124,7 +118,26 @@ impl<'a> Session<'a> {
         Ok(Next::Continue)
     }
 
-    async fn control(&mut self, control: Control, arguments: &Arguments<'_>) -> Result<Next, Error> {
+    /// Appends a data command to a request. Its reply is that of the last invocation that was appended.
+    fn append_to(
+        &self,
+        request: &mut Vec<(DatabaseId, Invocation)>,
+        mut invocation: Invocation,
+        databases: Databases,
+    ) -> Result<(), ErrorReply> {
+        if let Some(cursor) = invocation.cursor()
+            && let Some(position) = self.gateway.cursors.position(cursor)?
+        {
+            invocation.set_position(position);
+        }
+        match databases {
+            Databases::Selected => request.push((self.client.database, invocation)),
+            Databases::All => request.extend(DatabaseId::all().map(|database| (database, invocation.clone()))),
+        }
+        Ok(())
+    }
+
+    async fn control(&mut self, control: Control, arguments: Arguments<'_>) -> Result<Next, ErrorReply> {
         if !matches!(control, Control::Multi | Control::Exec) {
             self.collect_replies().await;
         }
@@ -147,13 +160,13 @@ impl<'a> Session<'a> {
         Ok(if control == Control::Quit { Next::Close } else { Next::Continue })
     }
 
-    async fn send(&mut self, request: Commands, layout: Layout) -> Result<(), Error> {
+    async fn send(&mut self, request: Commands, layout: Layout) -> Result<(), ErrorReply> {
         let values_max = request.returned_values_max();
         let mut request = Request::Commands(request);
         if self.replies.is_idle()
             && let Some(result) = self.node()?.try_read(&mut request)
         {
-            let value = self.replies.value_of(result, layout, &self.gateway.cursors);
+            let value = self.replies.value_of(result, layout);
             self.reply(Ok(value));
             return Ok(());
         }
@@ -162,7 +175,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn node(&self) -> Result<&LocalConnection, Error> {
-        self.login.as_ref().map(|(_, node)| node).ok_or(Error::NO_AUTH)
+    fn node(&self) -> Result<&LocalConnection, ErrorReply> {
+        self.login.as_ref().map(|(_, node)| node).ok_or(NO_AUTH)
     }
 }

@@ -6,11 +6,10 @@ use bytes::BytesMut;
 use polyarch_crdt::AppliedSet;
 use polyarch_node::PendingResponse;
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_redis::Reply;
+use polyarch_redis::{ErrorReply, Value, encode_resp};
 
 use crate::cursors::Cursors;
-use crate::translate::Shape;
-use crate::value::{Error, Value};
+use crate::errors::refused;
 
 /// The gateway collects replies before it sends more when this many commands are with the node, or when those can return
 /// this many stored values.
@@ -20,7 +19,8 @@ const PENDING_VALUES_MAX: usize = 32;
 /// How the node's response becomes a reply.
 #[derive(Debug)]
 pub(super) enum Layout {
-    Single(Shape),
+    /// The reply is the last value.
+    Single,
     Transaction(Vec<Step>),
 }
 
@@ -29,7 +29,7 @@ pub(super) enum Layout {
 pub(super) enum Step {
     Local(Value),
     /// With the index of its result in the response.
-    Sent(usize, Shape),
+    Sent(usize),
 }
 
 #[derive(Debug)]
@@ -57,9 +57,9 @@ impl ReplyQueue {
         self.pending.len() >= PENDING_MAX || self.pending_values >= PENDING_VALUES_MAX
     }
 
-    pub(super) fn push(&mut self, value: Value, is_resp3: bool) {
+    pub(super) fn push(&mut self, value: Value, is_resp3: bool, cursors: &Cursors) {
         if self.is_idle() {
-            value.encode(is_resp3, &mut self.output);
+            self.encode(&value, is_resp3, cursors);
         } else {
             self.pending.push_back(Slot::Ready(value));
         }
@@ -75,35 +75,39 @@ impl ReplyQueue {
         while let Some(slot) = self.pending.pop_front() {
             let value = match slot {
                 Slot::Ready(value) => value,
-                Slot::Sent(response, layout) => self.value_of(response.await, layout, cursors),
+                Slot::Sent(response, layout) => self.value_of(response.await, layout),
             };
-            value.encode(is_resp3, &mut self.output);
+            self.encode(&value, is_resp3, cursors);
         }
         self.pending_values = 0;
     }
 
-    pub(super) fn value_of(&mut self, result: Result<Response, Refusal>, layout: Layout, cursors: &Cursors) -> Value {
+    fn encode(&mut self, value: &Value, is_resp3: bool, cursors: &Cursors) {
+        encode_resp(value, is_resp3, &|position| cursors.issue(position), &mut self.output);
+    }
+
+    pub(super) fn value_of(&mut self, result: Result<Response, Refusal>, layout: Layout) -> Value {
         let mut result = match result {
             Ok(Response::Replies(result)) => result,
             Ok(_) => return Value::Error(UNEXPECTED),
-            Err(refusal) => return Value::Error(refusal.into()),
+            Err(refusal) => return Value::Error(refused(refusal)),
         };
         result.written.dot.into_iter().for_each(|dot| self.written.reach(dot));
-        let last = result.replies.len().saturating_sub(1);
+        let last = result.values.len().saturating_sub(1);
         let mut value = |step| match step {
             Step::Local(value) => value,
-            Step::Sent(index, shape) => match result.replies.get_mut(index) {
-                Some(reply) => shape.apply(std::mem::replace(reply, Reply::Done), cursors),
+            Step::Sent(index) => match result.values.get_mut(index) {
+                Some(value) => std::mem::replace(value, Value::Null),
                 None => Value::Error(UNEXPECTED),
             },
         };
         match layout {
             _ if result.is_aborted => Value::NullArray,
-            Layout::Single(shape) => value(Step::Sent(last, shape)),
+            Layout::Single => value(Step::Sent(last)),
             Layout::Transaction(steps) => Value::Array(steps.into_iter().map(value).collect()),
         }
     }
 }
 
-pub(super) const UNEXPECTED: Error =
-    Error::fixed("ERR the node sent an unexpected response, so the outcome is unknown");
+pub(super) const UNEXPECTED: ErrorReply =
+    ErrorReply::fixed("ERR the node sent an unexpected response, so the outcome is unknown");

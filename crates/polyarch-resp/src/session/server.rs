@@ -3,17 +3,15 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use polyarch_node::Availability;
 use polyarch_protocol::redis::DatabaseId;
-use polyarch_redis::matches;
+use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matches};
 
 use crate::Gateway;
-use crate::table::{self, COMMANDS, Handler, Spec};
-use crate::translate::{Arguments, unix_time};
-use crate::value::{Error, Value, echoed};
+use crate::table::{COMMANDS, Handler, Spec};
 
 /// The version of Redis whose behaviour the gateway has. Clients choose features by it.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
@@ -61,26 +59,26 @@ impl Client {
     }
 }
 
-pub(crate) fn ping(_: &mut Client, arguments: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn ping(_: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     match arguments.all {
-        [_] => Ok(Value::Status("PONG")),
+        [_] => Ok(Value::status("PONG")),
         [_, message] => Ok(Value::Bulk(message.clone())),
-        _ => Err(Error::arity("ping")),
+        _ => Err(ErrorReply::arity("ping")),
     }
 }
 
-pub(crate) fn select(client: &mut Client, arguments: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn select(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     let database = u8::try_from(arguments.integer(1)?).ok().and_then(|index| index.try_into().ok());
-    client.database = database.ok_or(Error::fixed("ERR DB index is out of range"))?;
+    client.database = database.ok_or(ErrorReply::fixed("ERR DB index is out of range"))?;
     Ok(Value::OK)
 }
 
-pub(crate) fn time(_: &mut Client, _: &Arguments<'_>) -> Result<Value, Error> {
-    let now = unix_time();
+pub(crate) fn time(_: &mut Client, _: Arguments<'_>) -> Result<Value, ErrorReply> {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Ok(Value::Array(vec![Value::bulk(now.as_secs()), Value::bulk(now.subsec_micros())]))
 }
 
-pub(crate) fn client(client: &mut Client, arguments: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn client(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     match (arguments.keyword(1).as_str(), &arguments.all[2..]) {
         ("id", []) => return Ok(Value::Integer(client.id)),
         ("info", []) => return Ok(Value::Text(client.describe())),
@@ -89,19 +87,19 @@ pub(crate) fn client(client: &mut Client, arguments: &Arguments<'_>) -> Result<V
         ("setinfo", [option, value]) => match arguments.keyword(2).as_str() {
             "lib-name" => client.library = label(value)?,
             "lib-ver" => client.library_version = label(value)?,
-            _ => return Err(Error::new(format_args!("Unrecognized option '{}'", echoed(option)))),
+            _ => return Err(ErrorReply::new(format_args!("Unrecognized option '{}'", echoed(option)))),
         },
         (known @ ("id" | "info" | "getname" | "setname" | "setinfo"), _) => {
-            return Err(Error::arity(&format!("client|{known}")));
+            return Err(ErrorReply::arity(&format!("client|{known}")));
         }
         _ => return Err(unknown_subcommand(arguments, "GETNAME, ID, INFO, SETINFO and SETNAME")),
     }
     Ok(Value::OK)
 }
 
-pub(crate) fn config(client: &mut Client, arguments: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     let patterns: Vec<Vec<u8>> = match (arguments.keyword(1).as_str(), &arguments.all[2..]) {
-        ("get", []) => return Err(Error::arity("config|get")),
+        ("get", []) => return Err(ErrorReply::arity("config|get")),
         ("get", patterns) => patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect(),
         _ => return Err(unknown_subcommand(arguments, "GET")),
     };
@@ -119,7 +117,7 @@ pub(crate) fn config(client: &mut Client, arguments: &Arguments<'_>) -> Result<V
     ))
 }
 
-pub(crate) fn info(client: &mut Client, arguments: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn info(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     let Gateway { connector, connections, accepted, started, .. } = &*client.gateway;
     let server = format!(
         "redis_version:{REDIS_VERSION} server_name:polyarch polyarch_version:{} polyarch_server_id:{} \
@@ -155,7 +153,7 @@ pub(crate) fn info(client: &mut Client, arguments: &Arguments<'_>) -> Result<Val
 }
 
 /// A node has no single master and no replication offset, so those fields are empty.
-pub(crate) fn role(client: &mut Client, _: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn role(client: &mut Client, _: Arguments<'_>) -> Result<Value, ErrorReply> {
     let state = match client.gateway.connector.availability() {
         Availability::ReadWrite => {
             return Ok(Value::Array(vec![Value::bulk("master"), Value::Integer(0), Value::Array(Vec::new())]));
@@ -169,7 +167,7 @@ pub(crate) fn role(client: &mut Client, _: &Arguments<'_>) -> Result<Value, Erro
 }
 
 /// Without `COMMAND DOCS`, `redis-cli` uses its built-in help.
-pub(crate) fn command(_: &mut Client, arguments: &Arguments<'_>) -> Result<Value, Error> {
+pub(crate) fn command(_: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     let named = |name: &Bytes| Spec::named(name).map_or(Value::Null, describe);
     match (arguments.keyword(1).as_str(), &arguments.all[1..]) {
         (_, []) | ("info", [_]) => Ok(Value::Array(COMMANDS.iter().map(describe).collect())),
@@ -181,15 +179,16 @@ pub(crate) fn command(_: &mut Client, arguments: &Arguments<'_>) -> Result<Value
 }
 
 fn describe(spec: &Spec) -> Value {
-    let (flag, keys) = match spec.handler {
-        Handler::Read(keys, _) => (Some("readonly"), keys),
-        Handler::Write(keys, _) => (Some("write"), keys),
-        Handler::Local(_) | Handler::Control(_) => (None, table::NONE),
+    let data = if let Handler::Data(data, _) = spec.handler { Some(data) } else { None };
+    let flag = data.map(|data| if data.flags.contains(&Flag::Write) { "write" } else { "readonly" });
+    let keys = match data.map(|data| data.keys) {
+        Some(KeySpec::Arguments { first, last, step }) => [first as i64, last as i64, step as i64],
+        Some(KeySpec::Readable | KeySpec::Database) | None => [0; 3],
     };
     let mut fields = vec![
         Value::bulk(spec.name),
         Value::Integer(spec.arity),
-        Value::Set(flag.map(Value::Status).into_iter().collect()),
+        Value::Set(flag.map(Value::status).into_iter().collect()),
     ];
     fields.extend(keys.map(Value::Integer));
     // ACL categories, tips, key specifications and subcommands.
@@ -198,15 +197,15 @@ fn describe(spec: &Spec) -> Value {
 }
 
 /// A name that cannot forge a field of `CLIENT INFO`.
-pub(super) fn label(text: &[u8]) -> Result<String, Error> {
+pub(super) fn label(text: &[u8]) -> Result<String, ErrorReply> {
     match text.len() <= LABEL_BYTES_MAX && text.iter().all(u8::is_ascii_graphic) {
         true => Ok(String::from_utf8_lossy(text).into_owned()),
-        false => Err(Error::new(format_args!(
+        false => Err(ErrorReply::new(format_args!(
             "a name can have up to {LABEL_BYTES_MAX} printable ASCII characters, and no spaces"
         ))),
     }
 }
 
-fn unknown_subcommand(arguments: &Arguments<'_>, supported: &str) -> Error {
-    Error::new(format_args!("unknown subcommand '{}'. Polyarch supports {supported}", echoed(&arguments.all[1])))
+fn unknown_subcommand(arguments: Arguments<'_>, supported: &str) -> ErrorReply {
+    ErrorReply::new(format_args!("unknown subcommand '{}'. Polyarch supports {supported}", echoed(&arguments.all[1])))
 }

@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, Mode};
-use polyarch_redis::{Command, Operation};
+use polyarch_redis::{Arguments, ErrorReply, Invocation, Value};
 
 use super::replies::{Layout, Step};
 use super::{Session, replication};
+use crate::errors::refused;
 use crate::parser::memory_bytes;
 use crate::table::{Control, Handler, Spec};
-use crate::translate::Arguments;
-use crate::value::{Error, Value};
 
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// What a command counts for its reply, if the gateway makes that. `COMMAND` has the largest.
@@ -44,20 +43,20 @@ impl Queue {
         self.bytes
     }
 
-    pub(super) fn push(&mut self, spec: &'static Spec, request: Vec<Bytes>) -> Result<Value, Error> {
+    pub(super) fn push(&mut self, spec: &'static Spec, request: Vec<Bytes>) -> Result<Value, ErrorReply> {
         let bytes =
             memory_bytes(&request) + if matches!(spec.handler, Handler::Local(_)) { LOCAL_REPLY_BYTES } else { 0 };
         let error = match spec.handler {
             Handler::Control(control) if !matches!(control, Control::Unwatch | Control::Wait) => {
-                Error::new(format_args!("Command '{}' not allowed inside a transaction", spec.name))
+                ErrorReply::new(format_args!("Command '{}' not allowed inside a transaction", spec.name))
             }
             _ if self.bytes + bytes > QUEUED_BYTES_MAX => {
-                Error::new(format_args!("the transaction uses more than {QUEUED_BYTES_MAX} bytes; split it"))
+                ErrorReply::new(format_args!("the transaction uses more than {QUEUED_BYTES_MAX} bytes; split it"))
             }
             _ => {
                 self.bytes += bytes;
                 self.commands.push((spec, request));
-                return Ok(Value::Status("QUEUED"));
+                return Ok(Value::status("QUEUED"));
             }
         };
         self.has_failed = true;
@@ -66,38 +65,38 @@ impl Queue {
 }
 
 impl Session<'_> {
-    pub(super) fn multi(&mut self) -> Result<Value, Error> {
+    pub(super) fn multi(&mut self) -> Result<Value, ErrorReply> {
         self.queue = Some(Queue::default());
         Ok(Value::OK)
     }
 
-    pub(super) async fn discard(&mut self) -> Result<Value, Error> {
-        self.queue.take().ok_or(Error::fixed("ERR DISCARD without MULTI"))?;
+    pub(super) async fn discard(&mut self) -> Result<Value, ErrorReply> {
+        self.queue.take().ok_or(ErrorReply::fixed("ERR DISCARD without MULTI"))?;
         Ok(self.unwatch().await)
     }
 
     /// Handles a request that cannot even be queued, and returns its reply.
-    pub(super) async fn fail_transaction(&mut self, request: &[Bytes], error: Error) -> Error {
+    pub(super) async fn fail_transaction(&mut self, request: &[Bytes], error: ErrorReply) -> ErrorReply {
         self.queue.iter_mut().for_each(|queue| queue.has_failed = true);
         match request[0].eq_ignore_ascii_case(b"exec") && self.discard().await.is_ok() {
-            true => Error::with_code("EXECABORT", format_args!("Transaction discarded because of: {}", error.0)),
+            true => ErrorReply::with_code("EXECABORT", format_args!("Transaction discarded because of: {error}")),
             false => error,
         }
     }
 
-    pub(super) async fn exec(&mut self) -> Result<(), Error> {
-        let queue = self.queue.take().ok_or(Error::fixed("ERR EXEC without MULTI"))?;
+    pub(super) async fn exec(&mut self) -> Result<(), ErrorReply> {
+        let queue = self.queue.take().ok_or(ErrorReply::fixed("ERR EXEC without MULTI"))?;
         if queue.has_failed || self.watch == Watch::Rejected {
             self.unwatch().await;
-            return Err(Error::fixed("EXECABORT Transaction discarded because of previous errors."));
+            return Err(ErrorReply::fixed("EXECABORT Transaction discarded because of previous errors."));
         }
         let changes_client = queue.commands.iter().any(|(spec, _)| matches!(spec.handler, Handler::Local(_)));
         let before = changes_client.then(|| self.client.clone());
-        let (request, layout) = self.translate(&queue);
+        let (request, layout) = self.request_of(queue);
         let Some(before) = before else { return self.send(request, layout).await };
         // `SELECT` takes effect only if the transaction runs.
         let result = self.node()?.call(Request::Commands(request)).await;
-        let value = self.replies.value_of(result, layout, &self.gateway.cursors);
+        let value = self.replies.value_of(result, layout);
         if !matches!(value, Value::Array(_)) {
             self.client = before;
         }
@@ -106,32 +105,32 @@ impl Session<'_> {
         Ok(())
     }
 
-    fn translate(&mut self, queue: &Queue) -> (Commands, Layout) {
-        let mut commands = Vec::with_capacity(queue.commands.len());
-        let steps = queue.commands.iter().map(|(spec, request)| {
-            let arguments = self.arguments(spec, request);
+    fn request_of(&mut self, queue: Queue) -> (Commands, Layout) {
+        let mut invocations = Vec::with_capacity(queue.commands.len());
+        let steps = queue.commands.into_iter().map(|(spec, request)| {
+            let arguments = Arguments::new(spec.name, &request);
             let step = match spec.handler {
-                Handler::Read(_, translate) | Handler::Write(_, translate) => translate(&arguments).map(|translated| {
-                    let shape = translated.append_to(&mut commands, self.client.database);
-                    Step::Sent(commands.len() - 1, shape)
-                }),
-                Handler::Local(run) => run(&mut self.client, &arguments).map(Step::Local),
-                Handler::Control(Control::Wait) => replication::reply_without_waiting(&arguments).map(Step::Local),
+                Handler::Data(data, databases) => data
+                    .invoke(request)
+                    .and_then(|invocation| self.append_to(&mut invocations, invocation, databases))
+                    .map(|()| Step::Sent(invocations.len() - 1)),
+                Handler::Local(run) => run(&mut self.client, arguments).map(Step::Local),
+                Handler::Control(Control::Wait) => replication::reply_without_waiting(arguments).map(Step::Local),
                 Handler::Control(_) => Ok(Step::Local(Value::OK)),
             };
             step.unwrap_or_else(|error| Step::Local(Value::Error(error)))
         });
         let layout = Layout::Transaction(steps.collect());
         let mode = if std::mem::take(&mut self.watch) == Watch::None { Mode::Transaction } else { Mode::Watched };
-        (Commands::new(mode, commands), layout)
+        (Commands::of(mode, invocations), layout)
     }
 
-    pub(super) async fn watch(&mut self, arguments: &Arguments<'_>) -> Result<Value, Error> {
+    pub(super) async fn watch(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
         let mode = if self.watch == Watch::None { Mode::Watch } else { Mode::WatchMore };
-        let reads = arguments.rest(1).into_iter().map(|key| (self.client.database, Command::Key(key, Operation::Type)));
-        let result = self.node()?.call(Request::Commands(Commands::new(mode, reads.collect()))).await;
+        let read = Invocation::new([Bytes::from("exists")].into_iter().chain(arguments.all[1..].iter().cloned()))?;
+        let result = self.node()?.call(Request::Commands(Commands::of(mode, vec![(self.client.database, read)]))).await;
         self.watch = if result.is_ok() && self.watch != Watch::Rejected { Watch::Active } else { Watch::Rejected };
-        Ok(result.map(|_| Value::OK)?)
+        result.map(|_| Value::OK).map_err(refused)
     }
 
     pub(super) async fn unwatch(&mut self) -> Value {
@@ -139,7 +138,7 @@ impl Session<'_> {
             && let Ok(node) = self.node()
         {
             // This only frees memory: the next watch replaces the old one in any case.
-            drop(node.send(Request::Commands(Commands::new(Mode::Watch, Vec::new()))).await);
+            drop(node.send(Request::Commands(Commands::unwatch())).await);
         }
         Value::OK
     }

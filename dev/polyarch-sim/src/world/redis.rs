@@ -68,7 +68,9 @@ impl World {
     pub(super) fn observe_redis_input(&self, at: usize, input: &Input) -> Option<Before> {
         self.scenario.redis.as_ref()?;
         let commands = match input {
-            Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => request.commands.clone(),
+            Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => {
+                request.typed().unwrap_or_default().to_vec()
+            }
             _ => Vec::new(),
         };
         Some(Before { written: self.history.node(at).own().len(), commands })
@@ -103,8 +105,8 @@ impl World {
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let Ok(Some(keyspace)) = DatabaseId::default().resolve(&process.catalog) else { return Ok(()) };
         // At time 0, expired keys are checked too.
-        let read = |mut command: Command| {
-            let reply = Transaction::read_only(0).on(Published(&process.reader, keyspace)).execute(&mut command);
+        let read = |command: Command| {
+            let reply = Transaction::read_only(0).run_typed(Published(&process.reader, keyspace), &command);
             reply.expect("these scenarios do not damage the state store")
         };
         let (server_id, published) = (self.nodes[at].server_id, self.history.node(at).published());

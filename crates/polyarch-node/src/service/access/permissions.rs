@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, Request, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
-use polyarch_redis::Command;
+use polyarch_redis::{Invocation, KeySpec};
 
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
@@ -91,9 +91,9 @@ impl Permissions {
                 commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
             }
             Request::Commands(request) => request
-                .commands
+                .invocations()
                 .iter()
-                .try_for_each(|(database, command)| self.check_command(database.keyspace(), command)),
+                .try_for_each(|(database, invocation)| self.check_command(database.keyspace(), invocation)),
             Request::NextIds(ids) if ids.is_snowflake => self.require_some(&ids.keyspace, Access::Write),
             // All writers of a keyspace share its sequence, which can be exhausted.
             Request::NextIds(ids) => self.demand(self.allows(&ids.keyspace, b"", Access::Write), || {
@@ -119,12 +119,12 @@ impl Permissions {
         }
     }
 
-    fn check_command(&self, keyspace: &str, command: &Command) -> Result<(), Refusal> {
-        let access = if command.writes() { Access::Write } else { Access::Read };
-        match command {
-            Command::Flush { .. } => self.require(keyspace, b"", access),
-            Command::Keys(_) | Command::Count(_) | Command::Scan(..) => self.require_some(keyspace, access),
-            _ => command.keys().try_for_each(|key| self.require(keyspace, key, access)),
+    fn check_command(&self, keyspace: &str, invocation: &Invocation) -> Result<(), Refusal> {
+        let access = if invocation.writes() { Access::Write } else { Access::Read };
+        match invocation.spec().keys {
+            KeySpec::Database => self.require(keyspace, b"", access),
+            KeySpec::Readable => self.require_some(keyspace, access),
+            KeySpec::Arguments { .. } => invocation.keys().try_for_each(|key| self.require(keyspace, key, access)),
         }
     }
 

@@ -1,8 +1,9 @@
 //! The mapping between stored records and the keys and fields that clients use. They differ in `redis` keyspaces.
 
+use bytes::Bytes;
 use polyarch_crdt::FieldPath;
 use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey};
-use polyarch_redis::{self as redis, Component, Part, Type, field_of_path, path_of_field};
+use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, field_of_path, path_of_field};
 
 /// Where a value is stored.
 pub(super) struct Place {
@@ -18,8 +19,10 @@ impl Place {
         match (field.as_str(), field_of_path(field)) {
             (field, _) if !keyspace.is_redis() => vec![place(key, field)],
             ("", _) => vec![in_head(Part::Value)],
-            (Component::TYPE_PATH, _) => vec![in_head(Part::Hash), in_head(Part::Set)],
-            (_, Some(name)) => vec![place(&redis::Place::element(key, Type::Hash, &name), Part::Value.path())],
+            (Component::TYPE_PATH, _) => Part::markers().map(in_head).collect(),
+            (_, Some(name)) => {
+                with_values().map(|of| place(&redis::Place::element(key, of, &name), Part::Value.path())).collect()
+            }
             (_, None) => Vec::new(),
         }
     }
@@ -27,20 +30,30 @@ impl Place {
 
 /// The parts of the ledger that have the conflicts of a client's key, in ledger order.
 pub(super) fn scopes_of_key(keyspace: KeyspaceId, key: &[u8]) -> Vec<LedgerScope> {
-    match keyspace.is_redis() {
-        true => vec![
-            LedgerScope::Prefix(RecordKey::new(keyspace, &redis::Place::element(key, Type::Hash, b""))),
-            LedgerScope::Key(RecordKey::new(keyspace, &redis::Place::head(key))),
-        ],
-        false => vec![LedgerScope::Key(RecordKey::new(keyspace, key))],
+    if !keyspace.is_redis() {
+        return vec![LedgerScope::Key(RecordKey::new(keyspace, key))];
     }
+    let head = redis::Place::head(key);
+    let mut starts: Vec<_> =
+        with_values().map(|of| redis::Place::element(key, of, b"")).chain([head.clone()]).collect();
+    starts.sort_unstable();
+    let scope = |start: &Bytes| {
+        let key = RecordKey::new(keyspace, start);
+        if *start == head { LedgerScope::Key(key) } else { LedgerScope::Prefix(key) }
+    };
+    starts.iter().map(scope).collect()
+}
+
+/// The collections whose elements can conflict.
+fn with_values() -> impl Iterator<Item = CollectionType> {
+    COLLECTIONS.into_iter().filter(|of| of.has_values())
 }
 
 /// The path under which clients see a stored field.
 pub(super) fn logical_field(key: &RecordKey, field: &FieldPath) -> FieldPath {
     match key.keyspace().is_redis().then(|| redis::Place::parse(key.key())).flatten() {
         Some(redis::Place { element: Some((_, name)), .. }) => path_of_field(name),
-        Some(_) if matches!(Part::of(field), Some(Part::Hash | Part::Set)) => Component::TYPE_PATH.into(),
+        Some(_) if matches!(Part::of(field), Some(Part::Marker(_))) => Component::TYPE_PATH.into(),
         _ => field.clone(),
     }
 }

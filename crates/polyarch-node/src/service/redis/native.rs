@@ -7,9 +7,9 @@ use polyarch_protocol::admin::KeyspaceStats;
 use polyarch_protocol::client::{RecordView, Refusal, Response, ScanRequest};
 use polyarch_protocol::edit::{ExplainedField, Explanation, FieldOutcome};
 use polyarch_protocol::{KeyspaceId, RecordKey};
-use polyarch_redis::{Command, Component, Database, KeyFilter, Page, Place, Reply, Transaction};
+use polyarch_redis::{Aborted, Component, Database, Invocation, Place, Transaction, Value};
 
-use super::source::{PublishedRecords, Usage};
+use super::source::{PublishedRecords, ReadError, Usage};
 use crate::service::reads::{Found, PAGE_BYTES, check_fits, lifetime_at};
 use crate::service::{Service, render};
 
@@ -40,10 +40,13 @@ impl Service {
         scan: &ScanRequest,
         limit: usize,
     ) -> Result<Response, Refusal> {
-        let filter = KeyFilter { prefixes: Some(vec![scan.prefix.clone()]), ..KeyFilter::default() };
-        let mut command = Command::Scan(Box::new(filter), Page { after: scan.after.clone(), count: limit as u32 });
-        let Reply::Page { items, mut next } =
-            self.with_database(found.keyspace, |database| database.execute(&mut command))?
+        let count = limit.max(1).to_string();
+        let mut invocation =
+            Invocation::new(["scan", "0", "count", &count].map(str::to_owned)).expect("it is a valid scan");
+        invocation.set_prefixes(vec![scan.prefix.clone()]);
+        scan.after.iter().for_each(|after| invocation.set_position(after.clone()));
+        let Value::Page { items, mut next } =
+            self.with_database(found.keyspace, |database| database.run(&mut invocation))?
         else {
             unreachable!("a scan of keys returns a page");
         };
@@ -87,10 +90,11 @@ impl Service {
     fn with_database<T>(
         &self,
         keyspace: KeyspaceId,
-        read: impl FnOnce(&mut Database<'_, PublishedRecords<'_>>) -> T,
-    ) -> T {
-        let (mut transaction, mut usage) = (Transaction::read_only(self.view.expiry_clock()), Usage::default());
-        read(&mut transaction.on(PublishedRecords::new(&self.view, Some(keyspace), &mut usage)))
+        read: impl FnOnce(&mut Database<'_>) -> Result<T, Aborted>,
+    ) -> Result<T, Refusal> {
+        let mut usage = Usage::default();
+        let source = PublishedRecords::new(&self.view, Some(keyspace), &mut usage);
+        Transaction::read_only(self.view.expiry_clock()).with(source, read).map_err(ReadError::of_blocking_read)
     }
 }
 

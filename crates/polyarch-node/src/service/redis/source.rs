@@ -15,13 +15,34 @@ use crate::view::View;
 const NONBLOCKING_RECORDS_MAX: usize = 128;
 const PAGE_BYTES: usize = 1 << 20;
 
+/// Why a read of the published records ended.
+pub(super) enum ReadError {
+    /// It needs a blocking thread.
+    WouldBlock,
+    Refused(Refusal),
+}
+
+impl ReadError {
+    /// The error of a read that may block.
+    pub(super) fn of_blocking_read(self) -> Refusal {
+        match self {
+            Self::WouldBlock => unreachable!("the read may block"),
+            Self::Refused(refusal) => refusal,
+        }
+    }
+}
+
+impl From<Refusal> for ReadError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
 /// What one request has read so far.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     /// A scan counts as at least one.
     pub(super) records: usize,
-    /// Whether the read failed because it needs a blocking thread.
-    pub(super) would_block: bool,
     is_nonblocking: bool,
     reply_bytes: ReplyBytes,
 }
@@ -31,10 +52,10 @@ impl Usage {
         Self { is_nonblocking: true, ..Self::default() }
     }
 
-    fn start_read(&mut self, is_scan: bool) -> Result<(), Refusal> {
+    fn start_read(&mut self, is_scan: bool) -> Result<(), ReadError> {
         self.records += 1;
-        self.would_block = self.is_nonblocking && (is_scan || self.records > NONBLOCKING_RECORDS_MAX);
-        if self.would_block { Err(Refusal::Busy) } else { Ok(()) }
+        let would_block = is_scan || self.records > NONBLOCKING_RECORDS_MAX;
+        if self.is_nonblocking && would_block { Err(ReadError::WouldBlock) } else { Ok(()) }
     }
 }
 
@@ -52,16 +73,16 @@ impl<'a> PublishedRecords<'a> {
 }
 
 impl Source for PublishedRecords<'_> {
-    type Error = Refusal;
+    type Error = ReadError;
 
-    fn get(&mut self, key: &[u8]) -> Result<Record, Refusal> {
+    fn get(&mut self, key: &[u8]) -> Result<Record, ReadError> {
         self.usage.start_read(false)?;
         let Some(keyspace) = self.keyspace else { return Ok(Record::default()) };
         let record = self.view.records.get(&RecordKey::new(keyspace, key));
-        record.map(Arc::unwrap_or_clone).map_err(|error| Refusal::Unreadable(error.to_string()))
+        Ok(record.map(Arc::unwrap_or_clone).map_err(|error| Refusal::Unreadable(error.to_string()))?)
     }
 
-    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Refusal> {
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, ReadError> {
         self.usage.start_read(true)?;
         let Some(keyspace) = self.keyspace else { return Ok(SourcePage::default()) };
         let page = self
@@ -73,7 +94,7 @@ impl Source for PublishedRecords<'_> {
         Ok(page.into())
     }
 
-    fn reserve(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.usage.reply_bytes.add(bytes)
+    fn reserve(&mut self, bytes: usize) -> Result<(), ReadError> {
+        Ok(self.usage.reply_bytes.add(bytes)?)
     }
 }

@@ -51,7 +51,7 @@ fn bytes_of(Submission { work, seen, .. }: &Submission) -> Option<usize> {
     let (keys, changes) = match work {
         Work::Commit(commit) => (commit.keys().count(), commit.edits.iter().map(|edit| edit.action.changes()).sum()),
         Work::Review(ReviewRequest { action: ReviewAction::Resolve { action, .. }, .. }) => (1, action.changes()),
-        Work::Commands(request) => (request.commands.len(), request.keys().count()),
+        Work::Commands(request) => (request.invocations().len(), request.keys().count()),
         _ => (0, 0),
     };
     let encoded: usize = postcard::serialize_with_flavor(work, Size::default()).ok()?;

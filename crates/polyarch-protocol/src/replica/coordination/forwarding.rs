@@ -13,7 +13,6 @@ use super::calls::Caller;
 use super::routing::{Route, Target};
 use super::streams::{Queued, Stream};
 use crate::api::forward::{self, ForwardedGroup, ForwardedReplies, ForwardedResults, Submission, Work};
-use crate::api::redis::Replies;
 use crate::api::{Refusal, Response};
 use crate::limits::wire;
 use crate::replica::{Now, Replica, RequestTag};
@@ -184,9 +183,9 @@ impl<S: Storage> Replica<S> {
         }
         let mut replies = replies.into_iter();
         for (queued, result) in flight.requests.into_iter().zip(results) {
-            let response = |written| match queued.submission.work {
-                Work::Commands(_) => {
-                    Response::Replies(Replies::new(replies.next().unwrap_or_default().replies, written))
+            let response = |written| match &queued.submission.work {
+                Work::Commands(request) => {
+                    Response::Replies(request.forwarded_replies(replies.next().unwrap_or_default().replies, written))
                 }
                 _ => Response::Written(written),
             };
@@ -238,7 +237,7 @@ impl<S: Storage> Replica<S> {
         let written = |result| match result? {
             Response::Written(written) => Ok(written),
             Response::Replies(result) => {
-                replies.push(ForwardedReplies { replies: result.replies });
+                replies.push(ForwardedReplies { replies: result.encoded().into_owned() });
                 Ok(result.written)
             }
             _ => Err(Refusal::Busy),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
-use polyarch_redis::Command;
+use polyarch_redis::KeySpec;
 
 use super::streams::Queued;
 use crate::api::Refusal;
@@ -14,6 +14,7 @@ use crate::api::forward::Work;
 use crate::api::ranges::RoutingCounts;
 use crate::api::redis::{Commands, Mode};
 use crate::cluster::catalog::MemberStatus;
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Ownership, Tenure};
 use crate::frontier::ContestedField;
 use crate::model::keyspace::KeyspaceId;
@@ -131,20 +132,22 @@ impl<S: Storage> Replica<S> {
             self.check_writable()?;
         }
         let (own, mut owners) = (self.config.server_id, Owners::default());
-        for (database, command) in &request.commands {
+        for (database, invocation) in request.invocations() {
             let Some(ownership) = database.resolve(&self.catalog)?.and_then(|id| self.catalog.ownership(id)) else {
                 continue;
             };
-            command.keys().try_for_each(|key| owners.add_key(own, ownership, database.keyspace(), key))?;
-            if matches!(command, Command::Flush { .. }) {
+            invocation.keys().try_for_each(|key| owners.add_key(own, ownership, database.keyspace(), key))?;
+            if invocation.spec().keys == KeySpec::Database {
                 ownership.tenures().for_each(|(tenure, owner)| owners.add_written(own, ownership, tenure, owner));
             }
         }
         if let Some(owner) = owners.servers.keys().find(|owner| **owner != own).filter(|_| request.uses_watch()) {
             return Err(Refusal::Watch(format!("member {owner} owns one of the keys. Connect to that member")));
         }
-        let is_conditional =
-            !owners.servers.is_empty() && (request.uses_watch() || request.any(Command::is_conditional));
+        if request.typed().is_none() && owners.servers.keys().any(|owner| *owner != own) {
+            self.check_feature(Feature::RedisInvocations)?;
+        }
+        let is_conditional = !owners.servers.is_empty() && (request.uses_watch() || request.is_conditional());
         Ok((owners, Needs { owner: is_conditional, confirmation: is_conditional, idempotency: None }))
     }
 

@@ -81,8 +81,7 @@ impl<S: Storage> Replica<S> {
     /// Runs a request now if it can, and otherwise queues it.
     pub(in crate::replica) fn submit(&mut self, tag: RequestTag, mut submission: Submission, now: Now) {
         if let Work::Commands(request) = &mut submission.work
-            && !self.routes_writes()
-            && self.answer_commands(tag, request, now)
+            && self.answer_or_prepare_commands(tag, request, now)
         {
             return;
         }

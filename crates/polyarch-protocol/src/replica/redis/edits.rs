@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_redis::{Command, ExpireIf, Expiry, Operation, Reply, Summary, Transaction, Type, field_of_path};
+use polyarch_redis::{Command, ExpireIf, Expiry, KeyType, Operation, Reply, Summary, Transaction, field_of_path};
 
 use super::source::{Staged, Usage};
 use crate::api::commit::{Check, Condition, KeyExpiry};
@@ -45,10 +45,10 @@ impl<S: Storage> Replica<S> {
             ));
         }
         let (mut transactions, mut usage) = (BTreeMap::new(), Usage::default());
-        for (keyspace, mut command) in commands {
+        for (keyspace, command) in commands {
             let transaction =
                 transactions.entry(keyspace).or_insert_with(|| self.redis_transaction(self.delete_bytes(false)));
-            match transaction.on(Staged::new(&mut self.storage, Some(keyspace), &mut usage)).execute(&mut command)? {
+            match transaction.run_typed(Staged::new(&mut self.storage, Some(keyspace), &mut usage), &command)? {
                 _ if transaction.is_incomplete() => return Err(Refusal::DeleteTooLarge),
                 Reply::Error(error) => return Err(Refusal::Command(error)),
                 _ => {}
@@ -70,7 +70,7 @@ impl<S: Storage> Replica<S> {
             Action::Delete => return Ok(vec![Command::Delete(vec![key])]),
             Action::Put(value) => {
                 // A read returns a collection as JSON. Writing that text back must not replace the collection.
-                if let Summary { of: Some(Type::Hash | Type::Set), is_conflicting: false, .. } =
+                if let Summary { of: Some(KeyType::Collection(_)), is_conflicting: false, .. } =
                     self.summary(keyspace, &key)?
                 {
                     return Err(unsupported(&name, "a put over a hash or a set (delete the key first)"));
@@ -97,7 +97,7 @@ impl<S: Storage> Replica<S> {
         condition: &Condition,
     ) -> Result<Summary, Refusal> {
         match self.summary(keyspace, &condition.key)? {
-            Summary { of: Some(Type::Hash | Type::Set), .. } if condition.check != Check::Absent => {
+            Summary { of: Some(KeyType::Collection(_)), .. } if condition.check != Check::Absent => {
                 Err(unsupported(&condition.keyspace, "this condition on a hash or a set"))
             }
             summary => Ok(summary),
@@ -106,7 +106,9 @@ impl<S: Storage> Replica<S> {
 
     fn summary(&mut self, keyspace: KeyspaceId, key: &Bytes) -> Result<Summary, Refusal> {
         let mut transaction = Transaction::read_only(self.writes.wall_ms());
-        transaction.on(Staged::new(&mut self.storage, Some(keyspace), &mut Usage::default())).summary(key)
+        transaction.with(Staged::new(&mut self.storage, Some(keyspace), &mut Usage::default()), |database| {
+            database.summary(key)
+        })
     }
 }
 

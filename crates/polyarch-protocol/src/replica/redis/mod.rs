@@ -6,7 +6,7 @@ mod sweep;
 mod watches;
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_redis::{Command, Part, Place, Transaction};
+use polyarch_redis::{Flag, Invocation, KeySpec, Part, Place, Transaction};
 use smallvec::SmallVec;
 
 use super::write::coordinator::check_wire_count;
@@ -34,11 +34,26 @@ struct Open {
 }
 
 impl<S: Storage> Replica<S> {
+    /// Runs new commands without routing if no key has an owner. Returns false if the request must be queued instead.
+    pub(super) fn answer_or_prepare_commands(&mut self, tag: RequestTag, request: &mut Commands, now: Now) -> bool {
+        if !self.routes_writes() && self.answer_commands(tag, request, now) {
+            return true;
+        }
+        if !self.catalog.schema().supports(Feature::RedisInvocations) {
+            request.translate(self.writes.wall_ms());
+        }
+        false
+    }
+
     /// Runs commands that were routed to this node, and responds. Returns false instead if it only wrote one batch of a
     /// large delete: the request must then run again, before any later request of its connection.
     pub(super) fn answer_commands(&mut self, tag: RequestTag, request: &mut Commands, now: Now) -> bool {
         let result = match request.mode {
             Mode::Watch | Mode::WatchMore => self.watch_keys(tag.connection, request).map(|()| Some(self.no_replies())),
+            Mode::Unwatch => {
+                self.watches.remove(tag.connection);
+                Ok(Some(self.no_replies()))
+            }
             Mode::Watched if !self.watches.end(tag.connection, self.writes.wall_ms()) => {
                 Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
             }
@@ -46,9 +61,10 @@ impl<S: Storage> Replica<S> {
         };
         let Some(result) = result.transpose() else { return false };
         // An owner's decision must not be undone by a power failure.
-        match self.catalog.has_ranges() && (request.mode == Mode::Watched || request.any(Command::is_conditional)) {
-            true => self.answer_when_durable(tag, result.map(Response::Replies)),
-            false => self.answer(tag, result.map(Response::Replies)),
+        if self.catalog.has_ranges() && (request.mode == Mode::Watched || request.is_conditional()) {
+            self.answer_when_durable(tag, result.map(Response::Replies));
+        } else {
+            self.answer(tag, result.map(Response::Replies));
         }
         true
     }
@@ -62,20 +78,21 @@ impl<S: Storage> Replica<S> {
             self.check_feature(Feature::RedisWrites)?;
             self.check_writable()?;
         }
-        let (is_batched, mut usage) = (is_batched(request), Usage::default());
-        let (mut opened, mut replies) = (SmallVec::<[Open; 1]>::new(), Vec::with_capacity(request.commands.len()));
+        let is_batched = is_batched(request);
         let delete_bytes =
-            self.delete_bytes(is_batched) / if is_batched { request.commands.len().clamp(1, 16) } else { 1 };
-        for (database, command) in &mut request.commands {
-            let at = opened.iter().position(|open| open.database == *database).unwrap_or(opened.len());
+            self.delete_bytes(is_batched) / if is_batched { request.invocations().len().clamp(1, 16) } else { 1 };
+        let mut usage = Usage::default();
+        let mut opened = SmallVec::<[Open; 1]>::new();
+        let values = request.run_each(|database, invocation| {
+            let at = opened.iter().position(|open| open.database == database).unwrap_or(opened.len());
             if at == opened.len() {
-                let (keyspace, transaction) = (database.resolve(&self.catalog)?, self.redis_transaction(delete_bytes));
-                opened.push(Open { database: *database, keyspace, transaction });
+                let keyspace = database.resolve(&self.catalog)?;
+                opened.push(Open { database, keyspace, transaction: self.redis_transaction(delete_bytes) });
             }
             let Open { keyspace, transaction, .. } = &mut opened[at];
-            usage.limits_reads = !is_batched || !command.writes();
-            replies.push(transaction.on(Staged::new(&mut self.storage, *keyspace, &mut usage)).execute(command)?);
-        }
+            usage.limits_reads = !is_batched || !invocation.writes();
+            transaction.run(Staged::new(&mut self.storage, *keyspace, &mut usage), invocation)
+        })?;
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
         // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
         let mut changes = self.redis_changes(&opened, now)?;
@@ -88,7 +105,7 @@ impl<S: Storage> Replica<S> {
         }
         let written = self.write_unwatched(changes, now)?;
         opened.iter().for_each(|open| self.watches.note_modified(open.database, open.transaction.modified()));
-        Ok(is_complete.then(|| Replies::new(replies, written)))
+        Ok(is_complete.then(|| request.replies(values, written)))
     }
 
     fn delete_bytes(&self, is_batched: bool) -> usize {
@@ -183,11 +200,10 @@ impl<S: Storage> Replica<S> {
 
 /// Whether a request gets the same replies if its deletes are committed ahead of it.
 fn is_batched(request: &Commands) -> bool {
-    match &request.commands[..] {
+    let is_flush = |(_, invocation): &(DatabaseId, Invocation)| invocation.spec().keys == KeySpec::Database;
+    match request.invocations() {
         _ if request.mode != Mode::Single => false,
-        [(_, command)] => !matches!(command, Command::Rename { .. }),
-        all => {
-            all.len() <= DatabaseId::all().count() && !request.any(|command| !matches!(command, Command::Flush { .. }))
-        }
+        [(_, invocation)] => !invocation.has(Flag::Unbatched),
+        all => all.len() <= DatabaseId::all().count() && all.iter().all(is_flush),
     }
 }

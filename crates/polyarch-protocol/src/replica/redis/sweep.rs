@@ -1,6 +1,6 @@
 //! The sweeper's deletes in a `redis` keyspace.
 
-use polyarch_crdt::AppliedSet;
+use polyarch_crdt::{AppliedSet, Sibling};
 use polyarch_redis::Transaction;
 
 use super::source::{Staged, Usage};
@@ -24,8 +24,9 @@ impl<S: Storage> Replica<S> {
         let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.delete_bytes(true));
         for key in keys {
             let mut usage = Usage::default();
-            let mut database = transaction.on(Staged::new(&mut self.storage, Some(keyspace), &mut usage));
-            database.sweep(key.key_bytes(), |one| reached.includes(one.dot) && one.hlc.millis() <= horizon_ms)?;
+            let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
+            let is_stable = |one: &Sibling| reached.includes(one.dot) && one.hlc.millis() <= horizon_ms;
+            transaction.with(source, |database| database.sweep(key.key_bytes(), is_stable))?;
         }
         let changes: Vec<Change> =
             transaction.writes().map(|(key, write)| Change::of_field(keyspace, key.clone(), write)).collect();

@@ -90,7 +90,7 @@ impl Watches {
     }
 
     /// Returns the deadline of the watch.
-    fn remove(&mut self, connection: u64) -> Option<u64> {
+    pub(super) fn remove(&mut self, connection: u64) -> Option<u64> {
         let Watch { keys, deadline_ms, bytes } = self.by_connection.remove(&connection)?;
         keys.into_iter().for_each(|(database, key)| _ = self.by_key.remove(&(database, key, connection)));
         self.bytes -= bytes;
@@ -136,7 +136,7 @@ impl<S: Storage> Replica<S> {
         let (mut transaction, mut usage) = (Transaction::read_only(self.writes.wall_ms()), Usage::default());
         for (database, key) in request.keys() {
             let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, &mut usage);
-            self.watches.add(connection, database, key, transaction.on(source).deadline(key)?)?;
+            self.watches.add(connection, database, key, transaction.with(source, |records| records.deadline(key))?)?;
         }
         Ok(())
     }

@@ -1,0 +1,66 @@
+//! The arguments of a command, as its function reads them.
+
+use bytes::Bytes;
+
+use crate::invocation::Context;
+use crate::{CommandError, ErrorReply, parse_integer};
+
+static NO_CONTEXT: Context = Context::NONE;
+
+/// The arguments of a command whose arity was checked. Index 0 is the command's name.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Arguments<'a> {
+    /// The command's name in lower case.
+    pub name: &'static str,
+    /// The name as the client sent it, and all arguments.
+    pub all: &'a [Bytes],
+    pub(crate) context: &'a Context,
+}
+
+impl<'a> Arguments<'a> {
+    /// The arguments of a command that needs no database.
+    pub fn new(name: &'static str, all: &'a [Bytes]) -> Self {
+        Self { name, all, context: &NO_CONTEXT }
+    }
+
+    /// One argument.
+    pub fn at(self, index: usize) -> Bytes {
+        self.all[index].clone()
+    }
+
+    /// An argument as a 64-bit integer.
+    ///
+    /// # Errors
+    /// If it is not one.
+    pub fn integer(self, index: usize) -> Result<i64, ErrorReply> {
+        Ok(parse_integer(&self.all[index]).ok_or(CommandError::NotInteger)?)
+    }
+
+    /// An option's name in lower case. It is empty if the argument is missing or cannot be a name.
+    pub fn keyword(self, index: usize) -> String {
+        let short = self.all.get(index).filter(|word| word.len() <= 32);
+        short.and_then(|word| str::from_utf8(word).ok()).unwrap_or_default().to_ascii_lowercase()
+    }
+
+    /// The first argument.
+    pub(crate) fn key(self) -> &'a [u8] {
+        &self.all[1]
+    }
+
+    pub(crate) fn rest(self, first: usize) -> &'a [Bytes] {
+        &self.all[first..]
+    }
+
+    pub(crate) fn pairs(self, first: usize) -> Result<impl Iterator<Item = (Bytes, Bytes)>, ErrorReply> {
+        match self.all[first..].as_chunks() {
+            (pairs, []) => Ok(pairs.iter().map(|[key, value]| (key.clone(), value.clone()))),
+            _ => Err(ErrorReply::arity(self.name)),
+        }
+    }
+
+    /// Whether an argument from `first` on is this option.
+    pub(crate) fn has_option(self, first: usize, option: &str) -> bool {
+        self.rest(first).iter().any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+    }
+}

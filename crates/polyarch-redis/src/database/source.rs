@@ -1,0 +1,83 @@
+//! The stored records that a transaction reads.
+
+use bytes::Bytes;
+use polyarch_crdt::Record;
+
+/// The stored records of one keyspace.
+pub trait Source {
+    /// A failure that ends the whole transaction.
+    type Error;
+
+    /// The record with this key, or an empty one.
+    ///
+    /// # Errors
+    /// If it cannot be read.
+    fn get(&mut self, key: &[u8]) -> Result<Record, Self::Error>;
+
+    /// Up to `limit` records with a prefix, in key order, starting after the key `after`.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Self::Error>;
+
+    /// Accounts for one stored key or value that a command returns or copies.
+    ///
+    /// # Errors
+    /// If the transaction would use too much memory.
+    fn reserve(&mut self, bytes: usize) -> Result<(), Self::Error>;
+
+    /// Accounts for work that reads no stored record, and takes about as long as reading `bytes` of one. By default it
+    /// is unlimited.
+    ///
+    /// # Errors
+    /// If the transaction would take too long.
+    fn count_work(&mut self, _bytes: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+}
+
+/// The result of [`Source::scan`].
+#[derive(Debug, Default)]
+pub struct SourcePage {
+    /// The records with their keys.
+    pub records: Vec<(Bytes, Record)>,
+    /// Whether more records may follow.
+    pub has_more: bool,
+}
+
+/// A [`Source`] has failed. [`Transaction::with`](crate::Transaction::with) returns its error.
+#[derive(Debug)]
+pub struct Aborted(());
+
+/// A source that keeps its error, so that commands need not be generic over it.
+pub(super) struct Erased<S: Source> {
+    pub(super) source: S,
+    pub(super) error: Option<S::Error>,
+}
+
+impl<S: Source> Erased<S> {
+    fn keep(&mut self, error: S::Error) -> Aborted {
+        self.error = Some(error);
+        Aborted(())
+    }
+}
+
+impl<S: Source> Source for Erased<S> {
+    type Error = Aborted;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, Aborted> {
+        self.source.get(key).map_err(|error| self.keep(error))
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Aborted> {
+        self.source.scan(prefix, after, limit).map_err(|error| self.keep(error))
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), Aborted> {
+        self.source.reserve(bytes).map_err(|error| self.keep(error))
+    }
+
+    fn count_work(&mut self, bytes: usize) -> Result<(), Aborted> {
+        self.source.count_work(bytes).map_err(|error| self.keep(error))
+    }
+}

@@ -1,0 +1,80 @@
+//! Writes of whole keys, which commands of all types share.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+
+use crate::database::{Database, PAGE_RECORDS};
+use crate::records::head::Head;
+use crate::{Aborted, KeyType, Place};
+
+impl Database<'_> {
+    pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), Aborted> {
+        if deadline_ms <= self.now_ms() {
+            return self.delete(head);
+        }
+        let history = (deadline_ms != NEVER).then(|| head.history());
+        self.clear(&mut head)?;
+        head.draft.set_value(value);
+        head.of = Some(KeyType::String);
+        if let Some(history) = history {
+            head.set_deadline(deadline_ms, history);
+        }
+        self.store_head(head);
+        Ok(())
+    }
+
+    /// Returns whether anything was written.
+    pub(crate) fn change_deadline(&mut self, mut head: Head, deadline_ms: u64) -> Result<bool, Aborted> {
+        if head.of.is_none() || (head.deadline_ms, deadline_ms) == (NEVER, NEVER) {
+            return Ok(false);
+        }
+        if deadline_ms <= self.now_ms() {
+            return self.delete(head).map(|()| true);
+        }
+        head.set_deadline(deadline_ms, head.history());
+        self.store_head(head);
+        Ok(true)
+    }
+
+    /// Also deletes a key that has expired here, because another node may have extended it.
+    pub(crate) fn delete(&mut self, mut head: Head) -> Result<(), Aborted> {
+        if head.of.is_some() {
+            self.note_modified(&head);
+        }
+        self.delete_elements(&head, 1)?;
+        head.delete();
+        self.store(head.record_key, head.draft);
+        Ok(())
+    }
+
+    /// Deletes all that is stored of a key, including expired and hidden values. The caller stores the head.
+    pub(crate) fn clear(&mut self, head: &mut Head) -> Result<(), Aborted> {
+        self.delete_elements(head, 1)?;
+        head.clear();
+        Ok(())
+    }
+
+    /// `inseparable` is the number of visible elements of each type that are deleted only together with the head. With
+    /// one, the key exists until the last batch.
+    pub(crate) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), Aborted> {
+        let horizon = head.timeline.horizon();
+        for of in head.draft.collections() {
+            let mut deleted = 0;
+            self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
+                if draft.has_value() {
+                    let is_visible = Some(draft.latest_write()) > horizon;
+                    draft.reset();
+                    deleted += usize::from(is_visible);
+                    if deleted > inseparable || !is_visible {
+                        return Ok(this.store_separable(record_key, draft));
+                    }
+                    this.store(record_key, draft);
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(())
+    }
+}

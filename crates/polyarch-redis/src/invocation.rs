@@ -1,0 +1,124 @@
+//! A command as it travels: its argument list.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{Arguments, ErrorReply, Flag, KeySpec, Spec, command_named, echoed};
+
+/// A Redis command on one database, with its arguments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "(Vec<Bytes>, Context)")]
+#[non_exhaustive]
+pub struct Invocation {
+    #[serde(skip_serializing)]
+    spec: &'static Spec,
+    #[serde(skip_serializing)]
+    flags: &'static [Flag],
+    arguments: Vec<Bytes>,
+    pub(crate) context: Context,
+}
+
+/// What a command needs in addition to its arguments.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Context {
+    /// The key prefixes that a listing covers. `None` is all keys.
+    pub(crate) prefixes: Option<Vec<Bytes>>,
+    /// The last key or element that the previous page examined, or that the previous batch deleted.
+    pub(crate) position: Option<Bytes>,
+}
+
+impl Context {
+    pub(crate) const NONE: Self = Self { prefixes: None, position: None };
+}
+
+impl Invocation {
+    /// A command from its name and its arguments, such as `["SET", "k", "v"]`.
+    ///
+    /// # Errors
+    /// If no data command has the name, or if it takes another number of arguments.
+    pub fn new(arguments: impl IntoIterator<Item = impl Into<Bytes>>) -> Result<Self, ErrorReply> {
+        let arguments: Vec<Bytes> = arguments.into_iter().map(Into::into).collect();
+        let name = arguments.first().map_or(&[][..], |name| name);
+        let spec =
+            command_named(name).ok_or_else(|| ErrorReply::new(format_args!("unknown command '{}'", echoed(name))))?;
+        spec.invoke(arguments)
+    }
+
+    pub(crate) fn unchecked(spec: &'static Spec, arguments: Vec<Bytes>) -> Self {
+        let flags = spec.flags_of.map_or(spec.flags, |flags_of| flags_of(Arguments::new(spec.name, &arguments)));
+        Self { spec, flags, arguments, context: Context::NONE }
+    }
+
+    /// The command's row in the table.
+    pub fn spec(&self) -> &'static Spec {
+        self.spec
+    }
+
+    pub(crate) fn arguments(&self) -> Arguments<'_> {
+        Arguments { name: self.spec.name, all: &self.arguments, context: &self.context }
+    }
+
+    /// Whether the command has a flag, given its options.
+    pub fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    /// Whether the command can change data.
+    pub fn writes(&self) -> bool {
+        self.has(Flag::Write)
+    }
+
+    /// The keys that the command names. A listing and a flush name none.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        let (first, end, step) = match self.spec.keys {
+            KeySpec::Arguments { first, last: last @ 0.., step } => (first, last.unsigned_abs() + 1, step),
+            KeySpec::Arguments { first, last, step } => {
+                (first, self.arguments.len().saturating_add_signed(last + 1), step)
+            }
+            KeySpec::Readable | KeySpec::Database => (0, 0, 1),
+        };
+        self.arguments.iter().take(end).skip(first).step_by(step)
+    }
+
+    /// The most stored values that the reply can contain.
+    pub fn returned_values_max(&self) -> usize {
+        if self.has(Flag::Range) {
+            usize::MAX
+        } else if self.has(Flag::ReturnsEach) {
+            self.arguments.len() + 1 - self.spec.arity.unsigned_abs() as usize
+        } else {
+            usize::from(self.has(Flag::ReturnsOne))
+        }
+    }
+
+    /// The cursor argument of a scan. The command ignores it, and starts at its [position](Self::set_position).
+    pub fn cursor(&self) -> Option<&Bytes> {
+        self.has(Flag::Cursor).then(|| &self.arguments[1 + self.keys().count()])
+    }
+
+    /// Makes a scan continue after the page that returned this position.
+    pub fn set_position(&mut self, position: Bytes) {
+        self.context.position = Some(position);
+    }
+
+    /// Limits a listing to the keys with these prefixes. A node replaces them with those that the client may read.
+    pub fn set_prefixes(&mut self, prefixes: Vec<Bytes>) {
+        self.context.prefixes = Some(prefixes);
+    }
+
+    /// Bounds the work that the command does for each record.
+    ///
+    /// # Errors
+    /// The limit that the arguments exceed.
+    pub fn check_limits(&self) -> Result<(), String> {
+        self.spec.check_limits.map_or(Ok(()), |check| check(self.arguments()))
+    }
+}
+
+impl TryFrom<(Vec<Bytes>, Context)> for Invocation {
+    type Error = ErrorReply;
+
+    fn try_from((arguments, context): (Vec<Bytes>, Context)) -> Result<Self, ErrorReply> {
+        Ok(Self { context, ..Self::new(arguments)? })
+    }
+}

@@ -1,0 +1,121 @@
+//! A row of the command table.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::database::{Database, Outcome};
+use crate::{Arguments, ErrorReply, Invocation, Value};
+
+pub(crate) type Run = fn(&mut Database<'_>, Arguments<'_>) -> Outcome<Value>;
+type FlagsOf = fn(Arguments<'_>) -> &'static [Flag];
+type CheckLimits = fn(Arguments<'_>) -> Result<(), String>;
+
+/// All that is known of a command without running it.
+#[non_exhaustive]
+pub struct Spec {
+    /// In lower case.
+    pub name: &'static str,
+    /// The number of arguments including the name, or the negative minimum.
+    pub arity: i64,
+    /// The flags. Options can change those of one [`Invocation`].
+    pub flags: &'static [Flag],
+    /// The keys that the command reads or writes.
+    pub keys: KeySpec,
+    pub(crate) run: Run,
+    pub(crate) flags_of: Option<FlagsOf>,
+    pub(crate) check_limits: Option<CheckLimits>,
+}
+
+/// A property of a command. Each command has either `Read` or `Write`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Flag {
+    /// It changes no data.
+    Read,
+    /// It can change data.
+    Write,
+    /// At most one of several competing clients should win, so only the owner of its keys runs it.
+    Conditional,
+    /// Its deletes cannot be committed ahead of it, so it never runs in batches.
+    Unbatched,
+    /// Its reply has at most one stored value.
+    ReturnsOne,
+    /// Its reply has one stored value for each repetition of its last argument.
+    ReturnsEach,
+    /// It is a read whose cost and reply grow with the size of a collection or of the database.
+    Range,
+    /// The argument after its keys is the cursor of a scan.
+    Cursor,
+}
+
+/// The keys of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeySpec {
+    /// Some of its arguments.
+    Arguments {
+        /// The index of the first key.
+        first: usize,
+        /// The index of the last key. -1 is the last argument.
+        last: isize,
+        /// The distance between keys.
+        step: usize,
+    },
+    /// Those keys of the database that the client may read.
+    Readable,
+    /// All keys of the database.
+    Database,
+}
+
+pub(crate) const ONE: KeySpec = KeySpec::Arguments { first: 1, last: 1, step: 1 };
+pub(crate) const TWO: KeySpec = KeySpec::Arguments { first: 1, last: 2, step: 1 };
+pub(crate) const ALL: KeySpec = KeySpec::Arguments { first: 1, last: -1, step: 1 };
+pub(crate) const PAIRS: KeySpec = KeySpec::Arguments { first: 1, last: -1, step: 2 };
+
+pub(crate) const fn spec(name: &'static str, arity: i64, flags: &'static [Flag], keys: KeySpec, run: Run) -> Spec {
+    Spec { name, arity, flags, keys, run, flags_of: None, check_limits: None }
+}
+
+impl Spec {
+    /// For a command whose flags depend on its options.
+    pub(crate) const fn with_flags(self, flags_of: FlagsOf) -> Self {
+        Self { flags_of: Some(flags_of), ..self }
+    }
+
+    /// For a command whose arguments determine its work for each record. An error rejects the whole request.
+    pub(crate) const fn with_limits(self, check_limits: CheckLimits) -> Self {
+        Self { check_limits: Some(check_limits), ..self }
+    }
+
+    /// This command with its arguments, of which the first is its name.
+    ///
+    /// # Errors
+    /// If their number is wrong.
+    pub fn invoke(&'static self, arguments: Vec<Bytes>) -> Result<Invocation, ErrorReply> {
+        check_arity(self.name, self.arity, arguments.len())?;
+        Ok(Invocation::unchecked(self, arguments))
+    }
+}
+
+impl PartialEq for Spec {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Spec {}
+
+impl fmt::Debug for Spec {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+/// Compares a number of arguments with an [arity](Spec::arity).
+///
+/// # Errors
+/// If the command takes another number.
+pub fn check_arity(name: &str, arity: i64, len: usize) -> Result<(), ErrorReply> {
+    let len = len as i64;
+    if len == arity || (arity < 0 && len >= -arity) { Ok(()) } else { Err(ErrorReply::arity(name)) }
+}

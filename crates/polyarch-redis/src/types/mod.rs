@@ -1,0 +1,98 @@
+//! The types of keys.
+
+mod hash;
+mod set;
+
+use std::fmt::Debug;
+
+use crate::Part;
+
+/// The hash.
+pub const HASH: CollectionType = &hash::Hash;
+/// The set.
+pub const SET: CollectionType = &set::Set;
+/// All types that have elements. Appended only: this is the order of their markers in a write set.
+pub const COLLECTIONS: [CollectionType; 2] = [HASH, SET];
+
+/// A type whose *elements* each have a record of their own. Deletes, copies, the sweeper, the conflict ledger, watches and
+/// native reads know a type only through this trait.
+pub trait Collection: Debug + Sync {
+    /// The name that `TYPE` returns.
+    fn name(&self) -> &'static str;
+
+    /// The path of the type's marker in a head. It extends the path of the previous type in [`COLLECTIONS`], so the ledger
+    /// records concurrent types as it records concurrent shapes of a document.
+    fn marker_path(&self) -> &'static str;
+
+    /// The first byte of the record key of an element.
+    fn key_tag(&self) -> u8;
+
+    /// The byte that ends the escaped key in the record key of an element.
+    fn key_terminator(&self) -> u8;
+
+    /// Whether an element has a value. Otherwise it is only present or absent, and concurrent writes cannot conflict.
+    fn has_values(&self) -> bool;
+
+    /// The name and the content of the JSON member under which a native read shows these elements with their values.
+    fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value);
+}
+
+/// One of [`COLLECTIONS`].
+pub type CollectionType = &'static dyn Collection;
+
+impl PartialEq for dyn Collection {
+    fn eq(&self, other: &Self) -> bool {
+        self.key_tag() == other.key_tag()
+    }
+}
+
+impl Eq for dyn Collection {}
+
+/// The type of a key's value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyType {
+    /// Bytes, or an integer. The head holds the value.
+    String,
+    /// A type with elements.
+    Collection(CollectionType),
+}
+
+impl KeyType {
+    /// The name that `TYPE` returns.
+    pub fn name(self) -> &'static str {
+        self.collection().map_or("string", Collection::name)
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        COLLECTIONS.into_iter().map(Self::Collection).chain([Self::String]).find(|of| of.name() == name)
+    }
+
+    pub(crate) fn collection(self) -> Option<CollectionType> {
+        match self {
+            Self::String => None,
+            Self::Collection(of) => Some(of),
+        }
+    }
+
+    /// The part of a head that shows this type.
+    pub(crate) fn part(self) -> Part {
+        self.collection().map_or(Part::Value, Part::Marker)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn each_collection_has_its_own_records_and_extends_the_previous_marker() {
+        let tags: BTreeSet<u8> = COLLECTIONS.iter().map(|of| of.key_tag()).chain([b'k']).collect();
+        assert_eq!(tags.len(), COLLECTIONS.len() + 1);
+        assert!(COLLECTIONS.iter().all(|of| of.key_terminator() != 0xff));
+        for pair in COLLECTIONS.windows(2) {
+            assert!(pair[1].marker_path().starts_with(&format!("{}/", pair[0].marker_path())));
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The set: distinct members, each stored with an empty value.
+
+use super::Collection;
+
+#[derive(Debug)]
+pub(super) struct Set;
+
+impl Collection for Set {
+    fn name(&self) -> &'static str {
+        "set"
+    }
+
+    fn marker_path(&self) -> &'static str {
+        "/type/set"
+    }
+
+    fn key_tag(&self) -> u8 {
+        b's'
+    }
+
+    fn key_terminator(&self) -> u8 {
+        1
+    }
+
+    fn has_values(&self) -> bool {
+        false
+    }
+
+    fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {
+        ("members", elements.into_iter().map(|(member, _)| member).collect())
+    }
+}
