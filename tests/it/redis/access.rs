@@ -29,7 +29,8 @@ const COMMANDS: &[(Level, &str)] = &[
         Level::ReadKey,
         "exists k; type k; touch k; ttl k; pttl k; expiretime k; pexpiretime k; get k; mget k; strlen k; getrange k 0 1; \
          hget k f; hmget k f; hgetall k; hexists k f; hkeys k; hvals k; hlen k; hstrlen k f; hscan k 0; smembers k; \
-         sismember k m; smismember k m; scard k; sscan k 0; sinter k; sunion k; sdiff k; watch k; polyarch.explain k",
+         sismember k m; smismember k m; scard k; sscan k 0; sinter k; sunion k; sdiff k; watch k; polyarch.explain k; \
+         substr k 0 1",
     ),
     (
         Level::WriteKey,

@@ -16,6 +16,7 @@ fn commands_have_the_replies_of_redis() {
     for (commands, replies) in [
         ("GET k; SET k 1; GET k; SET k 2 GET; SET k 3 NX; SET j 3 XX; GETDEL k", "nil; OK; 1; 1; nil; nil; 2"),
         ("APPEND k abc; APPEND k de; GETRANGE k 1 -2; STRLEN k; GETSET k x", "3; 5; bcd; 5; abcde"),
+        ("SET k abcde; SUBSTR k 1 -2; SUBSTR absent 0 -1", "OK; bcd; "),
         ("MSET a 1 b 2; MSETNX b 3 c 4; SETNX c 5; MGET a b c d", "OK; 0; 1; [1 2 5 nil]"),
         ("INCR n; SET n 10; INCRBY n 5; DECR n; DECRBY n 4; DEL n; INCR n", "1; OK; 15; 14; 10; 1; 1"),
         ("SET k 1 EXAT 4000000000; INCR k; APPEND k 0; SET k 5 KEEPTTL; EXPIRETIME k", "OK; 2; 2; OK; 4000000000"),

@@ -29,6 +29,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("setex", 4, &[Write], ONE, |db, args| set(db, args, Set::with_time(args, Time::Seconds, db.now_ms())?)),
     spec("setnx", 3, &[Write, Conditional], ONE, set_many_if_absent),
     spec("strlen", 2, &[Read], ONE, length),
+    spec("substr", 4, &[Read, ReturnsOne], ONE, get_range),
 ];
 
 /// The options of `SET` and `GETEX`. An option can be repeated, but not contradicted.
