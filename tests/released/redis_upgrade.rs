@@ -85,7 +85,8 @@ fn forward_both_ways(cluster: &Cluster) {
 
 #[test]
 fn redis_commands_reach_an_owner_of_either_release() {
-    let mut cluster = Cluster::start_of(&older_with_gateway(), 2, &open_gateway());
+    let older = older_with_gateway();
+    let mut cluster = Cluster::start_of(&older, 2, &open_gateway());
     cluster.wait_for_links(EQUAL_MAX);
     for id in [1, 2] {
         cluster.at(1, &format!("keyspace create redis-{id} --kind redis")).ok();
@@ -96,7 +97,13 @@ fn redis_commands_reach_an_owner_of_either_release() {
         upgrade(&mut cluster, id);
         forward_both_ways(&cluster);
     }
+    // A command that the older release does not have is forwarded only when the upgrade is finished.
+    cluster.redis(2).expect("SELECT 2; SETRANGE new 0 a", "OK; 1");
+    if older != Path::new(BINARY) {
+        cluster.redis(1).rejects("SELECT 2; SETRANGE new 1 b", "upgrade finish");
+    }
     cluster.at(1, "upgrade finish").ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.redis(1).expect("SELECT 2; SETRANGE new 2 c", "OK; 3");
     forward_both_ways(&cluster);
 }

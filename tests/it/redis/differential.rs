@@ -15,7 +15,7 @@ const COMMANDS: &[&str] = &[
     "SET <key> <value>", "SET <key> <value> <set-condition> <set-deadline> <get>", "SETNX <key> <value>",
     "GET <key>", "GETSET <key> <value>", "GETDEL <key>", "GETEX <key> <getex-deadline>", "MGET <keys>",
     "MSET <pairs>", "MSETNX <pairs>", "APPEND <key> <value>", "STRLEN <key>", "GETRANGE <key> <index> <index>",
-    "SUBSTR <key> <index> <index>",
+    "SUBSTR <key> <index> <index>", "SETRANGE <key> <index> <value>",
 
     "INCR <key>", "DECR <key>", "INCRBY <key> <number>", "DECRBY <key> <number>",
 

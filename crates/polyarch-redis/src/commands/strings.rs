@@ -28,9 +28,13 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("set", -3, &[Write], ONE, |db, args| set(db, args, Set::parse(args, db.now_ms())?)).with_flags(set_flags),
     spec("setex", 4, &[Write], ONE, |db, args| set(db, args, Set::with_time(args, Time::Seconds, db.now_ms())?)),
     spec("setnx", 3, &[Write, Conditional], ONE, set_many_if_absent),
+    spec("setrange", 4, &[Write], ONE, set_range),
     spec("strlen", 2, &[Read], ONE, length),
     spec("substr", 4, &[Read, ReturnsOne], ONE, get_range),
 ];
+
+/// The longest string of Redis. The limit for values is lower, and rejects the whole request.
+const STRING_BYTES_MAX: usize = 512 << 20;
 
 /// The options of `SET` and `GETEX`. An option can be repeated, but not contradicted.
 #[derive(Default)]
@@ -206,6 +210,28 @@ fn append(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let len = value.len();
     let deadline_ms = head.deadline_ms;
     db.put_string(head, value, deadline_ms)?;
+    Ok(Value::count(len))
+}
+
+fn set_range(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
+    let offset = usize::try_from(args.integer(2)?).map_err(|_| ErrorReply::fixed("ERR offset is out of range"))?;
+    let patch = &args.all[3];
+    let head = db.head_of(args.key(), KeyType::String)?;
+    let old = head.string().unwrap_or_default();
+    if patch.is_empty() {
+        return Ok(Value::count(old.len()));
+    }
+    let end = offset.saturating_add(patch.len());
+    if end > STRING_BYTES_MAX {
+        return Err(ErrorReply::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)").into());
+    }
+    let len = end.max(old.len());
+    db.reserve(len)?;
+    let mut value = old.to_vec();
+    value.resize(len, 0);
+    value[offset..end].copy_from_slice(patch);
+    let deadline_ms = head.deadline_ms;
+    db.put_string(head, value.into(), deadline_ms)?;
     Ok(Value::count(len))
 }
 
