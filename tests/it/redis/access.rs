@@ -37,9 +37,9 @@ const COMMANDS: &[(Level, &str)] = &[
         "del k; unlink k; rename k k2; renamenx k k2; expire k 1; pexpire k 1; expireat k 1; pexpireat k 1; persist k; \
          set k v; setnx k v; setex k 1 v; psetex k 1 v; getset k v; getdel k; getex k persist; mset k v; msetnx k v; \
          append k v; incr k; decr k; incrby k 1; decrby k 1; hset k f v; hmset k f v; hsetnx k f v; hdel k f; \
-         hincrby k f 1; sadd k m; srem k m; wait 0 1; waitaof 0 0 1; setrange k 0 v",
+         hincrby k f 1; sadd k m; srem k m; wait 0 1; waitaof 0 0 1; setrange k 0 v; copy k k2",
     ),
-    (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other"),
+    (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other; copy k other; copy other k"),
     (Level::WriteAll, "flushall"),
 ];
 

@@ -19,6 +19,11 @@ fn commands_have_the_replies_of_redis() {
         ("SET k abcde; SUBSTR k 1 -2; SUBSTR absent 0 -1", "OK; bcd; "),
         ("SETRANGE k 5 ; EXISTS k; SETRANGE k 2 ab; SETRANGE k 1 x; GET k", r"0; 0; 4; 4; \x00xab"),
         ("INCRBY n 15; EXPIREAT n 4000000000; SETRANGE n 0 2; INCR n; EXPIRETIME n", "15; 1; 2; 26; 4000000000"),
+        ("SET a 1; COPY a b; INCR b; COPY a b; COPY absent b REPLACE; MGET a b", "OK; 1; 2; 0; 0; [1 2]"),
+        (
+            "HSET h f 1; EXPIREAT h 4000000000; SADD s m; COPY h s REPLACE; DEL h; HGETALL s; EXPIRETIME s",
+            "1; 1; 1; 1; 1; [f 1]; 4000000000",
+        ),
         ("MSET a 1 b 2; MSETNX b 3 c 4; SETNX c 5; MGET a b c d", "OK; 0; 1; [1 2 5 nil]"),
         ("INCR n; SET n 10; INCRBY n 5; DECR n; DECRBY n 4; DEL n; INCR n", "1; OK; 15; 14; 10; 1; 1"),
         ("SET k 1 EXAT 4000000000; INCR k; APPEND k 0; SET k 5 KEEPTTL; EXPIRETIME k", "OK; 2; 2; OK; 4000000000"),
@@ -59,6 +64,8 @@ fn commands_have_the_replies_of_redis() {
     redis.rejects("SETRANGE r 9223372036854775807 v", "maximum allowed size");
     redis.rejects("SETRANGE r 2000000 v", "the limit is");
     redis.rejects("SETRANGE r 500000000 v", "ERR");
+    redis.rejects("COPY s s", "are the same");
+    redis.rejects("COPY s t DB 1", "only within a database");
     redis.rejects("MULTI; SET x 1; LPUSH l 1; EXEC", "EXECABORT");
     redis.run("HELLO 3; HSET h f 1");
     redis.expect("SMEMBERS s; HGETALL h; GET x", "(m); {f 1}; nil");

@@ -31,6 +31,7 @@ const COMMANDS: &[&str] = &[
     // DBSIZE is missing, because Redis counts expired keys until it comes across them.
     "DEL <keys>", "DEL <key>", "UNLINK <keys>", "EXISTS <keys>", "TOUCH <keys>", "TYPE <key>", "KEYS <pattern>",
     "RENAME <key> <key>", "RENAMENX <key> <key>", "SCAN 0 <match> COUNT 1000",
+    "COPY <key> <key>", "COPY <key> <key> REPLACE",
 
     "EXPIREAT <key> <seconds> <expire-condition>", "PEXPIREAT <key> <milliseconds> <expire-condition>",
     "EXPIREAT <key> <seconds>", "EXPIRE <key> <not-positive>", "PERSIST <key>",

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::Flag::{Conditional, Read, Unbatched, Write};
+use crate::Flag::{self, Conditional, Read, Unbatched, Write};
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::records::draft::CHANGE_BYTES;
 use crate::records::head::Head;
@@ -10,6 +10,7 @@ use crate::spec::{ALL, ONE, TWO, spec};
 use crate::{Aborted, Arguments, CommandError, ErrorReply, KeySpec, KeyType, Place, Spec, Value};
 
 pub(super) const COMMANDS: &[Spec] = &[
+    spec("copy", -3, &[Write, Unbatched, Conditional], TWO, copy).with_flags(copy_flags),
     spec("del", -2, &[Write], ALL, delete),
     spec("exists", -2, &[Read], ALL, exists),
     spec("flushdb", -1, &[Write], KeySpec::Database, flush),
@@ -82,6 +83,32 @@ fn rename(db: &mut Database<'_>, args: Arguments<'_>, replaces: bool) -> Outcome
     copy_value(db, &source, target)?;
     db.delete(source)?;
     Ok(true)
+}
+
+fn copy_flags(args: Arguments<'_>) -> &'static [Flag] {
+    if args.has_option(3, "replace") { &[Write, Unbatched] } else { &[Write, Unbatched, Conditional] }
+}
+
+fn copy(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
+    for index in 3..args.all.len() {
+        match args.keyword(index).as_str() {
+            "replace" => {}
+            "db" => {
+                return Err(ErrorReply::fixed("ERR Polyarch copies only within a database. Omit the option DB").into());
+            }
+            _ => return Err(ErrorReply::SYNTAX.into()),
+        }
+    }
+    if args.all[1] == args.all[2] {
+        return Err(ErrorReply::fixed("ERR source and destination objects are the same").into());
+    }
+    let source = db.head(args.key())?;
+    let target = db.head(&args.all[2])?;
+    if source.of.is_none() || (target.of.is_some() && !args.has_option(3, "replace")) {
+        return Ok(Value::Integer(0));
+    }
+    copy_value(db, &source, target)?;
+    Ok(Value::Integer(1))
 }
 
 /// Replaces `target` with the value and the deadline of an existing key.
