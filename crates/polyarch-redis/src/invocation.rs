@@ -25,10 +25,12 @@ pub(crate) struct Context {
     pub(crate) prefixes: Option<Vec<Bytes>>,
     /// The last key or element that the previous page examined, or that the previous batch deleted.
     pub(crate) position: Option<Bytes>,
+    /// What determines the choices of a [`Flag::Random`] command.
+    pub(crate) seed: u64,
 }
 
 impl Context {
-    pub(crate) const NONE: Self = Self { prefixes: None, position: None };
+    pub(crate) const NONE: Self = Self { prefixes: None, position: None, seed: 0 };
 }
 
 impl Invocation {
@@ -104,6 +106,11 @@ impl Invocation {
     /// Limits a listing to the keys with these prefixes. A node replaces them with those that the client may read.
     pub fn set_prefixes(&mut self, prefixes: Vec<Bytes>) {
         self.context.prefixes = Some(prefixes);
+    }
+
+    /// Determines the choices of a command that returns something random. A node replaces the seed.
+    pub fn set_seed(&mut self, seed: u64) {
+        self.context.seed = seed;
     }
 
     /// Bounds the work that the command does for each record.

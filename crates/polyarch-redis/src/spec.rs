@@ -47,6 +47,8 @@ pub enum Flag {
     Range,
     /// The argument after its keys is the cursor of a scan.
     Cursor,
+    /// It chooses at random, by the [seed](Invocation::set_seed) that it is given.
+    Random,
 }
 
 /// The keys of a command.

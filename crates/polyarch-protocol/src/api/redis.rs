@@ -297,6 +297,13 @@ impl Commands {
         }
     }
 
+    /// Gives a seed to each command that chooses at random.
+    pub fn set_seeds(&mut self, random: impl Fn() -> u64) {
+        for (_, invocation) in self.invocations.iter_mut().filter(|(_, invocation)| invocation.has(Flag::Random)) {
+            invocation.set_seed(random());
+        }
+    }
+
     /// Runs each command with `run`.
     ///
     /// # Errors

@@ -74,7 +74,8 @@ pub(super) fn is_read(request: &Commands) -> bool {
     !request.writes() && !request.uses_watch()
 }
 
-/// Limits the listings of a request to the keys that the client may read, and bounds the work for each record.
+/// Limits the listings of a request to the keys that the client may read, bounds the work for each record, and seeds
+/// random choices.
 pub(super) fn restrict(request: &mut Commands, permissions: &Permissions) -> Result<(), Refusal> {
     request
         .invocations()
@@ -82,5 +83,6 @@ pub(super) fn restrict(request: &mut Commands, permissions: &Permissions) -> Res
         .try_for_each(|(_, invocation)| invocation.check_limits())
         .map_err(Refusal::Malformed)?;
     request.limit_listings(|database| permissions.prefixes(database.keyspace(), Access::Read));
+    request.set_seeds(crate::random_u64);
     Ok(())
 }
