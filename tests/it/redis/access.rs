@@ -24,7 +24,7 @@ const COMMANDS: &[(Level, &str)] = &[
         "ping; echo x; hello; select 0; time; info; command count; config get save; client id; multi; exec; discard; \
          role; unwatch; polyarch.token; polyarch.after x 1",
     ),
-    (Level::List, "keys *; scan 0; dbsize"),
+    (Level::List, "keys *; scan 0; dbsize; randomkey"),
     (
         Level::ReadKey,
         "exists k; type k; touch k; ttl k; pttl k; expiretime k; pexpiretime k; get k; mget k; strlen k; getrange k 0 1; \
@@ -96,6 +96,8 @@ fn a_user_sees_only_granted_keys_until_its_credential_is_revoked() {
     by_password.run("HELLO 3 AUTH shop long-enough");
     by_token.expect(&format!("AUTH shop {}", token["secret"].as_str().unwrap()), "OK");
     by_token.expect("KEYS *; SCAN 0 MATCH *1; KEYS a*; DBSIZE", "[b1 b2 d1]; [0 [b1 d1]]; []; 3");
+    let drawn = by_token.run(&"RANDOMKEY; ".repeat(200));
+    assert_eq!(BTreeSet::from_iter(drawn.split("; ")), BTreeSet::from(["b1", "b2", "d1"]));
     by_token.expect("MULTI; DEL b2; KEYS *; EXEC", "OK; QUEUED; QUEUED; [1 [b1 d1]]");
     by_token.rejects("MULTI; SET b1 2; GET a; EXEC", "NOPERM");
 

@@ -24,6 +24,10 @@ fn commands_have_the_replies_of_redis() {
             "HSET h f 1; EXPIREAT h 4000000000; SADD s m; COPY h s REPLACE; DEL h; HGETALL s; EXPIRETIME s",
             "1; 1; 1; 1; 1; [f 1]; 4000000000",
         ),
+        (
+            "RANDOMKEY; SET a 1; SADD s m; DEL a; RANDOMKEY; MULTI; DEL s; RANDOMKEY; EXEC",
+            "nil; OK; 1; 1; s; OK; QUEUED; QUEUED; [1 nil]",
+        ),
         ("MSET a 1 b 2; MSETNX b 3 c 4; SETNX c 5; MGET a b c d", "OK; 0; 1; [1 2 5 nil]"),
         ("INCR n; SET n 10; INCRBY n 5; DECR n; DECRBY n 4; DEL n; INCR n", "1; OK; 15; 14; 10; 1; 1"),
         ("SET k 1 EXAT 4000000000; INCR k; APPEND k 0; SET k 5 KEEPTTL; EXPIRETIME k", "OK; 2; 2; OK; 4000000000"),

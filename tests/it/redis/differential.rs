@@ -31,7 +31,7 @@ const COMMANDS: &[&str] = &[
     // DBSIZE is missing, because Redis counts expired keys until it comes across them.
     "DEL <keys>", "DEL <key>", "UNLINK <keys>", "EXISTS <keys>", "TOUCH <keys>", "TYPE <key>", "KEYS <pattern>",
     "RENAME <key> <key>", "RENAMENX <key> <key>", "SCAN 0 <match> COUNT 1000",
-    "COPY <key> <key>", "COPY <key> <key> REPLACE",
+    "COPY <key> <key>", "COPY <key> <key> REPLACE", "RANDOMKEY",
 
     "EXPIREAT <key> <seconds> <expire-condition>", "PEXPIREAT <key> <milliseconds> <expire-condition>",
     "EXPIREAT <key> <seconds>", "EXPIRE <key> <not-positive>", "PERSIST <key>",
@@ -152,7 +152,7 @@ fn replies(connection: &mut Connection, commands: &[Words]) -> Vec<String> {
     replies
 }
 
-/// A reply without what Redis does not promise: the order of collections, the texts of errors, and the current time.
+/// A reply without what Redis does not promise: orders, random choices, the texts of errors, and the current time.
 fn normalized(command: &str, reply: &Value) -> String {
     match (command, reply) {
         (_, Value::ServerError(error)) => error.code().to_owned(),
@@ -161,6 +161,7 @@ fn normalized(command: &str, reply: &Value) -> String {
         ("KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF", Value::Array(items)) => {
             sorted(items, 1)
         }
+        ("RANDOMKEY", Value::BulkString(_)) => "a key".to_owned(),
         ("HGETALL", Value::Array(items)) => sorted(items, 2),
         ("SCAN" | "SSCAN" | "HSCAN", Value::Array(page)) => match &page[..] {
             [cursor, Value::Array(items)] => {

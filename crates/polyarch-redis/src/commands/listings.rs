@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::Bytes;
 
-use crate::Flag::{Cursor, Range, Read};
+use crate::Flag::{Cursor, Random, Range, Read};
 use crate::KeySpec::Readable;
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::spec::{ONE, spec};
@@ -15,6 +15,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("hscan", -3, &[Read, Range, Cursor], ONE, |db, args| scan_elements(db, args, HASH))
         .with_limits(|args| check_options(args, 3)),
     spec("keys", 2, &[Read, Range], Readable, keys).with_limits(|args| check_pattern(&args.all[1])),
+    spec("randomkey", 1, &[Read, Range, Random], Readable, random_key),
     spec("scan", -2, &[Read, Range, Cursor], Readable, scan).with_limits(|args| check_options(args, 2)),
     spec("sscan", -3, &[Read, Range, Cursor], ONE, |db, args| scan_elements(db, args, SET))
         .with_limits(|args| check_options(args, 3)),
@@ -119,6 +120,28 @@ pub(crate) fn count_keys(db: &mut Database<'_>, args: Arguments<'_>, filter: &Fi
         Ok(Continue(()))
     })?;
     Ok(Value::Integer(count))
+}
+
+/// Keys have no ranks, so this visits them all, and takes the one with the lowest random number.
+fn random_key(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
+    let mut state = args.context.seed;
+    let mut lowest = None;
+    visit_keys(db, args, &Filter::default(), PAGE_RECORDS, |_, key, exists| {
+        let number = split_mix(&mut state);
+        if exists && lowest.as_ref().is_none_or(|(held, _)| number < *held) {
+            lowest = Some((number, key));
+        }
+        Ok(Continue(()))
+    })?;
+    Ok(db.reserved_option(lowest.map(|(_, key)| key))?.into())
+}
+
+/// The next number of the generator SplitMix64.
+fn split_mix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
 }
 
 fn scan(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
