@@ -100,7 +100,7 @@ impl WriteHistory {
             let place = (write.key.as_str(), gtid);
             match shown.get(&write.key).unwrap_or(&nothing).get(&gtid) {
                 Some(_) if surely_gone.contains(&place) => {
-                    violations.push(format!("{write:?} was replaced and is back"))
+                    violations.push(format!("{write:?} was replaced and is back"));
                 }
                 Some(found) if found != value => violations.push(format!("{write:?} is shown as {found:?}")),
                 Some(_) => {}

@@ -5,12 +5,12 @@ use std::sync::{Arc, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Command, Reply, Source, SourcePage, Transaction};
 use polyarch_crdt::{Dot, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, split_element};
+use polyarch_redis::{Command, Reply, Source, SourcePage, Transaction};
 use polyarch_store::files::Directory;
 use polyarch_store::state::{ScanBudget, ScanRange, StateBackend, StateError};
 use polyarch_store::{
@@ -176,8 +176,8 @@ impl BackupReader {
         let found = self.catalog.keyspace(keyspace).filter(|(id, _)| id.is_redis());
         let (keyspace, _) = found.ok_or_else(|| self.unknown_keyspace(keyspace))?;
         let mut transaction = Transaction::read_only(now_ms());
-        let mut database = transaction.on(StoredRecords { store: &self.store, keyspace });
-        commands.into_iter().map(|mut command| Ok(database.execute(&mut command)?)).collect()
+        let source = || StoredRecords { store: &self.store, keyspace };
+        commands.into_iter().map(|command| Ok(transaction.run_typed(source(), &command)?)).collect()
     }
 
     fn unknown_keyspace(&self, name: &str) -> BackupReadError {

@@ -135,7 +135,7 @@ impl Certificates {
 
     pub(crate) fn log(&self, event: Event) {
         // The driver may have stopped.
-        let _ = self.driver.send(ToDriver::Tell(event));
+        let _ = self.driver.send(ToDriver::LogEvent(event));
     }
 
     fn log_alarms(&self) {

@@ -79,7 +79,7 @@ impl EventLog {
     }
 
     /// Records an event and logs it.
-    pub(crate) fn tell(&mut self, event: &Event) {
+    pub(crate) fn log(&mut self, event: &Event) {
         let (alarm, text) = (event.is_alarm(), event.to_string());
         match alarm {
             true => warn!("{text}"),
@@ -223,8 +223,8 @@ mod tests {
     fn events_survive_a_restart_and_a_truncated_line() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut event_log = EventLog::open(directory.path());
-        event_log.tell(&linked(2));
-        event_log.tell(&Event::StorageFailed { reason: "no space".to_owned() });
+        event_log.log(&linked(2));
+        event_log.log(&Event::StorageFailed { reason: "no space".to_owned() });
         let logged = event_log.last(10);
         assert_eq!(logged.len(), 2);
         let mut file =
@@ -233,7 +233,7 @@ mod tests {
         let mut event_log = EventLog::open(directory.path());
         assert_eq!(event_log.last(10), logged);
         assert_eq!(event_log.last(1), logged[1..]);
-        event_log.tell(&linked(3));
+        event_log.log(&linked(3));
         let event_log = EventLog::open(directory.path());
         assert_eq!(event_log.last(10).len(), 3, "what came behind it is read");
         assert_eq!([logged[0].alarm, logged[1].alarm], [false, true]);
@@ -253,7 +253,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut event_log = EventLog::open(directory.path());
         let off = |server_id, offset_ms| Event::ClockOffset { server_id, offset_ms };
-        event_log.tell(&off(2, 700));
+        event_log.log(&off(2, 700));
         let logged_ms = event_log.last(1)[0].time_ms;
         let alarms = event_log.alarms(&[off(2, 712), Event::Twin { server_id: 1, addresses: Vec::new() }], logged_ms);
         let seen: Vec<_> = alarms.iter().map(|alarm| (alarm.name.as_str(), alarm.since_ms, alarm.holds)).collect();
@@ -279,7 +279,7 @@ mod tests {
             Event::CertifiedBranch { dot: Dot::new(origin, 1) },
         ];
         assert_eq!(moments.each_ref().map(Event::name), ONE_TIME_ALARMS);
-        moments.iter().for_each(|event| event_log.tell(event));
+        moments.iter().for_each(|event| event_log.log(event));
         let logged_ms = event_log.last(1)[0].time_ms;
         let shown = event_log.alarms(&[], logged_ms);
         assert!(shown.len() == moments.len() && shown.iter().all(|alarm| !alarm.holds), "{shown:?}");
@@ -291,14 +291,14 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let mut event_log = EventLog::open(directory.path());
         for _ in 0..5 {
-            event_log.tell(&Event::StorageFailed { reason: "no space".to_owned() });
-            event_log.tell(&linked(2));
+            event_log.log(&Event::StorageFailed { reason: "no space".to_owned() });
+            event_log.log(&linked(2));
         }
         assert_eq!(event_log.last(10).len(), 6, "an alarm once, and each time that a link is up");
         assert_eq!(event_log.alarm_count().load(Ordering::Relaxed), 1);
         let reason = "x".repeat(500);
         for server_id in 0..6_000 {
-            event_log.tell(&Event::Refused { server_id, reason: reason.clone() });
+            event_log.log(&Event::Refused { server_id, reason: reason.clone() });
         }
         assert_eq!(event_log.last(usize::MAX).len(), EVENTS_MAX);
         let bytes = |name| std::fs::metadata(directory.path().join(name)).expect("it is there").len();

@@ -1,11 +1,12 @@
 use std::collections::BTreeMap;
 
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, redis, seeded_bug};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
+use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::ledger::{self, AppliedChange, can_differ, is_element};
-use crate::limits::SIBLINGS_TOLD;
+use crate::limits::SIBLINGS_WARNING;
 use crate::model::chain::ChainHeads;
 use crate::model::digest::Digest;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -58,7 +59,7 @@ pub struct ApplySummary {
     pub absorbed: usize,
     /// Whether a record of the system keyspace changed.
     pub system_changed: bool,
-    /// A record in which a field has just reached the sibling warning threshold ([`SIBLINGS_TOLD`]).
+    /// A record in which a field has just reached the sibling warning threshold ([`SIBLINGS_WARNING`]).
     pub crowded: Option<RecordKey>,
 }
 
@@ -137,7 +138,7 @@ impl Frontier {
             if outcome.is_conflict() && change.keyspace.is_of_clients() {
                 summary.contested.extend(ContestedField::of(&key, change, record.siblings(&change.field)));
             }
-            if outcome.added && outcome.siblings == SIBLINGS_TOLD && can_differ(change) {
+            if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) {
                 summary.crowded = Some(key.clone());
             }
             let meets_shape = record.has_another_shape(&change.field);

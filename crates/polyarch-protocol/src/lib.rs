@@ -43,9 +43,9 @@ pub use cluster::bases::{BasedSet, Bases};
 pub use cluster::catalog;
 pub use cluster::certification;
 pub use cluster::level::{Feature, Level};
-pub use cluster::link_state::{Distances, LinkState, LinkStates, Taken};
+pub use cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
 pub use cluster::ownership;
-pub use cluster::progress::{MemberProgress, Progress, ProgressTaken};
+pub use cluster::progress::{MemberProgress, Progress, ProgressUpdate};
 pub use cluster::schema;
 pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
 pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
@@ -70,7 +70,7 @@ pub use replication::digest_diff::{
 };
 pub use replication::feed::{Feed, FeedStep};
 pub use replication::peer;
-pub use replication::plan::{FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes};
+pub use replication::plan::{FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
 pub use replication::snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,

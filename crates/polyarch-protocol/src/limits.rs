@@ -58,7 +58,7 @@ impl Limits {
 }
 
 /// The number of siblings of one field that raises an alarm: its writers do not resolve the conflicts that they read.
-pub const SIBLINGS_TOLD: usize = 32;
+pub const SIBLINGS_WARNING: usize = 32;
 
 /// The wire format's fixed limits, which apply to every member regardless of its configuration.
 pub mod wire {

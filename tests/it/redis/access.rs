@@ -24,21 +24,22 @@ const COMMANDS: &[(Level, &str)] = &[
         "ping; echo x; hello; select 0; time; info; command count; config get save; client id; multi; exec; discard; \
          role; unwatch; polyarch.token; polyarch.after x 1",
     ),
-    (Level::List, "keys *; scan 0; dbsize"),
+    (Level::List, "keys *; scan 0; dbsize; randomkey"),
     (
         Level::ReadKey,
         "exists k; type k; touch k; ttl k; pttl k; expiretime k; pexpiretime k; get k; mget k; strlen k; getrange k 0 1; \
          hget k f; hmget k f; hgetall k; hexists k f; hkeys k; hvals k; hlen k; hstrlen k f; hscan k 0; smembers k; \
-         sismember k m; smismember k m; scard k; sscan k 0; sinter k; sunion k; sdiff k; watch k; polyarch.explain k",
+         sismember k m; smismember k m; scard k; sscan k 0; sinter k; sunion k; sdiff k; watch k; polyarch.explain k; \
+         substr k 0 1",
     ),
     (
         Level::WriteKey,
         "del k; unlink k; rename k k2; renamenx k k2; expire k 1; pexpire k 1; expireat k 1; pexpireat k 1; persist k; \
          set k v; setnx k v; setex k 1 v; psetex k 1 v; getset k v; getdel k; getex k persist; mset k v; msetnx k v; \
          append k v; incr k; decr k; incrby k 1; decrby k 1; hset k f v; hmset k f v; hsetnx k f v; hdel k f; \
-         hincrby k f 1; sadd k m; srem k m; wait 0 1; waitaof 0 0 1",
+         hincrby k f 1; sadd k m; srem k m; wait 0 1; waitaof 0 0 1; setrange k 0 v; copy k k2",
     ),
-    (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other"),
+    (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other; copy k other; copy other k"),
     (Level::WriteAll, "flushall"),
 ];
 
@@ -95,6 +96,8 @@ fn a_user_sees_only_granted_keys_until_its_credential_is_revoked() {
     by_password.run("HELLO 3 AUTH shop long-enough");
     by_token.expect(&format!("AUTH shop {}", token["secret"].as_str().unwrap()), "OK");
     by_token.expect("KEYS *; SCAN 0 MATCH *1; KEYS a*; DBSIZE", "[b1 b2 d1]; [0 [b1 d1]]; []; 3");
+    let drawn = by_token.run(&"RANDOMKEY; ".repeat(200));
+    assert_eq!(BTreeSet::from_iter(drawn.split("; ")), BTreeSet::from(["b1", "b2", "d1"]));
     by_token.expect("MULTI; DEL b2; KEYS *; EXEC", "OK; QUEUED; QUEUED; [1 [b1 d1]]");
     by_token.rejects("MULTI; SET b1 2; GET a; EXEC", "NOPERM");
 

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use polyarch::client::redis::{DatabaseId, Invocation, Value};
 use polyarch_client::{Action, Error, Refusal, ReviewAction, ReviewRequest};
 use redis::Commands as _;
 
@@ -15,6 +16,18 @@ fn commands_have_the_replies_of_redis() {
     for (commands, replies) in [
         ("GET k; SET k 1; GET k; SET k 2 GET; SET k 3 NX; SET j 3 XX; GETDEL k", "nil; OK; 1; 1; nil; nil; 2"),
         ("APPEND k abc; APPEND k de; GETRANGE k 1 -2; STRLEN k; GETSET k x", "3; 5; bcd; 5; abcde"),
+        ("SET k abcde; SUBSTR k 1 -2; SUBSTR absent 0 -1", "OK; bcd; "),
+        ("SETRANGE k 5 ; EXISTS k; SETRANGE k 2 ab; SETRANGE k 1 x; GET k", r"0; 0; 4; 4; \x00xab"),
+        ("INCRBY n 15; EXPIREAT n 4000000000; SETRANGE n 0 2; INCR n; EXPIRETIME n", "15; 1; 2; 26; 4000000000"),
+        ("SET a 1; COPY a b; INCR b; COPY a b; COPY absent b REPLACE; MGET a b", "OK; 1; 2; 0; 0; [1 2]"),
+        (
+            "HSET h f 1; EXPIREAT h 4000000000; SADD s m; COPY h s REPLACE; DEL h; HGETALL s; EXPIRETIME s",
+            "1; 1; 1; 1; 1; [f 1]; 4000000000",
+        ),
+        (
+            "RANDOMKEY; SET a 1; SADD s m; DEL a; RANDOMKEY; MULTI; DEL s; RANDOMKEY; EXEC",
+            "nil; OK; 1; 1; s; OK; QUEUED; QUEUED; [1 nil]",
+        ),
         ("MSET a 1 b 2; MSETNX b 3 c 4; SETNX c 5; MGET a b c d", "OK; 0; 1; [1 2 5 nil]"),
         ("INCR n; SET n 10; INCRBY n 5; DECR n; DECRBY n 4; DEL n; INCR n", "1; OK; 15; 14; 10; 1; 1"),
         ("SET k 1 EXAT 4000000000; INCR k; APPEND k 0; SET k 5 KEEPTTL; EXPIRETIME k", "OK; 2; 2; OK; 4000000000"),
@@ -51,6 +64,12 @@ fn commands_have_the_replies_of_redis() {
     redis.rejects("SADD s m; GET s", "WRONGTYPE");
     redis.rejects("SET n 9223372036854775807; INCR n", "overflow");
     redis.rejects("SET n 01; INCR n", "not an integer");
+    redis.rejects("SETRANGE r -1 v", "out of range");
+    redis.rejects("SETRANGE r 9223372036854775807 v", "maximum allowed size");
+    redis.rejects("SETRANGE r 2000000 v", "the limit is");
+    redis.rejects("SETRANGE r 500000000 v", "ERR");
+    redis.rejects("COPY s s", "are the same");
+    redis.rejects("COPY s t DB 1", "only within a database");
     redis.rejects("MULTI; SET x 1; LPUSH l 1; EXEC", "EXECABORT");
     redis.run("HELLO 3; HSET h f 1");
     redis.expect("SMEMBERS s; HGETALL h; GET x", "(m); {f 1}; nil");
@@ -157,4 +176,21 @@ async fn a_resolution_does_not_replace_a_later_write() {
     let result = client.review(ReviewRequest { keyspace: "redis-0".into(), key: "h".into(), action }).await;
     assert!(matches!(result, Err(Error::Refused(Refusal::Changed { .. }))), "{result:?}");
     redis.expect("HGET h later", "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_sends_argument_lists_and_continues_a_scan() {
+    let cluster = cluster(1);
+    let client = cluster.client_of(1);
+    let call = async |invocations| client.redis_call(DatabaseId::default(), invocations).await.unwrap().values;
+    let parse = |line: &'static str| Invocation::new(line.split(' ')).unwrap();
+    let values = call(vec![parse("MSET a 1 b 2"), parse("HGET a f"), parse("MGET a c")]).await;
+    let [done, Value::Error(error), read] = &values[..] else { panic!("{values:?}") };
+    assert_eq!((done, read), (&Value::OK, &Value::Array(vec![Value::bulk(1), Value::Null])));
+    assert!(error.text().starts_with("WRONGTYPE"));
+
+    let mut scan = parse("SCAN 0 COUNT 1");
+    assert_eq!(call(vec![scan.clone()]).await, [Value::Page { items: vec!["a".into()], next: Some("a".into()) }]);
+    scan.set_position("a".into());
+    assert_eq!(call(vec![scan]).await, [Value::Page { items: vec!["b".into()], next: None }]);
 }

@@ -28,7 +28,7 @@ pub(crate) enum ToDriver {
     OpenLink(LinkId, LinkHandle),
     CloseLink(LinkId),
     /// A peer's message. The permit limits how many messages of its link are in flight.
-    Said(LinkId, PeerMessage, OwnedSemaphorePermit),
+    PeerMessage(LinkId, PeerMessage, OwnedSemaphorePermit),
     /// A request for the last events, with their maximum number.
     Events(RequestTag, usize),
     /// A request for the alarms, with the active ones that the driver does not track.
@@ -36,9 +36,9 @@ pub(crate) enum ToDriver {
     /// A request for a chain hash.
     ChainHash(RequestTag, Dot),
     /// An event for the event log.
-    Tell(Event),
+    LogEvent(Event),
     /// A response that another thread computed.
-    Answered(RequestTag, Result<Response, Refusal>),
+    Response(RequestTag, Result<Response, Refusal>),
     /// The result of the running checkpoint is ready.
     Checkpointed,
     /// Whether the member on a link may request a snapshot.

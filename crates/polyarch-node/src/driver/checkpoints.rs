@@ -147,7 +147,7 @@ impl Checkpoints {
         let alarm =
             committer.replica.storage().state_failure().map(|error| Event::StateFailed { reason: error.to_string() });
         if let (None, Some(alarm)) = (&self.state_alarm, &alarm) {
-            committer.events.tell(alarm);
+            committer.events.log(alarm);
         }
         self.state_alarm = alarm;
     }

@@ -37,7 +37,7 @@ impl MemoryAlarm {
         let percent = if self.alarm.is_some() { CLEAR_PERCENT } else { RAISE_PERCENT };
         let alarm = (used_bytes >= limit_bytes / 100 * percent).then_some(Event::MemoryLow { used_bytes, limit_bytes });
         if let (None, Some(alarm)) = (&self.alarm, &alarm) {
-            events.tell(alarm);
+            events.log(alarm);
         }
         self.alarm = alarm;
     }

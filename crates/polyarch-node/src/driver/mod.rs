@@ -136,7 +136,7 @@ impl Driver {
                 self.flush();
             }
             // Behind a sync: while writes come all the time, something is staged at any other moment.
-            if self.salvage.go_on_with_salvage(&mut self.committer) {
+            if self.salvage.advance(&mut self.committer) {
                 self.flush();
             }
         }
@@ -197,7 +197,7 @@ impl Driver {
             ToDriver::CloseClient(stream) => self.outbox.close(stream),
             ToDriver::OpenLink(link, handle) => self.links.insert(link, handle),
             ToDriver::CloseLink(link) => self.links.remove(link),
-            ToDriver::Said(link, message, _permit) => {
+            ToDriver::PeerMessage(link, message, _permit) => {
                 if matches!(message, PeerMessage::Hello(_)) {
                     // The first heartbeat follows before the next tick.
                     self.links.note_round_trips(&mut self.committer.replica);
@@ -211,8 +211,8 @@ impl Driver {
                 self.answer(tag, Ok(Response::Alarms(alarms)));
             }
             ToDriver::ChainHash(tag, dot) => self.find_chain_hash(tag, dot),
-            ToDriver::Tell(event) => self.committer.events.tell(&event),
-            ToDriver::Answered(tag, result) => self.answer(tag, result),
+            ToDriver::LogEvent(event) => self.committer.events.log(&event),
+            ToDriver::Response(tag, result) => self.answer(tag, result),
             ToDriver::Checkpointed => self.checkpoints.poll(&mut self.committer),
             ToDriver::IsEstablished(link, sender) => {
                 // Whoever asked may be gone.
@@ -258,7 +258,7 @@ impl Driver {
         self.publish_availability();
         self.perform();
         self.voter.publish(&self.committer);
-        self.snapshots.go_on_with_snapshots(&mut self.committer, self.checkpoints.is_running());
+        self.snapshots.advance(&mut self.committer, self.checkpoints.is_running());
     }
 
     /// Call it after the records are published, so that a node that has finished loading shows all of them.
@@ -290,7 +290,7 @@ impl Driver {
                 Output::CloseLink(link, reason) => self.links.close(link, reason),
                 Output::ScanBuckets(wanted) => self.digest_scan.scan_buckets(&mut self.committer, wanted),
                 Output::Scan(scan) => self.background_scans.run(&mut self.committer, scan),
-                Output::Event(event) => self.committer.events.tell(&event),
+                Output::Event(event) => self.committer.events.log(&event),
                 Output::Voter(message) => self.voter.send(message),
             }
         }
@@ -303,7 +303,7 @@ impl Driver {
         self.runtime.spawn_blocking(move || {
             let found = chain_hash(&log, dot).map_err(|error| Refusal::Unreadable(error.to_string()));
             // The driver may have stopped.
-            let _ = inbox.send(ToDriver::Answered(tag, found.map(Response::ChainHash)));
+            let _ = inbox.send(ToDriver::Response(tag, found.map(Response::ChainHash)));
         });
     }
 

@@ -89,7 +89,7 @@ impl LogPruner {
     fn log_left_behind(&mut self, committer: &mut Committer) {
         let lagging = behind_the_log(committer);
         for server_id in lagging.difference(&self.left_behind) {
-            committer.events.tell(&Event::LeftBehind { server_id: *server_id });
+            committer.events.log(&Event::LeftBehind { server_id: *server_id });
         }
         self.left_behind = lagging;
     }

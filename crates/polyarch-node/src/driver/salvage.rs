@@ -70,7 +70,7 @@ impl SalvageReplay {
     }
 
     /// Passes the next part to the replica, if any write set may be due. Returns whether it did.
-    pub(super) fn go_on_with_salvage(&mut self, committer: &mut Committer) -> bool {
+    pub(super) fn advance(&mut self, committer: &mut Committer) -> bool {
         if !Self::may_continue(committer) {
             return false;
         }
@@ -103,7 +103,7 @@ impl SalvageReplay {
 
     fn give_up_salvage(&mut self, committer: &mut Committer, reason: String) {
         let alarm = Event::SalvageUnreadable { reason };
-        committer.events.tell(&alarm);
+        committer.events.log(&alarm);
         self.alarm = Some(alarm);
     }
 }
@@ -227,7 +227,7 @@ impl Salvaging {
         if since.elapsed() >= STUCK_AFTER {
             self.is_logged = true;
             if let Some(alarm) = self.stuck() {
-                events.tell(&alarm);
+                events.log(&alarm);
             }
         }
     }
@@ -243,7 +243,7 @@ impl Salvaging {
         if let Err(error) = self.salvage.remove() {
             warn!(%error, "cannot remove the recovered write sets after applying them; the next start removes them");
         }
-        events.tell(&Event::SalvageApplied);
+        events.log(&Event::SalvageApplied);
     }
 }
 

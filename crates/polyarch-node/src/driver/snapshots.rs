@@ -142,7 +142,7 @@ impl Snapshots {
     }
 
     /// Runs the steps that require that nothing is staged.
-    pub(super) fn go_on_with_snapshots(&mut self, committer: &mut Committer, is_checkpointing: bool) {
+    pub(super) fn advance(&mut self, committer: &mut Committer, is_checkpointing: bool) {
         let is_wanted = !self.pins.is_empty() || matches!(self.joining, Joining::Due(_) | Joining::Done(_));
         if !is_wanted || committer.failed {
             // Dropping the senders notifies the tasks that wait for a pin.

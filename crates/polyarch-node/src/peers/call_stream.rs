@@ -52,7 +52,7 @@ pub(super) async fn read_calls(link: LinkId, mut reader: FrameReader, driver: To
         let units = 1 + frame.len() / FLUSH_BYTES;
         let Ok(permit) = incoming.clone().acquire_many_owned(units as u32).await else { return };
         let message = match PeerMessage::decode(&frame) {
-            Ok(call @ PeerMessage::Call(_)) => ToDriver::Said(link, call, permit),
+            Ok(call @ PeerMessage::Call(_)) => ToDriver::PeerMessage(link, call, permit),
             other => {
                 let unreadable =
                     polyarch_protocol::Input::Unreadable(link, other.err().unwrap_or(CodecError::Malformed));

@@ -514,7 +514,7 @@ async fn read_control(link: LinkId, mut reader: FrameReader, driver: ToDriverSen
             Ok(message) => message,
             Err(error) => return unreadable(link, error, &driver).await,
         };
-        if driver.send(ToDriver::Said(link, message, permit)).is_err() {
+        if driver.send(ToDriver::PeerMessage(link, message, permit)).is_err() {
             return None;
         }
     }

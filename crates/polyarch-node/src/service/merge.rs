@@ -115,7 +115,7 @@ impl Merging {
         if self.failed.lock().insert(name.to_owned()) {
             let event = Event::RuleFailed { rule: name.to_owned(), reason: reason.clone() };
             // The driver may have ended.
-            let _ = self.driver.send(ToDriver::Tell(event));
+            let _ = self.driver.send(ToDriver::LogEvent(event));
         }
         if is_endless {
             let _ = self.driver.send(Input::WithdrawRule(name.to_owned()).into());

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-use polyarch_crdt::redis::Command;
-
 use crate::api::Request;
 use crate::api::redis::Commands;
 use crate::model::grant::Access;
@@ -135,7 +133,7 @@ impl RequestClass {
         } else {
             Self::new(2, Verb::Read, Execution::Published).values()
         };
-        Self { is_bulk: commands.any(Command::reads_range), ..class }
+        Self { is_bulk: commands.reads_range(), ..class }
     }
 }
 

@@ -167,7 +167,7 @@ pub enum Event {
         /// The rule.
         rule: String,
     },
-    /// Alarm: a field has [`SIBLINGS_TOLD`](crate::limits::SIBLINGS_TOLD) siblings.
+    /// Alarm: a field has [`SIBLINGS_WARNING`](crate::limits::SIBLINGS_WARNING) siblings.
     ManySiblings {
         /// The keyspace.
         keyspace: String,
@@ -480,7 +480,7 @@ pub struct LostEpoch {
 }
 
 /// The failure of a snapshot that is an alarm.
-pub(crate) const SNAPSHOT_FAILURES_TOLD: u32 = 6;
+pub(crate) const SNAPSHOT_FAILURES_ALARM: u32 = 6;
 
 impl Event {
     /// What it is called, for ever: scripts go by it, and each alarm has a section of this name in
@@ -566,7 +566,7 @@ impl Event {
     /// Whether someone should be woken.
     pub fn is_alarm(&self) -> bool {
         if let Self::SnapshotFailed { failures, .. } = self {
-            return *failures == SNAPSHOT_FAILURES_TOLD;
+            return *failures == SNAPSHOT_FAILURES_ALARM;
         }
         !matches!(
             self,

@@ -5,7 +5,7 @@ use std::fmt;
 use polyarch_crdt::{Dot, Origin};
 
 use crate::api::conflict_rate::WriteCounts;
-use crate::api::event::{Event, LostEpoch, SNAPSHOT_FAILURES_TOLD};
+use crate::api::event::{Event, LostEpoch, SNAPSHOT_FAILURES_ALARM};
 use crate::api::refusal::{listed, unconfirmed};
 use crate::model::digest::of_all_buckets;
 use crate::text::plural;
@@ -216,7 +216,7 @@ impl fmt::Display for Event {
                     f,
                     "key {key:?} of keyspace {keyspace} has {} concurrent values in one field. Check that its \
                      writers pass the context of their reads; `polyarch explain` shows the values",
-                    crate::limits::SIBLINGS_TOLD
+                    crate::limits::SIBLINGS_WARNING
                 )
             }
             Self::ConflictRate { keyspace, conflicts, writes, cause } => {
@@ -245,7 +245,7 @@ impl fmt::Display for Event {
                     f,
                     "the snapshot from member {from} failed: {reason}; nothing was changed, and the node will retry"
                 )?;
-                match *failures >= SNAPSHOT_FAILURES_TOLD {
+                match *failures >= SNAPSHOT_FAILURES_ALARM {
                     true => {
                         write!(f, " ({failures} attempts have failed; this node is missing data until one succeeds)")
                     }

@@ -5,7 +5,7 @@
 //! harm and needs no timeout.
 //!
 //! `flood.rs` describes flooding, and how a restarted node supersedes its old entry. An entry that
-//! [`LinkStates::take`] reports as [`Taken::Newer`] is immediately forwarded on all other links. All
+//! [`LinkStates::take`] reports as [`LinkStateUpdate::Newer`] is immediately forwarded on all other links. All
 //! [`LinkStates::entries`] are sent on each new link, in both directions.
 //!
 //! If there are too many entries of unknown servers, further ones are dropped. That only costs a detour: a member that
@@ -78,7 +78,7 @@ impl Entry for LinkState {
 /// The result of receiving an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
-pub enum Taken {
+pub enum LinkStateUpdate {
     /// The entry is newer than the known one. Forward it on all other links.
     Newer,
     /// The entry contains nothing new.
@@ -94,7 +94,7 @@ pub enum Taken {
         twin: bool,
     },
     /// The entry is invalid and was ignored. Its sender has a bug or is malicious.
-    Unsound,
+    Invalid,
 }
 
 /// The newest entry of each server, including this server.
@@ -142,21 +142,21 @@ impl LinkStates {
     }
 
     /// Handles an entry that a peer issued or forwarded.
-    pub fn take(&mut self, entry: &LinkState) -> Taken {
+    pub fn take(&mut self, entry: &LinkState) -> LinkStateUpdate {
         match self.entries.take(entry) {
             FloodUpdate::Newer => {
                 self.changes += 1;
-                Taken::Newer
+                LinkStateUpdate::Newer
             }
-            FloodUpdate::Stale => Taken::Stale,
+            FloodUpdate::Stale => LinkStateUpdate::Stale,
             FloodUpdate::OwnOutdated => self.outdate(entry),
-            FloodUpdate::Invalid => Taken::Unsound,
+            FloodUpdate::Invalid => LinkStateUpdate::Invalid,
         }
     }
 
     /// Supersedes an entry of this server. An entry that was forged with the maximum version cannot be superseded;
     /// feeds then fall back on their stall rule.
-    fn outdate(&mut self, entry: &LinkState) -> Taken {
+    fn outdate(&mut self, entry: &LinkState) -> LinkStateUpdate {
         let boot_id = self.own().boot_id;
         let foreign = entry.boot_id != boot_id;
         self.entries.supersede(entry.version, |own| {
@@ -165,7 +165,7 @@ impl LinkStates {
             }
         });
         self.changes += 1;
-        Taken::OwnOutdated { own: self.own().clone(), twin: foreign && entry.outdates == Some(boot_id) }
+        LinkStateUpdate::OwnOutdated { own: self.own().clone(), twin: foreign && entry.outdates == Some(boot_id) }
     }
 
     /// Sets the current members. Entries of removed members do not count. Some entries of unknown servers are kept,
@@ -271,7 +271,7 @@ mod tests {
         let mut states = LinkStates::new(1, 100);
         let _ = states.set_own(&own.iter().copied().collect());
         for (id, linked) in others {
-            assert_eq!(states.take(&entry(*id, 1, 1, linked)), Taken::Newer);
+            assert_eq!(states.take(&entry(*id, 1, 1, linked)), LinkStateUpdate::Newer);
         }
         states
     }
@@ -295,13 +295,13 @@ mod tests {
     #[test]
     fn an_entry_is_forwarded_once() {
         let mut states = LinkStates::new(1, 100);
-        assert_eq!(states.take(&entry(2, 7, 3, &[1])), Taken::Newer);
+        assert_eq!(states.take(&entry(2, 7, 3, &[1])), LinkStateUpdate::Newer);
         let changes = states.changes();
-        assert_eq!(states.take(&entry(2, 7, 3, &[1])), Taken::Stale);
-        assert_eq!(states.take(&entry(2, 9, 2, &[1])), Taken::Stale);
+        assert_eq!(states.take(&entry(2, 7, 3, &[1])), LinkStateUpdate::Stale);
+        assert_eq!(states.take(&entry(2, 9, 2, &[1])), LinkStateUpdate::Stale);
         assert_eq!(states.changes(), changes);
-        assert_eq!(states.take(&entry(2, 8, 3, &[])), Taken::Newer, "two processes: the boot id decides");
-        assert_eq!(states.take(&entry(2, 7, 4, &[])), Taken::Newer);
+        assert_eq!(states.take(&entry(2, 8, 3, &[])), LinkStateUpdate::Newer, "two processes: the boot id decides");
+        assert_eq!(states.take(&entry(2, 7, 4, &[])), LinkStateUpdate::Newer);
         assert_eq!(states.set_own(&[].into()), None);
         assert_eq!(states.set_own(&[2].into()).map(|own| own.version), Some(2));
         assert_eq!(states.set_own(&[2].into()), None);
@@ -321,10 +321,10 @@ mod tests {
             entry(2, 1, version, &[]),
             entry(1, 1, u64::MAX, &[]),
         ] {
-            assert_eq!(states.take(&unsound), Taken::Unsound);
+            assert_eq!(states.take(&unsound), LinkStateUpdate::Invalid);
         }
         assert_eq!(states.entries().count(), 1);
-        assert!(matches!(states.take(&entry(1, 1, LinkState::VERSION_MAX, &[])), Taken::OwnOutdated { .. }));
+        assert!(matches!(states.take(&entry(1, 1, LinkState::VERSION_MAX, &[])), LinkStateUpdate::OwnOutdated { .. }));
         assert_eq!(states.set_own(&[2].into()).map(|own| own.version), Some(LinkState::VERSION_MAX));
     }
 
@@ -342,7 +342,7 @@ mod tests {
         }
         assert_eq!(states.entries().count(), 3 + UNKNOWN_SERVERS_MAX);
         states.retain(&(1..=2_000).collect());
-        assert_eq!(states.take(&entry(1_999, 1, 1, &[])), Taken::Newer, "a member has its place");
+        assert_eq!(states.take(&entry(1_999, 1, 1, &[])), LinkStateUpdate::Newer, "a member has its place");
     }
 
     /// The record of a member's removal may arrive after the entry that it issued since its readmission, and that entry
@@ -367,18 +367,18 @@ mod tests {
             let taken = states.take(&entry(1, 77, version, &[2]));
             let own = states.own().clone();
             match taken {
-                Taken::OwnOutdated { own: issued, twin: false } => {
+                LinkStateUpdate::OwnOutdated { own: issued, twin: false } => {
                     assert_eq!((issued, own.version), (own, version + 1));
                 }
-                taken => assert_eq!((taken, own.version), (Taken::Stale, 10)),
+                taken => assert_eq!((taken, own.version), (LinkStateUpdate::Stale, 10)),
             }
         }
         assert_eq!(states.own().outdates, Some(77));
         let echo = states.own().clone();
-        assert_eq!(states.take(&echo), Taken::Stale);
+        assert_eq!(states.take(&echo), LinkStateUpdate::Stale);
         // This machine was reverted together with its memory, so it is the same process.
         let before = entry(1, 100, 40, &[3]);
-        assert!(matches!(states.take(&before), Taken::OwnOutdated { own, twin: false } if own.version == 41));
+        assert!(matches!(states.take(&before), LinkStateUpdate::OwnOutdated { own, twin: false } if own.version == 41));
     }
 
     #[test]
@@ -389,11 +389,11 @@ mod tests {
         for turn in 1..=10 {
             let to = turn % 2;
             match twins[to].take(&sent) {
-                Taken::OwnOutdated { own, twin } => {
+                LinkStateUpdate::OwnOutdated { own, twin } => {
                     sent = own;
                     forwarded[to] += usize::from(twin);
                 }
-                taken => assert_eq!((turn, taken), (1, Taken::Stale)),
+                taken => assert_eq!((turn, taken), (1, LinkStateUpdate::Stale)),
             }
         }
         assert_eq!(forwarded, [5, 4], "each time but the first, when it might be a process that is gone");
@@ -401,7 +401,7 @@ mod tests {
         let mut restarted = LinkStates::new(1, 300);
         for old in &twins {
             let taken = restarted.take(old.own());
-            assert!(!matches!(taken, Taken::OwnOutdated { twin: true, .. }));
+            assert!(!matches!(taken, LinkStateUpdate::OwnOutdated { twin: true, .. }));
         }
     }
 }

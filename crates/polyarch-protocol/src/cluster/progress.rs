@@ -67,13 +67,13 @@ impl Entry for MemberProgress {
 /// The result of receiving an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use]
-pub enum ProgressTaken {
+pub enum ProgressUpdate {
     /// The entry is newer than the known one. Forward it on all other links.
     Newer,
     /// The entry contains nothing new, or is from an earlier process of this server and was superseded.
     Nothing,
     /// The entry exceeds the limits and was ignored. Its sender has a bug or is malicious.
-    Unsound,
+    Invalid,
 }
 
 /// The newest entry of each server, including this server.
@@ -121,16 +121,16 @@ impl Progress {
     }
 
     /// Handles an entry that a peer issued or forwarded.
-    pub fn take(&mut self, entry: &MemberProgress) -> ProgressTaken {
+    pub fn take(&mut self, entry: &MemberProgress) -> ProgressUpdate {
         match self.entries.take(entry) {
-            FloodUpdate::Newer => ProgressTaken::Newer,
-            FloodUpdate::Stale => ProgressTaken::Nothing,
+            FloodUpdate::Newer => ProgressUpdate::Newer,
+            FloodUpdate::Stale => ProgressUpdate::Nothing,
             FloodUpdate::OwnOutdated => {
                 self.entries.supersede(entry.version, |_| {});
                 self.is_unsent = true;
-                ProgressTaken::Nothing
+                ProgressUpdate::Nothing
             }
-            FloodUpdate::Invalid => ProgressTaken::Unsound,
+            FloodUpdate::Invalid => ProgressUpdate::Invalid,
         }
     }
 
@@ -180,11 +180,11 @@ mod tests {
     #[test]
     fn the_newest_entry_of_each_server_is_kept_and_forwarded_once() {
         let mut progress = Progress::new(1, 100, &applied(1));
-        assert_eq!(progress.take(&entry(2, 7, 3, 5)), ProgressTaken::Newer);
-        assert_eq!(progress.take(&entry(2, 7, 3, 5)), ProgressTaken::Nothing);
-        assert_eq!(progress.take(&entry(2, 9, 2, 9)), ProgressTaken::Nothing);
+        assert_eq!(progress.take(&entry(2, 7, 3, 5)), ProgressUpdate::Newer);
+        assert_eq!(progress.take(&entry(2, 7, 3, 5)), ProgressUpdate::Nothing);
+        assert_eq!(progress.take(&entry(2, 9, 2, 9)), ProgressUpdate::Nothing);
         assert_eq!(of(&progress, 2), Some(applied(5)));
-        assert_eq!(progress.take(&entry(2, 7, 4, 6)), ProgressTaken::Newer);
+        assert_eq!(progress.take(&entry(2, 7, 4, 6)), ProgressUpdate::Newer);
         assert_eq!((of(&progress, 2), of(&progress, 3)), (Some(applied(6)), None));
     }
 
@@ -201,9 +201,9 @@ mod tests {
     fn a_restarted_process_supersedes_its_old_entry() {
         let mut progress = Progress::new(1, 100, &applied(1));
         let _ = progress.update_own(&applied(1));
-        assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressTaken::Nothing);
+        assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressUpdate::Nothing);
         assert_eq!(progress.update_own(&applied(1)), Some(entry(1, 100, 10, 1)));
-        assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressTaken::Nothing);
+        assert_eq!(progress.take(&entry(1, 77, 9, 4)), ProgressUpdate::Nothing);
         assert_eq!(progress.update_own(&applied(1)), None);
     }
 
@@ -213,7 +213,7 @@ mod tests {
         let many =
             MemberProgress { applied: BasedSet::from(&origins(MemberProgress::ORIGINS_MAX + 1)), ..entry(2, 1, 1, 1) };
         for unsound in [many, entry(2, 1, 0, 1), entry(2, 1, MemberProgress::VERSION_MAX + 1, 1)] {
-            assert_eq!(progress.take(&unsound), ProgressTaken::Unsound);
+            assert_eq!(progress.take(&unsound), ProgressUpdate::Invalid);
         }
         for id in 10..1_000 {
             let _ = progress.take(&entry(id, 1, 1, 1));
@@ -221,7 +221,7 @@ mod tests {
         let known = |progress: &Progress| progress.messages().concat().len();
         assert_eq!(known(&progress), 1 + 64);
         progress.retain(&(1..=2_000).collect());
-        assert_eq!(progress.take(&entry(1_500, 1, 1, 1)), ProgressTaken::Newer, "a member has its place");
+        assert_eq!(progress.take(&entry(1_500, 1, 1, 1)), ProgressUpdate::Newer, "a member has its place");
         progress.retain(&[1].into());
         assert_eq!(known(&progress), 1);
     }
@@ -242,7 +242,7 @@ mod tests {
         progress.retain(&(1..100).collect());
         for id in 2..10 {
             let applied = BasedSet::from(&origins(MemberProgress::ORIGINS_MAX / (id as usize)));
-            assert_eq!(progress.take(&MemberProgress { applied, ..entry(id, 1, 1, 1) }), ProgressTaken::Newer);
+            assert_eq!(progress.take(&MemberProgress { applied, ..entry(id, 1, 1, 1) }), ProgressUpdate::Newer);
         }
         let messages = progress.messages();
         assert_eq!(messages.concat().len(), 9);

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::Dot;
+use polyarch_crdt::{Dot, seeded_bug};
 use serde::{Deserialize, Serialize};
 
+use crate::api::Refusal;
 use crate::cluster::level::{Feature, Level};
 use crate::cluster::revocation::Revocation;
 use crate::model::keyspace::KeyspaceId;
@@ -45,6 +46,14 @@ impl Schema {
         self.level >= feature.level()
     }
 
+    /// Rejects a feature that is not enabled.
+    pub(crate) fn require(&self, feature: Feature) -> Result<(), Refusal> {
+        if self.supports(feature) || seeded_bug("gate-open") {
+            return Ok(());
+        }
+        Err(Refusal::UpgradeNotFinished { feature: feature.name().to_owned() })
+    }
+
     /// Whether `upgrade finish` has nothing left to enable. To gate a feature, use [`Schema::supports`].
     pub fn is_upgrade_finished(&self) -> bool {
         self.level >= Level::NEWEST
@@ -71,6 +80,11 @@ impl Schema {
     /// The keyspaces in which a key was ever given a deadline, and all `redis` keyspaces.
     pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
         &self.expiring
+    }
+
+    /// Whether a `redis` keyspace exists.
+    pub fn has_redis_keyspaces(&self) -> bool {
+        self.expiring.iter().any(|keyspace| keyspace.is_redis())
     }
 
     /// The revoked keys, by their hashes.

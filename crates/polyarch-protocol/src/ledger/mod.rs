@@ -33,8 +33,8 @@ pub(crate) mod review;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::{Place, with_hidden_increments};
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
+use polyarch_redis::{Place, with_hidden_increments};
 
 use crate::ledger::pending::{LedgerNotes, SettledField, Values};
 use crate::ledger::recent_values::RecentValues;
@@ -108,7 +108,7 @@ impl Settled {
     }
 
     /// Merges the parts of an entry, or the copies of several nodes. A value is known if any of them knows it.
-    pub fn united<'a>(parts: impl IntoIterator<Item = &'a Record>) -> Record {
+    pub fn union<'a>(parts: impl IntoIterator<Item = &'a Record>) -> Record {
         let mut fields: Vec<&Field> = parts.into_iter().flat_map(Record::fields).collect();
         fields.sort_by_key(|field| field.path());
         let mut united = Record::default();
@@ -129,7 +129,7 @@ impl Settled {
 
     /// Like [`Settled::key`], with other bytes instead of the GTID.
     pub fn key_with_rest(of: &RecordKey, hlc: Hlc, rest: &[u8]) -> RecordKey {
-        let stamp = Self::falling(hlc);
+        let stamp = Self::descending(hlc);
         let mut bytes = Vec::with_capacity(2 * (of.as_bytes().len() + 1) + stamp.len() + rest.len());
         append_elements_prefix(of.as_bytes(), &mut bytes);
         bytes.extend_from_slice(&stamp);
@@ -141,16 +141,16 @@ impl Settled {
     pub fn split_key(ledger_key: &RecordKey) -> Option<(RecordKey, Hlc, &[u8])> {
         let (of, suffix) = split_element(ledger_key.key()).filter(|_| ledger_key.keyspace() == KeyspaceId::SETTLED)?;
         let (stamp, rest) = suffix.split_first_chunk()?;
-        Some((RecordKey::from_bytes(of)?, Self::read_falling(*stamp), rest))
+        Some((RecordKey::from_bytes(of)?, Self::read_descending(*stamp), rest))
     }
 
     /// Encodes an HLC timestamp for a key, so that the newest sorts first.
-    pub fn falling(hlc: Hlc) -> [u8; 8] {
+    pub fn descending(hlc: Hlc) -> [u8; 8] {
         (!(hlc.millis() << 16 | u64::from(hlc.counter()))).to_be_bytes()
     }
 
-    /// The inverse of [`Settled::falling`].
-    pub fn read_falling(bytes: [u8; 8]) -> Hlc {
+    /// The inverse of [`Settled::descending`].
+    pub fn read_descending(bytes: [u8; 8]) -> Hlc {
         let stamp = !u64::from_be_bytes(bytes);
         Hlc::new(stamp >> 16, stamp as u16)
     }

@@ -25,7 +25,7 @@ pub struct LedgerNotes {
     pub(crate) replaced: RecentValues,
 }
 
-/// The part of an [entry](crate::Settled) that concerns one field. An entry is the [union](crate::Settled::united) of
+/// The part of an [entry](crate::Settled) that concerns one field. An entry is the [union](crate::Settled::union) of
 /// all parts with its record and write set. Adding a part therefore needs no read, and is idempotent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettledField<'a> {
@@ -170,7 +170,7 @@ impl SettledFields {
     fn push_value(&mut self, SiblingRef { dot: Dot { origin, seq }, hlc, value }: SiblingRef<'_>) {
         let origin = u64::from(origin.server_id) << 32 | u64::from(origin.epoch);
         let [origin, seq, len] = [origin, seq, value.len() as u64].map(u64::to_ne_bytes);
-        let header: Header = [origin, seq, Settled::falling(hlc), len];
+        let header: Header = [origin, seq, Settled::descending(hlc), len];
         self.bodies.extend_from_slice(header.as_flattened());
         // Most paths are empty, and many values are unknown. A call that copies nothing is still expensive.
         if !value.is_empty() {
@@ -229,7 +229,7 @@ fn take_value<'a>(left: &mut &'a [u8]) -> Option<SiblingRef<'a>> {
     let value;
     (value, *left) = left[size_of::<Header>()..].split_at(len as usize);
     let dot = Dot::new(Origin::new((origin >> 32) as u32, origin as u32), seq);
-    Some(SiblingRef { dot, hlc: Settled::read_falling(stamp), value })
+    Some(SiblingRef { dot, hlc: Settled::read_descending(stamp), value })
 }
 
 #[cfg(test)]

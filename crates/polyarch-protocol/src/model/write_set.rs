@@ -192,7 +192,7 @@ impl WriteSet {
         if self.changes.iter().any(|c| c.supersedes.contains(&self.dot)) {
             return malformed("a change supersedes its own write set");
         }
-        match has_a_place_twice(&self.changes) {
+        match has_duplicate_field(&self.changes) {
             true => malformed("two changes of one field"),
             false => Ok(()),
         }
@@ -200,7 +200,7 @@ impl WriteSet {
 }
 
 /// Whether two changes are of the same field.
-pub(crate) fn has_a_place_twice(changes: &[Change]) -> bool {
+pub(crate) fn has_duplicate_field(changes: &[Change]) -> bool {
     if changes.len() < 2 {
         return false;
     }

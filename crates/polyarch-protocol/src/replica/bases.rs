@@ -23,7 +23,7 @@ impl<S: Storage> Replica<S> {
     /// the base, and may refer only to durable state.
     pub(super) fn follow_bases(&mut self) {
         let Some(base) = self.catalog.bases().newest().cloned() else { return };
-        let is_tried = self.is_own_base(&base) || self.unfit_base == Some(base.name());
+        let is_tried = self.is_own_base(&base) || self.invalid_base == Some(base.name());
         if is_tried || !self.durable.applied.includes(base.name()) {
             return;
         }
@@ -32,7 +32,7 @@ impl<S: Storage> Replica<S> {
         let (Some(heads), Some(durable)) = (heads, durable) else {
             // The base came in a snapshot, because `invalid_base_reason` checks those from feeds. This node continues
             // without it, and publishes no base on top of it.
-            self.unfit_base = Some(base.name());
+            self.invalid_base = Some(base.name());
             return;
         };
         self.frontier.heads = heads;
@@ -114,7 +114,7 @@ impl<S: Storage> Replica<S> {
 
     /// The members that are reachable over any links, including this node.
     fn reachable(&self) -> BTreeSet<u32> {
-        let mut reachable = self.in_sight();
+        let mut reachable = self.reachable_servers();
         let present = self.catalog.present();
         reachable.retain(|id| present.contains(id));
         reachable

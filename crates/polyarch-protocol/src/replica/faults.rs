@@ -58,7 +58,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
         match result {
             Ok(()) => return false,
-            Err(StorageError::Full(reason)) => self.fill(reason, len, now),
+            Err(StorageError::Full(reason)) => self.stop_for_full_disk(reason, len, now),
             Err(StorageError::Failed(reason)) => self.fail(reason),
         }
         true
@@ -75,19 +75,19 @@ impl<S: Storage> Replica<S> {
         self.event(Event::StorageFailed { reason });
         // Without sessions, further messages from peers are ignored, and none are sent to them.
         for link in self.peers.shut_down() {
-            self.close_for_good(link);
+            self.close_after_failure(link);
         }
     }
 
     /// Stops writing until there is disk space. Everything else continues, because the space for staged writes is
     /// reserved.
-    pub(super) fn fill(&mut self, reason: String, write_set_bytes: usize, now: Now) {
+    pub(super) fn stop_for_full_disk(&mut self, reason: String, write_set_bytes: usize, now: Now) {
         self.event(Event::DiskFull { reason: reason.clone() });
         self.faults.full = Some(Full { reason, write_set_bytes });
         self.replan(now);
     }
 
-    pub(super) fn look_for_room(&mut self) {
+    pub(super) fn check_disk_space(&mut self) {
         let Some(full) = self.faults.full.as_ref().filter(|_| self.faults.failed.is_none()) else { return };
         match self.storage.has_room(full.write_set_bytes, &self.frontier.heads) {
             Ok(false) => {}
@@ -99,7 +99,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(super) fn close_for_good(&mut self, link: LinkId) {
+    pub(super) fn close_after_failure(&mut self, link: LinkId) {
         self.output(Output::CloseLink(link, "storage failed".to_owned()));
     }
 }

@@ -235,7 +235,7 @@ impl<S: Storage> Replica<S> {
         let after = self.catalog.clone();
         self.follow_own_record(&before);
         self.log_catalog_changes(&before, &after);
-        self.tell_of_rules(&before, &after);
+        self.log_rule_changes(&before, &after);
         self.log_schema_changes(&before, &after);
         self.follow_schema(&before, &after);
         self.peers.follow_members(&after.present());

@@ -73,7 +73,7 @@ pub struct Replica<S> {
     ticks: Ticks,
     peers: Peers,
     /// A base that what is applied here could not be expressed by, though it is known.
-    unfit_base: Option<Dot>,
+    invalid_base: Option<Dot>,
     faults: Faults,
     counters: CountersView,
     conflicts: Conflicts,
@@ -109,7 +109,7 @@ impl<S: Storage> Replica<S> {
             membership: Membership::default(),
             ticks: Ticks::new(now),
             peers,
-            unfit_base: None,
+            invalid_base: None,
             faults: Faults::default(),
             counters: CountersView::default(),
             conflicts: Conflicts::new(now),
@@ -134,7 +134,7 @@ impl<S: Storage> Replica<S> {
         }
         let is_sync = matches!(input, Input::Durable(_));
         match input {
-            Input::LinkUp { link, .. } if self.has_failed() => self.close_for_good(link),
+            Input::LinkUp { link, .. } if self.has_failed() => self.close_after_failure(link),
             Input::Found(key) => self.found(key, now),
             Input::Write(tag, request) => self.answer_edit(tag, request.into(), now),
             Input::Edit(tag, request) => self.answer_edit(tag, request, now),
@@ -219,12 +219,12 @@ impl<S: Storage> Replica<S> {
             Input::StorageFailed(reason) => self.fail(reason),
             Input::Tick => {
                 self.ticks.note_tick(now);
-                self.look_for_room();
+                self.check_disk_space();
                 self.compare_clocks();
                 self.replan(now);
                 self.fetch_when_unfed(now);
                 self.tick_links(now);
-                self.tell_progress(now);
+                self.flood_progress(now);
                 self.publish_base_when_due(now);
                 self.announce_rules(now);
                 self.watch_conflicts(now);

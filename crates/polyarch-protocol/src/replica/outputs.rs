@@ -36,7 +36,7 @@ impl OutputQueue {
     }
 
     /// Queues outputs that wait for no sync.
-    pub(super) fn extend_at_once(&mut self, outputs: impl Iterator<Item = Output>) {
+    pub(super) fn extend_immediate(&mut self, outputs: impl Iterator<Item = Output>) {
         self.immediate.extend(outputs);
     }
 

@@ -35,14 +35,14 @@ fn a_quarantined_feed_is_an_alarm_until_it_resumes() {
     let [one, two] = [11, 12].map(|server_id| Dot::new(Origin::new(server_id, 9), 1));
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[one, two]);
+    node.receive_applied(1, &[one, two]);
     let mut poison = foreign(one, &[], "x").encode().to_vec();
     poison.push(0);
     node.feed_bytes(1, vec![poison.into()]);
     assert_alarms(&node, &["poisoned"]);
     let subscription = node.subscription(1).expect("it subscribed").subscription;
     let refuse = Refuse { subscription, origin: two.origin, reason: RefuseReason::Fork(two) };
-    node.hear(1, PeerMessage::Refuse(refuse));
+    node.receive(1, PeerMessage::Refuse(refuse));
     assert_alarms(&node, &["poisoned", "fork"]);
     node.retry(None).expect("both are stopped");
     assert_alarms(&node, &[]);
@@ -56,8 +56,8 @@ fn a_different_digest_or_clock_is_an_alarm_until_it_is_equal_again() {
     let digest = node.replica.frontier().digest.total();
     let mut hear = |digest: u128, ahead_ms: u64| {
         let beat = heartbeat(&applied, node.now.wall_ms + ahead_ms);
-        node.hear(902, PeerMessage::Heartbeat(Heartbeat { digest: Some(digest), ..beat }));
-        node.hear_clock(902, node.now.wall_ms + ahead_ms);
+        node.receive(902, PeerMessage::Heartbeat(Heartbeat { digest: Some(digest), ..beat }));
+        node.receive_clock(902, node.now.wall_ms + ahead_ms);
         node.alarms()
     };
     assert_eq!(hear(digest ^ 1, 0), ["digest-mismatch"]);
@@ -70,6 +70,6 @@ fn a_different_digest_or_clock_is_an_alarm_until_it_is_equal_again() {
 fn a_server_that_is_missing_its_own_writes_has_an_alarm() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[Dot::new(Origin::new(1, 77), 5)]);
+    node.receive_applied(1, &[Dot::new(Origin::new(1, 77), 5)]);
     assert_alarms(&node, &["own-writes-lost"]);
 }

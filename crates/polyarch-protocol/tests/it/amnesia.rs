@@ -74,7 +74,7 @@ fn a_lost_write_is_recovered_only_once_it_is_durable() {
     cluster.nodes.truncate(1);
     let mut node = cluster.nodes.remove(0);
     node.meet(900, 2);
-    node.hear_applied(900, &[Dot::new(origin, had + 2)]);
+    node.receive_applied(900, &[Dot::new(origin, had + 2)]);
     assert_eq!(losses(&node).len(), 1);
     node.syncs = false;
     let lost = |seq| foreign(Dot::new(origin, seq), &[], "x");
@@ -94,9 +94,9 @@ fn an_epoch_is_one_alarm_however_much_of_it_appears_later() {
     node.meet(900, 2);
     node.meet(901, 3);
     let lost = |seq| foreign(Dot::new(origin, seq), &[], "x");
-    node.hear_applied(900, &[Dot::new(origin, had + 1)]);
-    node.hear_applied(901, &[Dot::new(origin, had + 2)]);
-    node.hear_applied(901, &[Dot::new(origin, had + 2)]);
+    node.receive_applied(900, &[Dot::new(origin, had + 1)]);
+    node.receive_applied(901, &[Dot::new(origin, had + 2)]);
+    node.receive_applied(901, &[Dot::new(origin, had + 2)]);
     assert_eq!(losses(&node).len(), 1);
     let link = if node.fed_on(900).contains(&origin) { 900 } else { 901 };
     node.feed(link, &[lost(had + 1)]);
@@ -109,7 +109,7 @@ fn an_epoch_is_one_alarm_however_much_of_it_appears_later() {
     feed(&mut node, had + 2);
     // More lost write sets appear before the quiet period ends.
     node.run_ms(300);
-    node.hear_applied(901, &[Dot::new(origin, had + 3)]);
+    node.receive_applied(901, &[Dot::new(origin, had + 3)]);
     node.run_ms(600);
     assert_eq!(regained(&node), []);
     feed(&mut node, had + 3);
@@ -124,7 +124,7 @@ fn a_loss_that_a_feed_reveals_before_any_heartbeat_is_also_logged() {
     let (mut cluster, origin, had) = restored();
     let mut node = cluster.nodes.remove(0);
     node.meet(900, 2);
-    node.hear_applied(900, &[Dot::new(origin, had)]);
+    node.receive_applied(900, &[Dot::new(origin, had)]);
     assert_eq!((losses(&node).len(), node.fed_on(900)), (0, vec![origin]));
     node.feed(900, &[foreign(Dot::new(origin, had + 1), &[], "x")]);
     assert_eq!(losses(&node), [(2, vec![LostEpoch { origin, had, peer_has: had + 1 }])]);
@@ -163,10 +163,10 @@ fn a_process_that_keeps_writing_reports_only_earlier_epochs() {
     let mut node = Node::founded(1);
     let own = node.last_own().dot;
     node.meet(1, 2);
-    node.hear_applied(1, &[own, Dot::new(Origin::new(3, 7), 3)]);
+    node.receive_applied(1, &[own, Dot::new(Origin::new(3, 7), 3)]);
     assert_eq!(losses(&node), []);
     // A machine that was reverted with its memory: its epoch is closed, and then counts as an earlier one.
-    node.hear_applied(1, &[Dot::new(own.origin, own.seq + 1)]);
+    node.receive_applied(1, &[Dot::new(own.origin, own.seq + 1)]);
     assert_eq!(node.count(|e| matches!(e, Event::EpochClosed { .. })), 1);
     assert_eq!(losses(&node), [(2, vec![LostEpoch { origin: own.origin, had: own.seq, peer_has: own.seq + 1 }])]);
 }

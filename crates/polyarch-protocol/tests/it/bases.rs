@@ -172,7 +172,7 @@ fn of_many_epochs(server_id: u32, epochs: u32) -> Vec<WriteSet> {
 fn feed_all(node: &mut Node, from: u32, write_sets: &[WriteSet]) {
     const LINK: u64 = 1 << 40;
     node.meet(LINK, from);
-    node.hear_applied(LINK, &write_sets.iter().map(|write_set| write_set.dot).collect::<Vec<_>>());
+    node.receive_applied(LINK, &write_sets.iter().map(|write_set| write_set.dot).collect::<Vec<_>>());
     write_sets.chunks(500).for_each(|group| node.feed(LINK, group));
     node.handle(Input::LinkDown(LinkId(LINK)));
     node.settle();
@@ -353,7 +353,7 @@ fn a_base_is_named_only_to_peers_that_have_it() {
     node.link_up_of(1, 2, true, PeerVersion::V1);
     node.hello(1, 2, 1);
     let all: Vec<Dot> = node.applied().iter().collect();
-    node.hear_applied(1, &all);
+    node.receive_applied(1, &all);
     node.run_ms(1_000);
     assert!(node.heartbeats_sent(1).iter().all(|beat| beat.applied == node.applied()), "all of it is spelled out");
     assert!(based(&node, 1).iter().all(|message| message.since() == PeerVersion::V1));
@@ -361,7 +361,7 @@ fn a_base_is_named_only_to_peers_that_have_it() {
     node.meet(2, 3);
     assert!(matches!(based(&node, 2).first(), Some(PeerMessage::Base(own)) if *own == name));
     assert_eq!(node.heartbeats_sent(2).len(), 1);
-    node.hear_applied(2, &all);
+    node.receive_applied(2, &all);
     node.run_ms(1_000);
     let named = |message: &PeerMessage| match message {
         PeerMessage::BasedHeartbeat(beat) => beat.applied.base == Some(name) && beat.applied.rest.len() < all.len(),
@@ -371,7 +371,7 @@ fn a_base_is_named_only_to_peers_that_have_it() {
     assert_eq!(node.heartbeats_sent(2).len(), 1, "no more is spelled out");
     // A peer that announces its base receives the first heartbeat relative to it.
     node.link_up(3, 4, true);
-    node.hear(3, PeerMessage::Base(name));
+    node.receive(3, PeerMessage::Base(name));
     node.hello(3, 4, 1);
     assert!(based(&node, 3).iter().any(named) && node.heartbeats_sent(3).is_empty());
 }
@@ -386,14 +386,14 @@ fn a_based_heartbeat_is_equivalent_and_an_unknown_base_closes_the_link() {
     let beat = |applied| {
         PeerMessage::BasedHeartbeat(BasedHeartbeat { applied, digest: None, clock_ms: 0, paused: Vec::new() })
     };
-    node.hear(1, beat(applied.clone()));
+    node.receive(1, beat(applied.clone()));
     assert!(node.fed_on(1).is_empty(), "both have the same: what is closed needs no feed");
     let mut rest = applied.rest.clone();
     rest.join(&[more].into_iter().collect());
-    node.hear(1, beat(BasedSet { rest, ..applied }));
+    node.receive(1, beat(BasedSet { rest, ..applied }));
     assert_eq!(node.fed_on(1), [more.origin]);
     let unknown = BasedSet { base: Some(more), rest: AppliedSet::new() };
-    node.hear(1, beat(unknown));
+    node.receive(1, beat(unknown));
     assert!(node.closed.iter().any(|(link, reason)| link.0 == 1 && reason.contains("base")), "{:?}", node.closed);
 }
 
@@ -408,7 +408,7 @@ fn progress_with_an_unknown_base_is_forwarded_and_counts_only_beyond_the_base() 
         let rest = [base].into_iter().collect();
         let applied = BasedSet { base: Some(base), rest };
         let entry = MemberProgress { server_id: 9, boot_id: 1, version, applied };
-        node.hear(1, PeerMessage::Progress(vec![entry.clone()]));
+        node.receive(1, PeerMessage::Progress(vec![entry.clone()]));
         let sent_on = (LinkId(2), PeerMessage::Progress(vec![entry]));
         assert!(node.sent.contains(&sent_on), "as it came");
         node.replica.applied_of(9).expect("it said so").into_owned()
@@ -426,7 +426,7 @@ fn more_of_an_epoch_of_the_base_is_fed() {
     let more = Dot::new(closed.origin, closed.seq + 1);
     node.meet(1, 2);
     let beat = heartbeat(&[more], node.now.wall_ms);
-    node.hear(1, PeerMessage::Heartbeat(beat));
+    node.receive(1, PeerMessage::Heartbeat(beat));
     let subscribed = node.subscription(1).expect("there is something to get").origins.clone();
     assert_eq!(subscribed.len(), 1);
     assert_eq!((subscribed[0].0, subscribed[0].1.seq), (closed.origin, closed.seq), "from where the base ends");
@@ -450,7 +450,7 @@ fn a_base_with_write_sets_that_its_server_had_not_applied_quarantines_only_that_
     }];
     let other = foreign(Dot::new(Origin::new(4, 1), 1), &[], "other");
     node.meet(1, 2);
-    node.hear_applied(1, &[name, other.dot]);
+    node.receive_applied(1, &[name, other.dot]);
     node.feed(1, &[publishes.clone(), other.clone()]);
     node.feed(1, std::slice::from_ref(&other));
     assert!(!node.applied().includes(name) && node.applied().includes(other.dot));
@@ -462,7 +462,7 @@ fn a_base_with_write_sets_that_its_server_had_not_applied_quarantines_only_that_
     // Once its contents are applied, the base is valid.
     feed_all(&mut node, 3, std::slice::from_ref(&held));
     node.retry(None).expect("it is stopped");
-    node.hear_applied(1, &[name, other.dot]);
+    node.receive_applied(1, &[name, other.dot]);
     node.feed(1, &[publishes]);
     assert_eq!(newest(&node).map(|base| base.name()), Some(name));
     assert_eq!(node.replica.frontier().heads.applied().base().map(|base| base.name()), Some(name));

@@ -18,8 +18,8 @@ fn among(n: u32) -> Node {
 }
 
 /// Member `server_id` reports a clock that is `behind_ms` behind this node's.
-fn hear_clock(node: &mut Node, server_id: u32, behind_ms: u64) {
-    node.hear_clock(u64::from(server_id) + 900, node.now.wall_ms - behind_ms);
+fn receive_clock(node: &mut Node, server_id: u32, behind_ms: u64) {
+    node.receive_clock(u64::from(server_id) + 900, node.now.wall_ms - behind_ms);
 }
 
 /// A node with link 2 of this version, whose round trip the transport estimates at 200 ms.
@@ -41,7 +41,7 @@ fn exchange(node: &mut Node, offset_ms: i64, delay_ms: u64) -> bool {
     };
     node.run_ms(1_000);
     let clock_ms = read_and_delay(node);
-    node.hear(2, PeerMessage::Heartbeat(heartbeat(&[], clock_ms)));
+    node.receive(2, PeerMessage::Heartbeat(heartbeat(&[], clock_ms)));
     let probe = node.unposted().into_iter().find_map(|(_, message)| match message {
         PeerMessage::ClockProbe(probe) => Some(probe),
         _ => None,
@@ -49,7 +49,7 @@ fn exchange(node: &mut Node, offset_ms: i64, delay_ms: u64) -> bool {
     let Some(probe) = probe else { return false };
     node.run_ms(100);
     let clock_ms = read_and_delay(node);
-    node.hear(2, PeerMessage::ClockReply(ClockReply { probe, clock_ms }));
+    node.receive(2, PeerMessage::ClockReply(ClockReply { probe, clock_ms }));
     true
 }
 
@@ -90,7 +90,7 @@ fn a_steady_clock_is_probed_rarely_and_only_since_protocol_3() {
 #[test]
 fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
     let mut node = linked(PeerVersion::V3);
-    node.hear(2, PeerMessage::ClockProbe(7));
+    node.receive(2, PeerMessage::ClockProbe(7));
     let reply = PeerMessage::ClockReply(ClockReply { probe: 7, clock_ms: node.now.wall_ms });
     assert!(node.sent.contains(&(LinkId(2), reply)));
 }
@@ -99,18 +99,18 @@ fn a_probe_is_answered_with_its_number_and_the_wall_clock() {
 fn a_node_whose_clock_is_far_ahead_of_a_majority_rejects_writes_until_it_is_corrected() {
     let mut node = among(5);
     for server_id in [2, 3] {
-        hear_clock(&mut node, server_id, 2 * HOUR_MS);
+        receive_clock(&mut node, server_id, 2 * HOUR_MS);
     }
-    hear_clock(&mut node, 4, HOUR_MS);
+    receive_clock(&mut node, 4, HOUR_MS);
     node.put("k", "1").expect("two of five are no majority, and an hour is not beyond an hour");
-    hear_clock(&mut node, 4, HOUR_MS + 1);
-    hear_clock(&mut node, 2, 2 * HOUR_MS);
+    receive_clock(&mut node, 4, HOUR_MS + 1);
+    receive_clock(&mut node, 2, 2 * HOUR_MS);
     let refusal = Refusal::ClockAhead { ahead_ms: HOUR_MS + 1, of: vec![2, 3, 4] };
     assert_eq!(node.put("k", "2"), Err(refusal.clone()));
     assert_eq!(node.set_topology("ring"), Err(refusal.clone()), "settings are stamped too");
     assert_eq!(node.status().writes_refused, Some(refusal.to_string()));
     assert_eq!(node.count(|e| matches!(e, Event::ClockAhead { .. })), 1);
-    hear_clock(&mut node, 3, 0);
+    receive_clock(&mut node, 3, 0);
     node.put("k", "3").expect("the clock was set right");
     assert_eq!(node.count(|e| matches!(e, Event::ClockRight)), 1);
 }
@@ -118,9 +118,9 @@ fn a_node_whose_clock_is_far_ahead_of_a_majority_rejects_writes_until_it_is_corr
 #[test]
 fn unlinked_members_count_as_correct_and_removed_members_do_not_count() {
     let mut node = among(3);
-    hear_clock(&mut node, 2, 2 * HOUR_MS);
+    receive_clock(&mut node, 2, 2 * HOUR_MS);
     node.put("k", "1").expect("nothing is known of 3");
-    hear_clock(&mut node, 3, 2 * HOUR_MS);
+    receive_clock(&mut node, 3, 2 * HOUR_MS);
     assert!(matches!(node.put("k", "2"), Err(Refusal::ClockAhead { .. })));
     node.handle(Input::LinkDown(LinkId(903)));
     node.run_ms(100);
@@ -132,7 +132,7 @@ fn a_member_whose_clock_is_behind_accepts_writes() {
     let mut node = among(3);
     node.now.wall_ms -= 4 * HOUR_MS;
     for link in [902, 903] {
-        node.hear_clock(link, node.now.wall_ms + 4 * HOUR_MS);
+        node.receive_clock(link, node.now.wall_ms + 4 * HOUR_MS);
     }
     node.put("k", "1").expect("its stamps are behind, and lose");
 }
@@ -157,7 +157,7 @@ fn an_absurd_timestamp_of_another_server_hides_neither_own_nor_plausible_timesta
     let mut node = Node::founded(1);
     let origin = |server_id| Origin::new(server_id, 9);
     node.meet(1, 11);
-    node.hear_applied(1, &[Dot::new(origin(11), 1), Dot::new(origin(12), 1)]);
+    node.receive_applied(1, &[Dot::new(origin(11), 1), Dot::new(origin(12), 1)]);
     let mut absurd = foreign(Dot::new(origin(11), 1), &[], "x");
     absurd.hlc = Hlc::new(node.now.wall_ms + 1_000 * HOUR_MS, 0);
     let mut near = foreign(Dot::new(origin(12), 1), &[], "x");

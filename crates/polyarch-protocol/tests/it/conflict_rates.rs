@@ -34,7 +34,7 @@ fn linked() -> Node {
 }
 
 /// Member 11 writes a key without having seen this node's value.
-fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
+fn receive_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
     let place = node.place(key).expect("the keyspace is known here");
     let mut write_set = foreign(Dot::new(THEIRS, seq), &[], &format!("theirs-{seq}"));
     write_set.hlc = hlc;
@@ -45,12 +45,12 @@ fn hear_write(node: &mut Node, key: &str, seq: u64, hlc: Hlc) {
 /// Both members write each key concurrently. The other member's clock is `ahead_ms` ahead.
 fn both_write(node: &mut Node, keys: &[String], ahead_ms: u64) {
     let beat = heartbeat(&[Dot::new(THEIRS, keys.len() as u64)], node.now.wall_ms + ahead_ms);
-    node.hear(1, PeerMessage::Heartbeat(beat));
-    node.hear_clock(1, node.now.wall_ms + ahead_ms);
+    node.receive(1, PeerMessage::Heartbeat(beat));
+    node.receive_clock(1, node.now.wall_ms + ahead_ms);
     for (key, seq) in keys.iter().zip(1..) {
         node.put(key, &format!("ours-{seq}")).expect("it is writable");
         // Also ahead of the timestamps that this node's clock has merged from that member.
-        hear_write(node, key, seq, Hlc::new(node.now.wall_ms + ahead_ms, 100 * seq as u16));
+        receive_write(node, key, seq, Hlc::new(node.now.wall_ms + ahead_ms, 100 * seq as u16));
     }
 }
 
@@ -153,9 +153,9 @@ fn a_faulty_context_is_detected_for_the_client_of_another_member() {
         let key = format!("k{seq}");
         let ours = node.put(&key, "ours").expect("it is writable").dot.expect("it is written");
         // The member has the value, and writes without superseding it.
-        node.hear_applied(1, &[ours, Dot::new(THEIRS, seq - 1)]);
+        node.receive_applied(1, &[ours, Dot::new(THEIRS, seq - 1)]);
         let hlc = Hlc::new(node.now.wall_ms, 100 * seq as u16);
-        hear_write(&mut node, &key, seq, hlc);
+        receive_write(&mut node, &key, seq, hlc);
     }
     let rate = rate(&mut node, "m");
     assert_eq!((rate.minute.conflicts, rate.cause), (20, ConflictCause::WithoutOrStaleContext { conflicts: 19 }));
@@ -181,7 +181,7 @@ fn the_dependencies_of_a_write_show_what_its_member_had_before_any_heartbeat_doe
 fn a_conflicting_document_field_needs_a_rule_and_with_one_nothing_conflicts() {
     let mut node = linked();
     node.create_keyspace("d", KeyspaceKind::Doc).expect("it is new");
-    node.hear_applied(1, &[Dot::new(THEIRS, 40)]);
+    node.receive_applied(1, &[Dot::new(THEIRS, 40)]);
     (1..=20).for_each(|seq| both_write_stock(&mut node, seq));
     let before = rate(&mut node, "d");
     assert_eq!((before.cause, before.total.conflicts), (ConflictCause::MissingRule { field: "/stock".into() }, 20));

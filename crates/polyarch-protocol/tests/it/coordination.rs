@@ -53,7 +53,7 @@ fn a_call_without_hops_left_is_dropped() {
     for (hops_left, expected) in [(0, (0, 1)), (1, (1, 0))] {
         let before = cluster.nodes[1].coordination().counters;
         let call = Call { from: 1, to: 3, caller: 0, id: 1, hops_left, body: CallBody::Reached(None) };
-        cluster.nodes[1].hear(link.0, PeerMessage::Call(Box::new(call)));
+        cluster.nodes[1].receive(link.0, PeerMessage::Call(Box::new(call)));
         let after = cluster.nodes[1].coordination().counters;
         assert_eq!((after.calls_relayed - before.calls_relayed, after.calls_dropped - before.calls_dropped), expected);
     }

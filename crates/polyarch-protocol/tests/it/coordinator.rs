@@ -172,7 +172,7 @@ fn an_unreadable_record_is_an_error_and_the_node_continues() {
 fn pipelined_writes_supersede_one_another_and_nothing_is_sent_before_the_sync() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[]);
+    node.receive_applied(1, &[]);
     node.forget();
     node.syncs = false;
     let asked = |node: &mut Node, i: usize| {
@@ -214,7 +214,7 @@ fn with_interval_durability_responses_do_not_wait_for_the_disk_but_peers_do() {
     let mut node = Node::with(config);
     node.found();
     node.meet(1, 2);
-    node.hear_applied(1, &[]);
+    node.receive_applied(1, &[]);
     node.forget();
     node.syncs = false;
     node.put("k", "1").expect("it is writable");
@@ -281,7 +281,7 @@ fn an_epoch_begins_with_the_full_applied_set_and_continues_with_its_changes() {
     assert!(matches!(&first.dependencies, Dependencies::Whole { predecessor: None, applied } if applied.is_empty()));
     node.meet(1, 2);
     let other = Origin::new(2, 9);
-    node.hear_applied(1, &[Dot::new(other, 2)]);
+    node.receive_applied(1, &[Dot::new(other, 2)]);
     node.feed(1, &[foreign(Dot::new(other, 1), &[], "x"), foreign(Dot::new(other, 2), &[], "y")]);
     node.put("k", "1").expect("it is writable");
     let seen = [Dot::new(other, 2)].into_iter().collect();
@@ -304,11 +304,11 @@ fn an_epoch_is_closed_when_a_peer_has_more_of_it_and_those_write_sets_are_applie
     let mut node = Node::founded(1);
     let last = node.put("k", "1").expect("it is writable").dot.expect("it wrote");
     node.meet(1, 2);
-    node.hear_applied(1, &[last]);
+    node.receive_applied(1, &[last]);
     assert_eq!(node.count(|e| matches!(e, Event::EpochClosed { .. })), 0);
     assert!(!node.fed_on(1).contains(&last.origin), "one's own epoch needs no feed");
     let lost = Dot::new(last.origin, last.seq + 1);
-    node.hear_applied(1, &[lost]);
+    node.receive_applied(1, &[lost]);
     let closed = Event::EpochClosed { origin: last.origin, had: last.seq, peer_has: lost.seq };
     assert!(node.events.contains(&closed));
     assert!(node.fed_on(1).contains(&last.origin), "a closed epoch is fed like any origin");
@@ -332,7 +332,7 @@ fn an_epoch_that_a_peer_knows_is_never_opened() {
     let mut again = Node::founded(1);
     again.crash();
     again.meet(1, 2);
-    again.hear_applied(1, &[Dot::new(drawn, 3)]);
+    again.receive_applied(1, &[Dot::new(drawn, 3)]);
     again.put("k", "1").expect("it is writable");
     assert_ne!(again.last_own().dot.origin, drawn);
 }
@@ -341,7 +341,7 @@ fn an_epoch_that_a_peer_knows_is_never_opened() {
 fn a_disk_failure_is_returned_to_all_waiting_clients_and_nothing_else_is_sent() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[Dot::new(Origin::new(2, 9), 3)]);
+    node.receive_applied(1, &[Dot::new(Origin::new(2, 9), 3)]);
     node.forget();
     node.syncs = false;
     let changes = vec![change("k", Some("lost"), Supersede::Held)];
@@ -354,8 +354,8 @@ fn a_disk_failure_is_returned_to_all_waiting_clients_and_nothing_else_is_sent() 
     assert_eq!(node.count(|e| matches!(e, Event::StorageFailed { .. })), 1);
     assert_eq!(node.closed.len(), 1);
     // Its peers keep sending until their links are closed, and new links arrive.
-    node.hear_applied(1, &[Dot::new(Origin::new(2, 9), 9), Dot::new(Origin::new(3, 9), 9)]);
-    node.hear(1, polyarch_protocol::peer::PeerMessage::Subscribe(all_of(&node)));
+    node.receive_applied(1, &[Dot::new(Origin::new(2, 9), 9), Dot::new(Origin::new(3, 9), 9)]);
+    node.receive(1, polyarch_protocol::peer::PeerMessage::Subscribe(all_of(&node)));
     node.feed(1, &[foreign(Dot::new(Origin::new(2, 9), 2), &[], "y")]);
     node.meet(2, 3);
     node.handle(Input::StorageFailed("again".to_owned()));
@@ -380,7 +380,7 @@ fn a_peers_write_set_that_cannot_be_appended_stops_the_node() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     let dot = Dot::new(Origin::new(2, 9), 1);
-    node.hear_applied(1, &[dot]);
+    node.receive_applied(1, &[dot]);
     node.replica.storage_mut().fails_appends = true;
     node.feed(1, &[foreign(dot, &[], "x")]);
     assert_eq!(node.count(|e| matches!(e, Event::StorageFailed { .. })), 1);
@@ -399,7 +399,7 @@ fn a_system_record_counts_only_under_the_key_that_names_it() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     let dot = Dot::new(Origin::new(2, 9), 1);
-    node.hear_applied(1, &[dot]);
+    node.receive_applied(1, &[dot]);
     let mut forged = foreign(dot, &[], "");
     let imposter = polyarch_protocol::catalog::Member {
         server_id: 1,

@@ -183,7 +183,7 @@ fn a_member_of_version_1_is_sent_nothing_that_it_cannot_read() {
     let applied: Vec<_> = node.applied().iter().collect();
     let mut beat = heartbeat(&applied, node.now.wall_ms);
     beat.digest = Some(node.replica.frontier().digest.total() ^ 1);
-    node.hear(1, PeerMessage::Heartbeat(beat));
+    node.receive(1, PeerMessage::Heartbeat(beat));
     assert_eq!(reported(&node).mismatches, 1);
     assert!(node.sent.iter().all(|(_, message)| message.since() == PeerVersion::V1), "{:?}", node.sent);
 }

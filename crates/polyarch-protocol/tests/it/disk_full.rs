@@ -27,7 +27,7 @@ fn reported(node: &Node) -> (usize, usize) {
 fn fed(write_sets: u64) -> Node {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[Dot::new(OTHER, write_sets)]);
+    node.receive_applied(1, &[Dot::new(OTHER, write_sets)]);
     node
 }
 
@@ -98,7 +98,7 @@ fn a_peers_write_sets_are_neither_applied_nor_lost_while_the_disk_is_full() {
 fn write_sets_that_waited_for_another_origin_are_requested_again() {
     let (awaited, waiting) = (Dot::new(Origin::new(3, 9), 1), Dot::new(OTHER, 1));
     let mut node = fed(1);
-    node.hear_applied(1, &[waiting, awaited]);
+    node.receive_applied(1, &[waiting, awaited]);
     let write_sets = [foreign(waiting, &[awaited], "x"), foreign(awaited, &[], "y")];
     node.feed(1, &write_sets[..1]);
     set_full(&mut node, true);

@@ -15,7 +15,7 @@ const THREE: Origin = Origin::new(3, 9);
 fn sender(of_each: u64) -> Node {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[Dot::new(TWO, of_each), Dot::new(THREE, of_each)]);
+    node.receive_applied(1, &[Dot::new(TWO, of_each), Dot::new(THREE, of_each)]);
     for seq in 1..=of_each {
         node.feed(1, &[foreign(Dot::new(TWO, seq), &[], "x"), foreign(Dot::new(THREE, seq), &[], "y")]);
         node.put("k", &seq.to_string()).expect("it is writable");
@@ -122,7 +122,7 @@ fn a_receiver_that_is_ahead_is_fed_once_there_is_more() {
         }
     };
     assert_eq!(poll(&node), FeedStep::Idle);
-    node.hear_applied(1, &[Dot::new(TWO, 4)]);
+    node.receive_applied(1, &[Dot::new(TWO, 4)]);
     node.feed(1, &[foreign(Dot::new(TWO, 3), &[], "x")]);
     assert_eq!(poll(&node), FeedStep::Idle);
     node.feed(1, &[foreign(Dot::new(TWO, 4), &[], "x")]);
@@ -212,7 +212,7 @@ fn a_group_fits_its_frame_whatever_was_asked_and_written() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     let long = "v".repeat(wire::WRITE_SET_BYTES_MAX - 200);
-    node.hear_applied(1, &[Dot::new(TWO, 9)]);
+    node.receive_applied(1, &[Dot::new(TWO, 9)]);
     for seq in 1..=9 {
         let value = if seq == 9 { &*long } else { &long[..100_000] };
         node.feed(1, &[foreign(Dot::new(TWO, seq), &[], value)]);

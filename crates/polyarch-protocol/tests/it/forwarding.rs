@@ -265,7 +265,7 @@ fn results_of(cluster: &mut Cluster, body: CallBody) -> Option<Vec<Result<Writte
     cluster.run_ms(200);
     let node = &mut cluster.nodes[1];
     node.forget_sent();
-    node.hear(link.0, PeerMessage::Call(Box::new(Call { from: 1, to: 2, caller: 0, id: 1, hops_left: 3, body })));
+    node.receive(link.0, PeerMessage::Call(Box::new(Call { from: 1, to: 2, caller: 0, id: 1, hops_left: 3, body })));
     node.settle();
     let bodies = node
         .sent

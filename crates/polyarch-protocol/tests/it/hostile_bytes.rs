@@ -254,11 +254,11 @@ fn strike(node: &mut Node, attack: Attack) {
             node.meet(link, server_id);
         }
         Attack::Hello(link, server_id, boot_id) => {
-            node.hear(link, PeerMessage::Hello(Hello { cluster_id: Some(CLUSTER), server_id, boot_id }));
+            node.receive(link, PeerMessage::Hello(Hello { cluster_id: Some(CLUSTER), server_id, boot_id }));
         }
         Attack::Lost(link) => node.handle(Input::LinkDown(LinkId(link))),
-        Attack::Send(link, message) => node.hear(link, message),
-        Attack::Claim(link, applied) => node.hear_applied(link, &applied.iter().collect::<Vec<_>>()),
+        Attack::Send(link, message) => node.receive(link, message),
+        Attack::Claim(link, applied) => node.receive_applied(link, &applied.iter().collect::<Vec<_>>()),
         Attack::Feed(link, bytes) => node.feed_bytes(link, bytes.into_iter().map(Bytes::from).collect()),
         Attack::FeedNext(link, origin, with) => {
             let next = Dot::new(origin, node.applied().seq(origin) + 1 + u64::from(with % 16 == 0));
@@ -275,7 +275,7 @@ fn strike(node: &mut Node, attack: Attack) {
             let (keyspace, field) = (KeyspaceId::SYSTEM, FieldPath::opaque());
             let effect = Effect::Put(record.encode());
             let changes = vec![Change { keyspace, key, field, supersedes: Vec::new(), effect }];
-            node.hear_applied(link, &[next]);
+            node.receive_applied(link, &[next]);
             node.feed(link, &[WriteSet { changes, ..foreign(next, &[], "") }]);
         }
         Attack::Set(topology) => _ = node.ask(|tag| Input::SetTopology(tag, topology)),

@@ -32,7 +32,7 @@ fn ten_thousand_edits_of_disjoint_fields_under_partitions_never_conflict() {
         written.insert((document, field), value);
         match number % 1_000 {
             200 => cluster.part(&[number / 1_000 % 3]),
-            700 => cluster.mend(),
+            700 => cluster.end_partition(),
             _ => {}
         }
     }
@@ -64,7 +64,7 @@ fn a_field_keeps_the_values_that_no_writer_saw() {
         writes.push((edit(node, &key, put, Supersede::Shown(context)).expect("it is writable"), saw));
         match number % 100 {
             20 => cluster.part(&[number / 100 % 3]),
-            70 => cluster.mend(),
+            70 => cluster.end_partition(),
             _ => {}
         }
     }
@@ -290,7 +290,7 @@ fn cluster(nodes: u32) -> Cluster {
 }
 
 fn heal(cluster: &mut Cluster) {
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(6_000);
     cluster.assert_equal();
 }

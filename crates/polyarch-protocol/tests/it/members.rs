@@ -127,7 +127,7 @@ fn members_that_leave_together_do_not_hand_over_to_each_other() {
     }
     cluster.live_ms(10_000);
     assert_eq!([2, 3].map(|id| cluster.nodes[1].sees(id)), [MemberStatus::Draining; 2]);
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(5_000);
     for server_id in [2, 3] {
         assert_seen(&cluster, server_id, MemberStatus::Down);
@@ -141,7 +141,7 @@ fn a_drained_member_also_hands_over_the_write_sets_of_other_origins() {
     let node = &mut cluster.nodes[0];
     let only = Dot::new(Origin::new(2, 77), 1);
     node.meet(901, 2);
-    node.hear_applied(901, &[&node.applied().iter().collect::<Vec<_>>()[..], &[only]].concat());
+    node.receive_applied(901, &[&node.applied().iter().collect::<Vec<_>>()[..], &[only]].concat());
     node.feed(901, &[foreign(only, &[], "the only copy")]);
     assert!(node.applied().includes(only));
     node.handle(Input::LinkDown(LinkId(901)));
@@ -149,9 +149,9 @@ fn a_drained_member_also_hands_over_the_write_sets_of_other_origins() {
     node.meet(902, 3);
     let all: Vec<Dot> = node.applied().iter().collect();
     let missing: Vec<Dot> = all.iter().copied().filter(|dot| *dot != only).collect();
-    node.hear_applied(902, &missing);
+    node.receive_applied(902, &missing);
     assert_eq!(node.sees(1), MemberStatus::Draining);
-    node.hear_applied(902, &all);
+    node.receive_applied(902, &all);
     assert_eq!(node.sees(1), MemberStatus::Down);
 }
 
@@ -164,10 +164,10 @@ fn a_handoff_target_that_may_be_leaving_counts_only_once_its_write_sets_are_appl
     node.change_member(1, DRAIN).expect("it is active");
     let ahead: Vec<Dot> = node.applied().iter().chain([later]).collect();
     // Its additional write sets may include its own drain.
-    node.hear_applied(902, &ahead);
+    node.receive_applied(902, &ahead);
     assert_eq!(node.sees(1), MemberStatus::Draining);
     node.feed(902, &[foreign(later, &[], "no such news")]);
-    node.hear_applied(902, &ahead);
+    node.receive_applied(902, &ahead);
     assert_eq!(node.sees(1), MemberStatus::Down);
 }
 
@@ -210,7 +210,7 @@ fn a_removed_member_is_notified_and_loses_nothing_when_it_rejoins() {
     cluster.nodes[0].change_member(2, FORCE).expect("by force");
     cluster.live_ms(1_000);
     cluster.nodes[0].put("meanwhile", "m").expect("it is active");
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(1_000);
     assert_refused(&mut cluster.nodes[1], MemberStatus::Removed);
     assert_eq!(cluster.nodes[1].status().status, Some(MemberStatus::Removed));
@@ -247,7 +247,7 @@ fn a_member_that_knows_only_of_a_removal_learns_of_the_readmission_from_the_memb
     cluster.live_ms(3_000);
     cluster.nodes[1].put("since", "s").expect("it is a member again");
     // From now on, 3 can reach only 2.
-    cluster.mend();
+    cluster.end_partition();
     cluster.part(&[0]);
     cluster.live_ms(3_000);
     assert_eq!(cluster.nodes[2].sees(2), MemberStatus::Active);
@@ -288,7 +288,7 @@ fn announced_apart(changes: &[MemberChange]) -> Cluster {
     cluster.stopped.clear();
     cluster.live_ms(2_000);
     assert_eq!(cluster.nodes[2].replica.catalog().member(2).expect("it is one").addresses, ["elsewhere:7400"]);
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(20_000);
     cluster
 }
@@ -317,7 +317,7 @@ fn a_drain_that_is_cancelled_while_the_member_goes_down_stays_cancelled() {
     cluster.nodes[1].advance(60_000);
     cluster.part(&[1]);
     cluster.nodes[2].change_member(2, DRAIN).expect("it is active");
-    cluster.mend();
+    cluster.end_partition();
     cluster.stop(1);
     cluster.live_ms(2_000);
     cluster.stopped.clear();
@@ -326,7 +326,7 @@ fn a_drain_that_is_cancelled_while_the_member_goes_down_stays_cancelled() {
     cluster.nodes[0].change_member(2, REJOIN).expect("it is draining");
     cluster.live_ms(3_000);
     assert_eq!(cluster.nodes[2].sees(2), MemberStatus::Down);
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(3_000);
     assert_seen(&cluster, 2, MemberStatus::Active);
     cluster.assert_equal();
@@ -341,7 +341,7 @@ fn concurrent_changes_by_two_operators_converge() {
         cluster.nodes[0].change_member(2, one).expect("it is active");
         cluster.nodes[3].change_member(2, other).expect("it is active");
         cluster.live_ms(1_000);
-        cluster.mend();
+        cluster.end_partition();
         cluster.live_ms(20_000);
         let seen = [0, 2, 3].map(|at| cluster.nodes[at].sees(2));
         assert!(seen.iter().all(|status| *status == seen[0]), "{seen:?}");
@@ -361,7 +361,7 @@ fn a_member_that_was_removed_leaves_the_graph() {
     // A member that has not learned of the removal still forwards the removed member's link state.
     node.meet(900, 3);
     let stale = LinkState { server_id: 2, boot_id: 2, version: 900, outdates: None, linked: vec![1, 3] };
-    node.hear(900, PeerMessage::LinkStates(vec![stale]));
+    node.receive(900, PeerMessage::LinkStates(vec![stale]));
     assert_eq!(reachable(node), [false, true]);
 }
 
@@ -371,9 +371,9 @@ fn a_readmitted_member_ignores_an_outdated_report_of_its_removal() {
     node.meet(1, 2);
     node.put("k", "1").expect("it is writable");
     let known = node.applied();
-    node.hear(1, PeerMessage::Removed(known));
+    node.receive(1, PeerMessage::Removed(known));
     assert!(node.put("k", "2").is_ok(), "its own record says more");
     let unknown = [Dot::new(Origin::new(2, 9), 1)].into_iter().collect();
-    node.hear(1, PeerMessage::Removed(unknown));
+    node.receive(1, PeerMessage::Removed(unknown));
     assert_eq!(node.put("k", "3"), Err(Refusal::MemberIs(MemberStatus::Removed)));
 }

@@ -120,9 +120,9 @@ fn the_progress_of_a_linked_member_comes_from_its_heartbeat() {
     let mut cluster = Cluster::of(2);
     let node = &mut cluster.nodes[0];
     node.meet(100, 2);
-    node.hear(100, PeerMessage::Progress(vec![entry(2, 900, &far(9))]));
+    node.receive(100, PeerMessage::Progress(vec![entry(2, 900, &far(9))]));
     assert_eq!(applied_of(node, 2), Some(far(9)));
-    node.hear_applied(100, &[Dot::new(FAR, 4)]);
+    node.receive_applied(100, &[Dot::new(FAR, 4)]);
     assert_eq!(applied_of(node, 2), Some(far(4)), "its disk may have been set back");
 }
 
@@ -156,7 +156,7 @@ fn a_message_that_a_link_did_not_negotiate_closes_it() {
     node.link_up_of(100, 2, false, PeerVersion::V1);
     node.hello(100, 2, 2);
     let closed = node.closed.len();
-    node.hear(100, PeerMessage::Progress(vec![entry(2, 900, &far(9))]));
+    node.receive(100, PeerMessage::Progress(vec![entry(2, 900, &far(9))]));
     assert_eq!(node.closed.len(), closed + 1);
     assert_eq!(node.count(|e| matches!(e, Event::Unreadable { server_id: 2, .. })), 1);
     assert_ne!(applied_of(node, 2), Some(far(9)));
@@ -171,7 +171,7 @@ fn invalid_progress_closes_the_link_and_is_ignored() {
         let node = &mut cluster.nodes[0];
         node.meet(100, 2);
         let closed = node.closed.len();
-        node.hear(100, PeerMessage::Progress(vec![hostile]));
+        node.receive(100, PeerMessage::Progress(vec![hostile]));
         assert_eq!(node.closed.len(), closed + 1);
         assert_eq!(applied_of(node, 3), None);
     }

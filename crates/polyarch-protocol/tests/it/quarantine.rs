@@ -19,14 +19,14 @@ fn dot(origin: Origin, seq: u64) -> Dot {
 fn refuse_as_forked(node: &mut Node, link: u64, at: Dot) {
     let subscription = node.subscription(link).expect("it subscribed").subscription;
     let reason = RefuseReason::Fork(at);
-    node.hear(link, PeerMessage::Refuse(Refuse { subscription, origin: at.origin, reason }));
+    node.receive(link, PeerMessage::Refuse(Refuse { subscription, origin: at.origin, reason }));
 }
 
 /// A node that 11 feeds three origins.
 fn fed() -> Node {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9), dot(THREE, 9)]);
+    node.receive_applied(1, &[dot(ONE, 9), dot(TWO, 9), dot(THREE, 9)]);
     node
 }
 
@@ -48,7 +48,7 @@ fn the_cause_and_start_of_a_quarantine_are_reported() {
     let stopped =
         Heartbeat { paused: vec![TWO], ..heartbeat(&[dot(ONE, 9), dot(TWO, 9), dot(THREE, 9)], node.now.wall_ms) };
     node.meet(2, 12);
-    node.hear(2, PeerMessage::Heartbeat(stopped));
+    node.receive(2, PeerMessage::Heartbeat(stopped));
     let paused = node.condition().paused;
     let causes: Vec<_> = paused.iter().map(|p| (p.origin, p.since_ms - since_ms, p.behind, p.cause.clone())).collect();
     let members = vec![

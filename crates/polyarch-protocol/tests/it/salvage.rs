@@ -58,7 +58,7 @@ fn an_unreadable_salvaged_write_set_blocks_no_other() {
 fn write_sets_that_wait_on_a_link_are_applied_after_their_salvaged_dependencies() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
+    node.receive_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
     node.feed(1, &[foreign(dot(ONE, 1), &[dot(TWO, 1)], "waits")]);
     assert_eq!(seqs(&node), [0, 0]);
     salvage(&mut node, &[foreign(dot(TWO, 1), &[], "found")]);
@@ -69,7 +69,7 @@ fn write_sets_that_wait_on_a_link_are_applied_after_their_salvaged_dependencies(
 fn a_quarantined_origin_is_not_applied_from_a_salvage_either() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
+    node.receive_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
     let mut poison = foreign(dot(ONE, 1), &[], "x").encode().to_vec();
     poison.push(0);
     node.feed_bytes(1, vec![poison.into()]);
@@ -104,10 +104,10 @@ fn a_drained_member_hands_over_only_once_no_salvage_waits() {
     node.change_member(1, MemberChange::Drain).expect("it is active");
     node.meet(902, 3);
     let all: Vec<Dot> = node.applied().iter().collect();
-    node.hear_applied(902, &all);
+    node.receive_applied(902, &all);
     assert_eq!(node.sees(1), MemberStatus::Draining);
     node.replica.set_salvage_waits(false);
-    node.hear_applied(902, &all);
+    node.receive_applied(902, &all);
     assert_eq!(node.sees(1), MemberStatus::Down);
 }
 
@@ -120,10 +120,10 @@ fn whether_others_could_bring_more_is_known_from_linked_members_alone() {
     assert!(!node.replica.has_all_that_is_known(), "nobody is linked");
     let all: Vec<Dot> = node.applied().iter().collect();
     node.meet(902, 2);
-    node.hear_applied(902, &all);
+    node.receive_applied(902, &all);
     assert!(node.replica.has_all_that_is_known());
     node.meet(903, 3);
-    node.hear_applied(903, &[&all[..], &[dot(ONE, 1)]].concat());
+    node.receive_applied(903, &[&all[..], &[dot(ONE, 1)]].concat());
     assert!(!node.replica.has_all_that_is_known(), "one has more");
 }
 
@@ -136,7 +136,7 @@ fn configured_addresses_are_dialled_while_a_member_is_unreachable_and_not_cut_of
     assert!(cluster.nodes[0].replica.wants_seeds(), "3 is out of sight");
     cluster.link(1, 2);
     cluster.run_ms(100);
-    assert_eq!(cluster.nodes[0].replica.in_sight(), BTreeSet::from([1, 2, 3]));
+    assert_eq!(cluster.nodes[0].replica.reachable_servers(), BTreeSet::from([1, 2, 3]));
     assert!(!cluster.nodes[0].replica.wants_seeds(), "2 leads to 3");
     cluster.unlink_between(1, 2);
     cluster.run_ms(200);

@@ -33,7 +33,7 @@ fn a_hello_must_match_the_cluster_and_the_certificate() {
         let mut node = Node::founded(1);
         node.link_up(1, certified, false);
         let hello = Hello { cluster_id, server_id, boot_id: 5 };
-        node.hear(1, PeerMessage::Hello(hello));
+        node.receive(1, PeerMessage::Hello(hello));
         assert_eq!(node.closed.len(), 1);
         assert_eq!(node.count(|e| matches!(e, Event::Refused { server_id, .. } if *server_id == certified)), 1);
         assert_eq!(node.count(|e| matches!(e, Event::Linked { .. } | Event::Unlinked { .. })), 0);
@@ -45,7 +45,7 @@ fn no_message_is_accepted_before_a_hello() {
     let mut node = Node::founded(1);
     node.link_up(1, 2, false);
     node.feed_bytes(1, vec![foreign(dot(TWO, 1), &[], "x").encode(), Bytes::from_static(b"junk")]);
-    node.hear_applied(1, &[dot(TWO, 1)]);
+    node.receive_applied(1, &[dot(TWO, 1)]);
     assert_eq!(node.closed.len(), 1);
     assert_eq!(node.subscription(1), None);
     assert!(!node.applied().includes(dot(TWO, 1)));
@@ -57,9 +57,9 @@ fn a_node_about_to_join_only_learns_the_cluster() {
     node.link_up(1, 2, false);
     assert!(matches!(&node.sent[..], [(_, PeerMessage::Hello(h))] if h.cluster_id == Some(CLUSTER)));
     let asks = Hello { cluster_id: None, server_id: 2, boot_id: 1 };
-    node.hear(1, PeerMessage::Hello(asks));
+    node.receive(1, PeerMessage::Hello(asks));
     assert!(node.closed.is_empty());
-    node.hear_applied(1, &[]);
+    node.receive_applied(1, &[]);
     assert_eq!(node.closed.len(), 1, "it has not said who it is");
 }
 
@@ -235,7 +235,7 @@ fn idle_nodes_wake_three_times_a_second_and_send_at_the_same_moment() {
 fn a_new_origin_is_announced_immediately_and_only_when_it_is_durable() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[dot(TWO, 2)]);
+    node.receive_applied(1, &[dot(TWO, 2)]);
     node.run_ms(200);
     node.forget();
     node.syncs = false;
@@ -284,11 +284,11 @@ fn equal_sets_with_different_digests_are_an_alarm_once() {
     let ours = node.replica.frontier().digest.total();
     let mut beat = heartbeat(&applied, node.now.wall_ms);
     beat.digest = Some(ours);
-    node.hear(1, PeerMessage::Heartbeat(beat.clone()));
+    node.receive(1, PeerMessage::Heartbeat(beat.clone()));
     assert_eq!(node.count(|e| matches!(e, Event::DigestMismatch { .. })), 0);
     beat.digest = Some(ours ^ 1);
     for _ in 0..3 {
-        node.hear(1, PeerMessage::Heartbeat(beat.clone()));
+        node.receive(1, PeerMessage::Heartbeat(beat.clone()));
     }
     let mismatch = Event::DigestMismatch { server_id: 2, ours, theirs: ours ^ 1 };
     assert_eq!(node.events.iter().filter(|e| **e == mismatch).count(), 1);
@@ -296,7 +296,7 @@ fn equal_sets_with_different_digests_are_an_alarm_once() {
     node.syncs = false;
     let _ = node.ask(|tag| Input::CreateKeyspace(tag, "n".to_owned(), polyarch_protocol::catalog::KeyspaceKind::Mv));
     beat.digest = Some(ours);
-    node.hear(1, PeerMessage::Heartbeat(beat));
+    node.receive(1, PeerMessage::Heartbeat(beat));
     node.sync();
     node.perform();
     assert_eq!(node.count(|e| matches!(e, Event::DigestMismatch { .. })), 1);
@@ -307,7 +307,7 @@ fn a_clock_that_is_off_is_an_alarm_once_until_it_was_right() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     for (clock_ms, alarms) in [(0, 1), (u64::MAX, 1), (node.now.wall_ms + 500, 1), (node.now.wall_ms + 501, 2)] {
-        node.hear_clock(1, clock_ms);
+        node.receive_clock(1, clock_ms);
         assert_eq!(node.count(|e| matches!(e, Event::ClockOffset { .. })), alarms);
     }
 }
@@ -316,7 +316,7 @@ fn a_clock_that_is_off_is_an_alarm_once_until_it_was_right() {
 fn timestamps_far_ahead_are_applied_not_merged_and_raise_one_alarm_per_origin() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[dot(TWO, 20)]);
+    node.receive_applied(1, &[dot(TWO, 20)]);
     for seq in 1..=20 {
         let mut ahead = foreign(dot(TWO, seq), &[], "x");
         ahead.hlc = Hlc::new(node.now.wall_ms + 3_600_001 + seq, 0);
@@ -336,8 +336,8 @@ fn each_origin_has_one_feed_and_another_when_its_link_is_lost() {
     node.meet(1, 11);
     node.meet(2, 12);
     let both = [dot(ONE, 3), dot(TWO, 3)];
-    node.hear_applied(1, &both);
-    node.hear_applied(2, &both);
+    node.receive_applied(1, &both);
+    node.receive_applied(2, &both);
     assert_eq!((node.fed_on(1), node.fed_on(2)), (vec![ONE], vec![TWO]), "each by its own server, at once");
     for (link, origin) in [(1, ONE), (2, TWO)] {
         (1..=3).for_each(|seq| node.feed(link, &[foreign(dot(origin, seq), &[], "x")]));
@@ -356,13 +356,13 @@ fn an_origin_that_its_own_server_refuses_is_fed_by_another_and_not_requested_in_
     node.meet(1, 11);
     node.meet(2, 12);
     let has = [dot(ONE, 3)];
-    node.hear_applied(1, &has);
-    node.hear_applied(2, &has);
+    node.receive_applied(1, &has);
+    node.receive_applied(2, &has);
     assert_eq!(node.fed_on(1), [ONE]);
     let before = node.subscribes_sent(1);
     for _ in 0..10 {
         let message = refuse(&node, 1, ONE, RefuseReason::LogRemoved);
-        node.hear(1, message);
+        node.receive(1, message);
     }
     assert!(node.subscribes_sent(1) <= before + 1, "it asked {} times", node.subscribes_sent(1));
     assert_eq!(node.count(|e| matches!(e, Event::NotFed { .. })), 1);
@@ -375,10 +375,10 @@ fn an_awaited_origin_is_not_requested_in_a_loop_from_the_peer_that_refused_it() 
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
-    node.hear_applied(1, &[dot(ONE, 1), dot(THREE, 7)]);
+    node.receive_applied(1, &[dot(ONE, 1), dot(THREE, 7)]);
     node.feed(1, &[foreign(dot(ONE, 1), &[dot(THREE, 7)], "x")]);
     let message = refuse(&node, 1, THREE, RefuseReason::LogRemoved);
-    node.hear(1, message);
+    node.receive(1, message);
     let before = node.subscribes_sent(1);
     node.run_ms(200);
     node.feed(1, &[foreign(dot(ONE, 1), &[dot(THREE, 7)], "x")]);
@@ -386,7 +386,7 @@ fn an_awaited_origin_is_not_requested_in_a_loop_from_the_peer_that_refused_it() 
         node.run_ms(100);
         if node.fed_on(1).contains(&THREE) {
             let message = refuse(&node, 1, THREE, RefuseReason::LogRemoved);
-            node.hear(1, message);
+            node.receive(1, message);
         }
     }
     assert!(node.subscribes_sent(1) - before <= 10, "{} in 5 s", node.subscribes_sent(1) - before);
@@ -396,9 +396,9 @@ fn an_awaited_origin_is_not_requested_in_a_loop_from_the_peer_that_refused_it() 
 fn a_refusal_expires_once_this_node_has_advanced_or_after_a_while() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 3)]);
+    node.receive_applied(1, &[dot(ONE, 3)]);
     let message = refuse(&node, 1, ONE, RefuseReason::LogUnreadable);
-    node.hear(1, message);
+    node.receive(1, message);
     let before = node.subscribes_sent(1);
     node.run_ms(20_000);
     assert_eq!(node.subscribes_sent(1), before);
@@ -407,10 +407,10 @@ fn a_refusal_expires_once_this_node_has_advanced_or_after_a_while() {
     assert_eq!(node.fed_on(1), [ONE]);
     // A peer that refused an origin from this position may have it from a later one.
     let message = refuse(&node, 1, ONE, RefuseReason::LogRemoved);
-    node.hear(1, message);
+    node.receive(1, message);
     let before = node.subscribes_sent(1);
     node.meet(2, 12);
-    node.hear_applied(2, &[dot(ONE, 1)]);
+    node.receive_applied(2, &[dot(ONE, 1)]);
     node.feed(2, &[foreign(dot(ONE, 1), &[], "x")]);
     node.run_ms(3_000);
     assert!(node.subscribes_sent(1) > before);
@@ -420,14 +420,14 @@ fn a_refusal_expires_once_this_node_has_advanced_or_after_a_while() {
 fn a_refusal_applies_to_the_subscribed_position_and_not_to_later_write_sets() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 3)]);
+    node.receive_applied(1, &[dot(ONE, 3)]);
     let message = refuse(&node, 1, ONE, RefuseReason::LogRemoved);
     node.feed(1, &[foreign(dot(ONE, 1), &[], "x")]);
-    node.hear(1, message);
+    node.receive(1, message);
     node.run_ms(200);
     assert_eq!(node.fed_on(1), [ONE], "it is asked for the rest");
     let message = refuse(&node, 1, ONE, RefuseReason::LogRemoved);
-    node.hear(1, message);
+    node.receive(1, message);
     let before = node.subscribes_sent(1);
     node.run_ms(5_000);
     assert_eq!(node.subscribes_sent(1), before, "it was refused from there on");
@@ -439,11 +439,11 @@ fn a_peer_that_promises_and_does_not_deliver_cannot_starve_an_origin() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
-    node.hear_applied(1, &[dot(THREE, 1_000)]);
+    node.receive_applied(1, &[dot(THREE, 1_000)]);
     let mut applied = 0;
     for _ in 0..100 {
-        node.hear_applied(1, &[dot(THREE, 1_000)]);
-        node.hear_applied(2, &[dot(THREE, applied + 1)]);
+        node.receive_applied(1, &[dot(THREE, 1_000)]);
+        node.receive_applied(2, &[dot(THREE, applied + 1)]);
         if node.fed_on(2).contains(&THREE) {
             applied += 1;
             node.feed(2, &[foreign(dot(THREE, applied), &[], "x")]);
@@ -460,7 +460,7 @@ fn a_feed_that_delivers_is_not_restarted_for_origins_that_come_later() {
     node.meet(1, 11);
     let origins: Vec<Origin> = (0..30).map(|epoch| Origin::new(11, epoch)).collect();
     let all: Vec<Dot> = origins.iter().map(|o| dot(*o, 100)).collect();
-    node.hear_applied(1, &all);
+    node.receive_applied(1, &all);
     let before = node.subscribes_sent(1);
     for seq in 1..=100 {
         node.feed(1, &[foreign(dot(origins[0], seq), &[], "x")]);
@@ -478,9 +478,9 @@ fn an_origin_leaves_a_feed_that_is_busy_with_others_if_its_peer_is_missing_it() 
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
-    node.hear_applied(1, &[dot(ONE, 100), dot(THREE, 1)]);
+    node.receive_applied(1, &[dot(ONE, 100), dot(THREE, 1)]);
     node.feed(1, &[foreign(dot(THREE, 1), &[], "x")]);
-    node.hear_applied(2, &[dot(THREE, 2)]);
+    node.receive_applied(2, &[dot(THREE, 2)]);
     for seq in 1..=20 {
         node.feed(1, &[foreign(dot(ONE, seq), &[], "x")]);
         node.run_ms(100);
@@ -497,9 +497,9 @@ fn two_streams_that_wait_for_each_other_both_continue() {
     for (first, second) in [(1, 2), (2, 1)] {
         let mut node = Node::founded(1);
         node.meet(1, 21);
-        node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
+        node.receive_applied(1, &[dot(ONE, 1), dot(TWO, 1)]);
         node.meet(2, 22);
-        node.hear_applied(2, &[dot(THREE, 1), dot(FOUR, 1)]);
+        node.receive_applied(2, &[dot(THREE, 1), dot(FOUR, 1)]);
         assert_eq!((node.fed_on(1), node.fed_on(2)), (vec![ONE, TWO], vec![THREE, FOUR]));
         for link in [first, second] {
             let stream = if link == 1 { &from_p } else { &from_q };
@@ -538,12 +538,12 @@ fn two_streams_that_wait_beyond_their_limits_do_not_deadlock() {
     let p = [vec![foreign(dot(THREE, 1), &[], "x")], p].concat();
     let q = [vec![foreign(dot(TWO, 1), &[], "x")], q].concat();
     node.meet(1, 21);
-    node.hear_applied(1, &[dot(ONE, 50), dot(TWO, 1)]);
+    node.receive_applied(1, &[dot(ONE, 50), dot(TWO, 1)]);
     node.meet(2, 22);
-    node.hear_applied(2, &[dot(FOUR, 50), dot(THREE, 1)]);
+    node.receive_applied(2, &[dot(FOUR, 50), dot(THREE, 1)]);
     let everything = [dot(ONE, 50), dot(TWO, 1), dot(THREE, 1)];
-    node.hear_applied(1, &everything);
-    node.hear_applied(2, &[dot(FOUR, 50), dot(TWO, 1), dot(THREE, 1)]);
+    node.receive_applied(1, &everything);
+    node.receive_applied(2, &[dot(FOUR, 50), dot(TWO, 1), dot(THREE, 1)]);
     let mut at = [(0, 0), (0, 0)];
     for _ in 0..400 {
         for (link, stream) in [(1_u64, &p), (2, &q)] {
@@ -580,8 +580,8 @@ fn group_credit_is_withheld_while_too_much_waits_and_returned_afterwards() {
     node.found();
     node.meet(1, 11);
     node.meet(2, 12);
-    node.hear_applied(1, &[dot(ONE, 9)]);
-    node.hear_applied(2, &[dot(TWO, 1)]);
+    node.receive_applied(1, &[dot(ONE, 9)]);
+    node.receive_applied(2, &[dot(TWO, 1)]);
     let taken = |node: &Node| node.taken.get(&LinkId(1)).copied().unwrap_or(0);
     for seq in 1..=5 {
         node.feed(1, &[foreign(dot(ONE, seq), &[dot(TWO, 1)], &"x".repeat(1_000))]);
@@ -596,7 +596,7 @@ fn group_credit_is_withheld_while_too_much_waits_and_returned_afterwards() {
 fn a_gap_ends_the_link_and_repeats_do_not() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 9)]);
+    node.receive_applied(1, &[dot(ONE, 9)]);
     node.feed(1, &[foreign(dot(ONE, 1), &[], "x"), foreign(dot(ONE, 1), &[], "x"), foreign(dot(ONE, 2), &[], "x")]);
     assert_eq!(node.applied().seq(ONE), 2);
     node.feed(1, &[foreign(dot(TWO, 1), &[], "unasked")]);
@@ -612,9 +612,9 @@ fn a_gap_ends_the_link_and_repeats_do_not() {
 fn groups_of_an_older_subscription_are_credited_and_discarded() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 9)]);
+    node.receive_applied(1, &[dot(ONE, 9)]);
     let older = node.subscription(1).expect("it subscribed").subscription;
-    node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 1)]);
+    node.receive_applied(1, &[dot(ONE, 9), dot(TWO, 1)]);
     node.handle(Input::FeedGroup {
         link: LinkId(1),
         subscription: older,
@@ -628,10 +628,10 @@ fn groups_of_an_older_subscription_are_credited_and_discarded() {
 fn a_fork_quarantines_one_origin_with_an_alarm_and_the_others_continue() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
+    node.receive_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
     let message = refuse(&node, 1, ONE, RefuseReason::Fork(dot(ONE, 4)));
-    node.hear(1, message.clone());
-    node.hear(1, message);
+    node.receive(1, message.clone());
+    node.receive(1, message);
     let fork = Event::Fork { dot: dot(ONE, 4), server_id: 11 };
     assert_eq!(node.events.iter().filter(|e| **e == fork).count(), 1);
     node.feed(1, &[foreign(dot(ONE, 1), &[], "x"), foreign(dot(TWO, 1), &[], "x")]);
@@ -662,7 +662,7 @@ fn a_fork_between_real_nodes_is_an_alarm_even_while_neither_has_more() {
     let mut member = others.remove(0);
     member.meet(900, 1);
     let forked = twin.last_own();
-    member.hear_applied(900, &twin.applied().iter().collect::<Vec<_>>());
+    member.receive_applied(900, &twin.applied().iter().collect::<Vec<_>>());
     member.feed_bytes(900, vec![forked.encode()]);
     member.handle(Input::LinkDown(LinkId(900)));
     member.forget();
@@ -677,7 +677,7 @@ fn a_fork_between_real_nodes_is_an_alarm_even_while_neither_has_more() {
 fn an_unreadable_write_set_quarantines_one_origin_and_the_others_continue() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
+    node.receive_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
     let mut poison = foreign(dot(ONE, 1), &[], "x").encode().to_vec();
     poison.push(0);
     node.feed_bytes(1, vec![poison.into(), foreign(dot(TWO, 1), &[], "x").encode()]);
@@ -705,7 +705,7 @@ fn a_write_set_of_a_later_version_quarantines_its_origin_drops_nothing_and_an_up
     for unknown in of_the_future(dot(ONE, 2)) {
         let mut node = Node::founded(1);
         node.meet(1, 11);
-        node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
+        node.receive_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
         node.feed_bytes(1, vec![foreign(dot(ONE, 1), &[], "x").encode(), unknown]);
         assert_eq!(node.count(|e| matches!(e, Event::Poisoned { origin, .. } if *origin == ONE)), 1);
         assert!(node.closed.is_empty());
@@ -717,7 +717,7 @@ fn a_write_set_of_a_later_version_quarantines_its_origin_drops_nothing_and_an_up
         // The same disk under a binary that can read it.
         node.crash();
         node.meet(1, 11);
-        node.hear_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
+        node.receive_applied(1, &[dot(ONE, 9), dot(TWO, 9)]);
         let subscribed = node.subscription(1).expect("it subscribed").origins.clone();
         assert!(subscribed.iter().any(|(origin, head)| (*origin, head.seq) == (ONE, 1)), "{subscribed:?}");
         node.feed(1, &[foreign(dot(ONE, 2), &[], "x"), foreign(dot(ONE, 3), &[], "x")]);
@@ -769,8 +769,8 @@ fn a_peer_can_poison_only_the_origins_that_it_was_asked_for() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
     node.meet(2, 12);
-    node.hear_applied(1, &[dot(ONE, 9)]);
-    node.hear_applied(2, &[dot(TWO, 9)]);
+    node.receive_applied(1, &[dot(ONE, 9)]);
+    node.receive_applied(2, &[dot(TWO, 9)]);
     let own = node.last_own().dot.origin;
     for origin in [TWO, THREE, own] {
         let mut poison = foreign(dot(origin, 99), &[], "x").encode().to_vec();
@@ -792,9 +792,9 @@ fn write_sets_that_depend_on_a_quarantined_origin_do_not_block_the_others() {
     let mut node = Node::with(config);
     node.found();
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 90), dot(TWO, 90), dot(THREE, 90)]);
+    node.receive_applied(1, &[dot(ONE, 90), dot(TWO, 90), dot(THREE, 90)]);
     let message = refuse(&node, 1, ONE, RefuseReason::Fork(dot(ONE, 4)));
-    node.hear(1, message);
+    node.receive(1, message);
     let mut seq_two = 0;
     for seq in 1..=50 {
         let mut group = Vec::new();
@@ -822,7 +822,7 @@ fn write_sets_that_depend_on_a_quarantined_origin_do_not_block_the_others() {
 fn a_waiting_write_set_does_not_retain_its_frame() {
     let mut node = Node::founded(1);
     node.meet(1, 11);
-    node.hear_applied(1, &[dot(ONE, 1), dot(TWO, 1), dot(THREE, 1)]);
+    node.receive_applied(1, &[dot(ONE, 1), dot(TWO, 1), dot(THREE, 1)]);
     let small = foreign(dot(ONE, 1), &[dot(TWO, 1)], "x").encode();
     let frame = Bytes::from([&small[..], &vec![0; 100_000]].concat());
     node.feed_bytes(1, vec![frame.slice(..small.len())]);

@@ -14,7 +14,7 @@ const THREE: Origin = Origin::new(3, 9);
 fn behind() -> Node {
     let mut node = Node::founded(1);
     node.meet(2, 2);
-    node.hear_applied(2, &[Dot::new(TWO, 9)]);
+    node.receive_applied(2, &[Dot::new(TWO, 9)]);
     assert_eq!(node.subscribes_sent(2), 1);
     node
 }
@@ -41,7 +41,7 @@ fn stalls_until_restart(node: &mut Node) -> u64 {
 fn a_group_that_arrives_slowly_is_not_requested_again() {
     let mut node = behind();
     node.meet(3, 3);
-    node.hear_applied(3, &[Dot::new(TWO, 9)]);
+    node.receive_applied(3, &[Dot::new(TWO, 9)]);
     for seq in 1..=2 {
         trickle(&mut node, 2, 30 * STALL_MS);
         node.feed(2, &[foreign(Dot::new(TWO, seq), &[], "x")]);
@@ -78,8 +78,8 @@ fn write_sets_that_wait_for_a_slowly_delivering_origin_move_no_feed() {
     let mut node = behind();
     let has = [Dot::new(TWO, 9), Dot::new(THREE, 1)];
     node.meet(3, 3);
-    node.hear_applied(3, &has);
-    node.hear_applied(2, &has);
+    node.receive_applied(3, &has);
+    node.receive_applied(2, &has);
     node.feed(3, &[foreign(Dot::new(THREE, 1), &[Dot::new(TWO, 9)], "x")]);
     for seq in 1..=9 {
         trickle(&mut node, 2, 3 * STALL_MS);
@@ -92,9 +92,9 @@ fn write_sets_that_wait_for_a_slowly_delivering_origin_move_no_feed() {
 /// Link 3 delivers a write set that depends on `TWO`, and refuses to feed that origin.
 fn wait_for_a_refused_origin(node: &mut Node) {
     node.meet(3, 3);
-    node.hear_applied(3, &[Dot::new(TWO, 9), Dot::new(THREE, 1)]);
+    node.receive_applied(3, &[Dot::new(TWO, 9), Dot::new(THREE, 1)]);
     let subscription = node.subscription(3).expect("it subscribed").subscription;
-    node.hear(3, PeerMessage::Refuse(Refuse { subscription, origin: TWO, reason: RefuseReason::LogRemoved }));
+    node.receive(3, PeerMessage::Refuse(Refuse { subscription, origin: TWO, reason: RefuseReason::LogRemoved }));
     node.feed(3, &[foreign(Dot::new(THREE, 1), &[Dot::new(TWO, 9)], "x")]);
 }
 
@@ -103,7 +103,7 @@ fn write_sets_that_wait_for_an_origin_that_their_link_refused_are_not_requested_
     let mut node = Node::founded(1);
     wait_for_a_refused_origin(&mut node);
     node.meet(2, 2);
-    node.hear_applied(2, &[Dot::new(TWO, 9)]);
+    node.receive_applied(2, &[Dot::new(TWO, 9)]);
     trickle(&mut node, 2, 20 * STALL_MS);
     assert_eq!((node.subscribes_sent(2), node.subscribes_sent(3)), (1, 1));
 }
@@ -114,7 +114,7 @@ fn write_sets_that_wait_for_a_snapshot_are_not_requested_again() {
     wait_for_a_refused_origin(&mut node);
     node.run_ms(100 * STALL_MS);
     let four = Origin::new(4, 9);
-    node.hear_applied(3, &[Dot::new(TWO, 9), Dot::new(THREE, 1), Dot::new(four, 1)]);
+    node.receive_applied(3, &[Dot::new(TWO, 9), Dot::new(THREE, 1), Dot::new(four, 1)]);
     assert_eq!((node.replica.fetches_snapshot_from(), node.subscribes_sent(3)), (Some(3), 1));
     node.handle(Input::SnapshotFailed("the donor gave up".to_owned()));
     node.run_ms(STALL_MS);
@@ -125,8 +125,8 @@ fn write_sets_that_wait_for_a_snapshot_are_not_requested_again() {
 fn a_peer_that_refused_an_origin_is_not_tried_again_after_each_group_from_another() {
     let mut node = behind();
     node.meet(3, 3);
-    node.hear_applied(3, &[Dot::new(TWO, 9)]);
-    node.hear(2, PeerMessage::Refuse(Refuse { subscription: 1, origin: TWO, reason: RefuseReason::LogRemoved }));
+    node.receive_applied(3, &[Dot::new(TWO, 9)]);
+    node.receive(2, PeerMessage::Refuse(Refuse { subscription: 1, origin: TWO, reason: RefuseReason::LogRemoved }));
     for seq in 1..=8 {
         node.run_ms(500);
         node.feed(3, &[foreign(Dot::new(TWO, seq), &[], "x")]);
@@ -138,7 +138,7 @@ fn a_peer_that_refused_an_origin_is_not_tried_again_after_each_group_from_anothe
 fn a_subscription_change_waits_for_the_end_of_the_group() {
     let mut node = behind();
     trickle(&mut node, 2, STALL_MS);
-    node.hear_applied(2, &[Dot::new(TWO, 9), Dot::new(THREE, 1)]);
+    node.receive_applied(2, &[Dot::new(TWO, 9), Dot::new(THREE, 1)]);
     trickle(&mut node, 2, 5 * STALL_MS);
     assert_eq!(node.fed_on(2), [TWO]);
     node.feed(2, &[foreign(Dot::new(TWO, 1), &[], "x")]);

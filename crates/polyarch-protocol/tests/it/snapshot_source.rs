@@ -363,12 +363,12 @@ fn a_log_that_is_gone_unreadable_or_has_a_gap_ends_the_scan() {
         let two = Origin::new(2, 1);
         let mut ahead = Node::founded(1);
         ahead.meet(1, 2);
-        ahead.hear_applied(1, &[Dot::new(two, 9)]);
+        ahead.receive_applied(1, &[Dot::new(two, 9)]);
         (1..=3).for_each(|seq| ahead.feed(1, &[crate::support::foreign(Dot::new(two, seq), &[], "x")]));
         let snapshot = fetched(&whole(&mut ahead));
         snapshot.join(donor).expect("it is whole");
         donor.meet(1, 2);
-        donor.hear_applied(1, &[Dot::new(two, 9)]);
+        donor.receive_applied(1, &[Dot::new(two, 9)]);
         donor.feed(1, &[crate::support::foreign(Dot::new(two, 4), &[], "x")]);
         donor.sync();
     });

@@ -351,7 +351,7 @@ fn the_open_epoch_continues_and_its_next_write_set_depends_on_the_snapshot() {
     let mut third = Node::new(9);
     third.meet(1, 3);
     let applied: Vec<Dot> = cluster.nodes[2].applied().iter().collect();
-    third.hear_applied(1, &applied);
+    third.receive_applied(1, &applied);
     let own: Vec<_> = cluster.nodes[2].replica.storage().write_sets();
     let own: Vec<_> = own.into_iter().filter(|w| w.dot.origin == epoch.origin).collect();
     third.feed(1, &own);
@@ -436,7 +436,7 @@ fn the_members_topology_and_keyspaces_of_a_snapshot_take_effect() {
 
 fn refuse(node: &mut Node, link: u64, origin: Origin, reason: RefuseReason) {
     let subscription = node.subscription(link).map_or(0, |s| s.subscription);
-    node.hear(link, PeerMessage::Refuse(Refuse { subscription, origin, reason }));
+    node.receive(link, PeerMessage::Refuse(Refuse { subscription, origin, reason }));
 }
 
 /// Lets time pass while each of these members reports what it has and refuses every subscription.
@@ -444,7 +444,7 @@ fn refusing(node: &mut Node, members: &[(u64, RefuseReason)], has: &[Dot], ms: u
     for _ in 0..ms / 100 {
         for (link, reason) in members {
             let dots = has.to_vec();
-            node.hear_applied(*link, &dots);
+            node.receive_applied(*link, &dots);
             for origin in node.fed_on(*link) {
                 refuse(node, *link, origin, *reason);
             }
@@ -458,7 +458,7 @@ fn no_snapshot_is_fetched_while_a_linked_member_can_still_feed() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     node.meet(2, 3);
-    node.hear_applied(2, &[dot(TWO, 9)]);
+    node.receive_applied(2, &[dot(TWO, 9)]);
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &[dot(TWO, 9)], 20_000);
     assert_eq!((begun(&node), node.fetches.len()), (0, 0), "member 3 has not refused");
     assert_eq!(node.fed_on(2), [TWO]);
@@ -478,7 +478,7 @@ fn a_link_to_a_member_that_can_feed_cancels_the_pending_fetch() {
     node.meet(1, 2);
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &[dot(TWO, 9)], STALL_MS - 300);
     node.meet(2, 3);
-    node.hear_applied(2, &[dot(TWO, 9)]);
+    node.receive_applied(2, &[dot(TWO, 9)]);
     node.run_ms(300);
     node.feed(2, &(1..=9).map(|seq| foreign(dot(TWO, seq), &[], "x")).collect::<Vec<_>>());
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &[dot(TWO, 9)], 10_000);
@@ -497,16 +497,16 @@ fn an_unreadable_log_counts_as_removed() {
 fn no_snapshot_is_fetched_from_a_member_that_holds_another_history() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[dot(TWO, 5), dot(THREE, 9)]);
+    node.receive_applied(1, &[dot(TWO, 5), dot(THREE, 9)]);
     node.feed(1, &(1..=5).map(|seq| foreign(dot(TWO, seq), &[], "x")).collect::<Vec<_>>());
     let both = [dot(TWO, 6), dot(THREE, 9)];
-    node.hear_applied(1, &both);
+    node.receive_applied(1, &both);
     refuse(&mut node, 1, TWO, RefuseReason::Fork(dot(TWO, 5)));
     refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &both, 60_000);
     assert_eq!(begun(&node), 0, "its snapshot would mix the two");
     // A member that has nothing of the forked origin can be the donor.
     node.meet(2, 4);
-    node.hear_applied(2, &[dot(THREE, 9)]);
+    node.receive_applied(2, &[dot(THREE, 9)]);
     for _ in 0..60 {
         refusing(&mut node, &[(1, RefuseReason::LogRemoved)], &both, 100);
         refusing(&mut node, &[(2, RefuseReason::LogRemoved)], &[dot(THREE, 9)], 100);
@@ -518,12 +518,12 @@ fn no_snapshot_is_fetched_from_a_member_that_holds_another_history() {
 fn no_snapshot_is_fetched_from_a_member_that_found_a_fork_itself() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
-    node.hear_applied(1, &[dot(TWO, 5), dot(THREE, 9)]);
+    node.receive_applied(1, &[dot(TWO, 5), dot(THREE, 9)]);
     node.feed(1, &(1..=5).map(|seq| foreign(dot(TWO, seq), &[], "x")).collect::<Vec<_>>());
     for _ in 0..600 {
         let mut beat = heartbeat(&[dot(TWO, 3), dot(THREE, 9)], node.now.wall_ms);
         beat.paused = vec![TWO];
-        node.hear(1, PeerMessage::Heartbeat(beat));
+        node.receive(1, PeerMessage::Heartbeat(beat));
         for origin in node.fed_on(1) {
             refuse(&mut node, 1, origin, RefuseReason::LogRemoved);
         }
@@ -537,7 +537,7 @@ fn the_member_that_has_most_is_asked_and_after_a_failure_the_same_again() {
     let mut node = Node::founded(1);
     let old = Origin::new(5, 1);
     node.meet(1, 2);
-    node.hear_applied(1, &[dot(old, 40)]);
+    node.receive_applied(1, &[dot(old, 40)]);
     node.feed(1, &(1..=40).map(|seq| foreign(dot(old, seq), &[], "x")).collect::<Vec<_>>());
     node.meet(2, 3);
     // Member 2 has 12 that this node is missing; member 3 has 2, though of a longer origin.
@@ -545,7 +545,7 @@ fn the_member_that_has_most_is_asked_and_after_a_failure_the_same_again() {
     let pass = |node: &mut Node, has: &[(u64, Vec<Dot>)], ms: u64| {
         for _ in 0..ms / 100 {
             for (link, dots) in has {
-                node.hear_applied(*link, dots);
+                node.receive_applied(*link, dots);
                 for origin in node.fed_on(*link) {
                     refuse(node, *link, origin, RefuseReason::LogRemoved);
                 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::{Distances, Edge, LinkPlan, LinkSight, LinkState, LinkStates, LinkTimings, Taken, Topology};
+use polyarch_protocol::{
+    Distances, Edge, LinkPlan, LinkPlanInput, LinkState, LinkStateUpdate, LinkStates, LinkTimings, Topology,
+};
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
@@ -62,19 +64,22 @@ fn take(states: &mut LinkStates, entry: &LinkState) {
     let taken = states.take(entry);
     let own = states.own();
     match &taken {
-        Taken::OwnOutdated { own: issued, .. } => {
+        LinkStateUpdate::OwnOutdated { own: issued, .. } => {
             assert_eq!((issued, entry.server_id), (own, OWN));
             assert!(own.version > entry.version || own.version == LinkState::VERSION_MAX);
             assert_eq!(own.linked, before.linked, "an entry never says for us whom we are linked with");
         }
         _ => assert_eq!(*own, before),
     }
-    if entry.server_id == OWN && taken == Taken::Stale {
+    if entry.server_id == OWN && taken == LinkStateUpdate::Stale {
         assert!(own.version > entry.version || own == entry);
     }
     let again = states.take(entry);
     let at_the_end = own_is_at_the_end(states);
-    assert!(matches!(again, Taken::Stale | Taken::Unsound) || at_the_end, "{entry:?} was {taken:?}, then {again:?}");
+    assert!(
+        matches!(again, LinkStateUpdate::Stale | LinkStateUpdate::Invalid) || at_the_end,
+        "{entry:?} was {taken:?}, then {again:?}"
+    );
 }
 
 fn own_is_at_the_end(states: &LinkStates) -> bool {
@@ -115,7 +120,7 @@ proptest! {
             prop_assert_eq!(distances.hops(OWN, id), distances.hops(id, OWN));
         }
         for now_ms in now_ms {
-            let input = LinkSight { members: &members, cut: &cut, topology: &topology, states: &states, now_ms };
+            let input = LinkPlanInput { members: &members, cut: &cut, topology: &topology, states: &states, now_ms };
             let actions = plan.update(&input, &LinkTimings::default());
             let own = &states.own().linked;
             prop_assert!(actions.drop.iter().all(|id| own.contains(id) && members.contains(id)));
@@ -173,13 +178,13 @@ fn two_streams_that_wait_for_each_other_continue_without_a_stall() {
         for (link, applied) in [(1, &before[0]), (2, &before[1])] {
             node.meet(link, link as u32 + 20);
             let has: Vec<Dot> = applied.iter().copied().filter(|dot| dot.seq > 0).collect();
-            node.hear_applied(link, &has);
+            node.receive_applied(link, &has);
         }
         assert_eq!((node.fed_on(1), node.fed_on(2)), (vec![one, two], vec![three, four]));
         node.feed(1, &sets(one, 1..=9).chain(sets(two, 1..=8)).collect::<Vec<_>>());
         node.feed(2, &sets(three, 1..=6).chain(sets(four, 1..=4)).collect::<Vec<_>>());
         for link in [1, 2] {
-            node.hear_applied(link, &dots([10, 9, 7, 5]));
+            node.receive_applied(link, &dots([10, 9, 7, 5]));
         }
         assert_eq!((node.fed_on(1), node.fed_on(2)), (vec![one, two], vec![three, four]), "feeds stay");
         let mut streams = [from_p.iter(), from_q.iter()];

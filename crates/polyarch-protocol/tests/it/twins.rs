@@ -160,7 +160,7 @@ fn a_members_report_of_duplicate_processes_is_truncated() {
     let mut node = Node::founded(1);
     node.meet(1, 2);
     let addresses = vec!["x".repeat(100_000); 1_000];
-    node.hear(1, PeerMessage::Twin(polyarch_protocol::peer::Twin { addresses }));
+    node.receive(1, PeerMessage::Twin(polyarch_protocol::peer::Twin { addresses }));
     let addresses = addresses_of_twins(&mut node);
     assert!(addresses.iter().map(String::len).sum::<usize>() <= 1_024);
     node.run_ms(16_000);

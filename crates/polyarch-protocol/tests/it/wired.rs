@@ -96,7 +96,7 @@ fn of_topologies_set_on_two_sides_one_wins_and_the_other_is_logged_once() {
     cluster.nodes[0].set_topology("ring").expect("it serves all");
     cluster.nodes[3].set_topology("star:3").expect("it serves all");
     cluster.live_ms(3_000);
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(10_000);
     cluster.assert_equal();
     for node in &cluster.nodes {
@@ -124,7 +124,7 @@ fn one_topology_set_on_two_sides_is_no_alarm() {
     for at in [0, 3] {
         cluster.nodes[at].set_topology("ring").expect("it serves all");
     }
-    cluster.mend();
+    cluster.end_partition();
     cluster.live_ms(10_000);
     cluster.assert_equal();
     assert_eq!([0, 1, 2, 3].map(|at| lost(&cluster.nodes[at])), [0; 4]);

@@ -229,7 +229,7 @@ impl Cluster {
     }
 
     /// All nodes can reach each other again.
-    pub(crate) fn mend(&mut self) {
+    pub(crate) fn end_partition(&mut self) {
         self.broken.clear();
     }
 

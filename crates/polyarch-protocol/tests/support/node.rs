@@ -418,22 +418,22 @@ impl Node {
 
     pub(crate) fn hello(&mut self, link: u64, server_id: u32, boot_id: u128) {
         let hello = Hello { cluster_id: Some(CLUSTER), server_id, boot_id };
-        self.hear(link, PeerMessage::Hello(hello));
+        self.receive(link, PeerMessage::Hello(hello));
     }
 
-    pub(crate) fn hear(&mut self, link: u64, message: PeerMessage) {
+    pub(crate) fn receive(&mut self, link: u64, message: PeerMessage) {
         self.handle(Input::Message(LinkId(link), message));
         self.settle();
     }
 
-    pub(crate) fn hear_applied(&mut self, link: u64, applied: &[Dot]) {
+    pub(crate) fn receive_applied(&mut self, link: u64, applied: &[Dot]) {
         let beat = heartbeat(applied, self.now.wall_ms);
-        self.hear(link, PeerMessage::Heartbeat(beat));
+        self.receive(link, PeerMessage::Heartbeat(beat));
     }
 
     /// The peer's reply to a clock probe, without any delay.
-    pub(crate) fn hear_clock(&mut self, link: u64, clock_ms: u64) {
-        self.hear(link, PeerMessage::ClockReply(ClockReply { probe: self.now.mono_ms, clock_ms }));
+    pub(crate) fn receive_clock(&mut self, link: u64, clock_ms: u64) {
+        self.receive(link, PeerMessage::ClockReply(ClockReply { probe: self.now.mono_ms, clock_ms }));
     }
 
     /// The newest subscription that was sent on a link.

@@ -124,7 +124,7 @@ impl Cluster {
 
     /// Ends all partitions and lets the members catch up.
     pub(crate) fn heal(&mut self) {
-        self.mend();
+        self.end_partition();
         self.live_ms(3_000);
     }
 

@@ -27,7 +27,7 @@ pub(crate) fn append_entries(
     page.take_from_sstables(state)?;
     page.take_loose_runs(state)?;
     page.take_from_journals(journals);
-    let whole = |(key, parts): (RecordKey, Parts)| (key, Arc::new(Settled::united(&parts.records)));
+    let whole = |(key, parts): (RecordKey, Parts)| (key, Arc::new(Settled::union(&parts.records)));
     let is_full = page.is_full();
     target.fill(page.entries.into_iter().map(whole));
     // An entry is smaller than its parts if they repeat a value, so `target` may have budget left.

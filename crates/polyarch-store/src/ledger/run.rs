@@ -56,7 +56,7 @@ pub(super) struct Span {
 impl Run<'_> {
     /// The run's key in the state store, if it is not in a block.
     pub(super) fn key(&self) -> RecordKey {
-        self.key_with_rest([Settled::falling(self.span.oldest), xxh3_64(self.bytes).to_be_bytes()].as_flattened())
+        self.key_with_rest([Settled::descending(self.span.oldest), xxh3_64(self.bytes).to_be_bytes()].as_flattened())
     }
 
     /// The same key, with other bytes after the newest timestamp.
@@ -98,7 +98,7 @@ impl RunKey {
     pub(super) fn read(key: &RecordKey) -> Option<Self> {
         let (of, newest, rest) = Settled::split_key(key)?;
         let ([oldest, _hash], []) = rest.as_chunks() else { return None };
-        Some(Self { of, span: Span { newest, oldest: Settled::read_falling(*oldest) } })
+        Some(Self { of, span: Span { newest, oldest: Settled::read_descending(*oldest) } })
     }
 }
 

@@ -101,7 +101,7 @@ pub(super) fn runs_in(mut block: &[u8]) -> Result<Vec<Run<'_>>, StateError> {
 /// The newest timestamp of the run or block under a key; `None` for any other key.
 pub(crate) fn newest_under(key: &RecordKey) -> Option<Hlc> {
     match SsTable::of(key) {
-        Some(_) => key.key().last_chunk().copied().map(Settled::read_falling),
+        Some(_) => key.key().last_chunk().copied().map(Settled::read_descending),
         None => RunKey::read(key).map(|run| run.span.newest),
     }
 }
@@ -148,7 +148,7 @@ fn first_run(block: &[u8]) -> Option<(Run<'_>, &[u8])> {
 
 /// The newest timestamp of the runs, encoded as in keys.
 fn newest_of(runs: &[&Framed]) -> [u8; 8] {
-    Settled::falling(runs.iter().map(|run| run.newest).max().unwrap_or_default())
+    Settled::descending(runs.iter().map(|run| run.newest).max().unwrap_or_default())
 }
 
 fn damaged() -> StateError {

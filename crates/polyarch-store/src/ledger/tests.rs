@@ -102,7 +102,7 @@ impl<S: StateStore> Ledger<S> {
     fn check(&self, range: &ScanRange, limit: usize) {
         let within = self.parts.iter().filter(|(key, _)| !range.starts_after(key) && range.reaches(key.as_bytes()));
         let wanted: Vec<_> =
-            within.take(limit).map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts)))).collect();
+            within.take(limit).map(|(key, parts)| (key.clone(), Arc::new(Settled::union(parts)))).collect();
         assert_eq!(self.published.scan(range, ScanBudget::records(limit)).unwrap().records, wanted);
     }
 
@@ -114,7 +114,7 @@ impl<S: StateStore> Ledger<S> {
             assert!(before_last.map(|(_, entry)| entry.encoded_bytes()).sum::<usize>() < bytes);
             Ok(page)
         });
-        let wanted = self.parts.iter().map(|(key, parts)| (key.clone(), Arc::new(Settled::united(parts))));
+        let wanted = self.parts.iter().map(|(key, parts)| (key.clone(), Arc::new(Settled::union(parts))));
         assert_eq!(entries.map(Result::unwrap).collect::<Vec<_>>(), wanted.collect::<Vec<_>>());
     }
 }
@@ -174,7 +174,7 @@ proptest! {
                     let cut = RecordKey::from_bytes(&after.key().as_bytes()[..after.key().as_bytes().len() - limit % 28]);
                     ledger.check(&range.clone().after(cut.unwrap()), limit);
                     ledger.check(&range.after(after.key()), limit);
-                    let wanted = Settled::united(ledger.parts.get(&after.key()).into_iter().flatten());
+                    let wanted = Settled::union(ledger.parts.get(&after.key()).into_iter().flatten());
                     prop_assert_eq!(&*ledger.published.get(&after.key()).unwrap(), &wanted);
                 }
             }

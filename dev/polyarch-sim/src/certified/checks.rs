@@ -149,7 +149,7 @@ impl Cluster {
                 self.counts.configurations += u64::from(self.observations.configurations.insert(voters.version));
             }
             FromVoter::Deposed | FromVoter::ChangeFailed(_) | FromVoter::Health(_) => {
-                self.note(format_args!("voter {id}: {message:?}"))
+                self.note(format_args!("voter {id}: {message:?}"));
             }
         }
         Ok(())

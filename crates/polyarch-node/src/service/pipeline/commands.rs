@@ -1,7 +1,7 @@
 //! What a pipeline does only for Redis commands.
 
 use polyarch_protocol::client::{Refusal, Response};
-use polyarch_protocol::redis::{Commands, Mode};
+use polyarch_protocol::redis::Commands;
 use polyarch_protocol::{Input, Work};
 
 use super::{Pipeline, Transport};
@@ -28,7 +28,7 @@ impl<T: Transport> Pipeline<T> {
     /// Ends the watch that the replica may hold for this connection.
     pub(super) fn unwatch_keys(&mut self) {
         if self.has_watched_keys {
-            let unwatch = self.commands_input(Commands::new(Mode::Watch, Vec::new()));
+            let unwatch = self.commands_input(Commands::unwatch());
             self.unsent.push(unwatch);
         }
     }

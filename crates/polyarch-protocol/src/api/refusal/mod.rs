@@ -4,8 +4,8 @@ mod class;
 mod text;
 
 use bytes::Bytes;
-use polyarch_crdt::redis::CommandError;
 use polyarch_crdt::{ContextError, Dot, Origin};
+use polyarch_redis::CommandError;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::{KeyspaceKind, MemberStatus};

@@ -187,7 +187,7 @@ impl<S: Storage> Replica<S> {
         let missing = theirs.since(self.frontier.heads.applied());
         if missing.iter().any(|dot| dot.origin.server_id == self.config.server_id) {
             self.lose_confirmation();
-            self.coordination.streams.wake();
+            self.coordination.routing.wake();
         }
     }
 

@@ -3,8 +3,6 @@
 //! Members of older releases store and relay records that they cannot read, but ignore them. Features that depend on such
 //! records stay disabled until a barrier, which only current members can answer, has reached every member.
 
-use polyarch_crdt::seeded_bug;
-
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
@@ -18,10 +16,7 @@ use crate::storage::Storage;
 impl<S: Storage> Replica<S> {
     /// Rejects `feature` until the cluster has its level.
     pub(in crate::replica) fn check_feature(&self, feature: Feature) -> Result<(), Refusal> {
-        if self.catalog.schema().supports(feature) || seeded_bug("gate-open") {
-            return Ok(());
-        }
-        Err(Refusal::UpgradeNotFinished { feature: feature.name().to_owned() })
+        self.catalog.schema().require(feature)
     }
 
     pub(super) fn raise_level(&mut self, now: Now) -> Result<Written, Refusal> {

@@ -46,7 +46,7 @@ impl<S: Storage> Replica<S> {
         let serves = |session: &PeerSession| origins.iter().any(|origin| session.serving.contains(origin));
         let woken = self.peers.sessions.iter().filter(|(_, session)| serves(session));
         // What is durable needs nothing more of the log.
-        self.outputs.extend_at_once(woken.map(|(link, _)| Output::FeedMore(*link)));
+        self.outputs.extend_immediate(woken.map(|(link, _)| Output::FeedMore(*link)));
     }
 
     pub(super) fn refused(&mut self, link: LinkId, refuse: &Refuse, now: Now) {

@@ -8,11 +8,11 @@ use super::Peers;
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
 use crate::cluster::catalog::{Member, MemberStatus};
-use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
+use crate::cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
 use crate::replication::peer::{PeerMessage, PeerVersion, Twin};
-use crate::replication::plan::LinkSight;
+use crate::replication::plan::LinkPlanInput;
 use crate::storage::Storage;
 
 /// How long a node rejects writes after a member last reported a duplicate of its server id. A rejected process redials
@@ -107,10 +107,10 @@ impl<S: Storage> Replica<S> {
         let mut newer = Vec::new();
         for entry in entries {
             match self.peers.link_states.take(&entry) {
-                Taken::Newer => newer.push(entry),
-                Taken::Stale => {}
+                LinkStateUpdate::Newer => newer.push(entry),
+                LinkStateUpdate::Stale => {}
                 // Sent with the next tick, because two running processes supersede each other endlessly.
-                Taken::OwnOutdated { twin, .. } => {
+                LinkStateUpdate::OwnOutdated { twin, .. } => {
                     self.peers.own_outdated = true;
                     if twin {
                         let unknown = || vec![self.config.addresses.join(", "), UNKNOWN_ADDRESS.to_owned()];
@@ -119,7 +119,7 @@ impl<S: Storage> Replica<S> {
                         self.hold_as_twin(&addresses, now);
                     }
                 }
-                Taken::Unsound => {
+                LinkStateUpdate::Invalid => {
                     self.close(from, "the peer sent invalid link states");
                     break;
                 }
@@ -140,7 +140,7 @@ impl<S: Storage> Replica<S> {
             self.peers.distances_of = self.peers.link_states.changes();
             self.replan(now);
         }
-        let input = LinkSight {
+        let input = LinkPlanInput {
             members: &self.catalog.present(),
             cut: &self.peers.cut,
             topology: self.catalog.topology(),
@@ -246,7 +246,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The servers that are reachable over links that are up, directly or indirectly, including this node.
-    pub fn in_sight(&self) -> BTreeSet<u32> {
+    pub fn reachable_servers(&self) -> BTreeSet<u32> {
         self.peers.distances.reached(self.config.server_id)
     }
 

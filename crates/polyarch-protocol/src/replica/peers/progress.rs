@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use polyarch_crdt::{AppliedSet, Origin, seeded_bug};
 
 use super::Peers;
-use crate::cluster::progress::{MemberProgress, ProgressTaken};
+use crate::cluster::progress::{MemberProgress, ProgressUpdate};
 use crate::replica::{Now, Replica};
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
@@ -77,9 +77,9 @@ impl<S: Storage> Replica<S> {
         let mut newer = Vec::new();
         for entry in entries {
             match self.peers.progress.take(&entry) {
-                ProgressTaken::Newer => newer.push(entry),
-                ProgressTaken::Nothing => {}
-                ProgressTaken::Unsound => {
+                ProgressUpdate::Newer => newer.push(entry),
+                ProgressUpdate::Nothing => {}
+                ProgressUpdate::Invalid => {
                     self.close(from, "the peer sent invalid progress reports");
                     break;
                 }
@@ -91,7 +91,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Floods this member's progress, if that is due and it has changed.
-    pub(in crate::replica) fn tell_progress(&mut self, now: Now) {
+    pub(in crate::replica) fn flood_progress(&mut self, now: Now) {
         let waited_ms = now.mono_ms.saturating_sub(self.peers.progress_sent_ms);
         let interval_ms = self.config.timings.progress_interval_ms;
         let is_for_later = || waited_ms < interval_ms.saturating_mul(FULLY_LINKED_INTERVALS) && self.is_linked_to_all();
@@ -105,7 +105,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn is_linked_to_all(&self) -> bool {
-        self.in_sight()
+        self.reachable_servers()
             .into_iter()
             .all(|server_id| server_id == self.config.server_id || self.peers.is_linked(server_id))
     }

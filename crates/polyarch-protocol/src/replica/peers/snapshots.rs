@@ -8,7 +8,7 @@ use polyarch_crdt::{AppliedSet, Origin};
 use super::Peers;
 use super::progress::missing;
 use super::sessions::PeerSession;
-use crate::api::event::{Event, SNAPSHOT_FAILURES_TOLD};
+use crate::api::event::{Event, SNAPSHOT_FAILURES_ALARM};
 use crate::frontier::Frontier;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Output, Replica};
@@ -76,7 +76,7 @@ impl Peers {
     /// The alarm that a node needs a snapshot and cannot fetch one.
     pub(in crate::replica) fn snapshot_alarm(&self) -> Option<Event> {
         let Snapshots { unfed_since_ms, last_donor, failures, failure, .. } = &self.snapshots;
-        let from = last_donor.filter(|_| unfed_since_ms.is_some() && *failures >= SNAPSHOT_FAILURES_TOLD)?;
+        let from = last_donor.filter(|_| unfed_since_ms.is_some() && *failures >= SNAPSHOT_FAILURES_ALARM)?;
         Some(Event::SnapshotFailed { from, reason: failure.clone(), failures: *failures })
     }
 }

@@ -12,7 +12,7 @@ use crate::api::edit::{Edit, EditRequest};
 use crate::api::{Refusal, Response, Supersede, Written};
 use crate::cluster::catalog::{self, MemberStatus, SystemRecord};
 use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{Change, Effect, has_a_place_twice};
+use crate::model::write_set::{Change, Effect, has_duplicate_field};
 use crate::replica::{Now, Replica, Requester};
 use crate::storage::Storage;
 
@@ -101,8 +101,7 @@ impl<S: Storage> Replica<S> {
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
         self.conflicts.set_gives_context(request.edits.iter().any(gives_context));
         let mut changes = Vec::with_capacity(request.edits.len());
-        // Every `redis` keyspace is expiring.
-        if !self.catalog.schema().expiring().is_empty() {
+        if self.catalog.schema().has_redis_keyspaces() {
             self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
             check_wire_count(&changes)?;
         }
@@ -118,7 +117,7 @@ impl<S: Storage> Replica<S> {
             self.check_count(puts)?;
             check_wire_count(&changes)?;
         }
-        if has_a_place_twice(&changes) {
+        if has_duplicate_field(&changes) {
             return Err(Refusal::DuplicateKey);
         }
         if !updates.is_empty() {

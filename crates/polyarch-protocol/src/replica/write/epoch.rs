@@ -25,7 +25,7 @@ impl<S: Storage> Replica<S> {
             Ok(_) => self.counters.written += 1,
             Err(StorageError::Full(reason)) => {
                 self.writes.restore_dependencies(write_set.dependencies);
-                self.fill(reason.clone(), bytes.len(), now);
+                self.stop_for_full_disk(reason.clone(), bytes.len(), now);
                 return Err(Refusal::DiskFull { reason });
             }
             Err(StorageError::Failed(reason)) => {

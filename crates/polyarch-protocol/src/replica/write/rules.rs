@@ -81,7 +81,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Logs the rules that become disabled because the members' binaries differ, and those that are enabled again.
-    pub(in crate::replica) fn tell_of_rules(&mut self, before: &Catalog, after: &Catalog) {
+    pub(in crate::replica) fn log_rule_changes(&mut self, before: &Catalog, after: &Catalog) {
         for (dot, keyspace) in after.field_rules_losers() {
             if !before.field_rules_losers().iter().any(|(known, _)| known == dot) {
                 self.event(lost(after, *dot, *keyspace));

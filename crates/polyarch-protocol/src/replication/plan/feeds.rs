@@ -349,7 +349,7 @@ mod tests {
     use polyarch_crdt::Dot;
 
     use super::*;
-    use crate::cluster::link_state::{LinkState, LinkStates, Taken};
+    use crate::cluster::link_state::{LinkState, LinkStateUpdate, LinkStates};
     use crate::cluster::topology::Edge;
 
     const ME: u32 = 1;
@@ -416,7 +416,7 @@ mod tests {
         for server_id in 2..=6 {
             let linked = linked(server_id).into_iter().collect();
             let entry = LinkState { server_id, boot_id: 1, version: 1, outdates: None, linked };
-            assert_eq!(states.take(&entry), Taken::Newer);
+            assert_eq!(states.take(&entry), LinkStateUpdate::Newer);
         }
         Distances::of(&states)
     }

@@ -41,7 +41,7 @@ impl Default for LinkTimings {
 
 /// The input of link planning.
 #[derive(Debug)]
-pub struct LinkSight<'a> {
+pub struct LinkPlanInput<'a> {
     /// All members that may be linked: joining ones too, not removed ones.
     pub members: &'a BTreeSet<u32>,
     /// Members that an operator cut off here: they are not dialled.
@@ -56,14 +56,14 @@ pub struct LinkSight<'a> {
 
 /// The actions that the link plan requests.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct LinkWishes {
+pub struct LinkActions {
     /// The members to keep dialling. A member that is no longer listed is not dialled again.
     pub dial: BTreeSet<u32>,
     /// Members whose link to close.
     pub drop: BTreeSet<u32>,
 }
 
-/// The link planner and its timers. Update it when anything in [`LinkSight`] has changed, and with each
+/// The link planner and its timers. Update it when anything in [`LinkPlanInput`] has changed, and with each
 /// tick, always with the same [`LinkStates`].
 #[derive(Debug, Default)]
 pub struct LinkPlan {
@@ -77,7 +77,7 @@ pub struct LinkPlan {
 
 impl LinkPlan {
     /// Updates the plan and returns the actions.
-    pub fn update(&mut self, input: &LinkSight<'_>, timings: &LinkTimings) -> LinkWishes {
+    pub fn update(&mut self, input: &LinkPlanInput<'_>, timings: &LinkTimings) -> LinkActions {
         let view = match self.view.take() {
             Some(view) if view.is_of(input) => view,
             _ => View::of(input),
@@ -91,7 +91,7 @@ impl LinkPlan {
         let dial = view.neighbours.iter().chain(others).filter(|id| !input.cut.contains(id) && !own.names(**id));
         note_since(&mut self.unneeded_ms, &view.unneeded, input.now_ms);
         let drop = view.unneeded.iter().filter(|id| waited_ms(self.unneeded_ms[*id]) >= timings.link_hold_ms);
-        let actions = LinkWishes { dial: dial.copied().collect(), drop: drop.copied().collect() };
+        let actions = LinkActions { dial: dial.copied().collect(), drop: drop.copied().collect() };
         self.view = Some(view);
         actions
     }
@@ -115,7 +115,7 @@ struct View {
 }
 
 impl View {
-    fn of(input: &LinkSight<'_>) -> Self {
+    fn of(input: &LinkPlanInput<'_>) -> Self {
         let (members, topology) = (input.members.clone(), input.topology.clone());
         let me = input.states.own().server_id;
         let up = input.states.edges();
@@ -132,13 +132,13 @@ impl View {
         Self { changes: input.states.changes(), members, topology, neighbours, unseen, lost, unneeded }
     }
 
-    fn is_of(&self, input: &LinkSight<'_>) -> bool {
+    fn is_of(&self, input: &LinkPlanInput<'_>) -> bool {
         self.changes == input.states.changes() && self.members == *input.members && self.topology == *input.topology
     }
 }
 
 /// The members whose link is unneeded, and may be dropped by this node because it has the smaller server id.
-fn unneeded(input: &LinkSight<'_>, kept: &BTreeSet<Edge>) -> BTreeSet<u32> {
+fn unneeded(input: &LinkPlanInput<'_>, kept: &BTreeSet<Edge>) -> BTreeSet<u32> {
     let own = input.states.own();
     // No plan includes a node without a record, and such a node cannot know what the others plan.
     if !input.members.contains(&own.server_id) {
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     const NOBODY: [u32; 0] = [];
-    use crate::cluster::link_state::{LinkState, Taken};
+    use crate::cluster::link_state::{LinkState, LinkStateUpdate};
 
     /// A node 3 among members 1 to 6.
     struct Node {
@@ -206,13 +206,13 @@ mod tests {
             for server_id in self.members.iter().copied().filter(|id| *id != 3) {
                 let linked = linked(server_id).into_iter().collect();
                 let entry = LinkState { server_id, boot_id: 1, version: self.version, outdates: None, linked };
-                assert_eq!(self.states.take(&entry), Taken::Newer);
+                assert_eq!(self.states.take(&entry), LinkStateUpdate::Newer);
             }
         }
 
         fn at(&mut self, now_ms: u64) -> (Vec<u32>, Vec<u32>) {
             let (members, cut, topology, states) = (&self.members, &self.cut, &self.topology, &self.states);
-            let input = LinkSight { members, cut, topology, states, now_ms };
+            let input = LinkPlanInput { members, cut, topology, states, now_ms };
             let actions = self.plan.update(&input, &LinkTimings::default());
             (actions.dial.into_iter().collect(), actions.drop.into_iter().collect())
         }

@@ -10,7 +10,7 @@ mod pace;
 
 pub use feeds::FeedTimings;
 pub(crate) use feeds::{FeedPlan, FeedPlanInput, Peer};
-pub use links::{LinkPlan, LinkSight, LinkTimings, LinkWishes};
+pub use links::{LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
 pub(crate) use pace::Pace;
 
 #[cfg(test)]

@@ -456,7 +456,7 @@ impl Sides<'_> {
                 continue;
             }
             let joined = match is_of_the_ledger(key.as_bytes()) {
-                true => Settled::united([mine, other]),
+                true => Settled::union([mine, other]),
                 false => {
                     let joined = mine.join(self.applied, other, self.other_applied);
                     let late = mine.absorbed_by(other).chain(other.absorbed_by(mine));

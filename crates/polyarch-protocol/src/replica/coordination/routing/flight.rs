@@ -11,7 +11,6 @@ use super::streams::{Queued, Rejections, Stream};
 use super::{Router, Routing, Target, session_of};
 use crate::api::commit::WriteConcern;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
-use crate::api::redis::Replies;
 use crate::api::{Refusal, RefusalOutcome, Response, Written};
 use crate::limits::wire;
 use crate::replica::{Now, Requester, StreamId};
@@ -201,9 +200,9 @@ impl Routing {
         }
         let mut replies = replies.into_iter();
         for (queued, result) in finished {
-            let response = |written| match queued.submission.work {
-                Work::Commands(_) => {
-                    Response::Replies(Replies::new(replies.next().unwrap_or_default().replies, written))
+            let response = |written| match &queued.submission.work {
+                Work::Commands(request) => {
+                    Response::Replies(request.forwarded_replies(replies.next().unwrap_or_default().replies, written))
                 }
                 _ => Response::Written(written),
             };

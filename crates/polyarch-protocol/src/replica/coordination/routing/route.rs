@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::redis::Command;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_redis::KeySpec;
 
 use super::{Queued, Router};
 use crate::api::Refusal;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::redis::Commands;
 use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Ownership, Tenure};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyRange, Owner, RoutingPolicy};
@@ -126,20 +127,22 @@ impl Router<'_> {
     pub(super) fn commands_needs(&self, request: &Commands) -> Result<Needs, Refusal> {
         let own = self.config.server_id;
         let mut owners = Owners::default();
-        for (database, command) in &request.commands {
+        for (database, invocation) in request.invocations() {
             let Some(ownership) = database.resolve(self.catalog)?.and_then(|id| self.catalog.ownership(id)) else {
                 continue;
             };
-            command.keys().try_for_each(|key| owners.add_key(own, ownership, database.keyspace(), key))?;
-            if matches!(command, Command::Flush { .. }) {
+            invocation.keys().try_for_each(|key| owners.add_key(own, ownership, database.keyspace(), key))?;
+            if invocation.spec().keys == KeySpec::Database {
                 ownership.tenures().for_each(|(tenure, owner)| owners.add_written(own, ownership, tenure, owner));
             }
         }
         if let Some(owner) = owners.servers.keys().find(|owner| **owner != own).filter(|_| request.uses_watch()) {
             return Err(Refusal::Watch(format!("member {owner} owns one of the keys. Connect to that member")));
         }
-        let is_conditional =
-            !owners.servers.is_empty() && (request.uses_watch() || request.any(Command::is_conditional));
+        if request.typed().is_none() && owners.servers.keys().any(|owner| *owner != own) {
+            self.catalog.schema().require(Feature::RedisInvocations)?;
+        }
+        let is_conditional = !owners.servers.is_empty() && (request.uses_watch() || request.is_conditional());
         Ok(Needs { owners, only_owner: is_conditional, confirmation: is_conditional, idempotency: None })
     }
 

@@ -99,7 +99,7 @@ impl Router<'_> {
         let written = |result| match result? {
             Response::Written(written) => Ok(written),
             Response::Replies(result) => {
-                replies.push(ForwardedReplies { replies: result.replies });
+                replies.push(ForwardedReplies { replies: result.encoded().into_owned() });
                 Ok(result.written)
             }
             _ => Err(Refusal::Busy),

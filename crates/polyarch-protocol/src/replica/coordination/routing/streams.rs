@@ -49,7 +49,7 @@ impl Queued {
     }
 
     /// A request that a client of this node has just sent.
-    pub(super) fn of_client(tag: RequestTag, submission: Submission, now: Now) -> Self {
+    pub(in crate::replica::coordination) fn of_client(tag: RequestTag, submission: Submission, now: Now) -> Self {
         let timeout_ms = match submission.work.timeout_ms() {
             0 if submission.work.concern().is_none() => submission.wait_ms.max(DEFAULT_TIMEOUT_MS),
             timeout_ms => timeout_ms,

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
 
-use crate::cluster::link_state::{Distances, LinkState, LinkStates, Taken};
+use crate::cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
 use crate::cluster::topology::{self, Edge, Parts, Topology};
 use crate::replication::LinkId;
 use crate::replication::plan::{
-    FeedPlan, FeedPlanInput, FeedTimings, LinkPlan, LinkSight, LinkTimings, LinkWishes, Pace, Peer,
+    FeedPlan, FeedPlanInput, FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings, Pace, Peer,
 };
 
 /// One round, in which a link state, a heartbeat and a feed's data cross one link.
@@ -169,13 +169,13 @@ impl Cluster {
             }
             let Some(node) = self.nodes.get_mut(&to) else { continue };
             match node.states.take(&entry) {
-                Taken::Newer => self.send(to, &entry, Some(link)),
-                Taken::OwnOutdated { own, twin } => {
+                LinkStateUpdate::Newer => self.send(to, &entry, Some(link)),
+                LinkStateUpdate::OwnOutdated { own, twin } => {
                     assert!(!twin, "each lives alone");
                     self.send(to, &own, None);
                 }
-                Taken::Stale => {}
-                Taken::Unsound => panic!("{entry:?}"),
+                LinkStateUpdate::Stale => {}
+                LinkStateUpdate::Invalid => panic!("{entry:?}"),
             }
         }
     }
@@ -353,9 +353,9 @@ impl Node {
         self.applied.join(&[dot].into_iter().collect());
     }
 
-    fn plan_links(&mut self, now_ms: u64) -> LinkWishes {
+    fn plan_links(&mut self, now_ms: u64) -> LinkActions {
         let (members, cut, topology, states) = (&self.members, &self.cut, &self.topology, &self.states);
-        self.links.update(&LinkSight { members, cut, topology, states, now_ms }, &LinkTimings::default())
+        self.links.update(&LinkPlanInput { members, cut, topology, states, now_ms }, &LinkTimings::default())
     }
 
     /// Returns whether a feed changed.

@@ -1,0 +1,179 @@
+//! Reads and writes of the elements of collections.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use bytes::Bytes;
+use polyarch_crdt::Hlc;
+
+use crate::database::{Database, Outcome, PAGE_RECORDS};
+use crate::records::draft::{Draft, Part};
+use crate::records::head::Head;
+use crate::{Aborted, CollectionType, CommandError, KeyType, Place};
+
+/// The visible elements of one type that a key has.
+#[derive(Clone, Copy)]
+pub(crate) struct Elements<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) of: CollectionType,
+    pub(crate) horizon: Option<Hlc>,
+}
+
+impl Head {
+    pub(crate) fn elements(&self, of: CollectionType) -> Elements<'_> {
+        Elements { key: &self.record_key[1..], of, horizon: self.timeline.horizon() }
+    }
+}
+
+impl Database<'_> {
+    pub(crate) fn element(&mut self, key: &[u8], of: CollectionType, element: &[u8]) -> Outcome<Option<Bytes>> {
+        let head = self.collection(key, of)?;
+        Ok(self.element_of(&head, element)?)
+    }
+
+    pub(crate) fn element_of(&mut self, head: &Head, element: &[u8]) -> Result<Option<Bytes>, Aborted> {
+        let Some(KeyType::Collection(of)) = head.of else { return Ok(None) };
+        Ok(self.element_draft(head, &Place::element(&head.key(), of, element))?.value())
+    }
+
+    /// An element's record without the values that the key's horizon hides.
+    fn element_draft(&mut self, head: &Head, record_key: &[u8]) -> Result<Draft, Aborted> {
+        let mut draft = self.draft(record_key)?;
+        draft.hide(head.timeline.horizon());
+        Ok(draft)
+    }
+
+    pub(crate) fn get_elements(
+        &mut self,
+        key: &[u8],
+        of: CollectionType,
+        elements: &[Bytes],
+    ) -> Outcome<Vec<Option<Bytes>>> {
+        let head = self.collection(key, of)?;
+        let values =
+            elements.iter().map(|one| self.element_of(&head, one).and_then(|value| self.reserved_option(value)));
+        Ok(values.collect::<Result<_, _>>()?)
+    }
+
+    pub(crate) fn count_elements(&mut self, key: &[u8], of: CollectionType) -> Outcome<i64> {
+        let (head, mut count) = (self.collection(key, of)?, 0);
+        self.each_element(&head, |_, _, _| {
+            count += 1;
+            Ok(())
+        })?;
+        Ok(count)
+    }
+
+    /// Returns the number of new elements. An existing one is written again, so that it survives a concurrent removal.
+    pub(crate) fn put_elements(
+        &mut self,
+        key: &[u8],
+        of: CollectionType,
+        elements: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Outcome<i64> {
+        let (mut head, mut added) = (self.collection_to_extend(key, of)?, 0);
+        for (element, value) in elements {
+            // Each element repeats the key.
+            let record_key = self.reserved(Place::element(key, of, &element))?;
+            let mut draft = self.element_draft(&head, &record_key)?;
+            added += i64::from(!draft.has_value());
+            draft.set_value(value);
+            self.store(record_key, draft);
+        }
+        if of.has_values() || added > 0 {
+            self.note_modified(&head);
+        }
+        head.mark_as(of);
+        self.store(head.record_key, head.draft);
+        Ok(added)
+    }
+
+    pub(crate) fn increment_element(
+        &mut self,
+        key: &[u8],
+        of: CollectionType,
+        element: &[u8],
+        amount: i64,
+    ) -> Outcome<i64> {
+        let mut head = self.collection_to_extend(key, of)?;
+        let record_key = Place::element(key, of, element);
+        let mut draft = self.element_draft(&head, &record_key)?;
+        let sum = draft.increment(amount, CommandError::FieldNotInteger)?;
+        self.store(record_key, draft);
+        head.mark_as(of);
+        self.store_head(head);
+        Ok(sum)
+    }
+
+    pub(crate) fn remove_elements(&mut self, key: &[u8], of: CollectionType, elements: &[Bytes]) -> Outcome<i64> {
+        let (head, mut removed) = (self.collection(key, of)?, 0);
+        for element in elements.iter().filter(|_| head.of.is_some()) {
+            let record_key = Place::element(key, of, element);
+            let mut draft = self.element_draft(&head, &record_key)?;
+            if draft.has_value() {
+                draft.reset();
+                self.store(record_key, draft);
+                removed += 1;
+            }
+        }
+        if removed > 0 {
+            // If a collection is emptied in order, a scan from its start would skip all earlier deletes each time.
+            let last = elements.last().map(|last| &last[..]);
+            if self.has_elements(head.elements(of), last)? || self.has_elements(head.elements(of), None)? {
+                self.note_modified(&head);
+            } else {
+                self.delete(head)?;
+            }
+        }
+        Ok(removed)
+    }
+
+    /// A new collection must not inherit the elements of an expired one, or the deadline of an emptied one.
+    fn collection_to_extend(&mut self, key: &[u8], of: CollectionType) -> Outcome<Head> {
+        let mut head = self.collection(key, of)?;
+        let has_deadline = head.draft.has(Part::Ttl) || head.draft.has(Part::Kept);
+        if head.of.is_none() || (has_deadline && !self.has_elements(head.elements(of), None)?) {
+            self.clear(&mut head)?;
+        }
+        Ok(head)
+    }
+
+    pub(crate) fn has_elements(&mut self, elements: Elements<'_>, after: Option<&[u8]>) -> Result<bool, Aborted> {
+        let mut is_found = false;
+        self.visit_elements(elements, after, 1, |_, _, _| {
+            is_found = true;
+            Ok(Break(()))
+        })?;
+        Ok(is_found)
+    }
+
+    /// Visits all elements of a collection, each with its value.
+    pub(crate) fn each_element(
+        &mut self,
+        head: &Head,
+        mut visit: impl FnMut(&mut Self, Bytes, Bytes) -> Result<(), Aborted>,
+    ) -> Result<(), Aborted> {
+        let Some(KeyType::Collection(of)) = head.of else { return Ok(()) };
+        self.visit_elements(head.elements(of), None, PAGE_RECORDS, |this, element, draft| {
+            visit(this, element, draft.value().unwrap_or_default()).map(Continue)
+        })
+    }
+
+    /// Visits the live elements after the element `after`.
+    pub(crate) fn visit_elements(
+        &mut self,
+        Elements { key, of, horizon }: Elements<'_>,
+        after: Option<&[u8]>,
+        expected: usize,
+        mut visit: impl FnMut(&mut Self, Bytes, &Draft) -> Result<ControlFlow<()>, Aborted>,
+    ) -> Result<(), Aborted> {
+        let (prefix, after) = (Place::element(key, of, b""), after.map(|after| Place::element(key, of, after)));
+        self.scan(&prefix, after, expected, |this, record_key, mut draft| {
+            draft.hide(horizon);
+            if !draft.has_value() {
+                return Ok(Continue(()));
+            }
+            // A slice would keep a copy of the key in memory for each element.
+            visit(this, Bytes::copy_from_slice(&record_key[prefix.len()..]), &draft)
+        })
+    }
+}

@@ -1,0 +1,151 @@
+//! Views of a key for clients that do not use Redis commands.
+
+use std::ops::ControlFlow::{Break, Continue};
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
+use serde_json::json;
+
+use crate::database::elements::Elements;
+use crate::database::{Database, PAGE_RECORDS};
+use crate::records::draft::{Draft, Part};
+use crate::{Aborted, KeyType, path_of_field, with_hidden_increments};
+
+/// A view of a collection ends after this many elements or bytes.
+const ELEMENTS_MAX: usize = 1_000;
+const ELEMENT_BYTES_MAX: usize = 256 << 10;
+
+/// A key as one value.
+#[derive(Debug, Clone)]
+pub struct Summary {
+    /// The type, or `None` if the key is absent.
+    pub of: Option<KeyType>,
+    /// A record as an `lww` keyspace would have it. The value of a collection is JSON with the keys `type`, `fields` or
+    /// `members`, and `truncated`.
+    pub record: Record,
+    /// Whether the head has concurrent values that differ.
+    pub is_conflicting: bool,
+    /// The write sets of the deadlines that apply to the key.
+    pub expiry_dots: Vec<Dot>,
+}
+
+/// Stored values that contribute to a key.
+#[derive(Debug, Clone)]
+pub struct Component {
+    /// Empty for the string, a [hash field](path_of_field), `type` or `deadline`.
+    pub path: FieldPath,
+    /// How the values combine: `lww`, `sum` or `max`.
+    pub rule: &'static str,
+    /// The values, as text.
+    pub siblings: Vec<Sibling>,
+    /// The result, or `None` if another type hides it.
+    pub result: Option<Bytes>,
+}
+
+impl Component {
+    /// The path under which clients see the type markers of a key.
+    pub const TYPE_PATH: &str = "type";
+}
+
+impl Database<'_> {
+    /// The deadline of a key, which may be [`NEVER`]. `None` if the key is absent.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn deadline(&mut self, key: &[u8]) -> Result<Option<u64>, Aborted> {
+        self.head(key).map(|head| head.of.map(|_| head.deadline_ms))
+    }
+
+    /// Reads a key of any type as one value.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn summary(&mut self, key: &[u8]) -> Result<Summary, Aborted> {
+        let (head, mut record) = (self.head(key)?, Record::default());
+        if let Some(of) = head.of {
+            let value = match of {
+                KeyType::String => head.string().unwrap_or_default(),
+                KeyType::Collection(of) => self.json(head.elements(of))?,
+            };
+            let writes = head.draft.get(of.part()).iter().chain(head.draft.get(Part::Totals));
+            record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
+        }
+        let is_conflicting = with_hidden_increments(&head.draft.record).contested().next().is_some();
+        let expiry_dots = head.deadlines().map(|(sibling, _)| sibling.dot).collect();
+        Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
+    }
+
+    /// Lists what is stored of a key, including hidden values. Of elements with values, it lists the first.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn explain(&mut self, key: &[u8]) -> Result<Vec<Component>, Aborted> {
+        let head = self.head(key)?;
+        let Some(of) = head.of else { return Ok(Vec::new()) };
+        let mut components = cell(&FieldPath::opaque(), &head.draft, of == KeyType::String).to_vec();
+        let siblings = Part::markers().flat_map(|marker| head.draft.get(marker)).cloned().collect();
+        let result = (of != KeyType::String).then(|| of.name().into());
+        components.push(Component { path: Component::TYPE_PATH.into(), rule: "lww", siblings, result });
+        let time = |ms: u64| Bytes::from(if ms == NEVER { "never".to_owned() } else { ms.to_string() });
+        let siblings = head.deadlines().map(|(one, ms)| with_value(one, time(ms))).collect();
+        components.push(Component {
+            path: "deadline".into(),
+            rule: "max",
+            siblings,
+            result: Some(time(head.deadline_ms)),
+        });
+        for collection in head.draft.collections().filter(|collection| collection.has_values()) {
+            let (elements, _) = self.first_elements(head.elements(collection))?;
+            let is_visible = of == KeyType::Collection(collection);
+            components
+                .extend(elements.iter().flat_map(|(element, draft)| cell(&path_of_field(element), draft, is_visible)));
+        }
+        components.retain(|component| !component.siblings.is_empty());
+        Ok(components)
+    }
+
+    fn json(&mut self, all: Elements<'_>) -> Result<Bytes, Aborted> {
+        let of = all.of;
+        let (elements, is_truncated) = self.first_elements(all)?;
+        let text =
+            |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned);
+        let texts = elements.iter().map(|(element, draft)| (text(element), text(&draft.value().unwrap_or_default())));
+        let (name, content) = of.to_json(texts.collect());
+        Ok(json!({ "type": of.name(), name: content, "truncated": is_truncated }).to_string().into())
+    }
+
+    /// The first elements, and whether more follow.
+    fn first_elements(&mut self, all: Elements<'_>) -> Result<(Vec<Element>, bool), Aborted> {
+        let (mut elements, mut bytes, mut is_truncated) = (Vec::new(), 0, false);
+        self.visit_elements(all, None, PAGE_RECORDS, |_, element, draft| {
+            is_truncated = elements.len() >= ELEMENTS_MAX || bytes >= ELEMENT_BYTES_MAX;
+            if is_truncated {
+                return Ok(Break(()));
+            }
+            bytes += element.len() + draft.record.encoded_bytes();
+            elements.push((element, draft.clone()));
+            Ok(Continue(()))
+        })?;
+        Ok((elements, is_truncated))
+    }
+}
+
+type Element = (Bytes, Draft);
+
+/// The strings and the increments of a cell.
+fn cell(path: &FieldPath, draft: &Draft, is_visible: bool) -> [Component; 2] {
+    let strings = draft.get(Part::Value);
+    let increments = draft.increments().map(|(one, added)| with_value(one, format!("{added:+}").into())).collect();
+    [("lww", strings.to_vec(), lww(strings).map(|latest| latest.value.clone())), ("sum", increments, draft.value())]
+        .map(|(rule, siblings, result)| Component {
+            path: path.clone(),
+            rule,
+            siblings,
+            result: result.filter(|_| is_visible),
+        })
+}
+
+fn with_value(sibling: &Sibling, value: Bytes) -> Sibling {
+    Sibling { dot: sibling.dot, hlc: sibling.hlc, value }
+}

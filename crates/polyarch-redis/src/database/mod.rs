@@ -1,0 +1,359 @@
+//! Transactions: commands that run on a private copy of the records that they touch.
+
+pub(crate) mod elements;
+pub(crate) mod inspect;
+pub(crate) mod source;
+mod sweep;
+mod writes;
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::{Dot, Hlc, Origin, lww};
+
+use crate::database::elements::Elements;
+use crate::database::source::{Aborted, Erased, Source};
+use crate::records::draft::{Draft, Part};
+use crate::records::head::{Clock, Head};
+use crate::records::timeline::Timeline;
+use crate::{COLLECTIONS, CollectionType, CommandError, ErrorReply, Invocation, KeyType, Place, Value, glob};
+
+/// The most records that are requested from a [`Source`] at a time.
+pub(crate) const PAGE_RECORDS: usize = 512;
+
+/// The uncommitted changes of commands to one keyspace.
+#[derive(Debug)]
+pub struct Transaction {
+    dot: Dot,
+    now_ms: u64,
+    /// See [`Transaction::with_histories`].
+    timestamp: Option<Hlc>,
+    drafts: BTreeMap<Bytes, Draft>,
+    modified: Vec<Bytes>,
+    /// Bytes of write set that remain for deleting collections and databases.
+    pub(crate) delete_bytes: usize,
+    is_incomplete: bool,
+    /// Whether the running command has stored a record.
+    has_stored: bool,
+    /// The key after which the running command continues in its next batch.
+    pub(crate) resume_after: Option<Bytes>,
+}
+
+impl Transaction {
+    /// A transaction at the time `now_ms`, which will be committed as `dot`. The origin of a process that has not
+    /// written yet is [`Origin::RESERVED`]. Deletes of collections and databases stop after about `delete_bytes_max`.
+    pub fn new(dot: Dot, now_ms: u64, delete_bytes_max: usize) -> Self {
+        Self {
+            dot,
+            now_ms,
+            timestamp: None,
+            drafts: BTreeMap::new(),
+            modified: Vec::new(),
+            delete_bytes: delete_bytes_max,
+            is_incomplete: false,
+            has_stored: false,
+            resume_after: None,
+        }
+    }
+
+    /// Writes deadlines with their histories, which 0.3 does not know. `timestamp` is at most that of the commit.
+    #[must_use]
+    pub fn with_histories(self, timestamp: Hlc) -> Self {
+        Self { timestamp: Some(timestamp), ..self }
+    }
+
+    fn clock(&self) -> Clock {
+        Clock { now_ms: self.now_ms, timestamp: self.timestamp }
+    }
+
+    /// A transaction that will not be committed.
+    pub fn read_only(now_ms: u64) -> Self {
+        Self::new(Dot::new(Origin::RESERVED, 1), now_ms, 0)
+    }
+
+    /// Runs a command. One that is [incomplete](Transaction::is_incomplete) can store its position in `invocation`.
+    ///
+    /// # Errors
+    /// If the source fails. The transaction must then be discarded.
+    pub fn run<S: Source>(&mut self, source: S, invocation: &mut Invocation) -> Result<Value, S::Error> {
+        self.with(source, |database| database.run(invocation))
+    }
+
+    /// Calls `use_database` with the keyspace as this transaction sees it.
+    ///
+    /// # Errors
+    /// If the source fails. The transaction must then be discarded.
+    pub fn with<S: Source, T>(
+        &mut self,
+        source: S,
+        use_database: impl FnOnce(&mut Database<'_>) -> Result<T, Aborted>,
+    ) -> Result<T, S::Error> {
+        let mut source = Erased { source, error: None };
+        let result = use_database(&mut Database { source: &mut source, transaction: self });
+        result.map_err(|_| source.error.expect("only the source aborts a transaction"))
+    }
+
+    /// Whether a delete stopped at its limit. The replies are then invalid, and so are the writes until
+    /// [`Transaction::keep_separable_deletes`] is called.
+    pub fn is_incomplete(&self) -> bool {
+        self.is_incomplete
+    }
+
+    /// Reduces the writes to deletes after which the same command has less to do, and still gets the same reply.
+    pub fn keep_separable_deletes(&mut self) {
+        self.drafts.retain(|_, draft| draft.is_separable);
+    }
+
+    /// The keys that changed in the sense of `WATCH`.
+    pub fn modified(&self) -> &[Bytes] {
+        &self.modified
+    }
+
+    /// The changes, each with its record key.
+    pub fn writes(&self) -> impl Iterator<Item = (&Bytes, FieldWrite)> {
+        self.drafts.iter().flat_map(|(key, draft)| draft.writes().map(move |write| (key, write)))
+    }
+}
+
+/// A keyspace's stored records, with the changes of a [`Transaction`] on top.
+pub struct Database<'a> {
+    source: &'a mut dyn Source<Error = Aborted>,
+    pub(crate) transaction: &'a mut Transaction,
+}
+
+/// Why a command ended early.
+pub(crate) enum Failure {
+    /// The command fails alone, before it has written anything.
+    Reply(ErrorReply),
+    Aborted(Aborted),
+}
+
+impl From<Aborted> for Failure {
+    fn from(aborted: Aborted) -> Self {
+        Self::Aborted(aborted)
+    }
+}
+
+impl<E: Into<ErrorReply>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self::Reply(error.into())
+    }
+}
+
+pub(crate) type Outcome<T> = Result<T, Failure>;
+
+impl Database<'_> {
+    /// Runs a command, as [`Transaction::run`] does.
+    ///
+    /// **Architecture Invariant:** a command writes only if its row says so, because that is what authorized and routed it.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn run(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
+        self.transaction.has_stored = false;
+        let outcome = (invocation.spec().run)(self, invocation.arguments());
+        assert!(
+            invocation.writes() || !self.transaction.has_stored,
+            "`{}` is a read but wrote",
+            invocation.spec().name
+        );
+        if let Some(position) = self.transaction.resume_after.take() {
+            invocation.set_position(position);
+        }
+        match outcome {
+            Ok(value) => Ok(value),
+            // An error can repeat an argument.
+            Err(Failure::Reply(error)) => self.reserve(error.text().len()).map(|()| Value::Error(error)),
+            Err(Failure::Aborted(aborted)) => Err(aborted),
+        }
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.transaction.now_ms
+    }
+
+    pub(crate) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, Aborted> {
+        match self.transaction.drafts.get(record_key) {
+            Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
+            None => Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot)),
+        }
+    }
+
+    pub(crate) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
+        self.transaction.has_stored = true;
+        let Transaction { drafts, is_incomplete, .. } = &mut *self.transaction;
+        // A command that refills an expired collection must not undo the deletes of its batch, or it would never end.
+        if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
+            draft.is_separable = false;
+            drafts.insert(record_key, draft);
+        }
+    }
+
+    /// Stores a part of a large delete, unless the limit for those is reached.
+    pub(crate) fn store_separable(&mut self, record_key: Bytes, mut draft: Draft) -> ControlFlow<()> {
+        let transaction = &mut *self.transaction;
+        transaction.has_stored = true;
+        transaction.is_incomplete |= transaction.delete_bytes == 0;
+        if transaction.is_incomplete {
+            return ControlFlow::Break(());
+        }
+        transaction.delete_bytes = transaction.delete_bytes.saturating_sub(draft.write_bytes(&record_key));
+        draft.is_separable = true;
+        transaction.drafts.insert(record_key, draft);
+        ControlFlow::Continue(())
+    }
+
+    /// Whether a key or an element matches a pattern, if there is one.
+    pub(crate) fn is_match(&mut self, pattern: Option<&[u8]>, text: &[u8]) -> Result<bool, Aborted> {
+        let Some(pattern) = pattern else { return Ok(true) };
+        self.source.count_work(pattern.len().saturating_mul(text.len() + 1))?;
+        Ok(glob::matches(pattern, text))
+    }
+
+    pub(crate) fn note_modified(&mut self, head: &Head) {
+        self.transaction.modified.push(head.key());
+    }
+
+    /// Stores the head of a key that a command has modified.
+    pub(crate) fn store_head(&mut self, head: Head) {
+        self.note_modified(&head);
+        self.store(head.record_key, head.draft);
+    }
+
+    /// Counts bytes towards the memory of the transaction.
+    pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Aborted> {
+        self.source.reserve(bytes)
+    }
+
+    pub(crate) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, Aborted> {
+        self.reserve(bytes.len()).map(|()| bytes)
+    }
+
+    pub(crate) fn reserved_option(&mut self, bytes: Option<Bytes>) -> Result<Option<Bytes>, Aborted> {
+        self.reserve(bytes.as_ref().map_or(0, Bytes::len)).map(|()| bytes)
+    }
+
+    pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, Aborted> {
+        let record_key = Place::head(key);
+        let draft = self.draft(&record_key)?;
+        self.interpret(record_key, draft)
+    }
+
+    /// The head of a key that must be absent or of the given type.
+    pub(crate) fn head_of(&mut self, key: &[u8], of: KeyType) -> Outcome<Head> {
+        let head = self.head(key)?;
+        if head.of.is_none_or(|held| held == of) { Ok(head) } else { Err(CommandError::WrongType.into()) }
+    }
+
+    /// The type is that of the latest string or marker. A marker counts only while it has a live element, since
+    /// concurrent removals can empty a collection.
+    pub(crate) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, Aborted> {
+        let timeline = Timeline::of(&draft);
+        let horizon = timeline.horizon();
+        draft.hide(horizon);
+        let latest = |part: Part| lww(draft.get(part)).map(|one| (one.hlc, one.dot));
+        let mut of = draft.has_value().then_some(KeyType::String);
+        let mut written = latest(Part::Value);
+        for collection in COLLECTIONS {
+            let marked = latest(Part::Marker(collection));
+            if marked > written
+                && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon }, None)?
+            {
+                of = Some(KeyType::Collection(collection));
+                written = marked;
+            }
+        }
+        Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
+    }
+
+    /// Like [`Database::head_of`], but without a scan if the head has no other type. An empty collection can then appear
+    /// to exist.
+    pub(crate) fn collection(&mut self, key: &[u8], of: CollectionType) -> Outcome<Head> {
+        let record_key = Place::head(key);
+        let draft = self.draft(&record_key)?;
+        if draft.has_value() || draft.collections().any(|other| other != of) {
+            return self.head_of(key, KeyType::Collection(of));
+        }
+        let timeline = Timeline::of(&draft);
+        let horizon = timeline.horizon();
+        let is_marked = draft.get(Part::Marker(of)).iter().any(|marker| Some(marker.hlc) > horizon);
+        let of = is_marked.then_some(KeyType::Collection(of));
+        Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
+    }
+
+    /// Visits the records with a prefix in key order. `expected` is about how many will be visited.
+    pub(crate) fn scan(
+        &mut self,
+        prefix: &[u8],
+        after: Option<Bytes>,
+        expected: usize,
+        mut visit: impl FnMut(&mut Self, Bytes, Draft) -> Result<ControlFlow<()>, Aborted>,
+    ) -> Result<(), Aborted> {
+        let mut after = after.filter(|after| **after >= *prefix);
+        let (mut stored, mut has_more) = (Vec::new().into_iter().peekable(), true);
+        let mut limit = expected.clamp(1, PAGE_RECORDS);
+        loop {
+            if has_more && stored.peek().is_none() {
+                let page = self.source.scan(prefix, after.as_deref(), limit)?;
+                (stored, has_more) = (page.records.into_iter().peekable(), page.has_more);
+                limit = PAGE_RECORDS.min(limit * 8);
+            }
+            let start = after.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
+            let changed = self.transaction.drafts.range::<[u8], _>((start, Bound::Unbounded)).next();
+            let changed = changed.filter(|(key, _)| key.starts_with(prefix));
+            let next = stored.next_if(|(key, _)| changed.is_none_or(|(changed, _)| key <= changed));
+            let (key, draft) = match (next, changed) {
+                (Some((key, record)), _) if changed.is_none_or(|(changed, _)| key < *changed) => {
+                    (key, Draft::new(record, self.transaction.dot))
+                }
+                (_, Some((key, draft))) => self.source.count_work(key.len()).map(|()| (key.clone(), draft.clone()))?,
+                _ => return Ok(()),
+            };
+            after = Some(key.clone());
+            if visit(self, key, draft)?.is_break() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use polyarch_crdt::Record;
+
+    use super::*;
+    use crate::spec::{ONE, spec};
+    use crate::{Flag, SET, SourcePage, Spec};
+
+    struct Empty;
+
+    impl Source for Empty {
+        type Error = Infallible;
+
+        fn get(&mut self, _: &[u8]) -> Result<Record, Infallible> {
+            Ok(Record::default())
+        }
+
+        fn scan(&mut self, _: &[u8], _: Option<&[u8]>, _: usize) -> Result<SourcePage, Infallible> {
+            Ok(SourcePage::default())
+        }
+
+        fn reserve(&mut self, _: usize) -> Result<(), Infallible> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "`peek` is a read but wrote")]
+    fn a_command_whose_row_says_that_it_reads_cannot_write() {
+        static PEEK: Spec = spec("peek", 2, &[Flag::Read], ONE, |db, args| {
+            db.put_elements(args.key(), SET, [Default::default()]).map(Value::Integer)
+        });
+        let mut invocation = PEEK.invoke(vec!["peek".into(), "k".into()]).unwrap();
+        let _ = Transaction::read_only(0).run(Empty, &mut invocation);
+    }
+}

@@ -1,0 +1,81 @@
+//! The removal of expired keys and values, empty heads and unused marks.
+
+use std::ops::ControlFlow::Continue;
+
+use bytes::Bytes;
+use polyarch_crdt::{Dot, Origin, Record, Sibling};
+
+use crate::database::{Database, PAGE_RECORDS};
+use crate::records::draft::{Draft, Part};
+use crate::records::head::Head;
+use crate::{Aborted, Place};
+
+impl Database<'_> {
+    /// Deletes the garbage of one record. The transaction's time must be one that all members have passed. `is_stable`
+    /// returns whether all writes that were concurrent with a value have been applied.
+    ///
+    /// The writes are valid even if the transaction is incomplete.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn sweep(&mut self, record_key: Bytes, is_stable: impl Fn(&Sibling) -> bool) -> Result<(), Aborted> {
+        let mut draft = self.draft(&record_key)?;
+        let is_settled = draft.record.fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
+        draft.remove_unused_marks(is_stable);
+        if is_head(&record_key) {
+            let mut head = self.interpret(record_key.clone(), draft.clone())?;
+            if head.of.is_none() && is_settled {
+                self.delete_elements(&head, 0)?;
+                head.clear();
+                head.draft.remove(Part::Passed);
+                draft = head.draft;
+            } else if head.of.is_some() && head.timeline.has_past_before(self.transaction.now_ms) {
+                self.delete_hidden_elements(&head)?;
+                head.remove_horizon();
+                draft = head.draft;
+            }
+        }
+        // At the limit the transaction becomes incomplete, and the caller sweeps the record again.
+        let _ = self.store_separable(record_key, draft);
+        Ok(())
+    }
+
+    fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), Aborted> {
+        let Some(horizon) = head.timeline.horizon() else { return Ok(()) };
+        for of in head.draft.collections() {
+            self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
+                if draft.committed_writes().all(|written| written > horizon) {
+                    return Ok(Continue(()));
+                }
+                draft.hide(Some(horizon));
+                Ok(this.store_separable(record_key, draft))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Whether [`Database::sweep`] would delete something of a stored record, once all its values are stable.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn has_garbage(&mut self, record_key: &[u8], record: &Record) -> Result<bool, Aborted> {
+        let is_permanent = |part| matches!(part, Some(Part::Value | Part::Totals) | None);
+        if record.fields().iter().all(|field| is_permanent(Part::of(field.path()))) {
+            return Ok(false);
+        }
+        let mut draft = Draft::new(record.clone(), Dot::new(Origin::RESERVED, 1));
+        draft.remove_unused_marks(|_| true);
+        if draft.writes().next().is_some() {
+            return Ok(true);
+        }
+        if !is_head(record_key) {
+            return Ok(false);
+        }
+        let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
+        Ok(head.of.is_none() || head.timeline.has_past_before(self.transaction.now_ms))
+    }
+}
+
+fn is_head(record_key: &[u8]) -> bool {
+    Place::parse(record_key).is_some_and(|place| place.element.is_none())
+}

@@ -1,0 +1,176 @@
+//! A record with the changes that a transaction has made to it.
+
+use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::{Dot, FieldPath, Hlc, Record, Sibling, append_encoded};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use smallvec::SmallVec;
+
+use crate::{COLLECTIONS, CollectionType};
+
+/// The timestamp of values that are not committed yet. They are later than all others.
+const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
+/// The first byte of totals, marks and deadlines.
+const VERSION: u8 = 1;
+/// Upper bounds of what a change and a superseded dot add to a write set.
+pub(crate) const CHANGE_BYTES: usize = 50;
+const DOT_BYTES: usize = 20;
+
+/// A field of the records of a `redis` keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// A string, or the empty value of a set member.
+    Value,
+    /// The marker of a collection.
+    Marker(CollectionType),
+    /// Deadlines.
+    Ttl,
+    /// Deadlines that have passed, and hide the values that were written before them.
+    Passed,
+    /// The deadline under which the total or marker with the same dot was written.
+    Kept,
+    /// The totals that a `SET` or `DEL` has reset.
+    Marks,
+    /// The sum of each origin's increments.
+    Totals,
+}
+
+impl Part {
+    /// In the order of their changes in a write set.
+    fn all() -> impl Iterator<Item = Self> {
+        let others = [Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals];
+        [Self::Value].into_iter().chain(Self::markers()).chain(others)
+    }
+
+    /// The markers of all collections.
+    pub fn markers() -> impl Iterator<Item = Self> {
+        COLLECTIONS.into_iter().map(Self::Marker)
+    }
+
+    /// The field's path.
+    pub fn path(self) -> &'static str {
+        match self {
+            Self::Value => "",
+            Self::Marker(of) => of.marker_path(),
+            Self::Ttl => "ttl",
+            Self::Passed => "passed",
+            Self::Kept => "kept",
+            Self::Marks => "marks",
+            Self::Totals => "totals",
+        }
+    }
+
+    /// The part with this path.
+    pub fn of(path: &FieldPath) -> Option<Self> {
+        Self::all().find(|part| part.path() == path.as_str())
+    }
+
+    /// The values of this part in a record.
+    pub(crate) fn siblings(self, record: &Record) -> &[Sibling] {
+        let path = self.path();
+        let field = record.fields().iter().find(|field| field.path().as_str() == path);
+        field.map_or(&[], |field| field.siblings())
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Draft {
+    pub(crate) record: Record,
+    /// The dot of the transaction's own values.
+    pub(crate) own: Dot,
+    superseded: SmallVec<[(Part, Dot); 2]>,
+    /// Whether the change is a delete that may be committed ahead of the rest of its command.
+    pub(crate) is_separable: bool,
+}
+
+impl Draft {
+    pub(crate) fn new(record: Record, own: Dot) -> Self {
+        Self { record, own, superseded: SmallVec::new(), is_separable: false }
+    }
+
+    pub(crate) fn get(&self, part: Part) -> &[Sibling] {
+        part.siblings(&self.record)
+    }
+
+    pub(crate) fn has(&self, part: Part) -> bool {
+        !self.get(part).is_empty()
+    }
+
+    /// The types whose markers the record has.
+    pub(crate) fn collections(&self) -> impl Iterator<Item = CollectionType> {
+        COLLECTIONS.into_iter().filter(|of| self.has(Part::Marker(*of)))
+    }
+
+    /// The latest timestamp of the strings, totals and markers. That of a marker is at least those of its elements.
+    pub(crate) fn latest_write(&self) -> Hlc {
+        self.written().map(|one| one.hlc).max().unwrap_or_default()
+    }
+
+    /// The timestamps of the strings, totals and markers of other transactions.
+    pub(crate) fn committed_writes(&self) -> impl Iterator<Item = Hlc> {
+        self.written().filter(|one| one.dot != self.own).map(|one| one.hlc)
+    }
+
+    fn written(&self) -> impl Iterator<Item = &Sibling> {
+        [Part::Value, Part::Totals].into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
+    }
+
+    /// The readable values of a part that holds structured data.
+    pub(crate) fn decoded<T: DeserializeOwned>(&self, part: Part) -> impl Iterator<Item = (&Sibling, T)> {
+        self.get(part).iter().filter_map(|sibling| Some((sibling, decode(sibling)?)))
+    }
+
+    pub(crate) fn remove_if(&mut self, part: Part, is_removed: impl Fn(&Sibling) -> bool) {
+        let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        if !dots.is_empty() {
+            self.record.retain_siblings(|path, one| path.as_str() != part.path() || !dots.contains(&one.dot));
+            self.superseded.extend(dots.into_iter().filter(|dot| *dot != self.own).map(|dot| (part, dot)));
+        }
+    }
+
+    /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
+    pub(crate) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
+        if dot != self.own {
+            self.superseded.push((part, dot));
+        }
+    }
+
+    pub(crate) fn remove(&mut self, part: Part) {
+        self.remove_if(part, |_| true);
+    }
+
+    /// Adds a value, which replaces only an earlier one of this transaction.
+    pub(crate) fn put(&mut self, part: Part, value: Bytes) {
+        let dot = self.own;
+        self.remove_if(part, |one| one.dot == dot);
+        self.record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
+    }
+
+    pub(crate) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
+        let mut bytes = vec![VERSION];
+        append_encoded(value, &mut bytes);
+        self.put(part, bytes.into());
+    }
+
+    pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
+        Part::all().filter_map(|part| {
+            let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
+            let mut supersedes: Vec<Dot> =
+                self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();
+            supersedes.sort_unstable();
+            supersedes.dedup();
+            (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })
+        })
+    }
+
+    /// An upper bound of the size of the changes in a write set.
+    pub(crate) fn write_bytes(&self, record_key: &[u8]) -> usize {
+        let bytes = |write: FieldWrite| write.supersedes.len() * DOT_BYTES + write.put.map_or(0, |value| value.len());
+        self.writes().map(|write| CHANGE_BYTES + record_key.len() + bytes(write)).sum()
+    }
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(sibling: &Sibling) -> Option<T> {
+    postcard::from_bytes(sibling.value.strip_prefix(&[VERSION])?).ok()
+}

@@ -1,0 +1,26 @@
+//! The error replies for what the node rejects.
+
+use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::client::{Refusal, RefusalKind};
+use polyarch_redis::ErrorReply;
+
+pub(crate) const NO_AUTH: ErrorReply = ErrorReply::fixed("NOAUTH Authentication required.");
+
+/// The error of a node that serves no data. Redis uses `MASTERDOWN` for a replica that does not serve stale data.
+pub(crate) fn unavailable(refusal: Refusal) -> ErrorReply {
+    ErrorReply::with_code(if refusal == Refusal::NotJoined { "LOADING" } else { "MASTERDOWN" }, refusal)
+}
+
+/// Clients repeat a command after `LOADING` and `READONLY`, so these codes are only for commands that had no effect.
+pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
+    let code = match refusal.kind() {
+        _ if refusal == Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
+        RefusalKind::Unauthenticated => "NOAUTH",
+        RefusalKind::Forbidden => "NOPERM",
+        RefusalKind::Loading => "LOADING",
+        RefusalKind::DiskFull => "OOM",
+        RefusalKind::ReadOnly => "READONLY",
+        _ => "ERR",
+    };
+    ErrorReply::with_code(code, refusal)
+}
