@@ -83,6 +83,7 @@ impl Coordination {
             return Err("a request waits, but no input would continue it");
         }
         self.routing.validate()?;
+        self.certifier.validate()?;
         self.sweep.validate()
     }
 }
@@ -212,6 +213,6 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn coordination_alarms(&self) -> Vec<Event> {
-        self.confirmation_alarm().into_iter().chain(self.certifier_alarms().iter().cloned()).collect()
+        self.confirmation_alarm().into_iter().chain(self.coordination.certifier.alarms().iter().cloned()).collect()
     }
 }

@@ -1,31 +1,16 @@
-//! The leader: its epoch, its record, and the certification of requests.
+//! The leader's epoch and record.
 //!
 //! Each leadership writes under a new epoch of server 0, as each process does under its own server id. A GTID therefore
 //! names one payload even if all voters are restored from old images.
 
-use std::collections::BTreeMap;
+use polyarch_crdt::{Dot, Origin};
 
-use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin};
-
-use super::pending::{Pending, Wait};
 use super::proposals::Proposals;
-use crate::api::admin::Command;
-use crate::api::forward::{Submission, Work};
-use crate::api::voter::ToVoter;
-use crate::api::{Refusal, Written};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::certification::{CERTIFIED_SERVER_ID, Leader, leader_key};
-use crate::limits::wire;
-use crate::model::write_set::{Change, Dependencies, WriteSet};
-use crate::replica::coordination::routing::Queued;
-use crate::replica::write::coordinator::system_change;
-use crate::replica::{Now, Replica};
-use crate::storage::Storage;
+use super::{Certification, Certifier};
+use crate::cluster::certification::Leader;
 
 /// Requests that may wait for Raft on one node.
 const PENDING_MAX: usize = 65_536;
-/// A Raft log record holds the write set and a header.
-const WRITE_SET_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - (1 << 10);
 
 /// An uninterrupted period in which this node leads.
 #[derive(Debug)]
@@ -33,9 +18,9 @@ pub(super) struct Leadership {
     pub(super) id: u64,
     term: u64,
     /// `None` until the first proposal.
-    origin: Option<Origin>,
+    pub(super) origin: Option<Origin>,
     /// The last write set that is committed or proposed.
-    head: Option<Dot>,
+    pub(super) head: Option<Dot>,
     pub(super) proposals: Proposals,
     /// Whether the voter is checking the leadership with a majority.
     pub(super) is_confirming: bool,
@@ -47,140 +32,60 @@ impl Leadership {
     }
 }
 
-impl<S: Storage> Replica<S> {
+impl Certifier {
     /// The origin of the write sets that this node certifies.
-    pub(in crate::replica) fn leading_origin(&self) -> Option<Origin> {
-        self.coordination.certifier.leadership.as_ref()?.origin
+    pub(super) fn leading_origin(&self) -> Option<Origin> {
+        self.leadership.as_ref()?.origin
     }
 
+    pub(super) fn can_lead(&self, accepts_writes: bool) -> bool {
+        accepts_writes && !self.is_leaving
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.pending.len() < PENDING_MAX && self.leadership.as_ref().is_some_and(|held| held.proposals.has_room())
+    }
+}
+
+impl Certification<'_> {
     /// Whether this node has applied the record of its leadership, and with it every earlier committed write set.
     pub(super) fn is_recorded_leader(&self) -> bool {
         let recorded = self.catalog.certification().leader_dot().map(|dot| dot.origin);
-        recorded.is_some() && recorded == self.leading_origin()
+        recorded.is_some() && recorded == self.state.leading_origin()
     }
 
     /// A leader that has removed itself from the voters is about to step down, so requests wait for its successor.
-    pub(super) fn is_ready_leader(&self) -> bool {
-        self.is_recorded_leader() && self.is_voter(self.config.server_id) && self.can_lead()
+    pub(super) fn is_ready_leader(&self, accepts_writes: bool) -> bool {
+        self.is_recorded_leader() && self.is_voter(self.server_id) && self.state.can_lead(accepts_writes)
     }
 
-    pub(super) fn has_room_to_certify(&self) -> bool {
-        let certifier = &self.coordination.certifier;
-        certifier.pending.len() < PENDING_MAX && certifier.leadership.as_ref().is_some_and(|l| l.proposals.has_room())
-    }
-
-    /// Proposes the leader's record if the catalog has another one.
-    pub(super) fn advance_leadership(&mut self, now: Now) {
-        let (certifier, certification) = (&mut self.coordination.certifier, self.catalog.certification());
-        let (Some(leadership), Some(group)) = (&mut certifier.leadership, &certifier.group) else { return };
-        let applied = self.frontier.heads.applied();
-        leadership.proposals.prune(applied);
-        let is_recorded = certification.leader_dot().is_some_and(|dot| Some(dot.origin) == leadership.origin);
-        if is_recorded && certification.leader().is_some_and(|leader| leader.voters == certifier.voters) {
-            return;
-        }
-        let is_caught_up = is_recorded || leadership.head.is_none_or(|head| applied.includes(head));
-        if !is_caught_up || !leadership.proposals.has_room() || certification.group() != Some(group.id) {
-            return;
-        }
-        let (server_id, voters) = (self.config.server_id, certifier.voters.clone());
-        let record = SystemRecord::Leader(Leader { group: group.id, server_id, term: leadership.term, voters });
-        if self.writes_refused().is_none()
-            && let Ok(held) = self.held(&leader_key())
-        {
-            // After an error the next tick tries again.
-            let _ = self.propose(now, |_, _| vec![system_change(leader_key(), held, &record)]);
-        }
-    }
-
-    /// Decides a request as the leader. The response waits until Raft has confirmed the decision.
-    pub(in crate::replica::coordination) fn certify(&mut self, queued: Queued, now: Now) {
-        let Queued { tag, submission, deadline_ms, .. } = queued;
-        let seen = self.session_of(&submission);
-        let head = |replica: &Self| replica.coordination.certifier.leadership.as_ref().and_then(|l| l.head);
-        let (before, concern) = (head(self), submission.work.concern());
-        let Submission { work, client, .. } = submission;
-        let reads_proposals = !matches!(work, Work::ReadBarrier { .. });
-        let result = match work {
-            Work::Commit(commit) => self.certify_commit(commit, &client, now),
-            Work::Certified { command: Command::SetVoters { voters, .. }, .. } => {
-                return self.change_voters(tag, &voters, deadline_ms, now);
-            }
-            Work::Certified { command, .. } => self.change_certified_schema(command, now),
-            _ => Ok(self.nothing_written()),
-        };
-        let Some(leadership) = &self.coordination.certifier.leadership else { return };
-        let wait = match leadership.head {
-            Some(dot) if leadership.head != before => Wait::Commit { dot, leadership: leadership.id },
-            head => Wait::Confirmation {
-                head: head.filter(|_| reads_proposals),
-                leadership: leadership.id,
-                is_requested: false,
-            },
-        };
-        self.wait_for_raft(Pending { tag, result, seen, concern, deadline_ms, wait });
-    }
-
-    fn change_certified_schema(&mut self, command: Command, now: Now) -> Result<Written, Refusal> {
-        match command {
-            Command::CreateCertified { name, kind, sequence } => {
-                self.create_keyspace_as(name, kind, sequence, true, now)
-            }
-            // The name may have passed to another keyspace since the request was routed.
-            Command::Drop { keyspace } | Command::Truncate { keyspace } | Command::Rename { keyspace, .. }
-                if !self.is_certified(&keyspace) =>
-            {
-                Err(Refusal::UnknownKeyspace(keyspace))
-            }
-            Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now),
-            Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now),
-            Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now),
-            _ => Err(Refusal::Malformed("the command does not concern a certified keyspace".to_owned())),
-        }
-    }
-
-    /// Makes changes into the leader's next write set, and proposes it to Raft.
-    pub(in crate::replica) fn propose(
-        &mut self,
-        now: Now,
-        changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
-    ) -> Result<Written, Refusal> {
-        let Some(Leadership { id, origin, head, .. }) = self.coordination.certifier.leadership else {
-            return Err(Refusal::LeaderChanged);
-        };
-        let (dot, dependencies) = match origin.zip(head) {
-            Some((origin, head)) => (Dot::new(origin, head.seq + 1), Dependencies::Changed(AppliedSet::new())),
-            None => (Dot::new(self.unused_origin(CERTIFIED_SERVER_ID, now), 1), self.first_dependencies(head)),
-        };
-        let hlc = self.writes.next_timestamp(now);
-        let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
-        debug_assert_eq!(write_set.check(), Ok(()));
-        let bytes = write_set.encode();
-        if bytes.len() > WRITE_SET_BYTES_MAX {
-            return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: WRITE_SET_BYTES_MAX as u64 });
-        }
-        let mut stored = BTreeMap::new();
-        for key in write_set.changes.iter().map(Change::record_key) {
-            if !stored.contains_key(&key) && self.proposed_record(&key).is_none() {
-                stored.insert(key.clone(), self.staged_record(&key)?);
+    /// Whether write sets that this node proposed before a quiesce began can still be committed. Once its leadership has
+    /// ended, also by a restart, only the record of the next leader rules that out.
+    pub(super) fn has_proposals_before_quiesce(&self, now_ms: u64) -> bool {
+        let certification = self.catalog.certification();
+        let is_quiesced = |id| self.catalog.schema().quiesced_until(Some(id), now_ms).is_some();
+        match &self.state.leadership {
+            Some(leadership) if self.is_recorded_leader() => leadership.proposals.has_marked(),
+            _ => {
+                certification.leader().is_some_and(|leader| leader.server_id == self.server_id)
+                    && certification.keyspaces().iter().copied().any(is_quiesced)
             }
         }
-        if let Some(leadership) = &mut self.coordination.certifier.leadership {
-            (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));
-            leadership.proposals.push(&write_set, bytes.len(), stored);
-        }
-        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes });
-        Ok(Written { dot: Some(dot), hlc: Some(hlc), token: Default::default() })
     }
 
-    /// An epoch's first write set depends on all certified write sets that the leader has. That includes those of earlier
-    /// groups, and any that a restore of all voters removed from the Raft log.
-    fn first_dependencies(&self, head: Option<Dot>) -> Dependencies {
-        let (heads, group) = (&self.frontier.heads, self.catalog.certification().group());
-        let newest = self.frontier.newest_epoch(CERTIFIED_SERVER_ID);
-        let predecessor = newest.map(|origin| Dot::new(origin, heads.head(origin).seq));
-        let beyond_base = heads.applied().beyond_base();
-        let certified = beyond_base.iter().filter(|dot| dot.origin.server_id == CERTIFIED_SERVER_ID);
-        Dependencies::Whole { predecessor, applied: certified.chain(predecessor).chain(head).chain(group).collect() }
+    /// The leader's record, if the catalog has another one and it can be proposed now.
+    pub(super) fn due_record(&self) -> Option<Leader> {
+        let leadership = self.state.leadership.as_ref()?;
+        let group = self.state.group.as_ref()?.id;
+        let certification = self.catalog.certification();
+        let is_recorded = self.is_recorded_leader();
+        if is_recorded && certification.leader().is_some_and(|leader| leader.voters == self.state.voters) {
+            return None;
+        }
+        let is_caught_up = is_recorded || leadership.head.is_none_or(|head| self.applied.includes(head));
+        if !is_caught_up || !leadership.proposals.has_room() || certification.group() != Some(group) {
+            return None;
+        }
+        Some(Leader { group, server_id: self.server_id, term: leadership.term, voters: self.state.voters.clone() })
     }
 }

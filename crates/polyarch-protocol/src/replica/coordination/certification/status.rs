@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::Origin;
 
+use super::{Certification, Certifier};
 use crate::api::event::Event;
 use crate::api::voter::{CertificationView, VoterRole, VoterStatus};
 use crate::cluster::catalog::Catalog;
 use crate::cluster::certification::CERTIFIED_SERVER_ID;
+use crate::frontier::Frontier;
 use crate::model::write_set::{Dependencies, WriteSet};
-use crate::replica::{Now, Replica};
-use crate::storage::Storage;
+use crate::replica::Now;
 
 /// How long a group may be without a leader, or a voter behind, before that is an alarm.
 const ALARM_AFTER_MS: u64 = 10_000;
@@ -23,9 +24,9 @@ pub(super) struct Health {
     branches: BTreeSet<Origin>,
 }
 
-impl<S: Storage> Replica<S> {
-    fn has_leader(&self) -> bool {
-        let (own, status) = (self.config.server_id, &self.coordination.certifier.status);
+impl Certification<'_> {
+    pub(super) fn has_leader(&self) -> bool {
+        let (own, status) = (self.server_id, &self.state.status);
         match (status.role, self.catalog.certification().leader()) {
             (_, None) => false,
             // A restarted voter also has this role until its first status report.
@@ -36,7 +37,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    pub(in crate::replica::coordination) fn certification_view(&self) -> CertificationView {
+    pub(super) fn view(&self) -> CertificationView {
         let certification = self.catalog.certification();
         let voters = certification.leader().map(|leader| leader.voters.clone()).unwrap_or_default();
         CertificationView {
@@ -52,24 +53,23 @@ impl<S: Storage> Replica<S> {
     }
 
     /// A node outside the group knows only which voters are unreachable.
-    fn voter_status(&self) -> VoterStatus {
-        let mut status = self.coordination.certifier.status.clone();
+    pub(super) fn voter_status(&self) -> VoterStatus {
+        let mut status = self.state.status.clone();
         if status.role == VoterRole::NonVoter && !self.has_leader() {
             status.awaited = self.unreachable_voters().into_iter().collect();
         }
         status
     }
+}
 
-    pub(in crate::replica::coordination) fn certifier_alarms(&self) -> &[Event] {
-        &self.coordination.certifier.health.alarms
+impl Certifier {
+    pub(in crate::replica::coordination) fn alarms(&self) -> &[Event] {
+        &self.health.alarms
     }
 
-    /// Updates the alarms, and logs those that are new.
-    pub(super) fn check_certifier_health(&mut self, now: Now) {
-        let has_leader = self.has_leader();
-        let status = self.voter_status();
-        let certifier = &mut self.coordination.certifier;
-        let health = &mut certifier.health;
+    /// Updates the alarms, and returns those that are new.
+    pub(super) fn update_alarms(&mut self, has_leader: bool, status: &VoterStatus, now: Now) -> Vec<Event> {
+        let health = &mut self.health;
         health.leaderless_since_ms = health.leaderless_since_ms.or(Some(now.mono_ms)).filter(|_| !has_leader);
         let is_leaderless = health.leaderless_since_ms.is_some_and(|since_ms| now.mono_ms >= since_ms + ALARM_AFTER_MS);
         let own = match &status.failure {
@@ -79,35 +79,39 @@ impl<S: Storage> Replica<S> {
         let lagging = status.lags.iter().filter(|lag| lag.lag_ms >= ALARM_AFTER_MS);
         let mut alarms: Vec<_> = lagging.map(|lag| Event::VoterLagging { server_id: lag.server_id }).collect();
         alarms.extend(own);
-        alarms.extend(certifier.voter_health.slow_sync_ms.map(|sync_ms| Event::VoterDiskSlow { sync_ms }));
-        alarms.extend(certifier.voter_health.restore_witness.map(|witness| Event::VoterRestored { witness }));
+        alarms.extend(self.voter_health.slow_sync_ms.map(|sync_ms| Event::VoterDiskSlow { sync_ms }));
+        alarms.extend(self.voter_health.restore_witness.map(|witness| Event::VoterRestored { witness }));
         let before = std::mem::replace(&mut health.alarms, alarms.clone());
-        alarms.into_iter().filter(|alarm| !before.contains(alarm)).for_each(|alarm| self.event(alarm));
+        alarms.retain(|alarm| !before.contains(alarm));
+        alarms
     }
 
-    pub(in crate::replica::coordination) fn log_leader_changes(&mut self, before: &Catalog, after: &Catalog) {
-        let (before, Some(leader)) = (before.certification().leader(), after.certification().leader()) else { return };
-        if before.is_none_or(|before| (before.group, before.term) != (leader.group, leader.term)) {
-            self.event(Event::LeaderElected { server_id: leader.server_id, term: leader.term });
-        }
-        if before.is_none_or(|before| before.voters.voters != leader.voters.voters) {
-            self.event(Event::VotersChanged { voters: leader.voters.voters.iter().copied().collect() });
-        }
-    }
-
-    /// Raises an alarm for a certified write set that does not continue the certified history of this node. Call it before
-    /// the write set is applied.
-    pub(in crate::replica) fn check_certified_history(&mut self, write_set: &WriteSet) {
-        let Some(newest) = self.frontier.newest_epoch(CERTIFIED_SERVER_ID) else { return };
+    /// The alarm for a certified write set that does not continue the certified history of `frontier`.
+    pub(super) fn check_history(&mut self, frontier: &Frontier, write_set: &WriteSet) -> Option<Event> {
+        let newest = frontier.newest_epoch(CERTIFIED_SERVER_ID)?;
         let continues = match &write_set.dependencies {
-            Dependencies::Whole { applied, .. } => applied.seq(newest) == self.frontier.heads.head(newest).seq,
+            Dependencies::Whole { applied, .. } => applied.seq(newest) == frontier.heads.head(newest).seq,
             Dependencies::Changed(_) => write_set.dot.origin == newest,
         };
-        let branches = &mut self.coordination.certifier.health.branches;
-        if !continues && branches.insert(write_set.dot.origin) {
-            // The next write set of the other branch is no new incident.
-            branches.insert(newest);
-            self.event(Event::CertifiedBranch { dot: write_set.dot });
+        if continues || !self.health.branches.insert(write_set.dot.origin) {
+            return None;
         }
+        // The next write set of the other branch is no new incident.
+        self.health.branches.insert(newest);
+        Some(Event::CertifiedBranch { dot: write_set.dot })
     }
+}
+
+/// The events for a change of the leader's record.
+pub(super) fn leader_changes(before: &Catalog, after: &Catalog) -> Vec<Event> {
+    let mut events = Vec::new();
+    let before = before.certification().leader();
+    let Some(leader) = after.certification().leader() else { return events };
+    if before.is_none_or(|before| (before.group, before.term) != (leader.group, leader.term)) {
+        events.push(Event::LeaderElected { server_id: leader.server_id, term: leader.term });
+    }
+    if before.is_none_or(|before| before.voters.voters != leader.voters.voters) {
+        events.push(Event::VotersChanged { voters: leader.voters.voters.iter().copied().collect() });
+    }
+    events
 }

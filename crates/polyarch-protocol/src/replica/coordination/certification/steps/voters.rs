@@ -3,26 +3,24 @@
 //! A start runs three membership barriers. The first shows that every member is reachable, before anything is written. The
 //! second ends any earlier group on every member and collects its write sets, and the third spreads them.
 
-use std::collections::BTreeSet;
-
 use polyarch_crdt::{AppliedSet, Dot};
 
-use super::pending::{Pending, Wait};
 use crate::api::Refusal;
 use crate::api::admin::Command;
 use crate::api::forward::Work;
 use crate::api::voter::{ToVoter, VoterChange};
-use crate::cluster::catalog::{MemberStatus, SystemRecord};
-use crate::cluster::certification::{VOTERS_MAX, certifier_key};
+use crate::cluster::catalog::SystemRecord;
+use crate::cluster::certification::certifier_key;
 use crate::cluster::level::Feature;
 use crate::replica::coordination::barrier::Purpose;
+use crate::replica::coordination::certification::pending::{Pending, Wait};
 use crate::replica::{Now, Replica, RequestTag, Requester};
 use crate::replication::call::Report;
 use crate::storage::Storage;
 
 /// The start of a group that this node runs.
 #[derive(Debug)]
-pub(super) struct Start {
+pub(in crate::replica::coordination::certification) struct Start {
     voters: Vec<u32>,
     is_forced: bool,
     step: Step,
@@ -38,11 +36,6 @@ enum Step {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Whether a member is a voter or a learner.
-    pub(in crate::replica) fn is_voter(&self, server_id: u32) -> bool {
-        self.catalog.certification().leader().is_some_and(|leader| leader.voters.nodes().contains(&server_id))
-    }
-
     /// Responds to `tag` when a leader has recorded these voters.
     pub(in crate::replica::coordination) fn set_voters(
         &mut self,
@@ -53,7 +46,7 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<(), Refusal> {
         self.check_feature(Feature::Certification)?;
-        self.check_voters(&voters)?;
+        self.certification().check_voters(&voters)?;
         if !is_new_group && self.catalog.certification().leader().is_some() {
             self.send_to_leader(tag, Command::SetVoters { voters, is_new_group }, deadline_ms, now);
             return Ok(());
@@ -77,21 +70,6 @@ impl<S: Storage> Replica<S> {
     ) {
         let timeout_ms = u32::try_from(deadline_ms.saturating_sub(now.mono_ms)).unwrap_or(u32::MAX);
         self.submit(tag, Work::Certified { command, timeout_ms }.into(), now);
-    }
-
-    fn check_voters(&self, voters: &[u32]) -> Result<BTreeSet<u32>, Refusal> {
-        let set: BTreeSet<u32> = voters.iter().copied().collect();
-        let status = |server_id: u32| self.catalog.member(server_id).map(|member| member.status);
-        let problem = match set.iter().find(|server_id| status(**server_id) != Some(MemberStatus::Active)) {
-            _ if set.len() != voters.len() => "a server id is listed twice".to_owned(),
-            _ if !(1..=VOTERS_MAX).contains(&set.len()) => format!("a group has 1 to {VOTERS_MAX} voters"),
-            None => return Ok(set),
-            Some(server_id) => match status(*server_id) {
-                Some(status) => format!("member {server_id} is {status}, and a voter must be active"),
-                None => format!("server {server_id} is not a member"),
-            },
-        };
-        Err(Refusal::InvalidVoters(problem))
     }
 
     /// Continues a start after one of its barriers.
@@ -147,7 +125,7 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<VoterChange, Refusal> {
-        let voters = self.check_voters(voters)?;
+        let voters = self.certification().check_voters(voters)?;
         if self.coordination.certifier.pending.iter().any(|pending| matches!(pending.wait, Wait::Voters(_))) {
             return Err(Refusal::VoterChange("another change is in progress".to_owned()));
         }

@@ -1,0 +1,232 @@
+//! The replica's steps for certification: they carry out the decisions of [`Certification`], and talk to the voter.
+
+mod proposing;
+mod responses;
+mod voters;
+
+use bytes::Bytes;
+use polyarch_crdt::{Dot, Origin, Record};
+
+use super::Certification;
+use super::leader::Leadership;
+use super::route::Unrouted;
+use super::status::leader_changes;
+use crate::api::Refusal;
+use crate::api::commit::Commit;
+use crate::api::forward::Work;
+use crate::api::voter::{CertificationView, FromVoter, ToVoter};
+use crate::cluster::catalog::Catalog;
+use crate::model::keyspace::RecordKey;
+use crate::model::write_set::WriteSet;
+use crate::replica::coordination::routing::{Queued, Route};
+use crate::replica::{Now, Output, Replica};
+use crate::replication::call::{CallBody, ORDERED_RAFT_ID};
+use crate::storage::Storage;
+pub(super) use voters::Start;
+
+impl<S: Storage> Replica<S> {
+    fn certification(&self) -> Certification<'_> {
+        Certification {
+            state: &self.coordination.certifier,
+            server_id: self.config.server_id,
+            catalog: &self.catalog,
+            peers: &self.peers,
+            applied: self.frontier.heads.applied(),
+        }
+    }
+
+    /// Whether a stop should wait: this node still leads, and the other voters could go on without it.
+    pub fn is_handing_over(&self) -> bool {
+        self.certification().is_handing_over()
+    }
+
+    /// Whether this node is no voter, or has caught up, or has no leader that could bring it up to date.
+    pub fn is_voter_ready(&self) -> bool {
+        self.certification().is_voter_ready()
+    }
+
+    /// Whether a member is a voter or a learner.
+    pub(in crate::replica) fn is_voter(&self, server_id: u32) -> bool {
+        self.certification().is_voter(server_id)
+    }
+
+    /// The origin of the write sets that this node certifies.
+    pub(in crate::replica) fn leading_origin(&self) -> Option<Origin> {
+        self.coordination.certifier.leading_origin()
+    }
+
+    pub(in crate::replica::coordination) fn has_proposals_before_quiesce(&self) -> bool {
+        self.certification().has_proposals_before_quiesce(self.writes.wall_ms())
+    }
+
+    pub(in crate::replica::coordination) fn certification_view(&self) -> CertificationView {
+        self.certification().view()
+    }
+
+    /// Stops certifying, and makes the voter transfer any leadership. Requests wait for the successor.
+    pub(in crate::replica) fn begin_handover(&mut self) {
+        self.coordination.certifier.is_leaving = true;
+        self.follow_group();
+    }
+
+    /// Sends the voter the group in force and its circumstances, if they have changed.
+    pub(in crate::replica::coordination) fn follow_group(&mut self) {
+        let excused = self.coordination.confirmation.excused();
+        if let Some(group) = self.certification().group(excused, self.writes_refused().is_none())
+            && self.coordination.certifier.follow(&group)
+        {
+            self.send_to_voter(ToVoter::Follow(group));
+        }
+    }
+
+    pub(in crate::replica::coordination) fn log_leader_changes(&mut self, before: &Catalog, after: &Catalog) {
+        for event in leader_changes(before, after) {
+            self.event(event);
+        }
+    }
+
+    /// Raises an alarm for a certified write set that does not continue the certified history of this node. Call it before
+    /// the write set is applied.
+    pub(in crate::replica) fn check_certified_history(&mut self, write_set: &WriteSet) {
+        if let Some(alarm) = self.coordination.certifier.check_history(&self.frontier, write_set) {
+            self.event(alarm);
+        }
+    }
+
+    /// Routes a request for which [`Replica::needs_leader`] holds.
+    pub(in crate::replica::coordination) fn route_to_leader(
+        &mut self,
+        queued: &Queued,
+        now: Now,
+    ) -> Result<Route, Refusal> {
+        match self.certification().route(queued, self.writes_refused().is_none(), now) {
+            Ok(route) => Ok(route),
+            Err(Unrouted::NoVoters) => Err(Refusal::NoVoters),
+            Err(Unrouted::OtherLeader(server_id)) => Err(self.not_owner(server_id)),
+            Err(Unrouted::Busy) => Err(Refusal::Busy),
+            Err(Unrouted::NoQuorum) => Err(self.no_quorum()),
+        }
+    }
+
+    /// A record as it is once the leader's proposals are committed, if they change it.
+    #[inline]
+    pub(in crate::replica) fn proposed_record(&self, key: &RecordKey) -> Option<&Record> {
+        self.coordination.certifier.leadership.as_ref()?.proposals.record(key)
+    }
+
+    /// Whether the keyspace of this name is certified.
+    pub(in crate::replica) fn is_certified(&self, name: &str) -> bool {
+        self.catalog.keyspace(name).is_some_and(|(id, _)| self.catalog.certification().certifies(id))
+    }
+
+    /// Rejects `feature` for a certified keyspace.
+    pub(in crate::replica) fn check_not_certified(&self, name: &str, feature: &str) -> Result<(), Refusal> {
+        if self.is_certified(name) {
+            return Err(Refusal::NotForCertified { keyspace: name.to_owned(), feature: feature.to_owned() });
+        }
+        Ok(())
+    }
+
+    /// Whether the leader must run a request.
+    pub(in crate::replica::coordination) fn needs_leader(&self, work: &Work) -> Result<bool, Refusal> {
+        match work {
+            Work::Commit(commit) if !self.catalog.certification().keyspaces().is_empty() => self.is_transaction(commit),
+            Work::ReadBarrier { .. } | Work::Certified { .. } => Ok(true),
+            _ => Ok(false),
+        }
+    }
+
+    fn is_transaction(&self, commit: &Commit) -> Result<bool, Refusal> {
+        let Some((certified, _)) = commit.keys().find(|(name, _)| self.is_certified(name)) else { return Ok(false) };
+        if let Some((other, _)) = commit.keys().find(|(name, _)| !self.is_certified(name)) {
+            self.keyspace_id(other)?;
+            return Err(Refusal::MixedTransaction { certified: certified.to_owned(), other: other.to_owned() });
+        }
+        commit.expiries.iter().try_for_each(|expiry| self.check_not_certified(&expiry.keyspace, "expiry"))?;
+        if !commit.edits.is_empty() {
+            self.check_writable()?;
+        }
+        Ok(true)
+    }
+
+    pub(in crate::replica::coordination) fn no_quorum(&mut self) -> Refusal {
+        self.coordination.counters.no_quorum += 1;
+        let voters = self.catalog.certification().leader().map(|leader| leader.voters.voters.iter().copied().collect());
+        Refusal::NoQuorum { voters: voters.unwrap_or_default() }
+    }
+
+    fn send_to_voter(&mut self, message: ToVoter) {
+        self.output(Output::Voter(message));
+    }
+
+    /// Passes the voter of another member's message to this node's voter.
+    pub(in crate::replica::coordination) fn take_raft_message(&mut self, from: u32, group: Dot, bytes: Bytes) {
+        if self.coordination.certifier.group.as_ref().is_some_and(|followed| followed.id == group) {
+            self.send_to_voter(ToVoter::Message { from, bytes });
+        }
+    }
+
+    pub(in crate::replica) fn take_from_voter(&mut self, group: Dot, message: FromVoter, now: Now) {
+        // A group ends on each member when that member applies the record of the next one.
+        if self.catalog.certification().group() != Some(group) {
+            return;
+        }
+        let certifier = &mut self.coordination.certifier;
+        match message {
+            FromVoter::Send { to, bytes, is_ordered } => {
+                let id = if is_ordered { ORDERED_RAFT_ID } else { 0 };
+                return self.call_member(to, id, CallBody::Raft { group, bytes }, false);
+            }
+            FromVoter::Health(health) => return certifier.voter_health = health,
+            FromVoter::Status(status) => return certifier.status = status,
+            FromVoter::Committed(mut write_sets) => {
+                let applied = self.frontier.heads.applied();
+                write_sets.retain(|bytes| WriteSet::peek_dot(bytes).is_ok_and(|dot| !applied.includes(dot)));
+                self.ticks.note_activity();
+                self.apply_if_due(&write_sets, now);
+            }
+            FromVoter::Voters(voters) => certifier.voters = voters,
+            FromVoter::Leading { leadership, term, last } => {
+                certifier.leadership = Some(Leadership::new(leadership, term, last));
+            }
+            FromVoter::Deposed => certifier.leadership = None,
+            FromVoter::Confirmed { leadership, last } => certifier.take_confirmation(leadership, last),
+            FromVoter::ChangeFailed(reason) => self.fail_voter_changes(&reason),
+        }
+        self.wake_certifier();
+        self.coordination.routing.wake();
+    }
+
+    fn wake_certifier(&mut self) {
+        self.coordination.certifier.checked_at = None;
+        self.coordination.is_busy = true;
+    }
+
+    /// Continues whatever waited for a write set or for the voter.
+    pub(in crate::replica::coordination) fn advance_certifier(&mut self, now: Now) {
+        let received = Some(self.counters.received);
+        if std::mem::replace(&mut self.coordination.certifier.checked_at, received) != received {
+            self.advance_leadership(now);
+            self.finish_pending(now);
+        }
+    }
+
+    pub(in crate::replica::coordination) fn tick_certifier(&mut self, now: Now) {
+        if self.catalog.certification().group().is_none() {
+            return;
+        }
+        self.follow_group();
+        if self.coordination.certifier.applied != self.durable.applied {
+            self.coordination.certifier.applied = self.durable.applied.clone();
+            self.send_to_voter(ToVoter::Applied(self.durable.applied.clone()));
+        }
+        if !self.coordination.certifier.is_idle() {
+            self.wake_certifier();
+        }
+        let has_leader = self.certification().has_leader();
+        let status = self.certification().voter_status();
+        for alarm in self.coordination.certifier.update_alarms(has_leader, &status, now) {
+            self.event(alarm);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The certification of requests, and the proposal of their write sets.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::{AppliedSet, Dot, Hlc};
+
+use crate::api::admin::Command;
+use crate::api::forward::{Submission, Work};
+use crate::api::voter::ToVoter;
+use crate::api::{Refusal, Written};
+use crate::cluster::catalog::SystemRecord;
+use crate::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
+use crate::limits::wire;
+use crate::model::write_set::{Change, Dependencies, WriteSet};
+use crate::replica::coordination::certification::leader::Leadership;
+use crate::replica::coordination::certification::pending::{Pending, Wait};
+use crate::replica::coordination::routing::Queued;
+use crate::replica::write::coordinator::system_change;
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+/// A Raft log record holds the write set and a header.
+const WRITE_SET_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - (1 << 10);
+
+impl<S: Storage> Replica<S> {
+    /// Proposes the leader's record if the catalog has another one.
+    pub(super) fn advance_leadership(&mut self, now: Now) {
+        let Some(leadership) = &mut self.coordination.certifier.leadership else { return };
+        leadership.proposals.prune(self.frontier.heads.applied());
+        if let Some(leader) = self.certification().due_record()
+            && self.writes_refused().is_none()
+            && let Ok(held) = self.held(&leader_key())
+        {
+            let record = SystemRecord::Leader(leader);
+            // After an error the next tick tries again.
+            let _ = self.propose(now, |_, _| vec![system_change(leader_key(), held, &record)]);
+        }
+    }
+
+    /// Decides a request as the leader. The response waits until Raft has confirmed the decision.
+    pub(in crate::replica::coordination) fn certify(&mut self, queued: Queued, now: Now) {
+        let Queued { tag, submission, deadline_ms, .. } = queued;
+        let seen = self.session_of(&submission);
+        let head = |replica: &Self| replica.coordination.certifier.leadership.as_ref().and_then(|l| l.head);
+        let (before, concern) = (head(self), submission.work.concern());
+        let Submission { work, client, .. } = submission;
+        let reads_proposals = !matches!(work, Work::ReadBarrier { .. });
+        let result = match work {
+            Work::Commit(commit) => self.certify_commit(commit, &client, now),
+            Work::Certified { command: Command::SetVoters { voters, .. }, .. } => {
+                return self.change_voters(tag, &voters, deadline_ms, now);
+            }
+            Work::Certified { command, .. } => self.change_certified_schema(command, now),
+            _ => Ok(self.nothing_written()),
+        };
+        let Some(leadership) = &self.coordination.certifier.leadership else { return };
+        let wait = match leadership.head {
+            Some(dot) if leadership.head != before => Wait::Commit { dot, leadership: leadership.id },
+            head => Wait::Confirmation {
+                head: head.filter(|_| reads_proposals),
+                leadership: leadership.id,
+                is_requested: false,
+            },
+        };
+        self.wait_for_raft(Pending { tag, result, seen, concern, deadline_ms, wait });
+    }
+
+    fn change_certified_schema(&mut self, command: Command, now: Now) -> Result<Written, Refusal> {
+        match command {
+            Command::CreateCertified { name, kind, sequence } => {
+                self.create_keyspace_as(name, kind, sequence, true, now)
+            }
+            // The name may have passed to another keyspace since the request was routed.
+            Command::Drop { keyspace } | Command::Truncate { keyspace } | Command::Rename { keyspace, .. }
+                if !self.is_certified(&keyspace) =>
+            {
+                Err(Refusal::UnknownKeyspace(keyspace))
+            }
+            Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now),
+            Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now),
+            Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now),
+            _ => Err(Refusal::Malformed("the command does not concern a certified keyspace".to_owned())),
+        }
+    }
+
+    /// Makes changes into the leader's next write set, and proposes it to Raft.
+    pub(in crate::replica) fn propose(
+        &mut self,
+        now: Now,
+        changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
+    ) -> Result<Written, Refusal> {
+        let Some(Leadership { id, origin, head, .. }) = self.coordination.certifier.leadership else {
+            return Err(Refusal::LeaderChanged);
+        };
+        let (dot, dependencies) = match origin.zip(head) {
+            Some((origin, head)) => (Dot::new(origin, head.seq + 1), Dependencies::Changed(AppliedSet::new())),
+            None => (Dot::new(self.unused_origin(CERTIFIED_SERVER_ID, now), 1), self.first_dependencies(head)),
+        };
+        let hlc = self.writes.next_timestamp(now);
+        let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
+        debug_assert_eq!(write_set.check(), Ok(()));
+        let bytes = write_set.encode();
+        if bytes.len() > WRITE_SET_BYTES_MAX {
+            return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: WRITE_SET_BYTES_MAX as u64 });
+        }
+        let mut stored = BTreeMap::new();
+        for key in write_set.changes.iter().map(Change::record_key) {
+            if !stored.contains_key(&key) && self.proposed_record(&key).is_none() {
+                stored.insert(key.clone(), self.staged_record(&key)?);
+            }
+        }
+        if let Some(leadership) = &mut self.coordination.certifier.leadership {
+            (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));
+            leadership.proposals.push(&write_set, bytes.len(), stored);
+        }
+        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes });
+        Ok(Written { dot: Some(dot), hlc: Some(hlc), token: Default::default() })
+    }
+
+    /// An epoch's first write set depends on all certified write sets that the leader has. That includes those of earlier
+    /// groups, and any that a restore of all voters removed from the Raft log.
+    fn first_dependencies(&self, head: Option<Dot>) -> Dependencies {
+        let (heads, group) = (&self.frontier.heads, self.catalog.certification().group());
+        let newest = self.frontier.newest_epoch(CERTIFIED_SERVER_ID);
+        let predecessor = newest.map(|origin| Dot::new(origin, heads.head(origin).seq));
+        let beyond_base = heads.applied().beyond_base();
+        let certified = beyond_base.iter().filter(|dot| dot.origin.server_id == CERTIFIED_SERVER_ID);
+        Dependencies::Whole { predecessor, applied: certified.chain(predecessor).chain(head).chain(group).collect() }
+    }
+}
