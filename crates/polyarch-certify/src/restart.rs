@@ -36,12 +36,17 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub(crate) fn of(contents: &Contents, group: &Group, nonce: u64) -> Self {
-        let logged = voter_set(&contents.membership());
+    /// A member that does not vote reports only its snapshot. No commit depends on its other entries, and if no voter has
+    /// them, no candidate could reach the floor.
+    pub(crate) fn of(server_id: u32, contents: &Contents, group: &Group, nonce: u64) -> Self {
+        let membership = contents.membership();
+        let logged = voter_set(&membership);
+        let votes = membership.voter_ids().any(|voter| voter == u64::from(server_id));
+        let compacted = contents.header.snapshot.as_ref().and_then(|snapshot| snapshot.log_id);
         Self {
             nonce,
             term: contents.term(),
-            last: contents.last_known(),
+            last: if votes { contents.last_known() } else { compacted },
             voters: if logged.version >= group.voters.version { logged } else { group.voters.clone() },
         }
     }
@@ -121,10 +126,11 @@ impl Reports {
 #[cfg(test)]
 mod tests {
     use openraft::testing::log_id;
+    use openraft::{EntryPayload, Membership};
     use polyarch_crdt::{Dot, Origin};
 
     use super::*;
-    use crate::types::Types;
+    use crate::types::{Entry, Types};
 
     fn report(term: u64, index: u64, voters: &[u32]) -> Report {
         let voters =
@@ -166,6 +172,17 @@ mod tests {
         assert!(!reports.has_majority(&group(&[]), grace));
         tokio::time::advance(grace).await;
         assert!(reports.has_majority(&group(&[]), grace));
+    }
+
+    #[test]
+    fn the_entries_of_a_learner_set_no_floor_unless_it_votes_in_joint_consensus() {
+        let last_of_3 = |voters: Vec<BTreeSet<u64>>| {
+            let payload = EntryPayload::Membership(Membership::new_with_defaults(voters, [3]));
+            let entries = [(5, Entry { log_id: log_id::<Types>(2, 1, 5), payload })].into();
+            Report::of(3, &Contents { entries, ..Contents::default() }, &group(&[]), 0).last
+        };
+        assert_eq!(last_of_3(vec![[1, 2].into()]), None);
+        assert_eq!(last_of_3(vec![[1, 2].into(), [1, 3].into()]), Some(log_id::<Types>(2, 1, 5)));
     }
 
     #[test]

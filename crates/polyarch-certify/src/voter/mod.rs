@@ -169,8 +169,8 @@ impl<H: Host> Voter<H> {
 
     fn report(&self) -> Report {
         match &self.journal {
-            Some(journal) => Report::of(&journal.contents(), &self.group, self.nonce),
-            None => Report::of(&Contents::default(), &self.group, self.nonce),
+            Some(journal) => Report::of(self.config.server_id, &journal.contents(), &self.group, self.nonce),
+            None => Report::of(self.config.server_id, &Contents::default(), &self.group, self.nonce),
         }
     }
 
