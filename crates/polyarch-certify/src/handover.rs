@@ -1,5 +1,6 @@
 //! The transfer of a leadership that this voter should not keep.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use openraft::{RaftMetrics, ServerState};
@@ -10,13 +11,17 @@ use crate::types::{Types, server_id};
 
 /// The time between two attempts of one transfer.
 const RETRY: Duration = Duration::from_secs(1);
-/// The time between two transfers because of a slow disk. The other voters' disks may be as slow.
-const SLOW_DISK_PAUSE: Duration = Duration::from_secs(30);
+/// How long a leader with a slow disk waits for the others to report the same, and how long such a report counts.
+const SLOW_REPORT_WAIT: Duration = Duration::from_secs(3);
+const SLOW_REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
     pending: Option<Pending>,
-    slow_disk_at: Option<Instant>,
+    /// Since when this voter has led with a slow disk.
+    slow_since: Option<Instant>,
+    /// When each voter last reported a slow sync.
+    slow_voters: BTreeMap<u32, Instant>,
 }
 
 #[derive(Debug)]
@@ -31,22 +36,36 @@ impl Handover {
     pub(crate) fn due(&mut self, metrics: &RaftMetrics<Types>, group: &Group, is_slow: bool) -> Option<u64> {
         let term = metrics.current_term;
         self.pending.take_if(|pending| metrics.state != ServerState::Leader || pending.term != term);
-        let successor = successor(metrics, group)?;
         let now = Instant::now();
+        self.slow_since = self.slow_since.or(Some(now)).filter(|_| is_slow && metrics.state == ServerState::Leader);
+        let successor = successor(metrics, group)?;
         match &mut self.pending {
             Some(pending) if pending.attempted.elapsed() < RETRY => return None,
             Some(pending) => pending.attempted = now,
             None => {
-                if group.can_lead {
-                    if !is_slow || self.slow_disk_at.is_some_and(|at| at.elapsed() < SLOW_DISK_PAUSE) {
-                        return None;
-                    }
-                    self.slow_disk_at = Some(now);
+                if group.can_lead && !self.is_faster_without_leader(metrics, group) {
+                    return None;
                 }
                 self.pending = Some(Pending { term, began: now, attempted: now });
             }
         }
         Some(successor)
+    }
+
+    pub(crate) fn note_slow_voter(&mut self, voter: u32) {
+        self.slow_voters.insert(voter, Instant::now());
+    }
+
+    /// Whether this leader's disk is slow, and the fast voters are a majority. Slow voters could elect no successor, because
+    /// each vote needs a sync.
+    fn is_faster_without_leader(&self, metrics: &RaftMetrics<Types>, group: &Group) -> bool {
+        if self.slow_since.is_none_or(|since| since.elapsed() < SLOW_REPORT_WAIT) {
+            return false;
+        }
+        let is_slow = |voter: &u32| self.slow_voters.get(voter).is_some_and(|at| at.elapsed() < SLOW_REPORT_AGE_MAX);
+        let others = metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).map(server_id);
+        let fast = others.filter(|voter| !is_slow(voter) && !group.unreachable.contains(voter)).count();
+        2 * fast > metrics.membership_config.voter_ids().count()
     }
 
     /// Gives up a transfer that no voter has completed within `limit`, and returns whether it did. `openraft` never ends

@@ -44,7 +44,7 @@ pub(crate) struct Instance {
     /// The contact after which this voter last stood for election early.
     early_election: Option<Instant>,
     /// The commit index in the leader's last message, and its value at the last tick.
-    leader_commit: Option<LogId>,
+    pub(crate) leader_commit: Option<LogId>,
     catch_up_target: Option<LogId>,
     horizon: watch::Sender<Option<LogId>>,
     /// For each follower: a log index that it has not reached, and since when.
@@ -112,7 +112,7 @@ impl Instance {
             Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= self.floor(group),
             Request::Snapshot(_, summary) => self.machine.has_data_of(summary) && !self.is_applying(),
             Request::Transfer(transfer) => transfer.to_node_id() != self.raft.node_id() || self.may_campaign(group),
-            Request::Report | Request::Invite { .. } | Request::Evidence => false,
+            Request::Report | Request::Invite { .. } | Request::Evidence | Request::SlowDisk => false,
         };
         let raft = self.raft.clone();
         let response = async move {
@@ -125,7 +125,7 @@ impl Instance {
                     raft.install_full_snapshot(vote, summary.into_snapshot()).await.ok().map(Response::Snapshot)
                 }
                 Request::Transfer(transfer) => raft.handle_transfer_leader(transfer).await.ok().map(Response::Transfer),
-                Request::Report | Request::Invite { .. } | Request::Evidence => None,
+                Request::Report | Request::Invite { .. } | Request::Evidence | Request::SlowDisk => None,
             }
         };
         response.boxed()

@@ -177,6 +177,10 @@ impl Journal {
         Ok(Some(Self { contents: Arc::new(Mutex::new(contents)), jobs, timer }))
     }
 
+    pub(crate) fn was_last_sync_slow(&self) -> bool {
+        self.timer.lock().was_slow()
+    }
+
     /// The duration of a recent sync, if the disk is slow.
     pub(crate) fn slow_sync(&self) -> Option<Duration> {
         self.timer.lock().slow_sync()

@@ -39,6 +39,8 @@ pub(crate) enum Request {
     },
     /// As [`Request::Report`], and also requests what the recipient has seen of the sender. Needs level 4.
     Evidence,
+    /// Notifies the leader that the sender's last sync was slow. The sender ignores the response.
+    SlowDisk,
 }
 
 /// Variants are appended only.
@@ -62,7 +64,12 @@ impl Request {
             Self::Append(append) => Some(append.vote),
             Self::Vote(request) => Some(request.vote),
             Self::Snapshot(vote, _) => Some(*vote),
-            Self::PreVote(_) | Self::Transfer(_) | Self::Report | Self::Invite { .. } | Self::Evidence => None,
+            Self::PreVote(_)
+            | Self::Transfer(_)
+            | Self::Report
+            | Self::Invite { .. }
+            | Self::Evidence
+            | Self::SlowDisk => None,
         }
     }
 }

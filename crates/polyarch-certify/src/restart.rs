@@ -23,6 +23,9 @@ use crate::format;
 use crate::journal::Contents;
 use crate::types::{LogId, voter_set};
 
+/// How many times longer a sole voter waits for the other members.
+const SOLE_VOTER_FACTOR: u32 = 5;
+
 /// A member's Raft state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
@@ -75,6 +78,8 @@ impl Reports {
     /// Whether a majority has reported, and the other voters have had `grace` to do so too.
     pub(crate) fn has_majority(&mut self, group: &Group, grace: Duration) -> bool {
         let voters = &self.newest_voters(group).voters;
+        // A sole voter is a majority before any link is up.
+        let grace = if voters.len() == 1 { grace * SOLE_VOTER_FACTOR } else { grace };
         let reported = voters.iter().filter(|voter| self.reports.contains_key(voter)).count();
         if 2 * reported <= voters.len() || seeded_bug("restarted-voter-awaits-all") {
             self.majority_since = None;
@@ -148,6 +153,7 @@ mod tests {
             unreachable: BTreeSet::new(),
             can_lead: true,
             keeps_evidence: true,
+            restore_witness: None,
         }
     }
 

@@ -37,6 +37,11 @@ impl SyncTimer {
         self.running_since.map(|since| since.elapsed()).unwrap_or_default()
     }
 
+    /// Whether the running or the last sync is slow.
+    pub(crate) fn was_slow(&self) -> bool {
+        self.running() > SLOW || !self.total.is_zero()
+    }
+
     /// The longest of the recent syncs, if the disk is slow. A sync that hangs counts while it runs.
     pub(crate) fn slow_sync(&self) -> Option<Duration> {
         let running = Some(self.running()).filter(|running| *running > SLOW).unwrap_or_default();

@@ -7,14 +7,14 @@ use crate::coordination::ring::WITHIN;
 use crate::ownership::load::Load;
 use crate::support::eventually;
 
-/// Delays each sync of a process by 1.5 s, until it is dropped.
+/// Delays each sync of a process, until it is dropped.
 struct SlowDisk(Child);
 
 impl SlowDisk {
-    fn of(pid: u32) -> Self {
+    fn of(pid: u32, delay_ms: u32) -> Self {
         let mut strace = Command::new("strace");
         strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
-        strace.args(["-e", "inject=fsync,fdatasync:delay_exit=1500000", "-p", &pid.to_string()]);
+        strace.args(["-e", &format!("inject=fsync,fdatasync:delay_exit={}", delay_ms * 1_000), "-p", &pid.to_string()]);
         Self(strace.spawn().expect("strace is installed"))
     }
 }
@@ -38,7 +38,7 @@ async fn a_leader_with_a_slow_disk_hands_over_and_raises_an_alarm() {
         (client.put("accounts", key, "v").await.is_ok(), ())
     });
     load.advance(20);
-    let disk = SlowDisk::of(cluster.node(slow).pid().unwrap());
+    let disk = SlowDisk::of(cluster.node(slow).pid().unwrap(), 1_500);
     eventually("the alarm", WITHIN, || cluster.has_alarm(slow, "voter-disk-slow").then_some(()));
     cluster.wait_for_group(others[0], "another leader", |status| others.iter().any(|id| status["leader"] == *id));
     load.advance(300);
@@ -46,4 +46,21 @@ async fn a_leader_with_a_slow_disk_hands_over_and_raises_an_alarm() {
     eventually("the alarm to end", WITHIN, || (!cluster.has_alarm(slow, "voter-disk-slow")).then_some(()));
     load.finish().await;
     cluster.assert_one_history(&VOTERS);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs strace; .ci/long runs it"]
+async fn a_leader_stays_if_all_disks_are_slow() {
+    let mut cluster = certified(3, SLOW_ELECTIONS);
+    let leader = cluster.wait_for_voters(&VOTERS);
+    let term = cluster.term(leader);
+    let load = Load::start([cluster.client_of(leader)], async |client, key| {
+        (client.put("accounts", key, "v").await.is_ok(), ())
+    });
+    let disks = VOTERS.map(|id| SlowDisk::of(cluster.node(id).pid().unwrap(), 700));
+    eventually("the alarm", WITHIN, || cluster.has_alarm(leader, "voter-disk-slow").then_some(()));
+    load.advance(6);
+    drop(disks);
+    load.finish().await;
+    assert_eq!(cluster.term(leader), term);
 }

@@ -1,5 +1,6 @@
 //! The voter's side of the [restart check](crate::restart): its requests, and what follows from the responses.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -8,10 +9,11 @@ use polyarch_protocol::voter::{VoterRole, VoterStatus};
 use tokio::time::Instant;
 
 use super::{Phase, TICK, Voter, log_error};
+use crate::evidence::Position;
 use crate::journal::{Header, Record};
 use crate::messages::{Request, Response};
 use crate::restart::Reports;
-use crate::types::Vote;
+use crate::types::{LogId, Vote};
 use crate::{Host, RestartRule};
 
 /// How many heartbeats a restarted voter insists on the reported entries. It is enough for two elections.
@@ -61,12 +63,16 @@ impl<H: Host> Voter<H> {
     }
 
     /// Requests the state of those members that may have advanced. Followers exchange no other messages, and an idle group
-    /// sends none of these.
-    pub(super) fn poll(&mut self, members: impl Iterator<Item = u32>, has_leader: bool) {
-        let own = self.journal.as_ref().map(|journal| journal.contents().position()).unwrap_or_default();
+    /// sends none of these. `committed` counts for a voter that is behind, whose evidence matters most.
+    pub(super) fn poll(&mut self, mut members: BTreeSet<u32>, committed: Option<LogId>, has_leader: bool) {
+        let Some(journal) = &self.journal else { return };
+        let own = journal.contents().position();
+        let newest = own.max(Position::new(own.term, committed));
+        // A member that the check did not wait for can still have evidence.
+        members.extend(self.group.members.iter().filter(|member| !self.network.evidence().admits(**member)));
         for member in members {
             let evidence = self.network.evidence();
-            let is_known = evidence.admits(member) && evidence.of(member) >= own;
+            let is_known = evidence.admits(member) && evidence.of(member) >= newest;
             drop(evidence);
             if !has_leader || !is_known {
                 self.inquire(member, self.config.heartbeat);
@@ -107,6 +113,15 @@ impl<H: Host> Voter<H> {
             _ => {}
         }
         self.continue_check().await
+    }
+
+    /// Takes the replica's lost writes as evidence.
+    pub(super) async fn follow_lost_writes(&mut self) -> Result<(), String> {
+        let witness = self.group.restore_witness.filter(|_| self.network.evidence().has_claim());
+        match witness {
+            Some(witness) => self.distrust_disk(witness).await,
+            None => Ok(()),
+        }
     }
 
     /// Makes this process and later ones wait for all voters.

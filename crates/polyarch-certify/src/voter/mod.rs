@@ -25,7 +25,7 @@ use crate::membership::Reconfiguration;
 use crate::messages::{Request, Response};
 use crate::network::Network;
 use crate::restart::{Report, Reports};
-use crate::types::{LogId, Outbox, Vote, voter_set};
+use crate::types::{LogId, Outbox, Vote, server_id, voter_set};
 use crate::{Host, VoterConfig};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -268,6 +268,9 @@ impl<H: Host> Voter<H> {
         if matches!(request, Request::Append(_) | Request::Snapshot(..)) {
             self.health.note_leader();
         }
+        if matches!(request, Request::SlowDisk) {
+            self.handover.note_slow_voter(from);
+        }
         let is_admitted = self.network.admits(from, &request);
         if !self.network.evidence().admits(from) {
             self.inquire(from, TICK);
@@ -313,6 +316,7 @@ impl<H: Host> Voter<H> {
     }
 
     async fn tick(&mut self) -> Result<(), String> {
+        self.follow_lost_writes().await?;
         match &mut self.phase {
             Phase::Outside => {}
             Phase::Checking(_) => self.continue_check().await?,
@@ -352,13 +356,15 @@ impl<H: Host> Voter<H> {
             self.health.note_caught_up();
         }
         let metrics = instance.metrics();
+        let committed = instance.leader_commit;
         if let Some(successor) = self.handover.due(&metrics, &self.group, is_slow) {
             instance.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
         }
+        self.report_slow_sync(metrics.current_leader.map(server_id));
         let voters = voter_set(&metrics.membership_config);
         let mut polled = &voters.nodes() | &self.network.take_withheld();
         polled.extend(&status.awaited);
-        self.poll(polled.into_iter(), status.has_leader);
+        self.poll(polled, committed, status.has_leader);
         if !status.has_leader && status.awaited.is_empty() {
             status.awaited = voters.voters.into_iter().filter(|voter| self.is_missing(*voter)).collect();
         }
@@ -367,6 +373,14 @@ impl<H: Host> Voter<H> {
             self.restart_raft().await?;
         }
         Ok(())
+    }
+
+    /// Keeps a leader with a slow disk from handing over to voters that are as slow.
+    fn report_slow_sync(&self, leader: Option<u32>) {
+        let was_slow = self.journal.as_ref().is_some_and(Journal::was_last_sync_slow);
+        if let Some(leader) = leader.filter(|leader| was_slow && *leader != self.config.server_id) {
+            drop(self.network.begin_call(leader, Request::SlowDisk, false));
+        }
     }
 
     /// Whether another voter is unreachable, or has sent nothing during a whole round of an election.

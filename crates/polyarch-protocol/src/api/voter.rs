@@ -30,6 +30,8 @@ pub struct Group {
     pub can_lead: bool,
     /// Whether all members remember how far the voters were, which the default restart check needs.
     pub keeps_evidence: bool,
+    /// A member that had write sets of this server which its disk was missing.
+    pub restore_witness: Option<u32>,
 }
 
 /// A message from the replica to its voter.

@@ -43,6 +43,13 @@ struct Loss {
     complete_ms: Option<u64>,
 }
 
+impl super::Peers {
+    /// A member that has shown this process write sets of its own server that it was missing.
+    pub(in crate::replica) fn lost_writes_witness(&self) -> Option<u32> {
+        self.lost_writes.losses.values().next().map(|loss| loss.from)
+    }
+}
+
 impl<S: Storage> Replica<S> {
     /// Checks whether member `from` has more of this server's own epochs than this node. Call it for everything that a
     /// member reports or sends, before applying it, because a feed may be ahead of heartbeats. It ignores the open

@@ -41,6 +41,7 @@ impl Certification<'_> {
             unreachable: self.unreachable_voters(),
             can_lead: self.state.can_lead(accepts_writes),
             keeps_evidence: self.catalog.schema().supports(Feature::RestartEvidence),
+            restore_witness: self.peers.lost_writes_witness(),
         })
     }
 
