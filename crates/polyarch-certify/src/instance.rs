@@ -27,6 +27,8 @@ const LOG_BYTES_MAX: usize = 128 << 20;
 /// A leader stops sending entries to the voters that keep its log from being purged, once the log has this many times
 /// [`VoterConfig::log_bytes`]. They catch up by feeds and a snapshot.
 const LAG_FACTOR_MAX: usize = 8;
+/// How many heartbeats an invited member waits for the leader's first message. It starts again if it is recorded later.
+const INVITED_HEARTBEATS: u32 = 16;
 /// The time between attempts to pass write sets to a stalled replica.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -49,6 +51,7 @@ pub(crate) struct Instance {
     horizon: watch::Sender<Option<LogId>>,
     /// For each follower: a log index that it has not reached, and since when.
     goals: BTreeMap<u64, (Option<u64>, Instant)>,
+    started: Instant,
     retried: Instant,
 }
 
@@ -97,6 +100,7 @@ impl Instance {
             catch_up_target: None,
             horizon,
             goals: BTreeMap::new(),
+            started: Instant::now(),
             retried: Instant::now(),
         })
     }
@@ -160,11 +164,14 @@ impl Instance {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Whether a leader has recorded a configuration without this voter, and its log has no later one.
+    /// Whether a leader has recorded a configuration without this voter, and its log has no later one. An invitation that
+    /// no leader follows up also ends.
     pub(crate) fn is_removed(&self, group: &Group) -> bool {
         let (metrics, recorded) = (self.metrics(), &group.voters);
+        let is_abandoned =
+            self.contact.is_none() && self.started.elapsed() >= self.config.heartbeat * INVITED_HEARTBEATS;
         !recorded.nodes().contains(&self.config.server_id)
-            && recorded.version > self.invited_at
+            && (recorded.version > self.invited_at || is_abandoned)
             && recorded.version >= voter_set(&metrics.membership_config).version
             && metrics.state != ServerState::Leader
     }
