@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, seeded_bug};
+use polyarch_crdt::Dot;
 use serde::{Deserialize, Serialize};
 
-use crate::api::Refusal;
 use crate::cluster::level::{Feature, Level};
 use crate::cluster::revocation::Revocation;
 use crate::model::keyspace::KeyspaceId;
@@ -44,14 +43,6 @@ impl Schema {
     /// Whether every member supports a feature.
     pub fn supports(&self, feature: Feature) -> bool {
         self.level >= feature.level()
-    }
-
-    /// Rejects a feature that is not enabled.
-    pub(crate) fn require(&self, feature: Feature) -> Result<(), Refusal> {
-        if self.supports(feature) || seeded_bug("gate-open") {
-            return Ok(());
-        }
-        Err(Refusal::UpgradeNotFinished { feature: feature.name().to_owned() })
     }
 
     /// Whether `upgrade finish` has nothing left to enable. To gate a feature, use [`Schema::supports`].

@@ -3,6 +3,8 @@
 //! Members of older releases store and relay records that they cannot read, but ignore them. Features that depend on such
 //! records stay disabled until a barrier, which only current members can answer, has reached every member.
 
+use polyarch_crdt::seeded_bug;
+
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
@@ -13,10 +15,17 @@ use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
 use crate::storage::Storage;
 
+/// Rejects `feature` until the cluster has its level.
+pub(super) fn check_feature(catalog: &Catalog, feature: Feature) -> Result<(), Refusal> {
+    if catalog.schema().supports(feature) || seeded_bug("gate-open") {
+        return Ok(());
+    }
+    Err(Refusal::UpgradeNotFinished { feature: feature.name().to_owned() })
+}
+
 impl<S: Storage> Replica<S> {
-    /// Rejects `feature` until the cluster has its level.
     pub(in crate::replica) fn check_feature(&self, feature: Feature) -> Result<(), Refusal> {
-        self.catalog.schema().require(feature)
+        check_feature(&self.catalog, feature)
     }
 
     pub(super) fn raise_level(&mut self, now: Now) -> Result<Written, Refusal> {

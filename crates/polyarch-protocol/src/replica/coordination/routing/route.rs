@@ -16,6 +16,7 @@ use crate::cluster::ownership::{Ownership, Tenure};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyRange, Owner, RoutingPolicy};
 use crate::replica::Now;
+use crate::replica::coordination::upgrade::check_feature;
 use crate::replica::coordination::writing_members;
 use crate::replica::write::sizes::check_key;
 
@@ -140,7 +141,7 @@ impl Router<'_> {
             return Err(Refusal::Watch(format!("member {owner} owns one of the keys. Connect to that member")));
         }
         if request.typed().is_none() && owners.servers.keys().any(|owner| *owner != own) {
-            self.catalog.schema().require(Feature::RedisInvocations)?;
+            check_feature(self.catalog, Feature::RedisInvocations)?;
         }
         let is_conditional = !owners.servers.is_empty() && (request.uses_watch() || request.is_conditional());
         Ok(Needs { owners, only_owner: is_conditional, confirmation: is_conditional, idempotency: None })
