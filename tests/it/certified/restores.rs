@@ -25,6 +25,7 @@ fn a_voter_that_a_member_has_seen_further_waits_for_all_voters() {
     cluster.node(2).restore_image(&image);
     [2, witness].iter().for_each(|id| cluster.node(*id).serve());
     eventually("the alarm", WITHIN, || cluster.has_alarm(2, "voter-restored").then_some(()));
+    cluster.at(2, &format!("confirm --without {witness} --timeout 1s")).says("disk was restored");
     // The next process still knows.
     cluster.node(2).stop();
     cluster.node(2).serve();

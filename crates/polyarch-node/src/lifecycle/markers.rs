@@ -106,6 +106,8 @@ pub(crate) fn discard_confirmation(directory: &Path) -> Result<(), StartError> {
         return Ok(());
     }
     match std::fs::remove_file(path) {
+        // The next write reports this with its remedy, and until then the disk cannot change.
+        Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => Ok(()),
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => Directory::existing(directory).and_then(|files| files.sync_directory()),
     }

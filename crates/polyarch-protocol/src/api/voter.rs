@@ -225,7 +225,8 @@ impl CertificationView {
     pub fn quorum_advice(&self) -> Option<String> {
         let awaited = Some(&self.voter.awaited).filter(|awaited| !awaited.is_empty())?;
         let advice = format!("the node waits for {}: start what is stopped, or restore the links", listed(awaited));
-        if self.voter.role != VoterRole::Checking {
+        let has_majority = 2 * self.voters.iter().filter(|voter| !awaited.contains(voter)).count() > self.voters.len();
+        if self.voter.role != VoterRole::Checking || !has_majority {
             return Some(format!("{advice}. For a permanent loss, see `polyarch alarms --explain no-quorum`"));
         }
         let ids: Vec<String> = awaited.iter().map(u32::to_string).collect();

@@ -1,11 +1,12 @@
 //! `polyarch confirm`: confirm a node's process after its start.
 
 use clap::Args;
+use polyarch_client::Client;
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::coordination::CoordinationObject;
-use crate::terminal::Output;
+use crate::terminal::{Output, note};
 
 /// Confirm that a restarted node has every write that the other members have
 #[derive(Debug, Args)]
@@ -37,6 +38,9 @@ impl Confirm {
             if !connection.is_picked {
                 return Err(Failure::usage("confirmation applies to one node").hint("select it with --node ADDRESS"));
             }
+            if !self.without.is_empty() && is_restored(&connection.client).await {
+                note("this node's disk was restored. Writes that only the excused members have can be repeated or overwritten");
+            }
             connection.client.confirm(&self.without).await?;
             let mut output = Output::stdout();
             match self.json {
@@ -49,4 +53,10 @@ impl Confirm {
             output.flush()
         })
     }
+}
+
+/// Whether the node has found evidence of a restore. The confirmation itself reports an unreachable node.
+async fn is_restored(client: &Client) -> bool {
+    let alarms = client.alarms().await.ok().flatten().unwrap_or_default();
+    alarms.iter().any(|alarm| alarm.holds && ["voter-restored", "own-writes-lost"].contains(&alarm.name.as_str()))
 }
