@@ -3,10 +3,10 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use polyarch_client::KeyspaceKind;
 use serde_json::json;
+use tokio::runtime::Runtime;
 
-use crate::certified::group::{SLOW_ELECTIONS, VOTERS, despite_elections};
+use crate::certified::group::{SLOW_ELECTIONS, VOTERS};
 use crate::support::writers::Rng;
 use crate::support::{EQUAL_MAX, bytes_of, eventually, finish, gateways};
 use crate::wan::coordination::two_members;
@@ -46,31 +46,31 @@ fn transactions_commit_across_the_intercontinental_link_without_repeated_electio
 }
 
 /// Node 1 leads these voters, and the last node is at the far site.
-async fn group(link: Link, nodes: u32, voters: &str) -> Sites {
+fn group(link: Link, nodes: u32, voters: &str) -> Sites {
     let settings = gateways::settings("http", "anonymous_role = 'read'") + SLOW_ELECTIONS;
     let mut sites = Sites::start(link, nodes, &settings);
     sites.start_far();
     eventually("the far node to join", EQUAL_MAX, || sites.cluster.status(nodes).filter(|s| s["status"] == "active"));
     sites.converge();
     sites.cluster.decided(1, &format!("certify voters {voters} --timeout 60s")).ok();
-    let client = sites.cluster.client_of(1);
-    despite_elections(async || client.create_certified_keyspace("accounts", KeyspaceKind::Lww).await).await.unwrap();
+    sites.cluster.decided(1, "keyspace create accounts --kind lww --certified --if-not-exists").ok();
     sites
 }
 
 /// The round trip is so long that all other times are small beside it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "long; .ci/long runs it"]
-async fn a_commit_takes_one_round_trip_and_a_read_of_many_keys_one_barrier() {
+fn a_commit_takes_one_round_trip_and_a_read_of_many_keys_one_barrier() {
     let link = Link { round_trip_ms: 600, lost_per_mille: 0, ..INTERCONTINENTAL };
     let round_trip = Duration::from_millis(link.round_trip_ms);
-    let sites = group(link, 2, "1,2").await;
-    let client = sites.cluster.client_of(1);
+    let sites = group(link, 2, "1,2");
+    let runtime = Runtime::new().unwrap();
+    let client = runtime.block_on(async { sites.cluster.client_of(1) });
     for bytes in [10, 2_000] {
         let mut times = Vec::new();
         for key in 0..11 {
             let started = Instant::now();
-            client.put("accounts", key.to_string(), vec![b'v'; bytes]).await.unwrap();
+            runtime.block_on(async { client.put("accounts", key.to_string(), vec![b'v'; bytes]).await }).unwrap();
             times.push(started.elapsed());
         }
         times.sort();
@@ -90,16 +90,17 @@ async fn a_commit_takes_one_round_trip_and_a_read_of_many_keys_one_barrier() {
     assert_eq!(records["items"].as_array().map(Vec::len), Some(51), "{records}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test]
 #[ignore = "long; .ci/long runs it"]
-async fn a_voter_behind_a_slow_link_does_not_grow_the_leaders_log() {
-    let mut sites = group(Link { kbit_per_second: 20_000, ..BRANCH }, 3, "1,2,3").await;
-    let client = sites.cluster.client_of(1).with_timeout(EQUAL_MAX);
+fn a_voter_behind_a_slow_link_does_not_grow_the_leaders_log() {
+    let mut sites = group(Link { kbit_per_second: 20_000, ..BRANCH }, 3, "1,2,3");
+    let runtime = Runtime::new().unwrap();
+    let client = runtime.block_on(async { sites.cluster.client_of(1) }).with_timeout(EQUAL_MAX);
     let directory = sites.cluster.raft_directory(1);
     let value = noise(&mut Rng(1), 500_000);
     let mut largest = 0;
     for count in 0..300 {
-        client.put("accounts", (count % 4).to_string(), value.clone()).await.unwrap();
+        runtime.block_on(async { client.put("accounts", (count % 4).to_string(), value.clone()).await }).unwrap();
         largest = largest.max(bytes_of(&directory));
     }
     println!("largest Raft log during 150 MB of writes: {} MiB", largest >> 20);
