@@ -99,6 +99,10 @@ async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
     // The second node must not receive the first node's version beforehand.
     testbed.cluster.isolate(2);
     testbed.under("a member with two histories", GROWTH_MIB_MAX, attack).await;
+    let short_history = serde_json::json!(format!("{}:2", Origin::new(31, EPOCH)));
+    eventually("node 3 to have the first version", EQUAL_MAX, || {
+        testbed.cluster.status(3)?["applied"].as_array()?.contains(&short_history).then_some(())
+    });
     testbed.cluster.heal(2);
 
     // The node with the shorter history subscribes to the other node, whose hash chain differs.
@@ -107,18 +111,18 @@ async fn a_member_that_sends_two_nodes_different_histories_is_detected() {
         let paused = cluster.status(id)?["paused"].as_array().expect("it is a list").clone();
         paused.iter().any(|paused| paused["cause"] == "fork" && paused["origin"] == liar.as_str()).then_some(())
     };
-    eventually("the fork to be found", EQUAL_MAX, || is_forked(&cluster, TARGET));
-    // An operator keeps the second node's branch.
-    for id in [1, 3] {
-        if is_forked(&cluster, id).is_some() {
-            cluster.node(id).stop();
-            let left_out = cluster.directory().join(format!("left-out-{id}.jsonl"));
-            let mut keep = command();
-            keep.args(["fork", "keep", &liar, "--node", &cluster.address(2), "--profile"]).arg(cluster.profile());
-            keep.arg("--config").arg(cluster.node(id).config()).arg("--left-out").arg(left_out);
-            finish(keep, b"").ok();
-            cluster.node(id).serve();
-        }
+    for id in [TARGET, 3] {
+        eventually("the fork to be found", EQUAL_MAX, || is_forked(&cluster, id));
+    }
+    // An operator keeps the second node's branch. A node that still ran with the other one could send it again.
+    [TARGET, 3].into_iter().for_each(|id| cluster.node(id).stop());
+    for id in [TARGET, 3] {
+        let left_out = cluster.directory().join(format!("left-out-{id}.jsonl"));
+        let mut keep = command();
+        keep.args(["fork", "keep", &liar, "--node", &cluster.address(2), "--profile"]).arg(cluster.profile());
+        keep.arg("--config").arg(cluster.node(id).config()).arg("--left-out").arg(left_out);
+        finish(keep, b"").ok();
+        cluster.node(id).serve();
     }
     for id in cluster.server_ids() {
         // A retry has no effect on a node that has not quarantined the feed.
