@@ -171,7 +171,7 @@ fn of_many_keys_a_few_are_named_and_all_are_counted() {
     lose(&mut cluster, 0, &keys, true);
     cluster.link(0, 1);
     cluster.run_ms(3_000);
-    let [(named, count)] = &reported(&cluster.nodes[1]).keys[..] else { panic!("keys are told once") };
+    let [(named, count)] = &reported(&cluster.nodes[1]).keys[..] else { panic!("one key is reported") };
     assert_eq!((named.len(), *count), (8, 10));
 }
 
