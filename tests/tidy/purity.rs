@@ -12,6 +12,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "blake3",
     "bytes",
     "crdts",
+    "indexset",
     "lz4_flex",
     "polyarch-crdt",
     "polyarch-redis",
