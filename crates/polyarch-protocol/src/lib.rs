@@ -60,8 +60,8 @@ pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, s
 pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
 pub use model::{range, sequence};
 pub use replica::{
-    CoordinationConfig, Durability, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica, ReplicaConfig, RequestTag,
-    Timings, context_scope,
+    CoordinationConfig, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica,
+    ReplicaConfig, RequestTag, Timings, context_scope,
 };
 pub use replication::LinkId;
 pub use replication::call;

@@ -43,6 +43,34 @@ impl<'a> Arguments<'a> {
         short.and_then(|word| str::from_utf8(word).ok()).unwrap_or_default().to_ascii_lowercase()
     }
 
+    /// An integer of at least `min`. `error` is the reply to anything else.
+    pub(crate) fn at_least(self, index: usize, min: usize, error: &'static str) -> Result<usize, ErrorReply> {
+        let number = parse_integer(&self.all[index]).and_then(|number| usize::try_from(number).ok());
+        number.filter(|number| *number >= min).ok_or(ErrorReply::fixed(error))
+    }
+
+    /// A number of elements, which can be 0.
+    pub(crate) fn count(self, index: usize) -> Result<usize, ErrorReply> {
+        self.at_least(index, 0, "ERR value is out of range, must be positive")
+    }
+
+    /// An integer whose negation is one too.
+    pub(crate) fn negatable(self, index: usize) -> Result<i64, ErrorReply> {
+        const MAX: i64 = i64::MAX;
+        match self.integer(index)? {
+            i64::MIN => {
+                Err(ErrorReply::new(format_args!("value is out of range, value must between -{MAX} and {MAX}")))
+            }
+            number => Ok(number),
+        }
+    }
+
+    /// The meaning of an argument that must be one of some keywords.
+    pub(crate) fn choice<T: Copy>(self, index: usize, choices: &[(&str, T)]) -> Result<T, ErrorReply> {
+        let keyword = self.keyword(index);
+        choices.iter().find(|(name, _)| *name == keyword).map(|(_, choice)| *choice).ok_or(ErrorReply::SYNTAX)
+    }
+
     /// The first argument.
     pub(crate) fn key(self) -> &'a [u8] {
         &self.all[1]
@@ -57,6 +85,20 @@ impl<'a> Arguments<'a> {
             (pairs, []) => Ok(pairs.iter().map(|[key, value]| (key.clone(), value.clone()))),
             _ => Err(ErrorReply::arity(self.name)),
         }
+    }
+
+    /// The index after the option `STREAMS`, or the number of arguments. A group or a consumer can have that name too.
+    pub(crate) fn first_stream(self) -> usize {
+        let mut index = 1;
+        while index < self.all.len() {
+            index += match self.keyword(index).as_str() {
+                "streams" => return index + 1,
+                "group" => 3,
+                "block" | "count" => 2,
+                _ => 1,
+            };
+        }
+        self.all.len()
     }
 
     /// Whether an argument from `first` on is this option.

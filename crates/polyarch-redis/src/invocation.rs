@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::spec::TWO;
 use crate::{Arguments, ErrorReply, Flag, KeySpec, Spec, command_named, echoed};
 
 /// A Redis command on one database, with its arguments.
@@ -27,10 +28,12 @@ pub(crate) struct Context {
     pub(crate) position: Option<Bytes>,
     /// What determines the choices of a [`Flag::Random`] command.
     pub(crate) seed: u64,
+    /// Whether the caller handles [`Value::Blocked`](crate::Value::Blocked).
+    pub(crate) can_block: bool,
 }
 
 impl Context {
-    pub(crate) const NONE: Self = Self { prefixes: None, position: None, seed: 0 };
+    pub(crate) const NONE: Self = Self { prefixes: None, position: None, seed: 0, can_block: false };
 }
 
 impl Invocation {
@@ -77,9 +80,28 @@ impl Invocation {
             KeySpec::Arguments { first, last, step } => {
                 (first, self.arguments.len().saturating_add_signed(last + 1), step)
             }
+            KeySpec::Counted { count, .. } => {
+                (count + 1, (count + 1).saturating_add(self.arguments().count(count).unwrap_or(0)), 1)
+            }
+            KeySpec::Streams => {
+                let first = self.arguments().first_stream();
+                (first, first + (self.arguments.len() - first) / 2, 1)
+            }
             KeySpec::Readable | KeySpec::Database => (0, 0, 1),
         };
-        self.arguments.iter().take(end).skip(first).step_by(step)
+        let has_target = matches!(self.spec.keys, KeySpec::Counted { has_target: true, .. });
+        let target = self.arguments.get(1).filter(|_| has_target);
+        target.into_iter().chain(self.arguments.iter().take(end).skip(first).step_by(step))
+    }
+
+    /// The keys for which a [blocking](Flag::Blocks) command waits. A move does not wait for its target.
+    pub fn awaited_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys().take(if self.spec.keys == TWO { 1 } else { usize::MAX })
+    }
+
+    /// Lets a [blocking](Flag::Blocks) command return [`Value::Blocked`](crate::Value::Blocked) instead of nil.
+    pub fn allow_blocking(&mut self) {
+        self.context.can_block = true;
     }
 
     /// The most stored values that the reply can contain.

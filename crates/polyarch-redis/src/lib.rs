@@ -14,10 +14,13 @@
 //! marker, and a head is deleted only with or after its elements.
 
 mod arguments;
+mod blocking;
 mod commands;
 mod database;
 mod error;
+mod float;
 mod glob;
+mod index;
 mod invocation;
 mod records;
 mod spec;
@@ -33,15 +36,17 @@ pub use database::inspect::{Component, Summary};
 pub use database::source::{Aborted, Source, SourcePage};
 pub use database::{Database, Transaction};
 pub use error::{CommandError, ErrorReply, echoed};
+pub use float::Float;
 pub use glob::matches;
+pub use index::Indexes;
 pub use invocation::Invocation;
 pub use records::cell::parse_integer;
 pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
-pub use records::draft::Part;
+pub use records::draft::{Draft, Part};
 pub use records::place::{Place, field_of_path, path_of_field};
 pub use spec::{Flag, KeySpec, Spec, check_arity};
 pub use typed::command::{Command, KeyFilter, Operation, Page, Type};
 pub use typed::reply::Reply;
 pub use typed::to_typed::{ReplyShape, to_typed};
-pub use types::{COLLECTIONS, Collection, CollectionType, HASH, KeyType, SET};
+pub use types::{COLLECTIONS, Collection, CollectionType, HASH, KeyType, LIST, SET, SORTED_SET, STREAM};
 pub use value::{Value, encode_resp};

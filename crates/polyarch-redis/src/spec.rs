@@ -43,12 +43,16 @@ pub enum Flag {
     ReturnsOne,
     /// Its reply has one stored value for each repetition of its last argument.
     ReturnsEach,
-    /// It is a read whose cost and reply grow with the size of a collection or of the database.
+    /// Its cost and reply can grow with the size of a collection or of the database.
     Range,
     /// The argument after its keys is the cursor of a scan.
     Cursor,
     /// It chooses at random, by the [seed](Invocation::set_seed) that it is given.
     Random,
+    /// If it finds nothing, it can return [`Value::Blocked`].
+    Blocks,
+    /// A change of a key is of interest to all clients that this command has blocked, not only to the first.
+    WakesAll,
 }
 
 /// The keys of a command.
@@ -63,6 +67,15 @@ pub enum KeySpec {
         /// The distance between keys.
         step: usize,
     },
+    /// The arguments that follow their number.
+    Counted {
+        /// The index of the number.
+        count: usize,
+        /// Whether the first argument is a key too.
+        has_target: bool,
+    },
+    /// The first half of the arguments after the option `STREAMS`.
+    Streams,
     /// Those keys of the database that the client may read.
     Readable,
     /// All keys of the database.
@@ -72,7 +85,12 @@ pub enum KeySpec {
 pub(crate) const ONE: KeySpec = KeySpec::Arguments { first: 1, last: 1, step: 1 };
 pub(crate) const TWO: KeySpec = KeySpec::Arguments { first: 1, last: 2, step: 1 };
 pub(crate) const ALL: KeySpec = KeySpec::Arguments { first: 1, last: -1, step: 1 };
+pub(crate) const ALL_BUT_LAST: KeySpec = KeySpec::Arguments { first: 1, last: -2, step: 1 };
 pub(crate) const PAIRS: KeySpec = KeySpec::Arguments { first: 1, last: -1, step: 2 };
+
+pub(crate) const fn counted(count: usize) -> KeySpec {
+    KeySpec::Counted { count, has_target: false }
+}
 
 pub(crate) const fn spec(name: &'static str, arity: i64, flags: &'static [Flag], keys: KeySpec, run: Run) -> Spec {
     Spec { name, arity, flags, keys, run, flags_of: None, check_limits: None }

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::ErrorReply;
+use crate::{ErrorReply, Float};
 
 /// The deepest nesting that is decoded.
 const DEPTH_MAX: usize = 32;
@@ -44,6 +44,19 @@ pub enum Value {
         items: Vec<Bytes>,
         /// The [position](crate::Invocation::set_position) of the next page, or `None` at the end.
         next: Option<Bytes>,
+    },
+    /// A score. It is a string in RESP2.
+    Double(Float),
+    /// Elements, each followed by its score or value. RESP3 has an array for each pair.
+    Pairs(Vec<Value>),
+    /// Keys, each followed by its value. It is a map in RESP3, and RESP2 has an array for each pair.
+    Entries(Vec<Value>),
+    /// A command that [may block](crate::Invocation::allow_blocking) has found nothing.
+    Blocked {
+        /// How long the client wants to wait, or 0 for no limit.
+        timeout_ms: u64,
+        /// The argument list for later attempts. It is empty if they are the same as this one.
+        retry: Vec<Bytes>,
     },
 }
 
@@ -100,6 +113,10 @@ fn take_value(input: &mut &[u8], depth_max: usize) -> Option<Value> {
         8 => Value::Set(items(input)?),
         9 => Value::Map(items(input)?),
         10 => Value::Page { items: take(input)?, next: take(input)? },
+        11 => Value::Double(take(input)?),
+        12 => Value::Pairs(items(input)?),
+        13 => Value::Entries(items(input)?),
+        14 => Value::Blocked { timeout_ms: take(input)?, retry: take(input)? },
         _ => return None,
     })
 }
@@ -119,13 +136,22 @@ pub fn encode_resp(value: &Value, is_resp3: bool, cursor_of: &dyn Fn(Bytes) -> u
         Value::Bulk(bytes) => string(output, '$', "", bytes),
         Value::Text(text) if is_resp3 => string(output, '=', "txt:", text.as_bytes()),
         Value::Text(text) => string(output, '$', "", text.as_bytes()),
-        Value::Null | Value::NullArray if is_resp3 => line(output, "_", b""),
+        Value::Double(number) if is_resp3 => header(output, ',', number),
+        Value::Double(number) => string(output, '$', "", number.to_string().as_bytes()),
+        Value::Null | Value::NullArray | Value::Blocked { .. } if is_resp3 => line(output, "_", b""),
         Value::Null => line(output, "$", b"-1"),
-        Value::NullArray => line(output, "*", b"-1"),
-        Value::Array(items) | Value::Set(items) | Value::Map(items) => {
+        Value::NullArray | Value::Blocked { .. } => line(output, "*", b"-1"),
+        Value::Pairs(items) | Value::Entries(items) if is_resp3 == matches!(value, Value::Pairs(_)) => {
+            header(output, '*', items.len().div_ceil(2));
+            for pair in items.chunks(2) {
+                header(output, '*', pair.len());
+                pair.iter().for_each(|item| encode_resp(item, is_resp3, cursor_of, output));
+            }
+        }
+        Value::Array(items) | Value::Set(items) | Value::Map(items) | Value::Pairs(items) | Value::Entries(items) => {
             match value {
                 Value::Set(_) if is_resp3 => header(output, '~', items.len()),
-                Value::Map(_) if is_resp3 => header(output, '%', items.len() / 2),
+                Value::Map(_) | Value::Entries(_) if is_resp3 => header(output, '%', items.len() / 2),
                 _ => header(output, '*', items.len()),
             }
             items.iter().for_each(|item| encode_resp(item, is_resp3, cursor_of, output));

@@ -87,6 +87,8 @@ pub enum Feature {
     RangeAssignments,
     /// Voters that remember how far the others were, so that a restart needs only a majority.
     RestartEvidence,
+    /// Lists, sorted sets, streams and float increments, whose records an older member would not delete.
+    RedisTypes,
 }
 
 impl Feature {
@@ -121,6 +123,7 @@ impl Feature {
             Self::RedisKeyspaces => (Level::V3, "a `redis` keyspace"),
             Self::RedisWrites => (Level::V3, "a Redis write"),
             Self::RedisInvocations => (Level::V4, "forwarding this Redis command to the owner of its keys"),
+            Self::RedisTypes => (Level::V4, "this Redis data type"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

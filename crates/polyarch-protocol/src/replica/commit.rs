@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_crdt::{AppliedSet, Dot, seeded_bug};
 
 use super::{Now, Replica};
 use crate::api::event::Event;
@@ -36,6 +36,9 @@ impl<S: Storage> Replica<S> {
         let end = self.storage.append(bytes, &self.frontier.heads)?;
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;
+        if !seeded_bug("index-ignores-peers") {
+            self.indexes.note_changes(&write_set.changes, &mut self.storage);
+        }
         self.durable.staged.push_back((end, write_set.dot));
         self.durable.digest = None;
         self.counters.conflicts += summary.conflicts as u64;

@@ -53,7 +53,8 @@ pub use members::REMOVED_DIAL_INTERVAL_MS;
 use outputs::OutputQueue;
 use peers::Peers;
 use peers::sessions::PeerSession;
-use redis::Watches;
+pub use redis::INDEX_BYTES_DEFAULT;
+use redis::{IndexCache, Watches};
 use requester::{Requester, StreamId};
 use ticks::Ticks;
 use write::WritePath;
@@ -79,6 +80,7 @@ pub struct Replica<S> {
     conflicts: Conflicts,
     coordination: Coordination,
     watches: Watches,
+    indexes: IndexCache,
     outputs: OutputQueue,
 }
 
@@ -114,6 +116,7 @@ impl<S: Storage> Replica<S> {
             counters: CountersView::default(),
             conflicts: Conflicts::new(now),
             watches: Watches::default(),
+            indexes: IndexCache::default(),
             outputs: OutputQueue::default(),
         };
         replica.note_drain();
@@ -219,6 +222,7 @@ impl<S: Storage> Replica<S> {
             Input::StorageFailed(reason) => self.fail(reason),
             Input::Tick => {
                 self.ticks.note_tick(now);
+                self.indexes.tick();
                 self.check_disk_space();
                 self.compare_clocks();
                 self.replan(now);
@@ -305,6 +309,7 @@ impl<S: Storage> Replica<S> {
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {
             return Err("the open epoch belongs to another server");
         }
+        self.indexes.validate()?;
         self.coordination.validate()
     }
 }

@@ -40,8 +40,6 @@ pub(crate) enum TypeFilter {
     #[default]
     Any,
     Only(KeyType),
-    /// A type of Redis that no key can have.
-    Unsupported,
 }
 
 /// The options of `SCAN`, `HSCAN` and `SSCAN`.
@@ -79,7 +77,6 @@ impl TypeFilter {
         let name = args.keyword(index);
         match KeyType::named(&name) {
             Some(of) => Ok(Self::Only(of)),
-            None if matches!(name.as_str(), "list" | "zset" | "stream") => Ok(Self::Unsupported),
             None => Err(ErrorReply::new(format_args!("unknown type name '{}'", echoed(&args.all[index])))),
         }
     }
@@ -193,7 +190,6 @@ fn visit_keys(
     let wanted = match filter.of {
         TypeFilter::Any => None,
         TypeFilter::Only(of) => Some(of),
-        TypeFilter::Unsupported => return Ok(()),
     };
     let pattern = filter.pattern.as_deref();
     let after = args.context.position.as_deref();

@@ -4,6 +4,8 @@ pub(crate) mod expiry;
 mod hashes;
 pub(crate) mod keys;
 pub(crate) mod listings;
+mod lists;
+mod multi_pop;
 pub(crate) mod sets;
 pub(crate) mod strings;
 
@@ -11,11 +13,18 @@ use std::sync::LazyLock;
 
 use crate::Spec;
 
-static GROUPS: [&[Spec]; 6] =
-    [expiry::COMMANDS, hashes::COMMANDS, keys::COMMANDS, listings::COMMANDS, sets::COMMANDS, strings::COMMANDS];
+static GROUPS: &[&[Spec]] = &[
+    expiry::COMMANDS,
+    hashes::COMMANDS,
+    keys::COMMANDS,
+    listings::COMMANDS,
+    lists::COMMANDS,
+    sets::COMMANDS,
+    strings::COMMANDS,
+];
 
 static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
-    let mut all: Vec<&Spec> = GROUPS.into_iter().flatten().collect();
+    let mut all: Vec<&Spec> = GROUPS.iter().copied().flatten().collect();
     all.sort_unstable_by_key(|spec| spec.name);
     all
 });

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::Hlc;
 
 use crate::database::{Database, Outcome, PAGE_RECORDS};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::{CHANGE_BYTES, Draft, Part};
 use crate::records::head::Head;
 use crate::{Aborted, CollectionType, CommandError, KeyType, Place};
 
@@ -16,6 +16,17 @@ pub(crate) struct Elements<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) of: CollectionType,
     pub(crate) horizon: Option<Hlc>,
+}
+
+impl Elements<'_> {
+    /// The common prefix of the record keys.
+    pub(crate) fn prefix(self) -> Bytes {
+        self.record_key(b"")
+    }
+
+    pub(crate) fn record_key(self, element: &[u8]) -> Bytes {
+        Place::element(self.key, self.of, element)
+    }
 }
 
 impl Head {
@@ -36,7 +47,7 @@ impl Database<'_> {
     }
 
     /// An element's record without the values that the key's horizon hides.
-    fn element_draft(&mut self, head: &Head, record_key: &[u8]) -> Result<Draft, Aborted> {
+    pub(crate) fn element_draft(&mut self, head: &Head, record_key: &[u8]) -> Result<Draft, Aborted> {
         let mut draft = self.draft(record_key)?;
         draft.hide(head.timeline.horizon());
         Ok(draft)
@@ -55,7 +66,13 @@ impl Database<'_> {
     }
 
     pub(crate) fn count_elements(&mut self, key: &[u8], of: CollectionType) -> Outcome<i64> {
-        let (head, mut count) = (self.collection(key, of)?, 0);
+        let head = self.collection(key, of)?;
+        if head.of.is_some()
+            && let Some(len) = self.indexed_len(head.elements(of))?
+        {
+            return Ok(len as i64);
+        }
+        let mut count = 0;
         self.each_element(&head, |_, _, _| {
             count += 1;
             Ok(())
@@ -72,12 +89,7 @@ impl Database<'_> {
     ) -> Outcome<i64> {
         let (mut head, mut added) = (self.collection_to_extend(key, of)?, 0);
         for (element, value) in elements {
-            // Each element repeats the key.
-            let record_key = self.reserved(Place::element(key, of, &element))?;
-            let mut draft = self.element_draft(&head, &record_key)?;
-            added += i64::from(!draft.has_value());
-            draft.set_value(value);
-            self.store(record_key, draft);
+            added += i64::from(self.put_element(&head, of, &element, value)?);
         }
         if of.has_values() || added > 0 {
             self.note_modified(&head);
@@ -85,6 +97,23 @@ impl Database<'_> {
         head.mark_as(of);
         self.store(head.record_key, head.draft);
         Ok(added)
+    }
+
+    /// Returns whether the element is new. The caller marks and stores the head.
+    pub(crate) fn put_element(
+        &mut self,
+        head: &Head,
+        of: CollectionType,
+        element: &[u8],
+        value: Bytes,
+    ) -> Result<bool, Aborted> {
+        // Each element repeats the key.
+        let record_key = self.reserved(head.elements(of).record_key(element))?;
+        let mut draft = self.element_draft(head, &record_key)?;
+        let is_new = !draft.has_value();
+        draft.set_value(value);
+        self.store(record_key, draft);
+        Ok(is_new)
     }
 
     pub(crate) fn increment_element(
@@ -105,41 +134,58 @@ impl Database<'_> {
     }
 
     pub(crate) fn remove_elements(&mut self, key: &[u8], of: CollectionType, elements: &[Bytes]) -> Outcome<i64> {
-        let (head, mut removed) = (self.collection(key, of)?, 0);
-        for element in elements.iter().filter(|_| head.of.is_some()) {
-            let record_key = Place::element(key, of, element);
-            let mut draft = self.element_draft(&head, &record_key)?;
-            if draft.has_value() {
-                draft.reset();
-                self.store(record_key, draft);
-                removed += 1;
-            }
+        let head = self.collection(key, of)?;
+        let mut removed = 0;
+        for element in elements {
+            removed += i64::from(self.remove_element(&head, element)?.is_some());
         }
         if removed > 0 {
-            // If a collection is emptied in order, a scan from its start would skip all earlier deletes each time.
-            let last = elements.last().map(|last| &last[..]);
-            if self.has_elements(head.elements(of), last)? || self.has_elements(head.elements(of), None)? {
-                self.note_modified(&head);
-            } else {
-                self.delete(head)?;
-            }
+            self.finish_removal(head)?;
         }
         Ok(removed)
     }
 
+    /// Returns the value of the element, if it existed. The caller then calls [`Database::finish_removal`].
+    pub(crate) fn remove_element(&mut self, head: &Head, element: &[u8]) -> Result<Option<Bytes>, Aborted> {
+        let Some(KeyType::Collection(of)) = head.of else { return Ok(None) };
+        let record_key = head.elements(of).record_key(element);
+        let mut draft = self.element_draft(head, &record_key)?;
+        if !draft.has_value() {
+            return Ok(None);
+        }
+        let value = draft.value().unwrap_or_default();
+        draft.reset();
+        // A count in a command can name any number of elements.
+        self.reserve(CHANGE_BYTES + record_key.len())?;
+        self.store(record_key, draft);
+        Ok(Some(value))
+    }
+
+    /// Deletes a key whose last element was removed.
+    pub(crate) fn finish_removal(&mut self, head: Head) -> Result<(), Aborted> {
+        if let Some(KeyType::Collection(of)) = head.of
+            && self.has_elements(head.elements(of))?
+        {
+            self.note_modified(&head);
+            return Ok(());
+        }
+        self.delete(head)
+    }
+
     /// A new collection must not inherit the elements of an expired one, or the deadline of an emptied one.
-    fn collection_to_extend(&mut self, key: &[u8], of: CollectionType) -> Outcome<Head> {
+    pub(crate) fn collection_to_extend(&mut self, key: &[u8], of: CollectionType) -> Outcome<Head> {
         let mut head = self.collection(key, of)?;
         let has_deadline = head.draft.has(Part::Ttl) || head.draft.has(Part::Kept);
-        if head.of.is_none() || (has_deadline && !self.has_elements(head.elements(of), None)?) {
+        if head.of.is_none() || (has_deadline && !self.has_elements(head.elements(of))?) {
             self.clear(&mut head)?;
         }
         Ok(head)
     }
 
-    pub(crate) fn has_elements(&mut self, elements: Elements<'_>, after: Option<&[u8]>) -> Result<bool, Aborted> {
+    pub(crate) fn has_elements(&mut self, elements: Elements<'_>) -> Result<bool, Aborted> {
+        self.source.prefer_index()?;
         let mut is_found = false;
-        self.visit_elements(elements, after, 1, |_, _, _| {
+        self.visit_records(elements, None, 1, |_, _, _| {
             is_found = true;
             Ok(Break(()))
         })?;
@@ -161,17 +207,14 @@ impl Database<'_> {
     /// Visits the live elements after the element `after`.
     pub(crate) fn visit_elements(
         &mut self,
-        Elements { key, of, horizon }: Elements<'_>,
+        elements: Elements<'_>,
         after: Option<&[u8]>,
         expected: usize,
         mut visit: impl FnMut(&mut Self, Bytes, &Draft) -> Result<ControlFlow<()>, Aborted>,
     ) -> Result<(), Aborted> {
-        let (prefix, after) = (Place::element(key, of, b""), after.map(|after| Place::element(key, of, after)));
-        self.scan(&prefix, after, expected, |this, record_key, mut draft| {
-            draft.hide(horizon);
-            if !draft.has_value() {
-                return Ok(Continue(()));
-            }
+        let prefix = elements.prefix();
+        self.visit_records(elements, after, expected, |this, record_key, mut draft| {
+            draft.hide(elements.horizon);
             // A slice would keep a copy of the key in memory for each element.
             visit(this, Bytes::copy_from_slice(&record_key[prefix.len()..]), &draft)
         })

@@ -1,7 +1,9 @@
 //! Transactions: commands that run on a private copy of the records that they touch.
 
 pub(crate) mod elements;
+mod indexed;
 pub(crate) mod inspect;
+pub(crate) mod ranks;
 pub(crate) mod source;
 mod sweep;
 mod writes;
@@ -18,7 +20,7 @@ use crate::database::source::{Aborted, Erased, Source};
 use crate::records::draft::{Draft, Part};
 use crate::records::head::{Clock, Head};
 use crate::records::timeline::Timeline;
-use crate::{COLLECTIONS, CollectionType, CommandError, ErrorReply, Invocation, KeyType, Place, Value, glob};
+use crate::{COLLECTIONS, CollectionType, CommandError, ErrorReply, Indexes, Invocation, KeyType, Place, Value, glob};
 
 /// The most records that are requested from a [`Source`] at a time.
 pub(crate) const PAGE_RECORDS: usize = 512;
@@ -37,6 +39,8 @@ pub struct Transaction {
     is_incomplete: bool,
     /// Whether the running command has stored a record.
     has_stored: bool,
+    /// Whether its own changes may have moved the horizon of an index. Another attempt would then start that index again.
+    has_replaced_index: bool,
     /// The key after which the running command continues in its next batch.
     pub(crate) resume_after: Option<Bytes>,
 }
@@ -54,6 +58,7 @@ impl Transaction {
             delete_bytes: delete_bytes_max,
             is_incomplete: false,
             has_stored: false,
+            has_replaced_index: false,
             resume_after: None,
         }
     }
@@ -91,7 +96,11 @@ impl Transaction {
         use_database: impl FnOnce(&mut Database<'_>) -> Result<T, Aborted>,
     ) -> Result<T, S::Error> {
         let mut source = Erased { source, error: None };
-        let result = use_database(&mut Database { source: &mut source, transaction: self });
+        let result = use_database(&mut Database {
+            source: &mut source,
+            transaction: self,
+            temporary_indexes: Indexes::default(),
+        });
         result.map_err(|_| source.error.expect("only the source aborts a transaction"))
     }
 
@@ -121,6 +130,8 @@ impl Transaction {
 pub struct Database<'a> {
     source: &'a mut dyn Source<Error = Aborted>,
     pub(crate) transaction: &'a mut Transaction,
+    /// For a source that has no indexes.
+    temporary_indexes: Indexes,
 }
 
 /// Why a command ended early.
@@ -174,6 +185,10 @@ impl Database<'_> {
         self.transaction.now_ms
     }
 
+    pub(crate) fn dot(&self) -> Dot {
+        self.transaction.dot
+    }
+
     pub(crate) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, Aborted> {
         match self.transaction.drafts.get(record_key) {
             Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
@@ -183,11 +198,12 @@ impl Database<'_> {
 
     pub(crate) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
         self.transaction.has_stored = true;
-        let Transaction { drafts, is_incomplete, .. } = &mut *self.transaction;
+        let Transaction { drafts, is_incomplete, .. } = &*self.transaction;
         // A command that refills an expired collection must not undo the deletes of its batch, or it would never end.
         if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
             draft.is_separable = false;
-            drafts.insert(record_key, draft);
+            self.index_change(&record_key, &draft);
+            self.transaction.drafts.insert(record_key, draft);
         }
     }
 
@@ -201,7 +217,8 @@ impl Database<'_> {
         }
         transaction.delete_bytes = transaction.delete_bytes.saturating_sub(draft.write_bytes(&record_key));
         draft.is_separable = true;
-        transaction.drafts.insert(record_key, draft);
+        self.index_change(&record_key, &draft);
+        self.transaction.drafts.insert(record_key, draft);
         ControlFlow::Continue(())
     }
 
@@ -258,9 +275,7 @@ impl Database<'_> {
         let mut written = latest(Part::Value);
         for collection in COLLECTIONS {
             let marked = latest(Part::Marker(collection));
-            if marked > written
-                && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon }, None)?
-            {
+            if marked > written && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon })? {
                 of = Some(KeyType::Collection(collection));
                 written = marked;
             }

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use polyarch_crdt::Record;
 
+use crate::Indexes;
+
 /// The stored records of one keyspace.
 pub trait Source {
     /// A failure that ends the whole transaction.
@@ -33,6 +35,33 @@ pub trait Source {
     /// If the transaction would take too long.
     fn count_work(&mut self, _bytes: usize) -> Result<(), Self::Error> {
         Ok(())
+    }
+
+    /// The indexes of these records. Without them, a command that needs ranks reads its whole collection.
+    fn indexes(&mut self) -> Option<&mut Indexes> {
+        None
+    }
+
+    /// Reports that the command is much cheaper with [indexes](Source::indexes).
+    ///
+    /// # Errors
+    /// If the source has none, and the request is to run on another that has.
+    fn prefer_index(&mut self) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// Like [`Source::scan`], for records that are added to an index.
+    ///
+    /// # Errors
+    /// With `can_postpone`, also if the request is to run again later. The index keeps what it has read so far.
+    fn scan_for_index(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+        _can_postpone: bool,
+    ) -> Result<SourcePage, Self::Error> {
+        self.scan(prefix, after, limit)
     }
 }
 
@@ -79,5 +108,23 @@ impl<S: Source> Source for Erased<S> {
 
     fn count_work(&mut self, bytes: usize) -> Result<(), Aborted> {
         self.source.count_work(bytes).map_err(|error| self.keep(error))
+    }
+
+    fn indexes(&mut self) -> Option<&mut Indexes> {
+        self.source.indexes()
+    }
+
+    fn prefer_index(&mut self) -> Result<(), Aborted> {
+        self.source.prefer_index().map_err(|error| self.keep(error))
+    }
+
+    fn scan_for_index(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+        can_postpone: bool,
+    ) -> Result<SourcePage, Aborted> {
+        self.source.scan_for_index(prefix, after, limit, can_postpone).map_err(|error| self.keep(error))
     }
 }

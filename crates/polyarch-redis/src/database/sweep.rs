@@ -3,7 +3,7 @@
 use std::ops::ControlFlow::Continue;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Origin, Record, Sibling};
+use polyarch_crdt::{Record, Sibling};
 
 use crate::database::{Database, PAGE_RECORDS};
 use crate::records::draft::{Draft, Part};
@@ -22,7 +22,7 @@ impl Database<'_> {
         let mut draft = self.draft(&record_key)?;
         let is_settled = draft.record.fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
         draft.remove_unused_marks(is_stable);
-        if is_head(&record_key) {
+        if Place::is_head(&record_key) {
             let mut head = self.interpret(record_key.clone(), draft.clone())?;
             if head.of.is_none() && is_settled {
                 self.delete_elements(&head, 0)?;
@@ -59,23 +59,19 @@ impl Database<'_> {
     /// # Errors
     /// If the source fails.
     pub fn has_garbage(&mut self, record_key: &[u8], record: &Record) -> Result<bool, Aborted> {
-        let is_permanent = |part| matches!(part, Some(Part::Value | Part::Totals) | None);
+        let is_permanent = |part| matches!(part, Some(Part::Value | Part::Totals | Part::State) | None);
         if record.fields().iter().all(|field| is_permanent(Part::of(field.path()))) {
             return Ok(false);
         }
-        let mut draft = Draft::new(record.clone(), Dot::new(Origin::RESERVED, 1));
+        let mut draft = Draft::read_only(record.clone());
         draft.remove_unused_marks(|_| true);
         if draft.writes().next().is_some() {
             return Ok(true);
         }
-        if !is_head(record_key) {
+        if !Place::is_head(record_key) {
             return Ok(false);
         }
         let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
         Ok(head.of.is_none() || head.timeline.has_past_before(self.transaction.now_ms))
     }
-}
-
-fn is_head(record_key: &[u8]) -> bool {
-    Place::parse(record_key).is_some_and(|place| place.element.is_none())
 }

@@ -7,7 +7,7 @@ use polyarch_crdt::expiry::NEVER;
 
 use crate::database::{Database, PAGE_RECORDS};
 use crate::records::head::Head;
-use crate::{Aborted, KeyType, Place};
+use crate::{Aborted, KeyType};
 
 impl Database<'_> {
     pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), Aborted> {
@@ -59,20 +59,27 @@ impl Database<'_> {
     /// `inseparable` is the number of visible elements of each type that are deleted only together with the head. With
     /// one, the key exists until the last batch.
     pub(crate) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), Aborted> {
-        let horizon = head.timeline.horizon();
         for of in head.draft.collections() {
+            let elements = head.elements(of);
             let mut deleted = 0;
-            self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
-                if draft.has_value() {
-                    let is_visible = Some(draft.latest_write()) > horizon;
-                    draft.reset();
-                    deleted += usize::from(is_visible);
-                    if deleted > inseparable || !is_visible {
-                        return Ok(this.store_separable(record_key, draft));
-                    }
-                    this.store(record_key, draft);
+            self.visit_records(elements, None, PAGE_RECORDS, |this, record_key, mut draft| {
+                draft.reset();
+                deleted += 1;
+                if deleted > inseparable {
+                    return Ok(this.store_separable(record_key, draft));
                 }
+                this.store(record_key, draft);
                 Ok(ControlFlow::Continue(()))
+            })?;
+            if self.transaction.is_incomplete || !self.may_hide_elements(elements) {
+                continue;
+            }
+            self.scan(&elements.prefix(), None, PAGE_RECORDS, |this, record_key, mut draft| {
+                if !draft.has_value() {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                draft.reset();
+                Ok(this.store_separable(record_key, draft))
             })?;
         }
         Ok(())

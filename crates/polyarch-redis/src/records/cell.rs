@@ -36,7 +36,7 @@ impl Mark {
 
 impl Draft {
     pub(crate) fn has_value(&self) -> bool {
-        self.has(Part::Value) || self.has(Part::Totals)
+        self.has(Part::Value) || self.has(Part::Totals) || self.has(Part::State)
     }
 
     /// A string that is not an integer is returned without the totals.
@@ -81,6 +81,7 @@ impl Draft {
 
     fn reset_if(&mut self, is_reset: impl Fn(&Sibling) -> bool) {
         self.remove_if(Part::Value, &is_reset);
+        self.remove_if(Part::State, &is_reset);
         let totals = self.decoded::<Total>(Part::Totals).filter(|(one, _)| is_reset(one));
         let of_others = totals.filter(|(one, _)| one.dot.origin != self.own.origin);
         let new: Vec<Mark> = of_others.map(|(one, total)| Mark { dot: one.dot, sum: total.sum }).collect();

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use polyarch_crdt::{Dot, FieldPath, Origin, Record, Sibling, lww};
+use polyarch_crdt::{FieldPath, Record, Sibling, lww};
 
 use crate::parse_integer;
 use crate::records::draft::{Draft, Part};
@@ -27,7 +27,7 @@ pub fn increments(record: &Record) -> Vec<Sibling> {
     if Part::Totals.siblings(record).is_empty() {
         return Vec::new();
     }
-    let draft = Draft::new(record.clone(), Dot::new(Origin::RESERVED, 1));
+    let draft = Draft::read_only(record.clone());
     draft.increments().map(|(total, sum)| Sibling { value: sum.to_string().into(), ..total.clone() }).collect()
 }
 

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{Dot, FieldPath, Hlc, Record, Sibling, append_encoded};
+use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, append_encoded};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
-use crate::{COLLECTIONS, CollectionType};
+use crate::{COLLECTIONS, CollectionType, HASH, SET};
 
 /// The timestamp of values that are not committed yet. They are later than all others.
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
@@ -34,12 +34,14 @@ pub enum Part {
     Marks,
     /// The sum of each origin's increments.
     Totals,
+    /// Data of an element that its type merges when it reads it. Concurrent values are no conflict.
+    State,
 }
 
 impl Part {
     /// In the order of their changes in a write set.
     fn all() -> impl Iterator<Item = Self> {
-        let others = [Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals];
+        let others = [Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals, Self::State];
         [Self::Value].into_iter().chain(Self::markers()).chain(others)
     }
 
@@ -58,6 +60,17 @@ impl Part {
             Self::Kept => "kept",
             Self::Marks => "marks",
             Self::Totals => "totals",
+            Self::State => "state",
+        }
+    }
+
+    /// Whether release 0.3 does not know this part.
+    pub fn needs_level_4(self) -> bool {
+        match self {
+            Self::Marker(of) => of != HASH && of != SET,
+            Self::State => true,
+            // Only a transaction with histories adds passed deadlines.
+            Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
         }
     }
 
@@ -74,8 +87,9 @@ impl Part {
     }
 }
 
+/// A record as a transaction sees it.
 #[derive(Debug, Clone)]
-pub(crate) struct Draft {
+pub struct Draft {
     pub(crate) record: Record,
     /// The dot of the transaction's own values.
     pub(crate) own: Dot,
@@ -87,6 +101,20 @@ pub(crate) struct Draft {
 impl Draft {
     pub(crate) fn new(record: Record, own: Dot) -> Self {
         Self { record, own, superseded: SmallVec::new(), is_separable: false }
+    }
+
+    pub(crate) fn read_only(record: Record) -> Self {
+        Self::new(record, Dot::new(Origin::RESERVED, 1))
+    }
+
+    /// Whether the record had a part before the transaction.
+    pub(crate) fn was_stored(&self, part: Part) -> bool {
+        self.get(part).iter().any(|one| one.dot != self.own) || self.superseded.iter().any(|(of, _)| *of == part)
+    }
+
+    /// Whether an element has a value after a key's horizon.
+    pub(crate) fn is_visible(&self, horizon: Option<Hlc>) -> bool {
+        self.has_value() && horizon.is_none_or(|horizon| self.latest_write() > horizon)
     }
 
     pub(crate) fn get(&self, part: Part) -> &[Sibling] {
@@ -113,7 +141,7 @@ impl Draft {
     }
 
     fn written(&self) -> impl Iterator<Item = &Sibling> {
-        [Part::Value, Part::Totals].into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
+        [Part::Value, Part::Totals, Part::State].into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
     }
 
     /// The readable values of a part that holds structured data.

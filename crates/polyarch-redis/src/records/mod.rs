@@ -5,4 +5,5 @@ pub(crate) mod conflicts;
 pub(crate) mod draft;
 pub(crate) mod head;
 pub(crate) mod place;
+pub(crate) mod position;
 pub(crate) mod timeline;

@@ -4,6 +4,9 @@
 //! head        'k'  key
 //! hash field  'h'  escaped key  00 02  field
 //! set member  's'  escaped key  00 01  member
+//! list        'l'  escaped key  00 02  position
+//! sorted set  'z'  escaped key  00 02  member
+//! stream      'x'  escaped key  00 02  element
 //! ```
 //!
 //! Escaping replaces each byte `00` with `00 FF`. Heads are adjacent, so a scan of keys reads no elements.
@@ -63,6 +66,10 @@ impl<'a> Place<'a> {
                 _ => return None,
             }
         }
+    }
+
+    pub(crate) fn is_head(record_key: &[u8]) -> bool {
+        record_key.starts_with(b"k")
     }
 
     /// Whether a record key is that of an element without a value, such as a set member.

@@ -1,18 +1,29 @@
 //! The types of keys.
 
 mod hash;
+mod list;
 mod set;
+mod sorted_set;
+mod stream;
 
 use std::fmt::Debug;
 
-use crate::Part;
+use bytes::Bytes;
+
+use crate::{Draft, Part};
 
 /// The hash.
 pub const HASH: CollectionType = &hash::Hash;
 /// The set.
 pub const SET: CollectionType = &set::Set;
+/// The list.
+pub const LIST: CollectionType = &list::List;
+/// The sorted set.
+pub const SORTED_SET: CollectionType = &sorted_set::SortedSet;
+/// The stream.
+pub const STREAM: CollectionType = &stream::Stream;
 /// All types that have elements. Appended only: this is the order of their markers in a write set.
-pub const COLLECTIONS: [CollectionType; 2] = [HASH, SET];
+pub const COLLECTIONS: [CollectionType; 5] = [HASH, SET, LIST, SORTED_SET, STREAM];
 
 /// A type whose *elements* each have a record of their own. Deletes, copies, the sweeper, the conflict ledger, watches and
 /// native reads know a type only through this trait.
@@ -32,6 +43,16 @@ pub trait Collection: Debug + Sync {
 
     /// Whether an element has a value. Otherwise it is only present or absent, and concurrent writes cannot conflict.
     fn has_values(&self) -> bool;
+
+    /// The key of an element in the second order of the index, if it has one. No two elements may have the same.
+    fn sort_key(&self, _element: &[u8], _record: &Draft) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// The element that has a [sort key](Collection::sort_key).
+    fn element_of_sort_key(&self, sort_key: Bytes) -> Bytes {
+        sort_key
+    }
 
     /// The name and the content of the JSON member under which a native read shows these elements with their values.
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Hlc, HlcClock, Origin, Record};
 use polyarch_redis::{
-    Command, HASH, Invocation, Operation, Place, Reply, Source, SourcePage, Transaction, Type, Value,
+    Command, HASH, Indexes, Invocation, Operation, Place, Reply, Source, SourcePage, Transaction, Type, Value,
     with_hidden_increments,
 };
 
@@ -31,6 +31,9 @@ pub(crate) struct Site {
     pub(crate) applied: AppliedSet,
     pub(crate) log: Vec<WriteSet>,
     clock: HlcClock,
+    pub(crate) indexes: Indexes,
+    /// The number of records that commands have read.
+    pub(crate) reads: usize,
     /// Whether it writes the format of 0.3.
     pub(crate) is_released: bool,
 }
@@ -48,7 +51,7 @@ impl Site {
     /// Runs commands as one transaction. It is committed even if it changes nothing.
     pub(crate) fn run(&mut self, now_ms: u64, commands: Vec<Command>) -> Vec<Reply> {
         let mut transaction = self.transaction(now_ms);
-        let execute = |command| transaction.run_typed(&*self, &command).unwrap();
+        let execute = |command| transaction.run_typed(&mut *self, &command).unwrap();
         let replies = commands.into_iter().map(execute).collect();
         self.commit(&transaction, now_ms);
         replies
@@ -57,12 +60,12 @@ impl Site {
     /// Like [`Site::run`], for one argument list.
     pub(crate) fn invoke(&mut self, now_ms: u64, mut invocation: Invocation) -> Value {
         let mut transaction = self.transaction(now_ms);
-        let value = transaction.run(&*self, &mut invocation).unwrap();
+        let value = transaction.run(&mut *self, &mut invocation).unwrap();
         self.commit(&transaction, now_ms);
         value
     }
 
-    fn transaction(&self, now_ms: u64) -> Transaction {
+    pub(crate) fn transaction(&self, now_ms: u64) -> Transaction {
         let transaction = Transaction::new(self.next_dot(), now_ms, usize::MAX);
         if self.is_released { transaction } else { transaction.with_histories(self.clock.clone().tick(now_ms)) }
     }
@@ -83,7 +86,7 @@ impl Site {
         self.commit(&transaction, now_ms);
     }
 
-    fn commit(&mut self, transaction: &Transaction, now_ms: u64) {
+    pub(crate) fn commit(&mut self, transaction: &Transaction, now_ms: u64) {
         let changes = transaction.writes().map(|(key, write)| (key.clone(), write)).collect();
         let hlc = self.clock.tick(now_ms);
         self.apply(&WriteSet { dot: self.next_dot(), hlc, needs: self.applied.clone(), changes }, now_ms);
@@ -94,11 +97,21 @@ impl Site {
             let change = FieldChange { path, supersedes, put: put.as_ref() };
             let record = self.records.entry(key.clone()).or_default();
             let _ = record.apply(write_set.dot, write_set.hlc, &change, &self.applied);
+            if record.is_empty() {
+                self.records.remove(key);
+            }
+            self.indexes.note_change(key);
         }
-        self.records.retain(|_, record| !record.is_empty());
+        self.refresh_indexes();
         let _ = self.clock.observe(write_set.hlc, now_ms, AHEAD_MS_MAX);
         self.applied.reach(write_set.dot);
         self.log.push(write_set.clone());
+    }
+
+    /// Also compares the indexes of a small database with a scan.
+    pub(crate) fn refresh_indexes(&mut self) {
+        self.indexes.refresh(|key| Some(self.records.get(key).cloned().unwrap_or_default()));
+        assert!(self.records.len() > 100 || self.indexes.agree_with(&*self).unwrap(), "{:?}", self.indexes);
     }
 
     pub(crate) fn pull(&mut self, other: &Self, now_ms: u64) {
@@ -153,5 +166,29 @@ impl Source for &Site {
 
     fn reserve(&mut self, _: usize) -> Result<(), Infallible> {
         Ok(())
+    }
+}
+
+/// The same records, with indexes.
+impl Source for &mut Site {
+    type Error = Infallible;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, Infallible> {
+        self.reads += 1;
+        (&**self).get(key)
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Infallible> {
+        let page = (&**self).scan(prefix, after, limit)?;
+        self.reads += page.records.len();
+        Ok(page)
+    }
+
+    fn reserve(&mut self, _: usize) -> Result<(), Infallible> {
+        Ok(())
+    }
+
+    fn indexes(&mut self) -> Option<&mut Indexes> {
+        Some(&mut self.indexes)
     }
 }

@@ -183,7 +183,8 @@ fn describe(spec: &Spec) -> Value {
     let flag = data.map(|data| if data.flags.contains(&Flag::Write) { "write" } else { "readonly" });
     let keys = match data.map(|data| data.keys) {
         Some(KeySpec::Arguments { first, last, step }) => [first as i64, last as i64, step as i64],
-        Some(KeySpec::Readable | KeySpec::Database) | None => [0; 3],
+        Some(KeySpec::Counted { has_target: true, .. }) => [1; 3],
+        Some(KeySpec::Counted { .. } | KeySpec::Streams | KeySpec::Readable | KeySpec::Database) | None => [0; 3],
     };
     let mut fields = vec![
         Value::bulk(spec.name),

@@ -121,6 +121,11 @@ impl Permissions {
             KeySpec::Database => self.require(keyspace, b"", access),
             KeySpec::Readable => self.require_some(keyspace, access),
             KeySpec::Arguments { .. } => invocation.keys().try_for_each(|key| self.require(keyspace, key, access)),
+            // They can name no key.
+            KeySpec::Counted { .. } | KeySpec::Streams => {
+                self.require_some(keyspace, access)?;
+                invocation.keys().try_for_each(|key| self.require(keyspace, key, access))
+            }
         }
     }
 

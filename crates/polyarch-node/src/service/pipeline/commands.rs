@@ -16,9 +16,19 @@ impl<T: Transport> Pipeline<T> {
     }
 
     pub(super) async fn read_commands(&mut self, commands: Commands) -> Result<Response, Refusal> {
-        match self.service.clone().read_commands(commands).await? {
+        let mut attempt = self.service.clone().read_commands(commands, true).await?;
+        if let Attempt::NeedsIndex(commands) = attempt {
+            let input = self.commands_input(commands.clone());
+            match self.call_driver(input.into()).await {
+                // The published records serve a read that is too long for the driver, and any after a failure.
+                Err(Refusal::TransactionTooLarge { .. } | Refusal::StorageFailed(_) | Refusal::WritesStopped(_)) => {}
+                result => return result,
+            }
+            attempt = self.service.clone().read_commands(commands, false).await?;
+        }
+        match attempt {
             Attempt::Done(response) => Ok(response),
-            Attempt::Interrupted(commands) => {
+            Attempt::Interrupted(commands) | Attempt::NeedsIndex(commands) => {
                 let input = self.commands_input(commands);
                 self.call_driver(input.into()).await
             }

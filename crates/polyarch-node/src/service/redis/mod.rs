@@ -1,7 +1,7 @@
 //! Reads of `redis` keyspaces from the published state.
 //!
 //! A read of several records is valid if nothing was published meanwhile. Otherwise the driver repeats it on the staged
-//! state, unless it is so large that writes would wait noticeably.
+//! state, unless it is so large that writes would wait noticeably. The driver also runs the reads that need an index.
 
 mod native;
 mod source;
@@ -25,48 +25,73 @@ pub(super) enum Attempt {
     Done(Response),
     /// A write interfered, so the driver must run the request.
     Interrupted(Commands),
+    /// The request is much cheaper in the driver.
+    NeedsIndex(Commands),
+}
+
+impl Attempt {
+    fn of(result: Result<Option<Response>, ReadError>, request: Commands) -> Result<Self, Refusal> {
+        match result {
+            Ok(Some(response)) => Ok(Self::Done(response)),
+            Ok(None) => Ok(Self::Interrupted(request)),
+            Err(ReadError::NeedsIndex) => Ok(Self::NeedsIndex(request)),
+            Err(error) => Err(error.of_blocking_read()),
+        }
+    }
 }
 
 impl Service {
     /// Runs a read of a few single records on the calling thread. Returns `None` for any other read, or if a write
     /// interfered.
     pub(super) fn read_commands_now(&self, request: &mut Commands) -> Option<Result<Response, Refusal>> {
-        match self.run_reads(request, &mut Usage::without_blocking()) {
+        match self.run_reads(request, &mut Usage::without_blocking(), true) {
             Ok(response) => response.map(Ok),
-            Err(ReadError::WouldBlock) => None,
+            Err(ReadError::WouldBlock | ReadError::NeedsIndex) => None,
             Err(ReadError::Refused(refusal)) => Some(Err(refusal)),
         }
     }
 
-    /// Runs any read, on a blocking thread if necessary.
-    pub(super) async fn read_commands(self: Arc<Self>, mut request: Commands) -> Result<Attempt, Refusal> {
-        if let Some(result) = self.read_commands_now(&mut request) {
-            return result.map(Attempt::Done);
+    /// Runs any read, on a blocking thread if necessary. Without `prefers_index`, it scans whatever it needs.
+    pub(super) async fn read_commands(
+        self: Arc<Self>,
+        mut request: Commands,
+        prefers_index: bool,
+    ) -> Result<Attempt, Refusal> {
+        match self.run_reads(&mut request, &mut Usage::without_blocking(), prefers_index) {
+            Ok(None) | Err(ReadError::WouldBlock) => {}
+            result => return Attempt::of(result, request),
         }
         let permit = self.view.scan_permit().await;
         let reading = blocking(move || {
             let _permit = permit;
-            let response = self.run_reads(&mut request, &mut Usage::default()).map_err(ReadError::of_blocking_read)?;
-            Ok(response.map_or(Attempt::Interrupted(request), Attempt::Done))
+            Attempt::of(self.run_reads(&mut request, &mut Usage::default(), prefers_index), request)
         });
         reading.await
     }
 
-    fn run_reads(&self, request: &mut Commands, usage: &mut Usage) -> Result<Option<Response>, ReadError> {
+    fn run_reads(
+        &self,
+        request: &mut Commands,
+        usage: &mut Usage,
+        prefers_index: bool,
+    ) -> Result<Option<Response>, ReadError> {
+        usage.prefers_index = prefers_index && !lists_keys(request);
         let before = self.view.published();
         let mut transaction = Transaction::read_only(self.view.expiry_clock());
         let values = request.run_each(|database, invocation| {
             transaction.run(PublishedRecords::new(&self.view, database.resolve(&before.catalog)?, usage), invocation)
         })?;
         let after = self.view.published();
-        let lists_keys =
-            || request.invocations().iter().any(|(_, invocation)| invocation.spec().keys == KeySpec::Readable);
         let is_valid = usage.records <= 1
             || Arc::ptr_eq(&before.applied, &after.applied)
-            || (request.mode == Mode::Single && (usage.records > ATOMIC_RECORDS_MAX || lists_keys()));
+            || (request.mode == Mode::Single && (usage.records > ATOMIC_RECORDS_MAX || lists_keys(request)));
         let written = Written { dot: None, hlc: None, token: after.token };
         Ok(is_valid.then(|| Response::Replies(request.replies(values, written))))
     }
+}
+
+fn lists_keys(request: &Commands) -> bool {
+    request.invocations().iter().any(|(_, invocation)| invocation.spec().keys == KeySpec::Readable)
 }
 
 /// Limits the listings of a request to the keys that the client may read, bounds the work for each record, and seeds

@@ -19,6 +19,8 @@ const PAGE_BYTES: usize = 1 << 20;
 pub(super) enum ReadError {
     /// It needs a blocking thread.
     WouldBlock,
+    /// The driver can run it faster, because it has the indexes.
+    NeedsIndex,
     Refused(Refusal),
 }
 
@@ -26,7 +28,7 @@ impl ReadError {
     /// The error of a read that may block.
     pub(super) fn of_blocking_read(self) -> Refusal {
         match self {
-            Self::WouldBlock => unreachable!("the read may block"),
+            Self::WouldBlock | Self::NeedsIndex => unreachable!("the read may block and scan"),
             Self::Refused(refusal) => refusal,
         }
     }
@@ -43,6 +45,8 @@ impl From<Refusal> for ReadError {
 pub(super) struct Usage {
     /// A scan counts as at least one.
     pub(super) records: usize,
+    /// Whether the read is passed to the driver if it would profit from an index.
+    pub(super) prefers_index: bool,
     is_nonblocking: bool,
     reply_bytes: ReplyBytes,
 }
@@ -96,5 +100,9 @@ impl Source for PublishedRecords<'_> {
 
     fn reserve(&mut self, bytes: usize) -> Result<(), ReadError> {
         Ok(self.usage.reply_bytes.add(bytes)?)
+    }
+
+    fn prefer_index(&mut self) -> Result<(), ReadError> {
+        if self.usage.prefers_index { Err(ReadError::NeedsIndex) } else { Ok(()) }
     }
 }

@@ -223,6 +223,9 @@ impl<S: Storage> Replica<S> {
         self.coordination.sweep.note_snapshot(&self.catalog);
         // Any key may have changed.
         self.watches = Default::default();
+        if !polyarch_crdt::seeded_bug("index-survives-snapshot") {
+            self.indexes.clear();
+        }
         self.advance_coordination(now);
         self.follow_catalog();
         self.plan_links(now);

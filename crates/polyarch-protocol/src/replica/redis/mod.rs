@@ -1,6 +1,7 @@
 //! Redis commands on the staged state. They run in the replica because their replies depend on that state.
 
 mod edits;
+mod index_cache;
 mod source;
 mod sweep;
 mod watches;
@@ -19,6 +20,8 @@ use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
+pub use index_cache::INDEX_BYTES_DEFAULT;
+pub(super) use index_cache::IndexCache;
 use source::{Staged, Usage};
 pub(super) use watches::Watches;
 
@@ -46,7 +49,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Runs commands that were routed to this node, and responds. Returns false instead if it only wrote one batch of a
-    /// large delete: the request must then run again, before any later request of its connection.
+    /// large delete, or built a part of an index. The request must then run again, before any later one of its connection.
     pub(super) fn answer_commands(&mut self, tag: Requester, request: &mut Commands, now: Now) -> bool {
         let result = match (request.mode, tag) {
             (Mode::Watch | Mode::WatchMore | Mode::Watched | Mode::Unwatch, Requester::Member { .. }) => {
@@ -59,12 +62,18 @@ impl<S: Storage> Replica<S> {
                 self.watches.remove(tag.connection);
                 Ok(Some(self.no_replies()))
             }
-            (Mode::Watched, Requester::Client(tag)) if !self.watches.end(tag.connection, self.writes.wall_ms()) => {
+            (Mode::Watched, Requester::Client(tag))
+                if !self.watches.is_intact(tag.connection, self.writes.wall_ms()) =>
+            {
                 Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
             }
             (Mode::Single | Mode::Transaction | Mode::Watched, _) => self.run_commands(request, now),
         };
+        self.indexes.refresh(&mut self.storage);
         let Some(result) = result.transpose() else { return false };
+        if let (Mode::Watched, Requester::Client(tag)) = (request.mode, tag) {
+            self.watches.remove(tag.connection);
+        }
         // An owner's decision must not be undone by a power failure.
         if self.catalog.has_ranges() && (request.mode == Mode::Watched || request.is_conditional()) {
             self.answer_when_durable(tag, result.map(Response::Replies));
@@ -82,11 +91,15 @@ impl<S: Storage> Replica<S> {
         if request.writes() {
             self.check_feature(Feature::RedisWrites)?;
             self.check_writable()?;
+            // List positions and stream ids contain the origin, so the epoch must be open.
+            self.dot_of_next_write(now);
         }
         let is_batched = is_batched(request);
         let delete_bytes =
             self.delete_bytes(is_batched) / if is_batched { request.invocations().len().clamp(1, 16) } else { 1 };
         let mut usage = Usage::default();
+        // A flush stores its position as it runs, so it cannot be repeated.
+        usage.can_postpone = !request.invocations().iter().any(is_flush);
         let mut opened = SmallVec::<[Open; 1]>::new();
         let values = request.run_each(|database, invocation| {
             let at = opened.iter().position(|open| open.database == database).unwrap_or(opened.len());
@@ -96,8 +109,13 @@ impl<S: Storage> Replica<S> {
             }
             let Open { keyspace, transaction, .. } = &mut opened[at];
             usage.limits_reads = !is_batched || !invocation.writes();
-            transaction.run(Staged::new(&mut self.storage, *keyspace, &mut usage), invocation)
-        })?;
+            transaction
+                .run(Staged::new(&mut self.storage, *keyspace, &mut usage).with_indexes(&mut self.indexes), invocation)
+        });
+        if usage.is_postponed {
+            return Ok(None);
+        }
+        let values = values?;
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
         // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
         let mut changes = self.redis_changes(&opened, now)?;
@@ -162,7 +180,11 @@ impl<S: Storage> Replica<S> {
     ) -> Result<(), Refusal> {
         let (before, mut puts) = (changes.len(), 0);
         for (key, write) in transaction.writes() {
-            if let (Some(value), Some(Part::Value | Part::Totals)) = (&write.put, Part::of(&write.path)) {
+            let part = Part::of(&write.path);
+            if part.is_some_and(Part::needs_level_4) {
+                self.check_feature(Feature::RedisTypes)?;
+            }
+            if let (Some(value), Some(Part::Value | Part::Totals | Part::State)) = (&write.put, part) {
                 self.check_redis_put(key, value)?;
                 puts += 1;
             }
@@ -205,10 +227,13 @@ impl<S: Storage> Replica<S> {
 
 /// Whether a request gets the same replies if its deletes are committed ahead of it.
 fn is_batched(request: &Commands) -> bool {
-    let is_flush = |(_, invocation): &(DatabaseId, Invocation)| invocation.spec().keys == KeySpec::Database;
     match request.invocations() {
         _ if request.mode != Mode::Single => false,
         [(_, invocation)] => !invocation.has(Flag::Unbatched),
         all => all.len() <= DatabaseId::all().count() && all.iter().all(is_flush),
     }
+}
+
+fn is_flush((_, invocation): &(DatabaseId, Invocation)) -> bool {
+    invocation.spec().keys == KeySpec::Database
 }

@@ -41,9 +41,9 @@ struct Watch {
 }
 
 impl Watches {
-    /// Ends a connection's watch. Returns whether none of its keys has changed or expired.
-    pub(super) fn end(&mut self, connection: u64, now_ms: u64) -> bool {
-        self.remove(connection).is_some_and(|deadline_ms| deadline_ms > now_ms)
+    /// Whether none of the keys of a connection's watch has changed or expired.
+    pub(super) fn is_intact(&self, connection: u64, now_ms: u64) -> bool {
+        self.by_connection.get(&connection).is_some_and(|watch| watch.deadline_ms > now_ms)
     }
 
     pub(super) fn note_modified(&mut self, database: DatabaseId, keys: &[Bytes]) {
@@ -86,15 +86,13 @@ impl Watches {
         let watchers = self.by_key.range((database, key.clone(), 0)..=(database, key.clone(), u64::MAX));
         let aborted: Vec<u64> =
             watchers.filter(|(_, existed)| can_create || **existed).map(|((.., id), _)| *id).collect();
-        aborted.into_iter().for_each(|connection| _ = self.remove(connection));
+        aborted.into_iter().for_each(|connection| self.remove(connection));
     }
 
-    /// Returns the deadline of the watch.
-    pub(super) fn remove(&mut self, connection: u64) -> Option<u64> {
-        let Watch { keys, deadline_ms, bytes } = self.by_connection.remove(&connection)?;
+    pub(super) fn remove(&mut self, connection: u64) {
+        let Some(Watch { keys, bytes, .. }) = self.by_connection.remove(&connection) else { return };
         keys.into_iter().for_each(|(database, key)| _ = self.by_key.remove(&(database, key, connection)));
         self.bytes -= bytes;
-        Some(deadline_ms)
     }
 
     /// A watch that was aborted stays so. `deadline_ms` is `None` for an absent key.
@@ -135,7 +133,8 @@ impl<S: Storage> Replica<S> {
         }
         let (mut transaction, mut usage) = (Transaction::read_only(self.writes.wall_ms()), Usage::default());
         for (database, key) in request.keys() {
-            let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, &mut usage);
+            let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, &mut usage)
+                .with_indexes(&mut self.indexes);
             self.watches.add(connection, database, key, transaction.with(source, |records| records.deadline(key))?)?;
         }
         Ok(())

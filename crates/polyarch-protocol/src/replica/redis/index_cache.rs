@@ -1,0 +1,123 @@
+//! The indexes of all `redis` keyspaces, with their memory limit and the pace of their construction.
+
+use std::collections::BTreeMap;
+
+use polyarch_redis::Indexes;
+
+use super::source::{Staged, Usage};
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::Change;
+use crate::replica::Replica;
+use crate::storage::Storage;
+
+/// The default memory limit of the indexes of Redis collections.
+pub const INDEX_BYTES_DEFAULT: usize = 256 << 20;
+/// The records of large collections that all requests together add to indexes between two ticks.
+const RECORDS_PER_TICK: usize = 32_768;
+
+#[derive(Debug)]
+pub(in crate::replica) struct IndexCache {
+    by_keyspace: BTreeMap<KeyspaceId, Indexes>,
+    bytes_max: usize,
+    records_left: usize,
+}
+
+impl Default for IndexCache {
+    fn default() -> Self {
+        Self { by_keyspace: BTreeMap::new(), bytes_max: INDEX_BYTES_DEFAULT, records_left: RECORDS_PER_TICK }
+    }
+}
+
+impl IndexCache {
+    pub(super) fn of(&mut self, keyspace: KeyspaceId) -> &mut Indexes {
+        self.by_keyspace.entry(keyspace).or_insert_with(|| Indexes::new(self.bytes_max))
+    }
+
+    /// Whether the construction of a large index can continue before the next tick.
+    pub(super) fn can_build(&self) -> bool {
+        self.records_left > 0
+    }
+
+    pub(super) fn count_built(&mut self, records: usize) {
+        self.records_left = self.records_left.saturating_sub(records);
+    }
+
+    /// Follows a write set that was applied to `storage`.
+    pub(in crate::replica) fn note_changes(&mut self, changes: &[Change], storage: &mut impl Storage) {
+        for change in changes {
+            if let Some(indexes) = self.by_keyspace.get_mut(&change.keyspace) {
+                indexes.note_change(&change.key);
+            }
+        }
+        self.refresh(storage);
+    }
+
+    /// Undoes the changes of a transaction that are not in `storage`.
+    pub(super) fn refresh(&mut self, storage: &mut impl Storage) {
+        for (keyspace, indexes) in &mut self.by_keyspace {
+            indexes.refresh(|key| storage.record(&RecordKey::new(*keyspace, key)).ok());
+        }
+    }
+
+    /// For records that have changed without write sets.
+    pub(in crate::replica) fn clear(&mut self) {
+        self.by_keyspace.clear();
+    }
+
+    /// Above the limit, each keyspace keeps its share of nine tenths of it.
+    pub(in crate::replica) fn tick(&mut self) {
+        self.records_left = RECORDS_PER_TICK;
+        let bytes = self.bytes();
+        let kept_share = if bytes > self.bytes_max { 0.9 * self.bytes_max as f64 / bytes as f64 } else { 1.0 };
+        self.by_keyspace.retain(|_, indexes| {
+            indexes.tick((indexes.bytes() as f64 * kept_share) as usize);
+            indexes.bytes() > 0
+        });
+    }
+
+    fn bytes(&self) -> usize {
+        self.by_keyspace.values().map(Indexes::bytes).sum()
+    }
+
+    pub(in crate::replica) fn validate(&self) -> Result<(), &'static str> {
+        self.by_keyspace.values().try_for_each(Indexes::validate)
+    }
+}
+
+impl<S: Storage> Replica<S> {
+    /// Sets the memory limit of the indexes of Redis collections, and drops them.
+    pub fn limit_indexes(&mut self, bytes_max: usize) {
+        self.indexes = IndexCache { bytes_max, ..IndexCache::default() };
+    }
+
+    /// Whether the indexes that are in use exceed their memory limit.
+    pub fn has_oversized_indexes(&self) -> bool {
+        self.indexes.bytes() > self.indexes.bytes_max
+    }
+
+    /// Whether no index differs from a scan of its records. It reads them all, so it is for tests.
+    #[doc(hidden)]
+    pub fn indexes_agree_with_records(&mut self) -> bool {
+        let mut usage = Usage::default();
+        self.has_failed()
+            || self.indexes.by_keyspace.iter().all(|(keyspace, indexes)| {
+                indexes.agree_with(Staged::new(&mut self.storage, Some(*keyspace), &mut usage)) != Ok(false)
+            })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_tick_lets_the_construction_continue_and_forgets_keyspaces_without_indexes() {
+        let mut cache = IndexCache::default();
+        cache.of(KeyspaceId::SYSTEM);
+        cache.count_built(RECORDS_PER_TICK + 1);
+        assert!(!cache.can_build());
+        cache.tick();
+        assert!(cache.can_build());
+        assert!(cache.by_keyspace.is_empty());
+    }
+}

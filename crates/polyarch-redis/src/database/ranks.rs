@@ -1,0 +1,84 @@
+//! Reads and removals of elements by rank.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use polyarch_crdt::append_encoded;
+use serde::{Deserialize, Serialize};
+
+use crate::database::Database;
+use crate::index::By;
+use crate::records::head::Head;
+use crate::{Aborted, Arguments, KeyType};
+
+/// A removal of ranks that can take several batches. Ranks shift between batches, so it holds keys.
+#[derive(Serialize, Deserialize)]
+struct Trim {
+    /// The first and the last key of each range.
+    bounds: Vec<(Bytes, Bytes)>,
+    removed: u64,
+}
+
+/// The ranks from `first` to `last`. Negative ones count from the end.
+pub(crate) fn rank_range(first: i64, last: i64, len: usize) -> Range<usize> {
+    let len = len as i64;
+    let absolute = |rank: i64| if rank < 0 { rank + len } else { rank };
+    let start = absolute(first).clamp(0, len);
+    let end = absolute(last).saturating_add(1).clamp(start, len);
+    start as usize..end as usize
+}
+
+impl Database<'_> {
+    /// The element or the sort key that has a rank.
+    pub(crate) fn at_rank(&mut self, head: &Head, by: By, rank: usize) -> Result<Option<Bytes>, Aborted> {
+        Ok(self.order(head, by)?.get(rank))
+    }
+
+    /// Removes ranges of ranks, and the key with its last element. Returns the number removed. If the command runs in
+    /// batches, the ranges of its first batch apply.
+    pub(crate) fn trim(
+        &mut self,
+        head: Head,
+        by: By,
+        ranges: impl IntoIterator<Item = Range<usize>>,
+        args: Arguments<'_>,
+    ) -> Result<i64, Aborted> {
+        let order = self.order(&head, by)?;
+        let resumed = args.context.position.as_deref().and_then(|position| postcard::from_bytes(position).ok());
+        let mut trim = resumed.unwrap_or_else(|| {
+            let ranges = ranges.into_iter().filter(|range| !range.is_empty());
+            let bounds = ranges.filter_map(|range| order.get(range.start).zip(order.get(range.end - 1)));
+            Trim { bounds: bounds.collect(), removed: 0 }
+        });
+        let removed_before = trim.removed;
+        for (first, last) in &trim.bounds {
+            trim.removed = trim.removed.saturating_add(self.remove_between(&head, by, first, last)?);
+        }
+        if self.transaction.is_incomplete {
+            let mut position = Vec::new();
+            append_encoded(&trim, &mut position);
+            self.transaction.resume_after = Some(position.into());
+            self.note_modified(&head);
+        } else if trim.removed > removed_before {
+            self.finish_removal(head)?;
+        }
+        Ok(trim.removed as i64)
+    }
+
+    fn remove_between(&mut self, head: &Head, by: By, first: &[u8], last: &[u8]) -> Result<u64, Aborted> {
+        let Some(KeyType::Collection(of)) = head.of else { return Ok(0) };
+        let rank = self.order(head, by)?.rank(first);
+        let mut removed = 0;
+        while let Some(key) = self.at_rank(head, by, rank)?.filter(|key| &key[..] <= last) {
+            let element = if by == By::SortKey { of.element_of_sort_key(key) } else { key };
+            let record_key = head.elements(of).record_key(&element);
+            let mut draft = self.draft(&record_key)?;
+            draft.reset();
+            if self.store_separable(record_key, draft).is_break() {
+                break;
+            }
+            removed += 1;
+        }
+        Ok(removed)
+    }
+}

@@ -1,0 +1,92 @@
+//! A sorted set of byte strings that are also found by rank.
+
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use indexset::BTreeSet;
+
+/// A new tree allocates a full node. A clone of an empty one grows as needed, and most collections are small.
+static EMPTY: LazyLock<BTreeSet<Arc<[u8]>>> = LazyLock::new(|| BTreeSet::with_maximum_node_size(512));
+
+#[derive(Debug, Clone)]
+pub(crate) struct Order(BTreeSet<Arc<[u8]>>);
+
+impl Default for Order {
+    fn default() -> Self {
+        Self(EMPTY.clone())
+    }
+}
+
+impl PartialEq for Order {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.iter().eq(other.0.iter())
+    }
+}
+
+impl Order {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The number of keys below `key`.
+    pub(crate) fn rank(&self, key: &[u8]) -> usize {
+        self.0.rank(key)
+    }
+
+    /// The number of keys up to and including `key`.
+    pub(crate) fn rank_after(&self, key: &[u8]) -> usize {
+        self.rank(key) + usize::from(self.0.contains(key))
+    }
+
+    /// The ranks of the keys with a prefix.
+    pub(crate) fn with_prefix(&self, prefix: &[u8]) -> Range<usize> {
+        let end = match prefix.iter().rposition(|byte| *byte != u8::MAX) {
+            Some(last) => self.rank(&[&prefix[..last], &[prefix[last] + 1]].concat()),
+            None => self.len(),
+        };
+        self.rank(prefix)..end
+    }
+
+    pub(crate) fn get(&self, rank: usize) -> Option<Bytes> {
+        if rank >= self.len() {
+            return None;
+        }
+        self.0.get_index(rank).map(|key| Bytes::copy_from_slice(key))
+    }
+
+    pub(super) fn insert(&mut self, key: Arc<[u8]>) -> bool {
+        self.0.insert(key)
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) -> bool {
+        self.0.remove(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranks_follow_a_sorted_vector_across_splits_and_removals_of_nodes() {
+        let mut order = Order::default();
+        let mut model = Vec::new();
+        // Each key is inserted in the first half, and removed in the second.
+        for step in 0..6_000_u32 {
+            let key = (step * 7 % 3_000).to_be_bytes();
+            match model.binary_search(&key) {
+                Ok(rank) => assert!(order.remove(&model.remove(rank))),
+                Err(rank) => {
+                    model.insert(rank, key);
+                    assert!(order.insert(key.into()));
+                }
+            }
+            let rank = model.partition_point(|other| *other < key);
+            assert_eq!(order.rank(&key), rank);
+            assert_eq!(order.get(rank).as_deref(), model.get(rank).map(|key| &key[..]));
+            assert_eq!(order.with_prefix(&key), rank..order.rank_after(&key));
+        }
+        assert_eq!(order.len(), 0);
+    }
+}
