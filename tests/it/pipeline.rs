@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use crate::support::{Cluster, EQUAL_MAX};
 use polyarch_client::KeyspaceKind;
+use polyarch_client::redis::{Command, Reply};
 use polyarch_node::api::{
     DatabaseId, Invocation, Refusal, Request, Response, ScanRequest, Supersede, Value, WriteChange, WriteRequest,
 };
 use polyarch_node::{LocalConnection, Node, NodeConfig};
+use polyarch_protocol::redis::{Commands, Mode};
 
 const ROUNDS: usize = 50;
 
@@ -79,6 +81,31 @@ async fn redis_commands_in_process_are_authorized_by_their_rows() {
     assert_eq!(call("admin", "INCR n").await, Ok(vec![Value::Integer(1)]));
     assert!(matches!(call("reader", "INCR n").await, Err(Refusal::Forbidden { .. })));
     assert_eq!(call("reader", "GET n").await, Ok(vec![Value::bulk(1)]));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn typed_commands_that_a_program_has_changed_are_authorized_and_run_as_changed() {
+    let mut cluster = Cluster::prepare(1);
+    let node = embedded(&mut cluster).await;
+    let write = Command::SetMany(vec![("a".into(), "v".into())]);
+    let read = Command::Exists(vec!["a".into(), "b".into()]);
+    let changed = |from: &Command, to: &Command| {
+        let mut request = Commands::new(Mode::Single, vec![(DatabaseId::default(), from.clone())]);
+        request.commands[0].1 = to.clone();
+        assert!(request.any(|command| command == to));
+        assert_eq!(request.writes(), to.writes());
+        assert!(request.keys().map(|(_, key)| key).eq(to.keys()));
+        Request::Commands(request)
+    };
+    let reader = node.connect("reader");
+    assert_eq!(reader.try_read(&mut changed(&read, &write)), None);
+    assert!(matches!(reader.call(changed(&read, &write)).await, Err(Refusal::Forbidden { .. })));
+    node.connect("admin").call(changed(&read, &write)).await.expect("an administrator may");
+    let direct = reader.try_read(&mut changed(&write, &read)).expect("it is a small read");
+    for response in [direct, reader.call(changed(&write, &read)).await] {
+        assert!(matches!(&response, Ok(Response::Replies(r)) if r.replies == [Reply::Integer(1)]), "{response:?}");
+    }
     node.stop().await;
 }
 

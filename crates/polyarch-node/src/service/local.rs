@@ -113,7 +113,9 @@ impl LocalConnection {
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
     /// wait for unanswered requests of this connection. Returns `None` if the request must be [sent](Self::send).
     pub fn try_read(&self, request: &mut Request) -> Option<Result<Response, Refusal>> {
-        let is_read = matches!(request, Request::Commands(_)) && request.class().execution == Execution::Published;
+        let Request::Commands(commands) = request else { return None };
+        commands.sync_invocations();
+        let is_read = request.class().execution == Execution::Published;
         let (service, permissions) = self.direct.as_ref().filter(|_| is_read && !self.requests.is_closed())?;
         // Only the pipeline knows which forwarded writes a read must wait for.
         let service = service.upgrade().filter(|service| !service.view.routes_writes())?;
@@ -122,7 +124,10 @@ impl LocalConnection {
         service.read_commands_now(commands).inspect(|_| service.latencies.reads.note(since.elapsed()))
     }
 
-    async fn submit(&self, request: ClientRequest) -> PendingResponse {
+    async fn submit(&self, mut request: ClientRequest) -> PendingResponse {
+        if let Request::Commands(commands) = &mut request.request {
+            commands.sync_invocations();
+        }
         let received = match &request.request {
             // Within these bounds the decoder accepts all commands, so they need not be encoded.
             Request::Commands(commands)

@@ -83,6 +83,8 @@ impl TryFrom<u8> for DatabaseId {
 pub struct Commands {
     /// How they run.
     pub mode: Mode,
+    /// The typed commands of [`Commands::new`], each with its database. A request of argument lists ignores this field.
+    pub commands: Vec<(DatabaseId, Command)>,
     /// What is authorized, routed and run, whatever the form.
     invocations: Vec<(DatabaseId, Invocation)>,
     form: Form,
@@ -93,8 +95,8 @@ pub struct Commands {
 enum Form {
     /// Argument lists and [`Replies::values`].
     Invocations,
-    /// Typed commands and [`Replies::replies`].
-    Typed(Vec<(DatabaseId, Command)>),
+    /// [`Commands::commands`] and [`Replies::replies`].
+    Typed,
     /// The client sent argument lists, which an owner receives as typed commands.
     Translated(Vec<(DatabaseId, Command)>, Box<[ReplyShape]>),
 }
@@ -201,7 +203,7 @@ impl Serialize for Replies {
 impl Commands {
     /// A request of argument lists.
     pub fn of(mode: Mode, invocations: Vec<(DatabaseId, Invocation)>) -> Self {
-        Self { mode, invocations, form: Form::Invocations }
+        Self { mode, commands: Vec::new(), invocations, form: Form::Invocations }
     }
 
     /// One argument list, or several as a transaction.
@@ -218,8 +220,19 @@ impl Commands {
 
     /// A request of typed commands.
     pub fn new(mode: Mode, commands: Vec<(DatabaseId, Command)>) -> Self {
-        let invocations = commands.iter().map(|(database, command)| (*database, command.to_invocation())).collect();
-        Self { mode, invocations, form: Form::Typed(commands) }
+        let mut request = Self { commands, form: Form::Typed, ..Self::of(mode, Vec::new()) };
+        request.sync_invocations();
+        request
+    }
+
+    /// Derives the invocations from [`Commands::commands`], which a program may have changed. A node calls this before it
+    /// authorizes a request that it has not decoded itself, because an owner receives the typed commands.
+    #[doc(hidden)]
+    pub fn sync_invocations(&mut self) {
+        if self.form == Form::Typed {
+            self.invocations =
+                self.commands.iter().map(|(database, command)| (*database, command.to_invocation())).collect();
+        }
     }
 
     /// The request that ends a connection's watch.
@@ -236,8 +249,14 @@ impl Commands {
     pub fn typed(&self) -> Option<&[(DatabaseId, Command)]> {
         match &self.form {
             Form::Invocations => None,
-            Form::Typed(commands) | Form::Translated(commands, _) => Some(commands),
+            Form::Typed => Some(&self.commands),
+            Form::Translated(commands, _) => Some(commands),
         }
+    }
+
+    /// Whether a predicate holds for any of [`Commands::commands`].
+    pub fn any(&self, predicate: impl Fn(&Command) -> bool) -> bool {
+        self.commands.iter().any(|(_, command)| predicate(command))
     }
 
     /// Whether any command has a flag.
@@ -247,7 +266,7 @@ impl Commands {
 
     /// Whether any command can change data.
     pub fn writes(&self) -> bool {
-        self.has(Flag::Write)
+        if self.form == Form::Typed { self.any(Command::writes) } else { self.has(Flag::Write) }
     }
 
     /// Whether the reply grows with the size of a collection or of a database.
@@ -270,11 +289,22 @@ impl Commands {
 
     /// The keys that the commands name.
     pub fn keys(&self) -> impl Iterator<Item = (DatabaseId, &Bytes)> {
-        self.invocations.iter().flat_map(|(database, invocation)| invocation.keys().map(|key| (*database, key)))
+        let is_typed = self.form == Form::Typed;
+        let commands = self.commands.iter().take_while(move |_| is_typed);
+        let invocations = self.invocations.iter().take_while(move |_| !is_typed);
+        let typed_keys = commands.flat_map(|(database, command)| command.keys().map(|key| (*database, key)));
+        typed_keys.chain(invocations.flat_map(|(database, invocation)| invocation.keys().map(|key| (*database, key))))
     }
 
     /// The most stored values that the replies can contain.
     pub fn returned_values_max(&self) -> usize {
+        if self.form == Form::Typed {
+            return self
+                .commands
+                .iter()
+                .map(|(_, command)| command.returned_values_max())
+                .fold(0, usize::saturating_add);
+        }
         self.invocations.iter().map(|(_, invocation)| invocation.returned_values_max()).fold(0, usize::saturating_add)
     }
 
@@ -290,10 +320,8 @@ impl Commands {
                 invocation.set_prefixes(readable(*database));
             }
         }
-        if let Form::Typed(commands) = &mut self.form {
-            for (database, command) in commands {
-                command.filter_mut().into_iter().for_each(|filter| filter.prefixes = Some(readable(*database)));
-            }
+        for (database, command) in &mut self.commands {
+            command.filter_mut().into_iter().for_each(|filter| filter.prefixes = Some(readable(*database)));
         }
     }
 
@@ -317,8 +345,10 @@ impl Commands {
 
     /// The result of the commands, in the form that their sender expects.
     pub fn replies(&self, values: Vec<Value>, written: Written) -> Replies {
-        let Form::Typed(commands) = &self.form else { return Replies::of_values(values, written) };
-        let replies = commands.iter().zip(values).map(|((_, command), value)| command.typed_reply(value));
+        if self.form != Form::Typed {
+            return Replies::of_values(values, written);
+        }
+        let replies = self.commands.iter().zip(values).map(|((_, command), value)| command.typed_reply(value));
         Replies::new(replies.collect(), written)
     }
 
@@ -339,7 +369,7 @@ impl Commands {
     pub(crate) fn forwarded_replies(&self, replies: Vec<Reply>, written: Written) -> Replies {
         match &self.form {
             Form::Invocations => Replies::new(replies, written).with_decoded_values(),
-            Form::Typed(_) => Replies::new(replies, written),
+            Form::Typed => Replies::new(replies, written),
             Form::Translated(_, shapes) => Replies::of_values(
                 shapes.iter().zip(replies).map(|(shape, reply)| shape.apply(reply)).collect(),
                 written,
