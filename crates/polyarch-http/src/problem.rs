@@ -148,14 +148,7 @@ impl From<AuthError> for Problem {
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
-        // Some messages name a flag of the command line.
-        let detail = match &refusal {
-            Refusal::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
-            Refusal::ConditionNotLocal { .. } => refusal.to_string().replace("pass --local", "set \"local\": true"),
-            Refusal::NoQuorum { .. } => refusal.to_string().replace("--stale", "`stale`"),
-            _ => refusal.to_string(),
-        };
-        Self::new(status_of(refusal.kind()), refusal.code(), detail)
+        Self::new(status_of(refusal.kind()), refusal.code(), refusal.http_message())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::ledger::review::Claim;
 use crate::text::plural;
 pub use class::{RefusalKind, RefusalOutcome, RetryAdvice};
-use text::{current, echoed, exhausted, without_link};
+use text::{current, echoed, exhausted, no_quorum, not_local, without_link};
 pub(crate) use text::{listed, unconfirmed};
 
 /// The reason that a node rejected a request. Nothing was written, unless [`Refusal::outcome`] states otherwise.
@@ -354,10 +354,7 @@ pub enum Refusal {
         dots: Vec<Dot>,
     },
     /// The condition could hold on this node only, and the request does not accept that.
-    #[error(
-        "key `{}` of keyspace `{keyspace}` has no owner, so a condition on it holds on one node only, and another node can accept a conflicting write. Give the key an owner (`polyarch ranges set`, `polyarch keyspace pin`), or pass --local to accept that",
-        String::from_utf8_lossy(key).escape_debug()
-    )]
+    #[error("{}", not_local(keyspace, key, "pass --local"))]
     ConditionNotLocal {
         /// The keyspace.
         keyspace: String,
@@ -453,10 +450,7 @@ pub enum Refusal {
     )]
     RetryTooLate,
     /// The node reached no leader that a majority of the voters follows. Retryable.
-    #[error(
-        "no quorum: this node reaches no leader with a majority of the voters{}, so nothing was written or read. Retry, read with --stale, or check `polyarch certify status`",
-        if voters.is_empty() { String::new() } else { format!(" ({})", listed(voters)) }
-    )]
+    #[error("{}", no_quorum(voters, "--stale"))]
     NoQuorum {
         /// The last known voters, in order.
         voters: Vec<u32>,

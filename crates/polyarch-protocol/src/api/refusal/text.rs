@@ -2,7 +2,38 @@
 
 use polyarch_crdt::Dot;
 
+use super::Refusal;
 use crate::cluster::catalog::MemberStatus;
+
+impl Refusal {
+    /// The message for a client of the HTTP API. It names the request's fields instead of command-line flags.
+    #[doc(hidden)]
+    pub fn http_message(&self) -> String {
+        match self {
+            Self::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
+            Self::ConditionNotLocal { keyspace, key } => not_local(keyspace, key, "set \"local\": true"),
+            Self::NoQuorum { voters } => no_quorum(voters, "`stale`"),
+            _ => self.to_string(),
+        }
+    }
+}
+
+pub(super) fn not_local(keyspace: &str, key: &[u8], opt_in: &str) -> String {
+    format!(
+        "key `{}` of keyspace `{keyspace}` has no owner, so a condition on it holds on one node only, and another node \
+         can accept a conflicting write. Give the key an owner (`polyarch ranges set`, `polyarch keyspace pin`), or \
+         {opt_in} to accept that",
+        String::from_utf8_lossy(key).escape_debug()
+    )
+}
+
+pub(super) fn no_quorum(voters: &[u32], stale_option: &str) -> String {
+    let voters = if voters.is_empty() { String::new() } else { format!(" ({})", listed(voters)) };
+    format!(
+        "no quorum: this node reaches no leader with a majority of the voters{voters}, so nothing was written or read. \
+         Retry, read with {stale_option}, or check `polyarch certify status`"
+    )
+}
 
 pub(crate) fn unconfirmed(node: &str, missing: &[u32]) -> String {
     let cause = match missing {
@@ -61,6 +92,14 @@ pub(super) fn echoed(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use crate::api::Refusal;
+
+    #[test]
+    fn the_http_message_names_no_flag_and_leaves_the_key_unchanged() {
+        let message = Refusal::ConditionNotLocal { keyspace: "k".into(), key: "pass --local".into() }.http_message();
+        assert!(message.starts_with("key `pass --local` of"), "{message}");
+        assert!(message.ends_with("or set \"local\": true to accept that"), "{message}");
+        assert!(Refusal::NoQuorum { voters: vec![1] }.http_message().contains("read with `stale`"));
+    }
 
     #[test]
     fn a_huge_keyspace_name_is_cut_off_in_the_message() {
