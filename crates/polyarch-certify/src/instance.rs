@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::VoterConfig;
+use crate::error::VoterError;
 use crate::journal::Journal;
 use crate::leader::leading_term;
 use crate::machine::Machine;
@@ -82,13 +83,13 @@ impl Instance {
         machine: Machine,
         reports: Option<Reports>,
         invited_at: Option<(u64, u64)>,
-    ) -> Result<Self, String> {
-        let raft_config = Arc::new(raft_config(config).validate().map_err(|error| error.to_string())?);
+    ) -> Result<Self, VoterError> {
+        let raft_config = Arc::new(raft_config(config).validate().map_err(Box::new)?);
         let horizon = watch::Sender::new(None);
         let peers = Peers { network, horizon: horizon.subscribe() };
         let raft = Raft::new(config.server_id.into(), raft_config, peers, journal.clone(), machine.clone()).await;
         Ok(Self {
-            raft: raft.map_err(|error| error.to_string())?,
+            raft: raft?,
             machine,
             journal,
             config: config.clone(),
@@ -177,19 +178,19 @@ impl Instance {
     }
 
     /// Does the periodic work. An error means that the instance has stopped.
-    pub(crate) async fn tick(&mut self, group: &Group) -> Result<VoterStatus, String> {
+    pub(crate) async fn tick(&mut self, group: &Group) -> Result<VoterStatus, VoterError> {
         let metrics = self.metrics();
-        metrics.running_state.as_ref().map_err(ToString::to_string)?;
+        metrics.running_state.clone()?;
         let last = self.journal.contents().last_log_id();
         if self.reports.take_if(|reports| reports.are_met(last, group)).is_some() {
-            self.journal.update_header(|header| header.is_verified = true).await.map_err(|error| error.to_string())?;
+            self.journal.update_header(|header| header.is_verified = true).await?;
         }
         if self.is_election_due(&metrics, group) {
             self.early_election = self.contact;
-            self.raft.trigger().elect(true).await.map_err(|error| error.to_string())?;
+            self.raft.trigger().elect(true).await?;
         }
         self.raft.runtime_config().elect(self.may_campaign(group));
-        self.compact(&metrics).await.map_err(|error| error.to_string())?;
+        self.compact(&metrics).await?;
         if self.retried.elapsed() >= RETRY {
             self.retried = Instant::now();
             self.machine.repeat_if_stalled();

@@ -9,6 +9,7 @@
 //! **Architecture Invariant:** this crate reaches disks and peers only through its [`Host`], and draws all randomness
 //! from [`VoterConfig::seed`]. On a paused single-threaded runtime it is deterministic.
 
+mod error;
 mod evidence;
 mod format;
 mod handover;
@@ -91,12 +92,15 @@ pub struct VoterConfig {
 }
 
 impl VoterConfig {
+    /// The default of [`VoterConfig::heartbeat`], in milliseconds.
+    pub const DEFAULT_HEARTBEAT_MS: u64 = 500;
+
     /// The default settings.
     pub fn new(server_id: u32, seed: u64) -> Self {
         Self {
             server_id,
             seed,
-            heartbeat: Duration::from_millis(500),
+            heartbeat: Duration::from_millis(Self::DEFAULT_HEARTBEAT_MS),
             restart_rule: RestartRule::Majority,
             log_bytes: 4 << 20,
         }

@@ -8,7 +8,8 @@ use polyarch_crdt::seeded_bug;
 use polyarch_protocol::voter::{VoterRole, VoterStatus};
 use tokio::time::Instant;
 
-use super::{Phase, TICK, Voter, log_error};
+use super::{Phase, TICK, Voter};
+use crate::error::VoterError;
 use crate::evidence::Position;
 use crate::journal::{Header, Record};
 use crate::messages::{Request, Response};
@@ -21,7 +22,7 @@ const FLOOR_HEARTBEATS: u32 = 16;
 
 impl<H: Host> Voter<H> {
     /// Begins the restart check if the newest known configuration has this node.
-    pub(super) async fn join_if_listed(&mut self) -> Result<(), String> {
+    pub(super) async fn join_if_listed(&mut self) -> Result<(), VoterError> {
         if !matches!(self.phase, Phase::Outside) {
             return Ok(());
         }
@@ -43,7 +44,7 @@ impl<H: Host> Voter<H> {
         self.begin_check().await
     }
 
-    async fn begin_check(&mut self) -> Result<(), String> {
+    async fn begin_check(&mut self) -> Result<(), VoterError> {
         let mut reports = Reports::default();
         reports.insert(self.config.server_id, self.report());
         self.phase = Phase::Checking(reports);
@@ -91,7 +92,7 @@ impl<H: Host> Voter<H> {
         }
     }
 
-    pub(super) async fn take_report(&mut self, done: Option<(u32, Option<Response>)>) -> Result<(), String> {
+    pub(super) async fn take_report(&mut self, done: Option<(u32, Option<Response>)>) -> Result<(), VoterError> {
         let (member, report) = match done {
             Some((member, Some(Response::Report(report)))) => (member, report),
             Some((member, Some(Response::Evidence(mut report, seen)))) => {
@@ -116,7 +117,7 @@ impl<H: Host> Voter<H> {
     }
 
     /// Takes the replica's lost writes as evidence.
-    pub(super) async fn follow_lost_writes(&mut self) -> Result<(), String> {
+    pub(super) async fn follow_lost_writes(&mut self) -> Result<(), VoterError> {
         let witness = self.group.restore_witness.filter(|_| self.network.evidence().has_claim());
         match witness {
             Some(witness) => self.distrust_disk(witness).await,
@@ -125,7 +126,7 @@ impl<H: Host> Voter<H> {
     }
 
     /// Makes this process and later ones wait for all voters.
-    async fn distrust_disk(&mut self, witness: u32) -> Result<(), String> {
+    async fn distrust_disk(&mut self, witness: u32) -> Result<(), VoterError> {
         let was_running = matches!(self.phase, Phase::Running { .. });
         if was_running {
             self.stop().await;
@@ -133,13 +134,13 @@ impl<H: Host> Voter<H> {
         self.network.evidence().claim(None);
         self.health.note_restore(witness);
         if let Some(journal) = &self.journal {
-            journal.update_header(|header| header.is_verified = false).await.map_err(log_error)?;
+            journal.update_header(|header| header.is_verified = false).await?;
         }
         if was_running { self.begin_check().await } else { Ok(()) }
     }
 
     /// Requests the missing reports, or starts Raft if there are enough.
-    pub(super) async fn continue_check(&mut self) -> Result<(), String> {
+    pub(super) async fn continue_check(&mut self) -> Result<(), VoterError> {
         let Phase::Checking(reports) = &mut self.phase else { return Ok(()) };
         let trusts_disk = self.network.evidence().has_claim();
         let awaited = reports.awaited(&self.group);
@@ -159,18 +160,18 @@ impl<H: Host> Voter<H> {
     }
 
     /// Starts a voter that has merely restarted. It grants no vote in a term that another member has reached already.
-    async fn resume(&mut self, mut reports: Reports) -> Result<(), String> {
-        let journal = self.journal.clone().ok_or_else(|| log_error("it is closed"))?;
+    async fn resume(&mut self, mut reports: Reports) -> Result<(), VoterError> {
+        let journal = self.journal.clone().ok_or(VoterError::LogClosed)?;
         if reports.term() > journal.contents().term() {
             let vote = Vote::new(reports.term(), self.config.server_id.into());
-            journal.update_header(|header| header.vote = Some(vote)).await.map_err(log_error)?;
+            journal.update_header(|header| header.vote = Some(vote)).await?;
         }
         reports.expire_after(self.config.heartbeat * FLOOR_HEARTBEATS);
         self.start(journal, Some(reports), None, None).await
     }
 
     /// Starts a voter that may have been restored.
-    async fn start_new_term(&mut self, reports: Reports) -> Result<(), String> {
+    async fn start_new_term(&mut self, reports: Reports) -> Result<(), VoterError> {
         let journal = match self.journal.clone() {
             Some(journal) => journal,
             None => self.reset(Header::default()).await?,
@@ -182,7 +183,7 @@ impl<H: Host> Voter<H> {
             }
             header.is_verified = false;
         });
-        stored.await.map_err(log_error)?;
+        stored.await?;
         self.start(journal, Some(reports), None, None).await
     }
 }

@@ -14,6 +14,7 @@ use polyarch_protocol::voter::{FromVoter, Group, ToVoter, VoterChange, VoterRole
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use crate::error::{ChangeError, VoterError};
 use crate::handover::Handover;
 use crate::health::Health;
 use crate::inquiries::Inquiries;
@@ -38,7 +39,7 @@ enum Phase {
     Outside,
     Checking(Reports),
     Running { instance: Box<Instance>, commands: mpsc::UnboundedSender<ToVoter> },
-    Failed { reason: String, since: Instant },
+    Failed { reason: VoterError, since: Instant },
 }
 
 /// Work that runs concurrently with the voter's loop. A request for a report yields the member and its response.
@@ -88,10 +89,6 @@ pub(crate) async fn run<H: Host>(host: Arc<H>, config: VoterConfig, mut inbox: m
     }
 }
 
-fn log_error(error: impl std::fmt::Display) -> String {
-    format!("cannot use the Raft log: {error}")
-}
-
 impl<H: Host> Voter<H> {
     fn new(host: Arc<H>, config: VoterConfig, group: Group) -> Self {
         let (outbox, network) = Self::connect(&host, &config, &group);
@@ -122,8 +119,8 @@ impl<H: Host> Voter<H> {
     }
 
     /// Reads the Raft log if there is one, and discards it if it belongs to another group.
-    async fn open(&mut self) -> Result<(), String> {
-        self.journal = Journal::open(&self.host, &self.config, false).await.map_err(log_error)?;
+    async fn open(&mut self) -> Result<(), VoterError> {
+        self.journal = Journal::open(&self.host, &self.config, false).await?;
         if self.journal.as_ref().is_some_and(|journal| journal.contents().header.group != Some(self.group.id)) {
             self.reset(Header::default()).await?;
         }
@@ -135,14 +132,14 @@ impl<H: Host> Voter<H> {
     }
 
     /// Empties the Raft log, which is created if necessary.
-    async fn reset(&mut self, header: Header) -> Result<Journal, String> {
+    async fn reset(&mut self, header: Header) -> Result<Journal, VoterError> {
         if self.journal.is_none() {
-            self.journal = Journal::open(&self.host, &self.config, true).await.map_err(log_error)?;
+            self.journal = Journal::open(&self.host, &self.config, true).await?;
         }
-        let journal = self.journal.clone().ok_or_else(|| log_error("its directory does not exist"))?;
+        let journal = self.journal.clone().ok_or(VoterError::NoDirectory)?;
         let header = Header { group: Some(self.group.id), ..header };
         self.network.evidence().claim(None);
-        journal.write(|_| vec![Record::Reset(header)]).await.map_err(log_error)?;
+        journal.write(|_| vec![Record::Reset(header)]).await?;
         Ok(journal)
     }
 
@@ -152,7 +149,7 @@ impl<H: Host> Voter<H> {
         self.health.note_stop();
         if let Phase::Running { instance, .. } = std::mem::replace(&mut self.phase, Phase::Outside) {
             (self.outbox)(FromVoter::Deposed);
-            (self.outbox)(FromVoter::ChangeFailed("this node's voter has stopped".to_owned()));
+            (self.outbox)(ChangeError::Stopped.into());
             // An error of the instance was reported when it occurred.
             let _ = instance.raft.shutdown().await;
         }
@@ -184,7 +181,7 @@ impl<H: Host> Voter<H> {
         }
     }
 
-    async fn take(&mut self, message: ToVoter) -> Result<(), String> {
+    async fn take(&mut self, message: ToVoter) -> Result<(), VoterError> {
         match (message, &self.phase) {
             (ToVoter::Follow(group), _) => return self.follow(group).await,
             (ToVoter::Applied(applied), _) => _ = self.applied.send_replace(applied),
@@ -195,13 +192,13 @@ impl<H: Host> Voter<H> {
             }
             (ToVoter::Start(change), Phase::Outside | Phase::Failed { .. }) => {
                 let started = self.start_group(change).await;
-                return started.inspect_err(|reason| (self.outbox)(FromVoter::ChangeFailed(reason.clone())));
+                return started.inspect_err(|reason| (self.outbox)(FromVoter::ChangeFailed(reason.to_string())));
             }
             (ToVoter::ChangeVoters(change), Phase::Running { instance, .. }) => {
                 self.tasks.push(self.reconfiguration(instance).change(change).map(|()| None).boxed());
             }
             (ToVoter::Start(_) | ToVoter::ChangeVoters(_), _) => {
-                (self.outbox)(FromVoter::ChangeFailed("this node's role has changed".to_owned()));
+                (self.outbox)(ChangeError::RoleChanged.into());
             }
             // The receiver lives as long as the instance.
             (command, Phase::Running { commands, .. }) => _ = commands.send(command),
@@ -210,7 +207,7 @@ impl<H: Host> Voter<H> {
         Ok(())
     }
 
-    async fn follow(&mut self, group: Group) -> Result<(), String> {
+    async fn follow(&mut self, group: Group) -> Result<(), VoterError> {
         if group.id == self.group.id {
             self.group = group;
             return self.join_if_listed().await;
@@ -223,7 +220,7 @@ impl<H: Host> Voter<H> {
         self.open().await
     }
 
-    async fn start_group(&mut self, change: VoterChange) -> Result<(), String> {
+    async fn start_group(&mut self, change: VoterChange) -> Result<(), VoterError> {
         let journal = self.reset(Header { is_verified: true, ..Header::default() }).await?;
         self.start(journal, None, None, Some(change)).await
     }
@@ -235,7 +232,7 @@ impl<H: Host> Voter<H> {
         reports: Option<Reports>,
         invited_at: Option<(u64, u64)>,
         first_change: Option<VoterChange>,
-    ) -> Result<(), String> {
+    ) -> Result<(), VoterError> {
         let machine = Machine::new(journal.clone(), self.outbox.clone(), self.applied.subscribe());
         let instance =
             Instance::start(&self.config, self.network.clone(), journal, machine, reports, invited_at).await?;
@@ -264,7 +261,7 @@ impl<H: Host> Voter<H> {
         Reconfiguration { raft: instance.raft.clone(), network: self.network.clone(), outbox: self.outbox.clone() }
     }
 
-    async fn serve(&mut self, from: u32, id: u64, request: Request) -> Result<(), String> {
+    async fn serve(&mut self, from: u32, id: u64, request: Request) -> Result<(), VoterError> {
         if matches!(request, Request::Append(_) | Request::Snapshot(..)) {
             self.health.note_leader();
         }
@@ -304,7 +301,7 @@ impl<H: Host> Voter<H> {
         leader: u32,
         version: Option<(u64, u64)>,
         floor: LogId,
-    ) -> Result<(), String> {
+    ) -> Result<(), VoterError> {
         self.nonce = self.nonce.wrapping_add(1);
         self.stop().await;
         let vote = self.journal.as_ref().and_then(|journal| journal.contents().header.vote);
@@ -315,7 +312,7 @@ impl<H: Host> Voter<H> {
         self.start(journal, None, version, None).await
     }
 
-    async fn tick(&mut self) -> Result<(), String> {
+    async fn tick(&mut self) -> Result<(), VoterError> {
         self.follow_lost_writes().await?;
         match &mut self.phase {
             Phase::Outside => {}
@@ -331,7 +328,7 @@ impl<H: Host> Voter<H> {
             }
             Phase::Failed { reason, .. } => {
                 let mut status = VoterStatus::default();
-                (status.role, status.failure) = (VoterRole::Failed, Some(reason.clone()));
+                (status.role, status.failure) = (VoterRole::Failed, Some(reason.to_string()));
                 self.set_status(status);
             }
         }
@@ -348,7 +345,7 @@ impl<H: Host> Voter<H> {
         self.journal.as_ref()?.slow_sync()
     }
 
-    async fn tick_running(&mut self) -> Result<(), String> {
+    async fn tick_running(&mut self) -> Result<(), VoterError> {
         let is_slow = self.slow_sync().is_some();
         let Phase::Running { instance, .. } = &mut self.phase else { return Ok(()) };
         let mut status = instance.tick(&self.group).await?;
@@ -358,7 +355,7 @@ impl<H: Host> Voter<H> {
         let metrics = instance.metrics();
         let committed = instance.leader_commit;
         if let Some(successor) = self.handover.due(&metrics, &self.group, is_slow) {
-            instance.raft.trigger().transfer_leader(successor).await.map_err(|error| error.to_string())?;
+            instance.raft.trigger().transfer_leader(successor).await?;
         }
         self.report_slow_sync(metrics.current_leader.map(server_id));
         let voters = voter_set(&metrics.membership_config);
@@ -390,11 +387,11 @@ impl<H: Host> Voter<H> {
     }
 
     /// Makes a leader a follower.
-    async fn restart_raft(&mut self) -> Result<(), String> {
+    async fn restart_raft(&mut self) -> Result<(), VoterError> {
         self.stop().await;
-        let journal = self.journal.clone().ok_or_else(|| log_error("it is closed"))?;
+        let journal = self.journal.clone().ok_or(VoterError::LogClosed)?;
         // A starting instance takes all entries as durable.
-        journal.synced().await.map_err(log_error)?;
+        journal.synced().await?;
         self.start(journal, None, None, None).await
     }
 
