@@ -14,6 +14,7 @@ mod commands;
 mod convergence;
 mod coordination;
 mod crash;
+mod defaults;
 mod diff;
 mod disk_full;
 mod durability;

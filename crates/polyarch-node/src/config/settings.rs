@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use polyarch_certify::VoterConfig;
+use polyarch_protocol::CoordinationConfig;
 use polyarch_store::state::StateBackend;
 use polyarch_transport::CongestionControl;
 use serde::Deserialize;
@@ -74,7 +76,11 @@ pub struct ClusterConfig {
 
 impl Default for ClusterConfig {
     fn default() -> Self {
-        Self { restart_check: RestartCheck::default(), expiry_grace_hours: 24, voter_heartbeat_ms: 500 }
+        Self {
+            restart_check: RestartCheck::default(),
+            expiry_grace_hours: (CoordinationConfig::default().expiry_grace_ms / 3_600_000) as u32,
+            voter_heartbeat_ms: VoterConfig::DEFAULT_HEARTBEAT_MS,
+        }
     }
 }
 

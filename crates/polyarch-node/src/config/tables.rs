@@ -3,7 +3,10 @@
 use std::net::SocketAddr;
 
 use polyarch_protocol::{Limits, Timings};
-use polyarch_store::state::StateBackend;
+use polyarch_store::CheckpointConfig;
+use polyarch_store::log::LogConfig;
+use polyarch_store::state::{StateBackend, StateConfig};
+use polyarch_transport::TransportConfig;
 use serde::Deserialize;
 
 use super::validate;
@@ -204,19 +207,21 @@ impl CompressionConfig {
 
 impl Default for StorageConfig {
     fn default() -> Self {
+        let checkpoint = CheckpointConfig::default();
+        let state = StateConfig::default();
         Self {
             durability: DurabilityConfig::Sync,
             sync_interval_ms: 100,
-            segment_mib: 64,
-            memtable_mib: 64,
-            state_cache_mib: 128,
-            checkpoint_log_mib: 256,
+            segment_mib: LogConfig::default().segment_bytes >> 20,
+            memtable_mib: (checkpoint.memtable_bytes_max >> 20) as u64,
+            state_cache_mib: (state.cache_bytes >> 20) as u64,
+            checkpoint_log_mib: checkpoint.log_bytes_max >> 20,
             disk_reserve_mib: 128,
             log_retention: LogRetention::default(),
             log_mib_max: 4_096,
             log_hours_max: 0,
             state_backend: StateBackend::default(),
-            open_timeout_ms: 60_000,
+            open_timeout_ms: state.open_timeout.as_millis() as u64,
         }
     }
 }
@@ -257,7 +262,7 @@ impl Default for GossipConfig {
             hlc_ahead_max_ms: timings.hlc_ahead_max_ms,
             dial_backoff_ms_min: 100,
             dial_backoff_ms_max: 2_000,
-            idle_timeout_ms: 2_000,
+            idle_timeout_ms: TransportConfig::default().peer_idle_timeout_ms,
             dial_next_ms: timings.links.dial_next_ms,
             link_hold_ms: timings.links.link_hold_ms,
             compression: CompressionConfig::default(),
