@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// A short form of an alarm's section in the manual. `alarms --explain --json` prints it.
+/// An alarm's description, which `alarms --explain --json` prints. A test checks that the manual has the same text.
 #[derive(Debug, Serialize)]
 pub(crate) struct AlarmGuide {
     pub(crate) name: &'static str,
@@ -60,7 +60,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "certified-branch",
         meaning: "Certified transactions have arrived that the current voters did not know: a disk of an earlier \
-            group returned, or a majority of the voters was restored from old images.",
+            group returned, or voters were restored from old images.",
         risk: "Transactions since then may have read outdated values. Keys that both histories wrote have \
             conflicting values.",
         action: "Run `polyarch conflicts list --keyspace NAME` for each certified keyspace, check the \
@@ -375,8 +375,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "unconfirmed",
-        meaning: "Since it started or became the owner of a range, the node has not received a response from every \
-            member, so it may be missing writes. A conditional write, a retry or a request for sequence ids was rejected.",
+        meaning: "Since it started or became the owner of a range, the node has not received a response from enough \
+            members, so it may be missing writes. A conditional write, a retry or a request for sequence ids was rejected.",
         risk: "Nothing. Plain reads and writes continue.",
         action: "Start or reconnect the named members, or remove those that are gone for good. If those members have \
             no writes that this node needs, run `polyarch confirm --without ID --node ADDRESS`.",
@@ -391,7 +391,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "voter-disk-slow",
         meaning: "Consecutive syncs of the node's Raft log have each taken over 500 ms, and 2.5 seconds in total.",
-        risk: "Nothing. A leader hands over to another voter, and commits do not wait for one slow follower.",
+        risk: "Nothing. A leader hands over if the voters with fast disks are a majority. Commits do not wait for \
+            one slow follower.",
         action: "Check the disk of the node's data directory. To replace the voter, run `polyarch certify voters` \
             with another member.",
     },

@@ -57,6 +57,11 @@ fn the_binary_explains_exactly_the_alarms_of_the_manual() {
     let error = polyarch(&["alarms", "--explain", "?"]).exits(2).stderr;
     let known = error.split_once("[possible values: ").and_then(|(_, rest)| rest.split_once(']')).expect(&error).0;
     assert_eq!(known.split(", ").collect::<Vec<_>>(), documented);
+    for name in documented {
+        let text = polyarch(&["alarms", "--explain", name]).ok().text();
+        let text = text.replace("\nAt risk:", "\n**At risk:**").replace("\nAction:", "\n**Action:**");
+        assert!(manual.contains(&format!("\n## {text}")), "the section in alarms.md must begin with:\n## {text}");
+    }
     let guide = polyarch(&["alarms", "--explain", "disk-full", "--json"]).ok().json();
     let text = polyarch(&["alarms", "--explain", "disk-full"]).ok().text();
     for key in ["name", "meaning", "risk", "to_do"] {
