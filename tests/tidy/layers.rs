@@ -9,6 +9,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-crdt", 0),
     ("polyarch-toml", 0),
     ("polyarch-redis", 1),
+    ("polyarch-lua", 2),
     ("polyarch-protocol", 2),
     ("polyarch-rogue", 2),
     ("polyarch-store", 3),
@@ -30,6 +31,7 @@ const LAYERS: &[(&str, u8)] = &[
 const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("crdts", &["polyarch-crdt"]),
     ("criterion", &["polyarch-bench"]),
+    ("mlua", &["polyarch-lua"]),
     ("openraft", &["polyarch-certify"]),
     ("sled", &["polyarch-store"]),
     ("fjall", &["polyarch-store"]),
