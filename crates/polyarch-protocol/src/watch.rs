@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
-use polyarch_redis::{Part, Place, path_of_field};
+use polyarch_redis::{Part, Place};
 
 use crate::api::Refusal;
 use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
@@ -174,17 +174,18 @@ fn kind_of(keyspace: KeyspaceId, catalog: &Catalog) -> Result<KeyspaceKind, Refu
     }
 }
 
-/// A collection appears as changes of its elements. Type markers and deadlines do not appear.
+/// A collection appears as changes of its elements. Type markers, deadlines and consumer groups do not appear.
 fn redis_change(Change { key, field, supersedes, effect, .. }: Change) -> Option<KeyChange> {
     let place = Place::parse(&key)?;
     let operation = match (Part::of(&field)?, place.element, effect.value()) {
         (Part::Value, Some((of, member)), Some(_)) if !of.has_values() => Operation::Add(key.slice_ref(member)),
         (Part::Value, Some((of, member)), None) if !of.has_values() => Operation::Remove(key.slice_ref(member)),
+        (Part::Value, Some((of, _)), Some(value)) => Operation::Put(of.shown_value(value.clone())),
         (Part::Value, _, value) => value.cloned().map_or(Operation::Delete, Operation::Put),
         (Part::Totals, ..) => Operation::Count,
         _ => return None,
     };
-    let field = place.element.filter(|(of, _)| of.has_values()).map(|(_, field)| path_of_field(field));
+    let field = place.element.filter(|(of, _)| of.has_values()).map(|(of, element)| of.path_of(element));
     Some(KeyChange { key: place.key.into_owned().into(), field: field.unwrap_or_default(), operation, supersedes })
 }
 

@@ -1,5 +1,7 @@
 //! Commands on keys of any type.
 
+use std::ops::ControlFlow::Continue;
+
 use bytes::Bytes;
 
 use crate::Flag::{self, Conditional, Read, Unbatched, Write};
@@ -118,13 +120,19 @@ fn copy_value(db: &mut Database<'_>, source: &Head, target: Head) -> Outcome<()>
         return Ok(db.put_string(target, string.unwrap_or_default(), source.deadline_ms)?);
     };
     let mut elements = Vec::new();
-    db.each_element(source, |db, element, value| {
-        elements.push((db.reserved(element)?, db.reserved(value)?));
-        Ok(())
+    db.visit_elements(source.elements(of), None, PAGE_RECORDS, |db, element, draft| {
+        let (part, value) = draft.content();
+        elements.push((db.reserved(element)?, part, db.reserved(value)?));
+        Ok(Continue(()))
     })?;
     let key = target.key();
     db.delete(target)?;
-    db.put_elements(&key, of, elements)?;
+    let mut target = db.collection_to_extend(&key, of)?;
+    for (element, part, value) in elements {
+        db.put_part(&target, of, &element, part, value)?;
+    }
+    target.mark_as(of);
+    db.store_head(target);
     let target = db.collection(&key, of)?;
     db.change_deadline(target, source.deadline_ms)?;
     Ok(())

@@ -7,6 +7,7 @@ pub(crate) mod listings;
 mod lists;
 mod multi_pop;
 pub(crate) mod sets;
+mod streams;
 pub(crate) mod strings;
 
 use std::sync::LazyLock;
@@ -20,6 +21,7 @@ static GROUPS: &[&[Spec]] = &[
     listings::COMMANDS,
     lists::COMMANDS,
     sets::COMMANDS,
+    streams::COMMANDS,
     strings::COMMANDS,
 ];
 

@@ -107,11 +107,24 @@ impl Database<'_> {
         element: &[u8],
         value: Bytes,
     ) -> Result<bool, Aborted> {
+        self.put_part(head, of, element, Part::Value, value)
+    }
+
+    /// Like [`Database::put_element`], for a value or for state.
+    pub(crate) fn put_part(
+        &mut self,
+        head: &Head,
+        of: CollectionType,
+        element: &[u8],
+        part: Part,
+        value: Bytes,
+    ) -> Result<bool, Aborted> {
         // Each element repeats the key.
         let record_key = self.reserved(head.elements(of).record_key(element))?;
         let mut draft = self.element_draft(head, &record_key)?;
         let is_new = !draft.has_value();
-        draft.set_value(value);
+        draft.reset();
+        draft.put(part, value);
         self.store(record_key, draft);
         Ok(is_new)
     }

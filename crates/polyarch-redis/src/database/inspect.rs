@@ -10,7 +10,8 @@ use serde_json::json;
 use crate::database::elements::Elements;
 use crate::database::{Database, PAGE_RECORDS};
 use crate::records::draft::{Draft, Part};
-use crate::{Aborted, KeyType, path_of_field, with_hidden_increments};
+use crate::types::as_text;
+use crate::{Aborted, CollectionType, KeyType, with_hidden_increments};
 
 /// A view of a collection ends after this many elements or bytes.
 const ELEMENTS_MAX: usize = 1_000;
@@ -21,8 +22,8 @@ const ELEMENT_BYTES_MAX: usize = 256 << 10;
 pub struct Summary {
     /// The type, or `None` if the key is absent.
     pub of: Option<KeyType>,
-    /// A record as an `lww` keyspace would have it. The value of a collection is JSON with the keys `type`, `fields` or
-    /// `members`, and `truncated`.
+    /// A record as an `lww` keyspace would have it. The value of a collection is JSON with the keys `type` and
+    /// `truncated`, and one of `fields`, `members`, `elements` and `entries`.
     pub record: Record,
     /// Whether the head has concurrent values that differ.
     pub is_conflicting: bool,
@@ -33,7 +34,7 @@ pub struct Summary {
 /// Stored values that contribute to a key.
 #[derive(Debug, Clone)]
 pub struct Component {
-    /// Empty for the string, a [hash field](path_of_field), `type` or `deadline`.
+    /// Empty for the string, an [element](crate::Collection::path_of), `type` or `deadline`.
     pub path: FieldPath,
     /// How the values combine: `lww`, `sum` or `max`.
     pub rule: &'static str,
@@ -46,6 +47,11 @@ pub struct Component {
 impl Component {
     /// The path under which clients see the type markers of a key.
     pub const TYPE_PATH: &str = "type";
+
+    fn shown_as(self, of: CollectionType) -> Self {
+        let siblings = self.siblings.iter().map(|one| with_value(one, of.shown_value(one.value.clone()))).collect();
+        Self { siblings, result: self.result.map(|value| of.shown_value(value)), ..self }
+    }
 }
 
 impl Database<'_> {
@@ -98,8 +104,9 @@ impl Database<'_> {
         for collection in head.draft.collections().filter(|collection| collection.has_values()) {
             let (elements, _) = self.first_elements(head.elements(collection))?;
             let is_visible = of == KeyType::Collection(collection);
-            components
-                .extend(elements.iter().flat_map(|(element, draft)| cell(&path_of_field(element), draft, is_visible)));
+            let cells =
+                elements.iter().flat_map(|(element, draft)| cell(&collection.path_of(element), draft, is_visible));
+            components.extend(cells.map(|component| component.shown_as(collection)));
         }
         components.retain(|component| !component.siblings.is_empty());
         Ok(components)
@@ -108,9 +115,9 @@ impl Database<'_> {
     fn json(&mut self, all: Elements<'_>) -> Result<Bytes, Aborted> {
         let of = all.of;
         let (elements, is_truncated) = self.first_elements(all)?;
-        let text =
-            |bytes: &[u8]| str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned);
-        let texts = elements.iter().map(|(element, draft)| (text(element), text(&draft.value().unwrap_or_default())));
+        let texts = elements.iter().map(|(element, draft)| {
+            (as_text(&of.shown_name(element)), as_text(&of.shown_value(draft.value().unwrap_or_default())))
+        });
         let (name, content) = of.to_json(texts.collect());
         Ok(json!({ "type": of.name(), name: content, "truncated": is_truncated }).to_string().into())
     }
@@ -118,7 +125,11 @@ impl Database<'_> {
     /// The first elements, and whether more follow.
     fn first_elements(&mut self, all: Elements<'_>) -> Result<(Vec<Element>, bool), Aborted> {
         let (mut elements, mut bytes, mut is_truncated) = (Vec::new(), 0, false);
+        let prefix = all.of.shown_prefix();
         self.visit_elements(all, None, PAGE_RECORDS, |_, element, draft| {
+            if !element.starts_with(prefix) {
+                return Ok(if element < prefix { Continue(()) } else { Break(()) });
+            }
             is_truncated = elements.len() >= ELEMENTS_MAX || bytes >= ELEMENT_BYTES_MAX;
             if is_truncated {
                 return Ok(Break(()));

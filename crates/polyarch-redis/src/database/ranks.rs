@@ -65,7 +65,8 @@ impl Database<'_> {
         Ok(trim.removed as i64)
     }
 
-    fn remove_between(&mut self, head: &Head, by: By, first: &[u8], last: &[u8]) -> Result<u64, Aborted> {
+    /// Removes the elements from `first` to `last`, or as many as fit in the batch. Returns their number.
+    pub(crate) fn remove_between(&mut self, head: &Head, by: By, first: &[u8], last: &[u8]) -> Result<u64, Aborted> {
         let Some(KeyType::Collection(of)) = head.of else { return Ok(0) };
         let rank = self.order(head, by)?.rank(first);
         let mut removed = 0;

@@ -6,4 +6,7 @@ pub(crate) mod draft;
 pub(crate) mod head;
 pub(crate) mod place;
 pub(crate) mod position;
+pub(crate) mod state;
+pub(crate) mod stream;
+pub(crate) mod stream_id;
 pub(crate) mod timeline;

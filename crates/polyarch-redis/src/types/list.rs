@@ -26,6 +26,12 @@ impl Collection for List {
         true
     }
 
+    /// Hexadecimal digits, which sort as the list does.
+    fn shown_name(&self, position: &[u8]) -> Vec<u8> {
+        let digits = position.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        digits.map(|digit| b"0123456789abcdef"[usize::from(digit)]).collect()
+    }
+
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {
         ("elements", elements.into_iter().map(|(_, value)| value).collect())
     }

@@ -9,8 +9,9 @@ mod stream;
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use polyarch_crdt::FieldPath;
 
-use crate::{Draft, Part};
+use crate::{Draft, Part, path_of_field};
 
 /// The hash.
 pub const HASH: CollectionType = &hash::Hash;
@@ -52,6 +53,26 @@ pub trait Collection: Debug + Sync {
     /// The element that has a [sort key](Collection::sort_key).
     fn element_of_sort_key(&self, sort_key: Bytes) -> Bytes {
         sort_key
+    }
+
+    /// The prefix of the elements that native reads show.
+    fn shown_prefix(&self) -> &'static [u8] {
+        b""
+    }
+
+    /// An element's name outside the Redis protocol.
+    fn shown_name(&self, element: &[u8]) -> Vec<u8> {
+        element.to_vec()
+    }
+
+    /// An element's stored value as it is shown outside the Redis protocol.
+    fn shown_value(&self, value: Bytes) -> Bytes {
+        value
+    }
+
+    /// The [path](path_of_field) of an element's [name](Collection::shown_name).
+    fn path_of(&self, element: &[u8]) -> FieldPath {
+        path_of_field(&self.shown_name(element))
     }
 
     /// The name and the content of the JSON member under which a native read shows these elements with their values.
@@ -99,6 +120,11 @@ impl KeyType {
     pub(crate) fn part(self) -> Part {
         self.collection().map_or(Part::Value, Part::Marker)
     }
+}
+
+/// Escapes the bytes unless they are UTF-8.
+pub(crate) fn as_text(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
 }
 
 #[cfg(test)]
