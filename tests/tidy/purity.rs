@@ -9,11 +9,13 @@ const PURE: &[&str] = &["polyarch-crdt", "polyarch-protocol", "polyarch-redis"];
 
 /// The allowed dependencies of a pure crate. All of them only compute.
 const PURE_DEPENDENCIES: &[&str] = &[
+    "bigdecimal",
     "blake3",
     "bytes",
     "crdts",
     "indexset",
     "lz4_flex",
+    "murmur2",
     "polyarch-crdt",
     "polyarch-redis",
     "postcard",
