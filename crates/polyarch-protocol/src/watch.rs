@@ -182,7 +182,7 @@ fn redis_change(Change { key, field, supersedes, effect, .. }: Change) -> Option
         (Part::Value, Some((of, member)), None) if !of.has_values() => Operation::Remove(key.slice_ref(member)),
         (Part::Value, Some((of, _)), Some(value)) => Operation::Put(of.shown_value(value.clone())),
         (Part::Value, _, value) => value.cloned().map_or(Operation::Delete, Operation::Put),
-        (Part::Totals, ..) => Operation::Count,
+        (Part::Totals | Part::Floats | Part::Registers, ..) => Operation::Count,
         _ => return None,
     };
     let field = place.element.filter(|(of, _)| of.has_values()).map(|(of, element)| of.path_of(element));

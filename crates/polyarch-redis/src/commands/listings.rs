@@ -8,7 +8,10 @@ use crate::Flag::{Cursor, Random, Range, Read};
 use crate::KeySpec::Readable;
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::spec::{ONE, spec};
-use crate::{Aborted, Arguments, CollectionType, ErrorReply, HASH, KeyType, Place, SET, Spec, Value, echoed, glob};
+use crate::types::sorted_set::{score_of, score_text};
+use crate::{
+    Aborted, Arguments, CollectionType, ErrorReply, HASH, KeyType, Place, SET, SORTED_SET, Spec, Value, echoed, glob,
+};
 
 pub(super) const COMMANDS: &[Spec] = &[
     spec("dbsize", 1, &[Read, Range], Readable, |db, args| count_keys(db, args, &Filter::default())),
@@ -18,6 +21,8 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("randomkey", 1, &[Read, Range, Random], Readable, random_key),
     spec("scan", -2, &[Read, Range, Cursor], Readable, scan).with_limits(|args| check_options(args, 2)),
     spec("sscan", -3, &[Read, Range, Cursor], ONE, |db, args| scan_elements(db, args, SET))
+        .with_limits(|args| check_options(args, 3)),
+    spec("zscan", -3, &[Read, Range, Cursor], ONE, |db, args| scan_elements(db, args, SORTED_SET))
         .with_limits(|args| check_options(args, 3)),
 ];
 
@@ -42,7 +47,7 @@ pub(crate) enum TypeFilter {
     Only(KeyType),
 }
 
-/// The options of `SCAN`, `HSCAN` and `SSCAN`.
+/// The options of `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN`.
 pub(crate) struct ScanOptions {
     pub(crate) filter: Filter,
     pub(crate) count: u32,
@@ -134,7 +139,7 @@ fn random_key(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
 }
 
 /// The next number of the generator SplitMix64.
-fn split_mix(state: &mut u64) -> u64 {
+pub(super) fn split_mix(state: &mut u64) -> u64 {
     *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -170,7 +175,8 @@ fn scan_elements(db: &mut Database<'_>, args: Arguments<'_>, of: CollectionType)
             if flow.is_continue() && db.is_match(options.filter.pattern.as_deref(), &element)? {
                 page.push(db.reserved(element)?);
                 if of.has_values() && !options.omits_values {
-                    page.push(db.reserved(draft.value().unwrap_or_default())?);
+                    let value = draft.value().unwrap_or_default();
+                    page.push(db.reserved(if of == SORTED_SET { score_text(score_of(&value)) } else { value })?);
                 }
             }
             Ok(flow)

@@ -1,12 +1,17 @@
 //! The table of data commands. Each file has the rows, the options and the behaviour of one group.
 
+mod bitmaps;
 pub(crate) mod expiry;
+mod floats;
 mod hashes;
+mod hyperloglogs;
 pub(crate) mod keys;
 pub(crate) mod listings;
 mod lists;
 mod multi_pop;
+mod random;
 pub(crate) mod sets;
+mod sorted_sets;
 mod streams;
 pub(crate) mod strings;
 
@@ -15,12 +20,17 @@ use std::sync::LazyLock;
 use crate::Spec;
 
 static GROUPS: &[&[Spec]] = &[
+    bitmaps::COMMANDS,
     expiry::COMMANDS,
+    floats::COMMANDS,
     hashes::COMMANDS,
+    hyperloglogs::COMMANDS,
     keys::COMMANDS,
     listings::COMMANDS,
     lists::COMMANDS,
+    random::COMMANDS,
     sets::COMMANDS,
+    sorted_sets::COMMANDS,
     streams::COMMANDS,
     strings::COMMANDS,
 ];

@@ -74,7 +74,7 @@ impl Database<'_> {
                 KeyType::String => head.string().unwrap_or_default(),
                 KeyType::Collection(of) => self.json(head.elements(of))?,
             };
-            let writes = head.draft.get(of.part()).iter().chain(head.draft.get(Part::Totals));
+            let writes = [of.part()].into_iter().chain(Part::INCREMENTS).flat_map(|part| head.draft.get(part));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
         let is_conflicting = with_hidden_increments(&head.draft.record).contested().next().is_some();
@@ -147,14 +147,16 @@ type Element = (Bytes, Draft);
 /// The strings and the increments of a cell.
 fn cell(path: &FieldPath, draft: &Draft, is_visible: bool) -> [Component; 2] {
     let strings = draft.get(Part::Value);
-    let increments = draft.increments().map(|(one, added)| with_value(one, format!("{added:+}").into())).collect();
-    [("lww", strings.to_vec(), lww(strings).map(|latest| latest.value.clone())), ("sum", increments, draft.value())]
-        .map(|(rule, siblings, result)| Component {
+    let increments = draft.increments(|added| format!("{added:+}"));
+    let rule = if draft.has(Part::Registers) { "max" } else { "sum" };
+    [("lww", strings.to_vec(), lww(strings).map(|latest| latest.value.clone())), (rule, increments, draft.value())].map(
+        |(rule, siblings, result)| Component {
             path: path.clone(),
             rule,
             siblings,
             result: result.filter(|_| is_visible),
-        })
+        },
+    )
 }
 
 fn with_value(sibling: &Sibling, value: Bytes) -> Sibling {

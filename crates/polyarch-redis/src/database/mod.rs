@@ -244,6 +244,11 @@ impl Database<'_> {
         self.source.reserve(bytes)
     }
 
+    /// Counts work that takes about as long as reading `bytes` of a record.
+    pub(crate) fn count_work(&mut self, bytes: usize) -> Result<(), Aborted> {
+        self.source.count_work(bytes)
+    }
+
     pub(crate) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, Aborted> {
         self.reserve(bytes.len()).map(|()| bytes)
     }

@@ -59,7 +59,7 @@ impl Database<'_> {
     /// # Errors
     /// If the source fails.
     pub fn has_garbage(&mut self, record_key: &[u8], record: &Record) -> Result<bool, Aborted> {
-        let is_permanent = |part| matches!(part, Some(Part::Value | Part::Totals | Part::State) | None);
+        let is_permanent = |part: Option<Part>| part.is_none_or(Part::is_content);
         if record.fields().iter().all(|field| is_permanent(Part::of(field.path()))) {
             return Ok(false);
         }

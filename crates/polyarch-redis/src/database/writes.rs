@@ -5,9 +5,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
 
-use crate::database::{Database, PAGE_RECORDS};
+use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::records::head::Head;
-use crate::{Aborted, KeyType};
+use crate::{Aborted, CollectionType, KeyType, Part};
 
 impl Database<'_> {
     pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), Aborted> {
@@ -23,6 +23,24 @@ impl Database<'_> {
         }
         self.store_head(head);
         Ok(())
+    }
+
+    /// Reserves a new value of a head. It frees the previous one, if this transaction wrote that too.
+    pub(crate) fn reserve_rewrite(&mut self, head: &Head, part: Part, len: usize) -> Result<(), Aborted> {
+        let own = head.draft.get(part).iter().find(|one| one.dot == self.dot());
+        self.reserve(len.saturating_sub(own.map_or(0, |own| own.value.len())))
+    }
+
+    /// Replaces a key of any type with a collection that has no deadline. Returns the number of its elements.
+    pub(crate) fn replace_with_elements(
+        &mut self,
+        key: &[u8],
+        of: CollectionType,
+        elements: Vec<(Bytes, Bytes)>,
+    ) -> Outcome<i64> {
+        let head = self.head(key)?;
+        self.delete(head)?;
+        if elements.is_empty() { Ok(0) } else { self.put_elements(key, of, elements) }
     }
 
     /// Returns whether anything was written.

@@ -1,61 +1,61 @@
-//! Cells: strings that can also count. Heads and hash fields are cells.
+//! Cells: strings that can also count. Heads, hash fields and scores are cells.
 //!
-//! A cell's value is its latest string plus the totals of all origins. A reset supersedes the totals that it has seen and
-//! leaves a *mark* of each, because a concurrent increment carries the old total in its new one. Unlike in
-//! [`polyarch_crdt::counter`], an origin without a live total starts again at 0. A mark therefore matters only to
-//! increments that were concurrent with it, and the sweeper can remove it.
+//! A cell's value is its latest string plus its *increments*: the integer and float [totals](super::totals) of all
+//! origins, or the registers of concurrent HyperLogLogs.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Hlc, Origin, Sibling, lww, seeded_bug};
-use serde::{Deserialize, Serialize};
+use polyarch_crdt::{Dot, Hlc, Sibling, lww};
 
-use crate::records::draft::{Draft, Part, decode};
+use crate::records::decimal::Decimal;
+use crate::records::draft::{Draft, Part};
+use crate::records::hyperloglog::HyperLogLog;
+use crate::records::totals::Amount;
 use crate::{CommandError, hides_increments};
 
-/// What an origin has added since its write set number `start`.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Total {
-    start: u64,
-    sum: i128,
-}
-
-/// A total that a reset superseded.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-struct Mark {
-    dot: Dot,
-    sum: i128,
-}
-
-impl Mark {
-    fn applies_to(&self, origin: Origin, total: Total) -> bool {
-        self.dot.origin == origin && self.dot.seq >= total.start
-    }
-}
-
 impl Draft {
-    pub(crate) fn has_value(&self) -> bool {
-        self.has(Part::Value) || self.has(Part::Totals) || self.has(Part::State)
-    }
-
-    /// A string that is not an integer is returned without the totals.
+    /// A string is returned without the increments that cannot be added to it.
     pub(crate) fn value(&self) -> Option<Bytes> {
         let string = lww(self.get(Part::Value)).map(|latest| latest.value.clone());
-        if !self.has(Part::Totals) {
-            return string;
-        }
-        let Some(base) = string.as_deref().map_or(Some(0), parse_integer) else { return string };
-        Some(self.increments().fold(base.into(), |sum: i128, (_, added)| sum.wrapping_add(added)).to_string().into())
+        self.with_registers(string.as_deref()).or_else(|| self.with_totals(string.as_deref())).or(string)
     }
 
-    /// What each origin has added since the last reset.
-    pub(crate) fn increments(&self) -> impl Iterator<Item = (&Sibling, i128)> {
-        let marks = self.marks();
-        self.decoded::<Total>(Part::Totals).map(move |(sibling, total)| {
-            let mark = marks.get(&sibling.dot.origin).filter(|mark| mark.applies_to(sibling.dot.origin, total));
-            (sibling, total.sum.wrapping_sub(mark.map_or(0, |mark| mark.sum)))
-        })
+    fn with_registers(&self, string: Option<&[u8]>) -> Option<Bytes> {
+        let mut union = match (string, self.get(Part::Registers)) {
+            (_, []) => return None,
+            (None, [only]) => return Some(only.value.clone()),
+            (None, _) => HyperLogLog::default(),
+            (Some(string), _) => HyperLogLog::decode(string)?,
+        };
+        for sketch in self.get(Part::Registers).iter().filter_map(|one| HyperLogLog::decode(&one.value)) {
+            union.merge(&sketch);
+        }
+        Some(union.encode())
+    }
+
+    fn with_totals(&self, string: Option<&[u8]>) -> Option<Bytes> {
+        let base = string.unwrap_or(b"0");
+        if self.has(Part::Floats) {
+            Some(self.sum(Decimal::parse(base)?).plus(&self.sum(0_i128).into()).to_string().into())
+        } else if self.has(Part::Totals) {
+            Some(self.sum(i128::from(parse_integer(base)?)).to_string().into())
+        } else {
+            None
+        }
+    }
+
+    /// What each origin has added since the last reset: a number as `print` returns it, or a HyperLogLog.
+    pub(crate) fn increments(&self, print: fn(&Decimal) -> String) -> Vec<Sibling> {
+        let integers = self.added::<i128>().map(|(total, added)| (total, Decimal::from(added)));
+        // One transaction can write both kinds of total.
+        let mut sums = BTreeMap::<(Dot, Hlc), Decimal>::new();
+        for (total, added) in integers.chain(self.added()) {
+            let sum = sums.entry((total.dot, total.hlc)).or_default();
+            *sum = sum.plus(&added);
+        }
+        let numbers = sums.into_iter().map(|((dot, hlc), sum)| Sibling { dot, hlc, value: print(&sum).into() });
+        numbers.chain(self.get(Part::Registers).iter().cloned()).collect()
     }
 
     pub(crate) fn set_value(&mut self, value: Bytes) {
@@ -66,13 +66,14 @@ impl Draft {
     pub(crate) fn reset(&mut self) {
         if hides_increments(&self.record) {
             // The conflict ledger records the values that one change supersedes together.
-            let hidden: Vec<Dot> = self.get(Part::Totals).iter().map(|total| total.dot).collect();
+            let hidden: Vec<Dot> =
+                Part::INCREMENTS.iter().flat_map(|part| self.get(*part)).map(|one| one.dot).collect();
             hidden.into_iter().for_each(|dot| self.name_as_superseded(Part::Value, dot));
         }
         self.reset_if(|_| true);
     }
 
-    /// Removes the strings and totals that a key's horizon hides.
+    /// Removes the strings and increments that a key's horizon hides.
     pub(crate) fn hide(&mut self, horizon: Option<Hlc>) {
         if let Some(horizon) = horizon {
             self.reset_if(|one| one.hlc <= horizon);
@@ -82,45 +83,43 @@ impl Draft {
     fn reset_if(&mut self, is_reset: impl Fn(&Sibling) -> bool) {
         self.remove_if(Part::Value, &is_reset);
         self.remove_if(Part::State, &is_reset);
-        let totals = self.decoded::<Total>(Part::Totals).filter(|(one, _)| is_reset(one));
-        let of_others = totals.filter(|(one, _)| one.dot.origin != self.own.origin);
-        let new: Vec<Mark> = of_others.map(|(one, total)| Mark { dot: one.dot, sum: total.sum }).collect();
-        if !new.is_empty() && !seeded_bug("reset-without-marks") {
-            let mut marks = self.marks();
-            marks.extend(new.into_iter().map(|mark| (mark.dot.origin, mark)));
-            self.remove(Part::Marks);
-            self.put_encoded(Part::Marks, &marks.into_values().collect::<Vec<_>>());
-        }
-        self.remove_if(Part::Totals, is_reset);
+        self.remove_if(Part::Registers, &is_reset);
+        self.reset_totals::<i128>(&is_reset);
+        self.reset_totals::<Decimal>(&is_reset);
     }
 
     /// Adds to the cell and returns its new value. `not_integer` is the error for a cell that holds other text.
     pub(crate) fn increment(&mut self, amount: i64, not_integer: CommandError) -> Result<i64, CommandError> {
         let before = self.value().as_deref().map_or(Some(0), parse_integer).ok_or(not_integer)?;
         let after = before.checked_add(amount).ok_or(CommandError::Overflow)?;
-        let Dot { origin, seq } = self.own;
-        let own = self.decoded(Part::Totals).find(|(one, _)| one.dot.origin == origin);
-        let Total { start, sum } = own.map_or(Total { start: seq, sum: 0 }, |(_, total)| total);
-        self.remove_if(Part::Totals, |one| one.dot.origin == origin);
-        self.put_encoded(Part::Totals, &Total { start, sum: sum.wrapping_add(amount.into()) });
+        self.add_to_total(&i128::from(amount));
         Ok(after)
+    }
+
+    /// Adds the exact difference to `after`, so the value is `after` however the caller has rounded. Returns false if the
+    /// caller must set the value instead: a number is infinite, or a float total would reveal hidden integer totals.
+    #[must_use]
+    pub(crate) fn increment_to(&mut self, after: &[u8]) -> bool {
+        if !hides_increments(&self.record)
+            && let Some(before) = Decimal::parse(self.value().as_deref().unwrap_or(b"0"))
+            && let Some(after) = Decimal::parse(after)
+        {
+            self.add_to_total(&after.minus(&before));
+            return true;
+        }
+        false
+    }
+
+    /// Stores a HyperLogLog that includes the cell's value.
+    pub(crate) fn set_registers(&mut self, sketch: Bytes) {
+        self.remove(Part::Registers);
+        self.put(Part::Registers, sketch);
     }
 
     /// Removes the marks that apply to no live total, if no increment that was concurrent with them can still arrive.
     pub(crate) fn remove_unused_marks(&mut self, is_stable: impl Fn(&Sibling) -> bool) {
-        let totals: Vec<(Origin, Total)> =
-            self.decoded(Part::Totals).map(|(one, total)| (one.dot.origin, total)).collect();
-        let is_used = |mark: &Mark| totals.iter().any(|(origin, total)| mark.applies_to(*origin, *total));
-        self.remove_if(Part::Marks, |one| is_stable(one) && !decode::<Vec<Mark>>(one).iter().flatten().any(is_used));
-    }
-
-    /// The newest mark of each origin.
-    fn marks(&self) -> BTreeMap<Origin, Mark> {
-        let mut marks: Vec<Mark> = self.decoded::<Vec<Mark>>(Part::Marks).flat_map(|(_, marks)| marks).collect();
-        marks.sort_unstable_by_key(|mark| mark.dot);
-        let mut newest = BTreeMap::new();
-        newest.extend(marks.into_iter().map(|mark| (mark.dot.origin, mark)));
-        newest
+        self.remove_unused_marks_of::<i128>(&is_stable);
+        self.remove_unused_marks_of::<Decimal>(&is_stable);
     }
 }
 

@@ -1,34 +1,41 @@
 //! Increments that a concurrent value hides, for the conflict ledger.
 //!
-//! Totals cannot be added to a string that is not an integer, or to a collection. The ledger treats each such total as
-//! one more sibling of the string field, so it needs no rules of its own for them.
+//! Increments cannot be added to a collection, or to a string of another kind. The ledger then treats each as one more
+//! sibling of the string field, so it needs no rules of its own for them.
 
 use std::borrow::Cow;
 
 use polyarch_crdt::{FieldPath, Record, Sibling, lww};
 
 use crate::parse_integer;
+use crate::records::decimal::Decimal;
 use crate::records::draft::{Draft, Part};
+use crate::records::hyperloglog::HyperLogLog;
 
-/// Whether a record has totals that its latest string or type marker hides. This never holds outside `redis` keyspaces.
+/// Whether a record has increments that a read does not return. This never holds outside `redis` keyspaces.
 pub fn hides_increments(record: &Record) -> bool {
-    let siblings = |part: Part| part.siblings(record);
-    if record.fields().len() < 2 || siblings(Part::Totals).is_empty() {
+    if record.fields().len() < 2 {
         return false;
     }
+    let siblings = |part: Part| part.siblings(record);
     let string = lww(siblings(Part::Value));
+    let [has_integers, has_floats, has_registers] = Part::INCREMENTS.map(|part| !siblings(part).is_empty());
+    let can_add = if has_registers {
+        !has_integers && !has_floats && string.is_none_or(|string| HyperLogLog::decode(&string.value).is_some())
+    } else if has_floats {
+        string.is_none_or(|string| Decimal::is_valid(&string.value))
+    } else if has_integers {
+        string.is_none_or(|string| parse_integer(&string.value).is_some())
+    } else {
+        return false;
+    };
     let is_later = |marker: &Sibling| string.is_none_or(|string| (marker.hlc, marker.dot) > (string.hlc, string.dot));
-    string.is_some_and(|string| parse_integer(&string.value).is_none())
-        || Part::markers().flat_map(siblings).any(is_later)
+    !can_add || Part::markers().flat_map(siblings).any(is_later)
 }
 
-/// What each origin has added to a record since its last reset, as a decimal string.
+/// What each origin has added to a record since its last reset, as a decimal string or a HyperLogLog.
 pub fn increments(record: &Record) -> Vec<Sibling> {
-    if Part::Totals.siblings(record).is_empty() {
-        return Vec::new();
-    }
-    let draft = Draft::read_only(record.clone());
-    draft.increments().map(|(total, sum)| Sibling { value: sum.to_string().into(), ..total.clone() }).collect()
+    Draft::read_only(record.clone()).increments(Decimal::to_string)
 }
 
 /// The record with its hidden increments as siblings of its string.

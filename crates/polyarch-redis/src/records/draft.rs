@@ -36,12 +36,37 @@ pub enum Part {
     Totals,
     /// Data of an element that its type merges when it reads it. Concurrent values are no conflict.
     State,
+    /// The float totals that a `SET` or `DEL` has reset.
+    FloatMarks,
+    /// The sum of each origin's float increments.
+    Floats,
+    /// HyperLogLogs, of which a read returns the union.
+    Registers,
 }
 
 impl Part {
+    /// The parts that a read adds to the string of a cell.
+    pub(crate) const INCREMENTS: [Self; 3] = [Self::Totals, Self::Floats, Self::Registers];
+    const CONTENT: [Self; 5] = [Self::Value, Self::Totals, Self::State, Self::Floats, Self::Registers];
+
+    /// Whether the part makes its key or element exist.
+    pub fn is_content(self) -> bool {
+        Self::CONTENT.contains(&self)
+    }
+
     /// In the order of their changes in a write set.
     fn all() -> impl Iterator<Item = Self> {
-        let others = [Self::Ttl, Self::Passed, Self::Kept, Self::Marks, Self::Totals, Self::State];
+        let others = [
+            Self::Ttl,
+            Self::Passed,
+            Self::Kept,
+            Self::Marks,
+            Self::Totals,
+            Self::State,
+            Self::FloatMarks,
+            Self::Floats,
+            Self::Registers,
+        ];
         [Self::Value].into_iter().chain(Self::markers()).chain(others)
     }
 
@@ -61,6 +86,9 @@ impl Part {
             Self::Marks => "marks",
             Self::Totals => "totals",
             Self::State => "state",
+            Self::FloatMarks => "float-marks",
+            Self::Floats => "floats",
+            Self::Registers => "registers",
         }
     }
 
@@ -68,7 +96,7 @@ impl Part {
     pub fn needs_level_4(self) -> bool {
         match self {
             Self::Marker(of) => of != HASH && of != SET,
-            Self::State => true,
+            Self::State | Self::FloatMarks | Self::Floats | Self::Registers => true,
             // Only a transaction with histories adds passed deadlines.
             Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
         }
@@ -125,6 +153,10 @@ impl Draft {
         !self.get(part).is_empty()
     }
 
+    pub(crate) fn has_value(&self) -> bool {
+        Part::CONTENT.into_iter().any(|part| self.has(part))
+    }
+
     /// The types whose markers the record has.
     pub(crate) fn collections(&self) -> impl Iterator<Item = CollectionType> {
         COLLECTIONS.into_iter().filter(|of| self.has(Part::Marker(*of)))
@@ -141,7 +173,7 @@ impl Draft {
     }
 
     fn written(&self) -> impl Iterator<Item = &Sibling> {
-        [Part::Value, Part::Totals, Part::State].into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
+        Part::CONTENT.into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
     }
 
     /// The readable values of a part that holds structured data.

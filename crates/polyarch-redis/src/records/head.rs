@@ -13,9 +13,11 @@ use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::lifetime::History;
 use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
+use crate::records::decimal::Decimal;
 use crate::records::draft::{Draft, Part};
+use crate::records::hyperloglog::HyperLogLog;
 use crate::records::timeline::{Details, Subject, Timeline, Ttl};
-use crate::{CollectionType, KeyType, parse_integer};
+use crate::{CollectionType, KeyType};
 
 /// The time of a transaction.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +78,8 @@ impl Head {
     /// As [`Head::clear`], but a counter or a collection leaves its deadline for the writes that are concurrent with the
     /// delete. Their clients saw an existing key, so they set none. The next write that creates the key removes it.
     pub(crate) fn delete(&mut self) {
-        let can_be_added_to = self.string().is_none_or(|value| parse_integer(&value).is_some());
+        let can_be_added_to =
+            self.string().is_none_or(|value| Decimal::is_valid(&value) || HyperLogLog::has_header(&value));
         let has_deadline = !self.timeline.is_released_format() && self.timeline.deadline_ms() != Some(NEVER);
         if can_be_added_to && has_deadline {
             self.clear_values();
@@ -190,7 +193,7 @@ impl Head {
     /// Those after the horizon.
     fn totals_and_markers(&self) -> impl Iterator<Item = Dot> {
         let horizon = self.timeline.horizon();
-        let all = [Part::Totals].into_iter().chain(Part::markers()).flat_map(|part| self.draft.get(part));
+        let all = Part::INCREMENTS.into_iter().chain(Part::markers()).flat_map(|part| self.draft.get(part));
         all.filter(move |one| Some(one.hlc) > horizon).map(|one| one.dot)
     }
 }

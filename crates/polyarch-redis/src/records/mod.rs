@@ -2,11 +2,14 @@
 
 pub(crate) mod cell;
 pub(crate) mod conflicts;
+pub(crate) mod decimal;
 pub(crate) mod draft;
 pub(crate) mod head;
+pub(crate) mod hyperloglog;
 pub(crate) mod place;
 pub(crate) mod position;
 pub(crate) mod state;
 pub(crate) mod stream;
 pub(crate) mod stream_id;
 pub(crate) mod timeline;
+pub(crate) mod totals;

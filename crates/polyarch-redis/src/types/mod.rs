@@ -3,7 +3,7 @@
 mod hash;
 mod list;
 mod set;
-mod sorted_set;
+pub(crate) mod sorted_set;
 mod stream;
 
 use std::fmt::Debug;

@@ -1,6 +1,11 @@
 //! The sorted set: members whose scores are cells.
 
+use bytes::{Buf, Bytes};
+
 use super::Collection;
+use crate::{Draft, Float};
+
+const SIGN: u64 = 1 << 63;
 
 #[derive(Debug)]
 pub(super) struct SortedSet;
@@ -26,7 +31,41 @@ impl Collection for SortedSet {
         true
     }
 
+    fn sort_key(&self, member: &[u8], record: &Draft) -> Option<Vec<u8>> {
+        Some(sort_key(score_of(&record.value().unwrap_or_default()), member))
+    }
+
+    fn element_of_sort_key(&self, sort_key: Bytes) -> Bytes {
+        split_sort_key(sort_key).0
+    }
+
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {
         ("members", elements.into_iter().collect())
     }
+}
+
+/// The score that is nearest to a cell's value. Concurrent increments can add up to an infinite one.
+pub(crate) fn score_of(value: &[u8]) -> f64 {
+    str::from_utf8(value).ok().and_then(|text| text.parse().ok()).map_or(0.0, normalized)
+}
+
+pub(crate) fn score_text(score: f64) -> Bytes {
+    Float::from(normalized(score)).to_string().into()
+}
+
+/// Replaces NaN and -0 with 0.
+pub(crate) fn normalized(score: f64) -> f64 {
+    if score.is_nan() || score == 0.0 { 0.0 } else { score }
+}
+
+/// Eight bytes that sort as the score does, and then the member.
+pub(crate) fn sort_key(score: f64, member: &[u8]) -> Vec<u8> {
+    let bits = normalized(score).to_bits();
+    let ordered = if bits & SIGN == 0 { bits | SIGN } else { !bits };
+    [&ordered.to_be_bytes(), member].concat()
+}
+
+pub(crate) fn split_sort_key(mut key: Bytes) -> (Bytes, f64) {
+    let ordered = key.get_u64();
+    (key, f64::from_bits(if ordered & SIGN == 0 { !ordered } else { ordered & !SIGN }))
 }

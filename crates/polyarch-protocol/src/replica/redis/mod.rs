@@ -184,7 +184,9 @@ impl<S: Storage> Replica<S> {
             if part.is_some_and(Part::needs_level_4) {
                 self.check_feature(Feature::RedisTypes)?;
             }
-            if let (Some(value), Some(Part::Value | Part::Totals | Part::State)) = (&write.put, part) {
+            if let Some(value) = &write.put
+                && part.is_some_and(Part::is_content)
+            {
                 self.check_redis_put(key, value)?;
                 puts += 1;
             }

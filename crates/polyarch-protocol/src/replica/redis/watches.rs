@@ -63,7 +63,7 @@ impl Watches {
                 && let Some(place) = Place::parse(&change.key)
             {
                 let puts = change.effect.value().is_some()
-                    && !matches!(Part::of(&change.field), Some(Part::Marks | Part::Passed));
+                    && !matches!(Part::of(&change.field), Some(Part::Marks | Part::FloatMarks | Part::Passed));
                 self.abort(database, &place.key.into_owned().into(), puts);
             }
         }

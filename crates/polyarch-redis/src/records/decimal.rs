@@ -1,0 +1,109 @@
+//! Exact decimal numbers, in which float increments are added.
+//!
+//! (Rejected: `f64` totals. Their sum depends on the order, a mark cannot be subtracted from them without an error, and
+//! one node would not return the scores that Redis does.)
+
+use std::fmt;
+
+use bigdecimal::{BigDecimal, RoundingMode};
+use serde::{Deserialize, Serialize};
+
+use crate::float::{FLOAT_BYTES_MAX, parse_float};
+use crate::records::draft::Part;
+use crate::records::totals::Amount;
+
+/// Enough decimal places for the shortest form of every `f64`.
+const PLACES_MAX: i64 = 340;
+
+/// A finite number. It is stored and printed without an exponent.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Decimal(BigDecimal);
+
+impl Decimal {
+    /// Whether [`Decimal::parse`] accepts a text.
+    pub(crate) fn is_valid(text: &[u8]) -> bool {
+        parse_float(text).is_some_and(f64::is_finite)
+    }
+
+    /// Parses a number within the range of an `f64`.
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+        // Only zero can have an exponent of any size.
+        if parse_float(text).filter(|number| number.is_finite())? == 0.0 {
+            return Some(Self::default());
+        }
+        Some(Self(str::from_utf8(text).ok()?.parse().ok()?).rounded(PLACES_MAX))
+    }
+
+    pub(crate) fn rounded(self, places: i64) -> Self {
+        if self.0.fractional_digit_count() <= places {
+            return self;
+        }
+        Self(self.0.with_scale_round(places, RoundingMode::HalfEven))
+    }
+}
+
+impl Amount for Decimal {
+    const TOTALS: Part = Part::Floats;
+    const MARKS: Part = Part::FloatMarks;
+
+    fn plus(&self, other: &Self) -> Self {
+        Self(&self.0 + &other.0)
+    }
+
+    fn minus(&self, other: &Self) -> Self {
+        Self(&self.0 - &other.0)
+    }
+}
+
+impl From<i128> for Decimal {
+    fn from(integer: i128) -> Self {
+        Self(integer.into())
+    }
+}
+
+impl From<Decimal> for String {
+    fn from(number: Decimal) -> Self {
+        number.0.normalized().to_plain_string()
+    }
+}
+
+/// Reads the stored form, which can exceed the range of an `f64`.
+impl TryFrom<String> for Decimal {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        if text.len() > FLOAT_BYTES_MAX || text.contains(['e', 'E']) {
+            return Err("a decimal is too long or has an exponent");
+        }
+        text.parse().map(Self).map_err(|_| "a decimal is malformed")
+    }
+}
+
+impl fmt::Display for Decimal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = String::from(self.clone());
+        f.pad_integral(!text.starts_with('-'), "", text.trim_start_matches('-'))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_finite_float_is_a_decimal() {
+        let texts = "1. .5 -.5 +.5e1 +007 1.E+3 -2.50e-3 -0 0e99999999999999999999".split(' ');
+        let printed: Vec<String> =
+            texts.map(|text| format!("{:+}", Decimal::parse(text.as_bytes()).unwrap())).collect();
+        assert_eq!(printed.join(" "), "+1 +0.5 -0.5 +5 +7 +1000 -0.0025 +0 +0");
+    }
+
+    #[test]
+    fn no_short_text_becomes_a_long_number() {
+        for text in ["1e999999999", "1e-999999999", "inf", "nan"] {
+            assert!(Decimal::parse(text.as_bytes()).is_none(), "{text}");
+            assert!(Decimal::try_from(text.to_owned()).is_err(), "{text}");
+        }
+    }
+}
