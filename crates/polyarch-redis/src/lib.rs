@@ -30,6 +30,7 @@ mod value;
 
 pub use arguments::Arguments;
 pub use commands::expiry::{ExpireIf, Expiry};
+pub use commands::publish::{Audience, CHANNELS, ChannelMessage};
 pub use commands::sets::SetOperator;
 pub use commands::{command_named, commands};
 pub use database::inspect::{Component, Summary};

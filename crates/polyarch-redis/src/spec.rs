@@ -49,6 +49,8 @@ pub enum Flag {
     Cursor,
     /// It chooses at random, by the [seed](Invocation::set_seed) that it is given.
     Random,
+    /// Its first argument is a [channel](Invocation::channel), to which it sends a message.
+    Publishes,
     /// If it finds nothing, it can return [`Value::Blocked`].
     Blocks,
     /// A change of a key is of interest to all clients that this command has blocked, not only to the first.

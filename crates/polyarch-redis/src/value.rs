@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{ErrorReply, Float};
+use crate::{ChannelMessage, ErrorReply, Float};
 
 /// The deepest nesting that is decoded.
 const DEPTH_MAX: usize = 32;
@@ -57,6 +57,13 @@ pub enum Value {
         timeout_ms: u64,
         /// The argument list for later attempts. It is empty if they are the same as this one.
         retry: Vec<Bytes>,
+    },
+    /// A reply on its way to the client's node, which [takes the messages](Value::take_messages) and sends them.
+    Published {
+        /// What the client receives.
+        reply: Box<Value>,
+        /// The messages that the command published.
+        messages: Vec<ChannelMessage>,
     },
 }
 
@@ -117,6 +124,9 @@ fn take_value(input: &mut &[u8], depth_max: usize) -> Option<Value> {
         12 => Value::Pairs(items(input)?),
         13 => Value::Entries(items(input)?),
         14 => Value::Blocked { timeout_ms: take(input)?, retry: take(input)? },
+        15 => {
+            Value::Published { reply: Box::new(take_value(input, depth_max.checked_sub(1)?)?), messages: take(input)? }
+        }
         _ => return None,
     })
 }
@@ -156,6 +166,7 @@ pub fn encode_resp(value: &Value, is_resp3: bool, cursor_of: &dyn Fn(Bytes) -> u
             }
             items.iter().for_each(|item| encode_resp(item, is_resp3, cursor_of, output));
         }
+        Value::Published { reply, .. } => encode_resp(reply, is_resp3, cursor_of, output),
         Value::Page { items, next } => {
             header(output, '*', 2);
             string(output, '$', "", next.clone().map_or(0, cursor_of).to_string().as_bytes());

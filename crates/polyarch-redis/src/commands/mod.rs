@@ -9,6 +9,7 @@ pub(crate) mod keys;
 pub(crate) mod listings;
 mod lists;
 mod multi_pop;
+pub(crate) mod publish;
 mod random;
 pub(crate) mod sets;
 mod sorted_sets;
@@ -29,6 +30,7 @@ static GROUPS: &[&[Spec]] = &[
     listings::COMMANDS,
     lists::COMMANDS,
     random::COMMANDS,
+    publish::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
     streams::COMMANDS,

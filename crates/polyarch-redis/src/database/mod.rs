@@ -10,11 +10,13 @@ mod writes;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{Dot, Hlc, Origin, lww};
 
+use crate::commands::publish::{Audience, ChannelMessage};
 use crate::database::elements::Elements;
 use crate::database::source::{Aborted, Erased, Source};
 use crate::records::draft::{Draft, Part};
@@ -34,6 +36,9 @@ pub struct Transaction {
     timestamp: Option<Hlc>,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
+    /// The messages that the running command has published.
+    pub(crate) messages: Vec<ChannelMessage>,
+    pub(crate) audience: Option<Arc<dyn Audience>>,
     /// Bytes of write set that remain for deleting collections and databases.
     pub(crate) delete_bytes: usize,
     is_incomplete: bool,
@@ -55,6 +60,8 @@ impl Transaction {
             timestamp: None,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
+            messages: Vec::new(),
+            audience: None,
             delete_bytes: delete_bytes_max,
             is_incomplete: false,
             has_stored: false,
@@ -83,7 +90,7 @@ impl Transaction {
     /// # Errors
     /// If the source fails. The transaction must then be discarded.
     pub fn run<S: Source>(&mut self, source: S, invocation: &mut Invocation) -> Result<Value, S::Error> {
-        self.with(source, |database| database.run(invocation))
+        self.with(source, |database| database.run(invocation)).map(|reply| self.attach_messages(reply))
     }
 
     /// Calls `use_database` with the keyspace as this transaction sees it.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, Request, RequestClass, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
-use polyarch_redis::{Invocation, KeySpec};
+use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
@@ -116,6 +116,9 @@ impl Permissions {
     }
 
     fn check_command(&self, keyspace: &str, invocation: &Invocation) -> Result<(), Refusal> {
+        if let Some(channel) = invocation.channel() {
+            return self.require(CHANNELS, channel, Access::Write);
+        }
         let access = if invocation.writes() { Access::Write } else { Access::Read };
         match invocation.spec().keys {
             KeySpec::Database => self.require(keyspace, b"", access),
