@@ -226,7 +226,7 @@ fn offsets() -> impl Strategy<Value = [u64; 3]> {
 }
 
 /// `PROPTEST_RNG_SEED` selects other histories.
-fn seeded(count: u32) -> ProptestConfig {
+pub(crate) fn seeded(count: u32) -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(count);
     let mut config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
     if config.rng_seed == RngSeed::Random {

@@ -4,6 +4,7 @@ mod deadlines;
 mod histories;
 mod model;
 mod site;
+mod streams;
 mod table;
 mod typed;
 

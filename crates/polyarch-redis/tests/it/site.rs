@@ -27,6 +27,7 @@ pub(crate) struct WriteSet {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Site {
     server_id: u32,
+    restarts: u32,
     pub(crate) records: BTreeMap<Bytes, Record>,
     pub(crate) applied: AppliedSet,
     pub(crate) log: Vec<WriteSet>,
@@ -43,8 +44,14 @@ impl Site {
         Self { server_id, ..Self::default() }
     }
 
+    /// Continues as another origin, without indexes.
+    pub(crate) fn restart(&mut self) {
+        self.restarts += 1;
+        self.indexes = Indexes::default();
+    }
+
     pub(crate) fn next_dot(&self) -> Dot {
-        let origin = Origin::new(self.server_id, 1);
+        let origin = Origin::new(self.server_id, 1 + self.restarts);
         Dot::new(origin, self.applied.seq(origin) + 1)
     }
 
