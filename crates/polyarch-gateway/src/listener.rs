@@ -135,7 +135,10 @@ impl Listener {
             let accepted = tokio::select! {
                 biased;
                 () = self.connector.stopped() => break,
-                Some(_) = connections.join_next() => continue,
+                Some(_) = connections.join_next() => {
+                    self.connector.stats(self.gateway).open.subtract(1);
+                    continue;
+                }
                 Some(_) = background.join_next() => continue,
                 accepted = self.socket.accept() => accepted,
             };
@@ -144,7 +147,10 @@ impl Listener {
                 continue;
             };
             let (handshake, handle, busy) = (self.handshake.clone(), handle.clone(), busy.clone());
+            let stats = self.connector.stats(self.gateway);
             if let Ok(permit) = self.connections.free.clone().try_acquire_owned() {
+                stats.accepted.add(1);
+                stats.open.add(1);
                 connections.spawn(async move {
                     match handshake.open(socket).await {
                         Ok(connection) => handle(connection).await,
@@ -152,7 +158,10 @@ impl Listener {
                     }
                     drop(permit);
                 });
-            } else if let Ok(permit) = self.rejections.clone().try_acquire_owned() {
+                continue;
+            }
+            stats.rejected.add(1);
+            if let Ok(permit) = self.rejections.clone().try_acquire_owned() {
                 self.warn("the connection limit is reached");
                 background.spawn(async move {
                     // The connection is closed whether or not the client receives the message.

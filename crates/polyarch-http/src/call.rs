@@ -87,7 +87,8 @@ impl Client {
             return caller.ok_or_else(|| Problem::unauthenticated(if given.is_some() { ONLY_BASIC } else { NEEDED }));
         };
         let token = credentials(authorization, "Bearer ").ok_or_else(|| Problem::unauthenticated(NEEDED))?;
-        Ok(self.gateway.connector.authenticate(Login::Token { user: None, token }, self.address).await?)
+        let login = Login::Token { user: None, token };
+        Ok(self.gateway.connector.log_in(polyarch_node::Gateway::Http, login, self.address).await?)
     }
 
     /// Whom the node waits for, if the caller of the last request may know that.

@@ -14,7 +14,9 @@ use tokio::sync::watch;
 use crate::availability::{Availability, SharedAvailability};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
+use crate::gateway_stats::{AllGatewayStats, GatewayStats};
 use crate::host::descriptors;
+use crate::host::memory::MemoryUse;
 use crate::service::Service;
 use crate::service::access::passwords::{AuthError, Passwords};
 use crate::service::access::principal::{Credential, Principal};
@@ -34,6 +36,7 @@ struct Shared {
     service: Weak<Service>,
     server_id: u32,
     clients: Arc<Clients>,
+    gateways: Arc<AllGatewayStats>,
     passwords: Arc<Passwords>,
     catalog: watch::Receiver<Arc<Catalog>>,
     availability: SharedAvailability,
@@ -76,6 +79,7 @@ impl Connector {
             service: Arc::downgrade(service),
             server_id: service.server_id,
             clients: service.clients.clone(),
+            gateways: service.gateways.clone(),
             passwords: service.passwords.clone(),
             catalog: service.view.catalog(),
             availability: service.view.availability.clone(),
@@ -112,6 +116,28 @@ impl Connector {
             }
         };
         principal.filter(Principal::is_valid).ok_or(AuthError::Rejected)
+    }
+
+    /// [`authenticate`](Self::authenticate) for a client of a gateway, whose statistics count a failure.
+    ///
+    /// # Errors
+    /// As for that method.
+    pub async fn log_in(&self, gateway: Gateway, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {
+        let result = self.authenticate(login, from).await;
+        if matches!(result, Err(AuthError::Rejected | AuthError::RateLimited { .. })) {
+            self.stats(gateway).failed_logins.add(1);
+        }
+        result
+    }
+
+    /// The counters that a gateway keeps for the node's metrics.
+    pub fn stats(&self, gateway: Gateway) -> &GatewayStats {
+        self.0.gateways.of(gateway)
+    }
+
+    /// The anonymous memory of the process, in bytes. `None` if the system does not report it.
+    pub fn memory_bytes(&self) -> Option<u64> {
+        MemoryUse::measure().map(|memory| memory.used_bytes)
     }
 
     /// A client without credentials, which may do what a client with this role in `[roles]` may do.

@@ -35,6 +35,7 @@ mod connector;
 mod driver;
 mod error;
 mod events;
+mod gateway_stats;
 mod host;
 mod latency;
 mod lifecycle;
@@ -55,6 +56,7 @@ pub use config::{
 };
 pub use connector::{Connector, Login};
 pub use error::StartError;
+pub use gateway_stats::{GatewayStats, Tally};
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};

@@ -142,18 +142,25 @@ impl Connection<'_> {
     }
 
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(pin!(self.stream.write_all_buf(self.session.output())).poll(context))?;
+        let unsent = self.session.output().len();
+        let written = pin!(self.stream.write_all_buf(self.session.output())).poll(context);
+        let sent = unsent - self.session.output().len();
+        self.session.monitor().note_sent(sent);
+        ready!(written)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.input.reserve(READ_BYTES_MIN);
         let mut space = (&mut self.input).limit(READ_BYTES_MAX);
-        self.is_input_closed = ready!(pin!(self.stream.read_buf(&mut space)).poll(context))? == 0;
+        let received = ready!(pin!(self.stream.read_buf(&mut space)).poll(context))?;
+        self.session.monitor().note_received(received);
+        self.is_input_closed = received == 0;
         Poll::Ready(Ok(()))
     }
 
     async fn wait(&mut self, wait: Wait) -> io::Result<()> {
+        self.session.monitor().set_blocked(true);
         let mut waiting = pin!(wait.run());
         let mut abandonment = None;
         let result = poll_fn(|context| {
@@ -169,6 +176,7 @@ impl Connection<'_> {
             }
         });
         let result = result.await?;
+        self.session.monitor().set_blocked(false);
         self.session.reply(result);
         Ok(())
     }

@@ -7,6 +7,7 @@ mod connection;
 mod cursors;
 mod errors;
 mod memory;
+mod monitor;
 mod parser;
 mod session;
 mod table;
@@ -17,7 +18,7 @@ use std::time::Instant;
 
 pub use parser::{Parser, ProtocolError, RequestLimits};
 use polyarch_gateway::{ConnectionCount, Listener, Shutdown};
-use polyarch_node::Connector;
+use polyarch_node::{Connector, GatewayStats};
 
 /// What all connections share.
 struct Gateway {
@@ -26,9 +27,16 @@ struct Gateway {
     shutdown: Shutdown,
     cursors: cursors::Cursors,
     memory: memory::Budget,
+    monitoring: monitor::Monitoring,
     /// The number of connections so far, which gives each its id.
     accepted: AtomicI64,
     started: Instant,
+}
+
+impl Gateway {
+    fn stats(&self) -> &GatewayStats {
+        self.connector.stats(polyarch_node::Gateway::Redis)
+    }
 }
 
 /// Serves Redis clients until the node stops.
@@ -39,6 +47,7 @@ pub async fn serve(listener: Listener) {
         shutdown: listener.shutdown(),
         cursors: Default::default(),
         memory: Default::default(),
+        monitoring: monitor::Monitoring::new(listener.connector().stats(polyarch_node::Gateway::Redis)),
         accepted: AtomicI64::new(0),
         started: Instant::now(),
     });

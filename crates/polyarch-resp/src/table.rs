@@ -5,6 +5,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use polyarch_redis::{Arguments, ErrorReply, Value, check_arity, command_named, commands, echoed};
 
+use crate::monitor::slowlog;
+use crate::session::info::info;
 use crate::session::server::{self, Client};
 
 #[derive(Clone, Copy)]
@@ -64,7 +66,8 @@ pub(crate) static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         spec("exec", 1, Control(Exec)),
         spec("flushall", flush.arity, Data(flush, Databases::All)),
         spec("hello", -1, Control(Hello)),
-        spec("info", -1, Local(server::info)),
+        spec("info", -1, Local(info)),
+        spec("latency", -2, Local(slowlog::latency)),
         spec("multi", 1, Control(Multi)),
         spec("ping", -1, Local(server::ping)),
         spec("polyarch.after", 3, Control(After)),
@@ -74,6 +77,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         spec("reset", 1, Control(Reset)),
         spec("role", 1, Local(server::role)),
         spec("select", 2, Local(server::select)),
+        spec("slowlog", -2, Local(slowlog::slowlog)),
         spec("time", 1, Local(server::time)),
         spec("unwatch", 1, Control(Unwatch)),
         spec("wait", 3, Control(Wait)),

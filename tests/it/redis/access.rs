@@ -24,6 +24,8 @@ const COMMANDS: &[(Level, &str)] = &[
         "ping; echo x; hello; select 0; time; info; command count; config get save; client id; multi; exec; discard; \
          role; unwatch; polyarch.token; polyarch.after x 1",
     ),
+    (Level::Login, "client list; slowlog get; slowlog reset; latency latest"),
+    (Level::ReadKey, "memory usage k"),
     (Level::List, "keys *; scan 0; dbsize; randomkey"),
     (
         Level::ReadKey,
@@ -44,7 +46,7 @@ const COMMANDS: &[(Level, &str)] = &[
 ];
 
 /// Adds a user, and returns the command that logs it in.
-fn add_user(cluster: &Cluster, name: &str, options: &str) -> String {
+pub(super) fn add_user(cluster: &Cluster, name: &str, options: &str) -> String {
     cluster.at(1, format!("user add {name} {options}").trim_end()).ok();
     format!("AUTH {}", cluster.at(1, &format!("user token {name}")).ok().text().trim())
 }

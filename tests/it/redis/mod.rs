@@ -5,6 +5,7 @@ mod commands;
 mod deadlines;
 mod differential;
 mod limits;
+mod monitoring;
 mod sites;
 
 use std::time::Duration;

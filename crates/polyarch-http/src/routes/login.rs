@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::http::header::SET_COOKIE;
 use axum::response::IntoResponse;
-use polyarch_node::{Login, Principal};
+use polyarch_node::{Gateway, Login, Principal};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -71,7 +71,7 @@ struct LoginInput {
 async fn log_in(call: Call) -> Reply {
     let (input, gateway) = (call.json::<LoginInput>()?, &call.client.gateway);
     let login = Login::Secret { user: &input.name, secret: input.password.as_bytes() };
-    let principal = gateway.connector.authenticate(login, call.client.address).await?;
+    let principal = gateway.connector.log_in(Gateway::Http, login, call.client.address).await?;
     let body = json(&Caller::of(&call, &principal))?;
     Ok(([(SET_COOKIE, gateway.logins.begin(principal, call.headers())?)], body).into_response())
 }

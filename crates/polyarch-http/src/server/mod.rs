@@ -7,7 +7,7 @@ mod stream;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
@@ -34,6 +34,8 @@ use stream::TimedStream;
 const HEAD_BYTES_MAX: usize = 64 << 10;
 /// How long a connection may be idle, take for its headers, or make no progress with a body.
 const STALL_MAX: Duration = Duration::from_secs(30);
+/// The methods that are counted by name. A client can invent others.
+const METHODS: [&str; 6] = ["GET", "HEAD", "PUT", "POST", "PATCH", "DELETE"];
 
 struct Server {
     gateway: Arc<Gateway>,
@@ -89,6 +91,9 @@ impl Server {
     }
 
     async fn respond(self: Arc<Self>, client: Arc<Client>, request: Request<Incoming>) -> Result<Response, Infallible> {
+        let started = Instant::now();
+        let stats = self.gateway.connector.stats(polyarch_node::Gateway::Http);
+        stats.command(METHODS.into_iter().find(|name| request.method().as_str() == *name).unwrap_or("other")).add(1);
         let routed = self.route(client.clone(), request).await;
         let mut response = routed.unwrap_or_else(|problem| ([(CONNECTION, "close")], problem).into_response());
         if let Some(NoQuorum(problem)) = response.extensions_mut().remove()
@@ -100,6 +105,10 @@ impl Server {
             response.headers_mut().insert(TOKEN, HeaderValue::try_from(BASE64.encode(token)).expect("base64 is ASCII"));
         }
         browser::protect(response.headers_mut());
+        stats.note_latency(started.elapsed());
+        if response.status() >= StatusCode::BAD_REQUEST {
+            stats.note_error(response.status().as_str());
+        }
         Ok(response)
     }
 

@@ -102,6 +102,7 @@ impl Collector {
             memtable_bytes: self.service.view.records.memtable_bytes(),
             request_bytes: self.service.clients.request_bytes(),
             contested_reads: self.service.contested_reads.load(Ordering::Relaxed),
+            gateways: &self.service.gateways,
             latencies: &self.service.latencies,
         };
         let writes_refused = answers.status.writes_refused.clone().or_else(|| self.service.certificates.rejection());

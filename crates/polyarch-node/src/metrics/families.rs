@@ -13,6 +13,7 @@ use polyarch_protocol::disk::DiskView;
 use polyarch_protocol::voter::VoterRole;
 
 use super::text::Exposition;
+use crate::gateway_stats::AllGatewayStats;
 use crate::latency::Latencies;
 
 /// What is known of a node at one moment.
@@ -36,6 +37,7 @@ pub(super) struct Measured<'a> {
     pub(super) request_bytes: usize,
     /// Reads that found a field with siblings.
     pub(super) contested_reads: u64,
+    pub(super) gateways: &'a AllGatewayStats,
     pub(super) latencies: &'a Latencies,
 }
 
@@ -52,6 +54,7 @@ impl Measured<'_> {
         self.feeds(&mut text);
         self.coordination(&mut text);
         self.certification(&mut text);
+        super::gateways::register(self.gateways, &mut text);
         text.into_text()
     }
 
@@ -339,6 +342,7 @@ mod tests {
             memtable_bytes: 4_096,
             request_bytes: 2_048,
             contested_reads: 6,
+            gateways: &AllGatewayStats::default(),
             latencies: &latencies,
         };
         let text = measured.text();

@@ -1,7 +1,7 @@
 //! The monitoring endpoint: what Prometheus scrapes, and whether the node lives and takes writes.
 //!
 //! - `collector`: asks the driver, once a second at most.
-//! - `families`: which metrics there are.
+//! - `families`, `gateways`: which metrics there are.
 //! - `latency`: how long clients' requests took.
 //! - `text`: encoding with `prometheus-client`.
 //!
@@ -11,6 +11,7 @@
 
 mod collector;
 mod families;
+mod gateways;
 mod text;
 
 use std::collections::VecDeque;

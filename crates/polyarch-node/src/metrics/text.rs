@@ -73,6 +73,19 @@ impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
         self.register(samples.into_iter().map(|(of, value)| (vec![(label, of.to_string())], value)));
     }
 
+    /// Registers a group of samples for each value of the first label, with one sample for each value of the second.
+    pub(super) fn by_two<L: Display, G: IntoIterator<Item = (L, V)>>(
+        self,
+        [first, second]: [&'static str; 2],
+        groups: impl IntoIterator<Item = (&'static str, G)>,
+    ) {
+        self.register(groups.into_iter().flat_map(|(group, samples)| {
+            samples
+                .into_iter()
+                .map(move |(of, value)| (vec![(first, group.to_owned()), (second, of.to_string())], value))
+        }));
+    }
+
     fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
         let samples = samples.into_iter().map(|(labels, value)| (labels, (self.metric)(value))).collect();
         // The registry appends a full stop.

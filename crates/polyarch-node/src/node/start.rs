@@ -100,6 +100,7 @@ impl Node {
             next_stream: AtomicU64::new(1),
             open_streams: watch::Sender::new(0),
             donor,
+            gateways: Arc::default(),
             latencies,
             contested_reads: AtomicU64::new(0),
             waiting_watches: AtomicUsize::new(0),

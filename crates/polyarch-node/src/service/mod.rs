@@ -28,6 +28,7 @@ use tokio::task::spawn_blocking;
 
 use crate::certificates::Certificates;
 use crate::channels::ToDriverSender;
+use crate::gateway_stats::AllGatewayStats;
 use crate::host::Host;
 use crate::latency::Latencies;
 use crate::peers::snapshots::Donor;
@@ -54,6 +55,7 @@ pub(crate) struct Service {
     pub(crate) next_stream: AtomicU64,
     pub(crate) open_streams: tokio::sync::watch::Sender<usize>,
     pub(crate) donor: Arc<Donor>,
+    pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) latencies: Arc<Latencies>,
     /// Reads that found a field with siblings.
     pub(crate) contested_reads: AtomicU64,

@@ -8,6 +8,7 @@ mod hyperloglogs;
 pub(crate) mod keys;
 pub(crate) mod listings;
 mod lists;
+mod memory;
 mod multi_pop;
 pub(crate) mod publish;
 mod random;
@@ -29,6 +30,7 @@ static GROUPS: &[&[Spec]] = &[
     keys::COMMANDS,
     listings::COMMANDS,
     lists::COMMANDS,
+    memory::COMMANDS,
     random::COMMANDS,
     publish::COMMANDS,
     sets::COMMANDS,

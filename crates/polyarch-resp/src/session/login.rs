@@ -1,6 +1,6 @@
 //! `AUTH`, `HELLO` and `RESET`.
 
-use polyarch_node::{AuthError, Login, Principal};
+use polyarch_node::{AuthError, Gateway, Login, Principal};
 use polyarch_redis::{Arguments, ErrorReply, Value, echoed};
 
 use super::Session;
@@ -31,7 +31,7 @@ impl Session<'_> {
     /// A new identity has a new connection to the node, which aborts a watch.
     pub(super) fn log_in(&mut self, principal: Option<Principal>) {
         if self.login.as_ref().map(|(held, _)| held) != principal.as_ref() {
-            self.client.user = principal.as_ref().map_or("", Principal::name).replace(char::is_whitespace, "_");
+            self.client.principal = principal.clone();
             self.login = principal.map(|principal| (principal.clone(), self.gateway.connector.connect(&principal)));
         }
     }
@@ -47,7 +47,7 @@ impl Session<'_> {
 
     async fn authenticate(&mut self, user: &[u8], secret: &[u8]) -> Result<(), ErrorReply> {
         let login = Login::Secret { user: &String::from_utf8_lossy(user), secret };
-        let principal = self.gateway.connector.authenticate(login, self.client.peer.ip()).await;
+        let principal = self.gateway.connector.log_in(Gateway::Redis, login, self.client.peer.ip()).await;
         self.log_in(Some(principal.map_err(|error| match error {
             AuthError::Rejected => ErrorReply::fixed("WRONGPASS invalid username-password pair or user is disabled."),
             AuthError::Unavailable(refusal) => unavailable(refusal),

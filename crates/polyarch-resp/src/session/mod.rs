@@ -1,6 +1,7 @@
 //! The state of one connection, and the dispatch of its commands.
 
 mod explain;
+pub(crate) mod info;
 mod login;
 mod replication;
 mod replies;
@@ -15,6 +16,7 @@ use polyarch_redis::{Arguments, ErrorReply, Invocation, Value};
 
 use crate::Gateway;
 use crate::errors::NO_AUTH;
+use crate::monitor::Monitor;
 use crate::parser::RequestLimits;
 use crate::table::{Control, Databases, Handler, Spec};
 pub(crate) use replication::Wait;
@@ -44,9 +46,11 @@ pub(crate) enum Next {
 
 impl<'a> Session<'a> {
     pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
-        let (login, queue, watch, replies) = Default::default();
+        let (login, queue, watch) = Default::default();
+        let replies = ReplyQueue::new(Monitor::new(&client));
         let mut session = Self { gateway, client, initial: initial.clone(), login, queue, watch, replies };
         session.log_in(initial);
+        session.replies.monitor.publish(&session.client, None);
         session
     }
 
@@ -56,6 +60,10 @@ impl<'a> Session<'a> {
 
     pub(crate) fn limits(&self) -> RequestLimits {
         if self.has_logged_in() { RequestLimits::AUTHENTICATED } else { RequestLimits::UNAUTHENTICATED }
+    }
+
+    pub(crate) fn monitor(&mut self) -> &mut Monitor {
+        &mut self.replies.monitor
     }
 
     /// The encoded replies.
@@ -78,7 +86,13 @@ impl<'a> Session<'a> {
 
     /// Starts a command. Writes do not wait for their replies, so that a pipeline shares one sync.
     pub(crate) async fn execute(&mut self, request: Vec<Bytes>) -> Next {
-        let result = match Spec::of(&request).and_then(|spec| self.check_login(spec).map(|()| spec)) {
+        let spec = Spec::of(&request);
+        let known = spec.as_ref().ok().copied();
+        self.replies.monitor.begin(known, &request, self.queue.is_some() && known.is_some_and(Queue::takes));
+        if known.is_some_and(|spec| spec.name == "info") && self.has_logged_in() {
+            Box::pin(self.gateway.monitoring.overview.clone().refresh(&self.gateway.connector)).await;
+        }
+        let result = match spec.and_then(|spec| self.check_login(spec).map(|()| spec)) {
             // A web page can send HTTP to this port, with commands in the body.
             Err(_) if [&b"post"[..], b"host:"].iter().any(|word| request[0].eq_ignore_ascii_case(word)) => {
                 Ok(Next::Close)
@@ -91,6 +105,7 @@ impl<'a> Session<'a> {
             }
             Ok(spec) => self.run(spec, request).await,
         };
+        self.replies.monitor.publish(&self.client, self.queue.as_ref().map(Queue::len));
         if self.replies.is_full() {
             self.collect_replies().await;
         }

@@ -10,6 +10,7 @@ use polyarch_redis::{ErrorReply, Value, encode_resp};
 
 use crate::cursors::Cursors;
 use crate::errors::refused;
+use crate::monitor::Monitor;
 
 /// The gateway collects replies before it sends more when this many commands are with the node, or when those can return
 /// this many stored values.
@@ -38,8 +39,8 @@ enum Slot {
     Sent(PendingResponse, Layout),
 }
 
-#[derive(Debug, Default)]
 pub(super) struct ReplyQueue {
+    pub(super) monitor: Monitor,
     /// Encoded replies that the client has not received.
     pub(super) output: BytesMut,
     /// The write sets of this connection.
@@ -49,6 +50,16 @@ pub(super) struct ReplyQueue {
 }
 
 impl ReplyQueue {
+    pub(super) fn new(monitor: Monitor) -> Self {
+        Self {
+            monitor,
+            output: BytesMut::new(),
+            written: AppliedSet::new(),
+            pending: VecDeque::new(),
+            pending_values: 0,
+        }
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
@@ -58,14 +69,19 @@ impl ReplyQueue {
     }
 
     pub(super) fn push(&mut self, value: Value, is_resp3: bool, cursors: &Cursors) {
+        self.monitor.finish(&value);
         if self.is_idle() {
             self.encode(&value, is_resp3, cursors);
         } else {
+            // A report such as `CLIENT LIST` can be as large as a stored value.
+            let is_report = matches!(value, Value::Text(_) | Value::Array(_));
+            self.pending_values = self.pending_values.saturating_add(is_report.into());
             self.pending.push_back(Slot::Ready(value));
         }
     }
 
     pub(super) fn push_sent(&mut self, response: PendingResponse, layout: Layout, values_max: usize) {
+        self.monitor.defer();
         self.pending.push_back(Slot::Sent(response, layout));
         self.pending_values = self.pending_values.saturating_add(values_max);
     }
@@ -75,7 +91,11 @@ impl ReplyQueue {
         while let Some(slot) = self.pending.pop_front() {
             let value = match slot {
                 Slot::Ready(value) => value,
-                Slot::Sent(response, layout) => self.value_of(response.await, layout),
+                Slot::Sent(response, layout) => {
+                    let value = self.value_of(response.await, layout);
+                    self.monitor.finish_deferred(&value);
+                    value
+                }
             };
             self.encode(&value, is_resp3, cursors);
         }

@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_node::Availability;
+use polyarch_node::{Availability, Permissions, Principal};
 use polyarch_protocol::redis::DatabaseId;
+use polyarch_protocol::users::Access;
 use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matches};
 
 use crate::Gateway;
+use crate::monitor::{clients, slowlog};
 use crate::table::{COMMANDS, Handler, Spec};
 
 /// The version of Redis whose behaviour the gateway has. Clients choose features by it.
@@ -20,27 +22,27 @@ const LABEL_BYTES_MAX: usize = 256;
 /// The settings of one connection.
 #[derive(Clone)]
 pub(crate) struct Client {
-    gateway: Arc<Gateway>,
-    pub(super) id: i64,
-    pub(super) peer: SocketAddr,
-    local: SocketAddr,
-    since: Instant,
-    pub(super) database: DatabaseId,
+    pub(crate) gateway: Arc<Gateway>,
+    pub(crate) id: i64,
+    pub(crate) peer: SocketAddr,
+    pub(crate) local: SocketAddr,
+    pub(crate) since: Instant,
+    pub(crate) database: DatabaseId,
     pub(super) is_resp3: bool,
-    pub(super) name: String,
-    pub(super) user: String,
-    library: String,
-    library_version: String,
+    pub(crate) name: String,
+    pub(super) principal: Option<Principal>,
+    pub(crate) library: String,
+    pub(crate) library_version: String,
 }
 
 impl Client {
     pub(crate) fn new(gateway: Arc<Gateway>, peer: SocketAddr, local: SocketAddr) -> Self {
         let (id, since) = (gateway.accepted.fetch_add(1, Ordering::Relaxed) + 1, Instant::now());
-        let (database, is_resp3, name, user, library, library_version) = Default::default();
-        Self { gateway, id, peer, local, since, database, is_resp3, name, user, library, library_version }
+        let (database, is_resp3, name, principal, library, library_version) = Default::default();
+        Self { gateway, id, peer, local, since, database, is_resp3, name, principal, library, library_version }
     }
 
-    pub(super) fn protocol(&self) -> i64 {
+    pub(crate) fn protocol(&self) -> i64 {
         if self.is_resp3 { 3 } else { 2 }
     }
 
@@ -49,13 +51,33 @@ impl Client {
         self.gateway.connector.availability() == Availability::ReadWrite
     }
 
-    fn describe(&self) -> String {
-        let Self { id, peer, local, name, user, library, library_version, .. } = self;
-        let (age, database, protocol) = (self.since.elapsed().as_secs(), self.database.index(), self.protocol());
-        format!(
-            "id={id} addr={peer} laddr={local} name={name} age={age} idle=0 flags=N db={database} sub=0 psub=0 multi=-1 \
-             cmd=client|info user={user} resp={protocol} lib-name={library} lib-ver={library_version}\n"
-        )
+    /// Empty until the client has logged in.
+    pub(crate) fn user(&self) -> &str {
+        self.principal.as_ref().map_or("", Principal::name)
+    }
+
+    /// Whether the client has the role `operate` or `admin`.
+    pub(crate) fn is_operator(&self) -> bool {
+        self.permissions().is_some_and(|permissions| permissions.role().is_some())
+    }
+
+    pub(super) fn may_inspect(&self) -> bool {
+        self.permissions().is_some_and(|permissions| permissions.may_inspect())
+    }
+
+    /// Whether the client may read all keys that start with `prefix`.
+    pub(crate) fn may_read(&self, database: DatabaseId, prefix: &[u8]) -> bool {
+        self.permissions().is_some_and(|permissions| permissions.allows(database.keyspace(), prefix, Access::Read))
+    }
+
+    pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
+        (self.database, self.is_resp3, self.user()) == (other.database, other.is_resp3, other.user())
+            && [&self.name, &self.library, &self.library_version]
+                == [&other.name, &other.library, &other.library_version]
+    }
+
+    fn permissions(&self) -> Option<Permissions> {
+        self.principal.as_ref().map(Principal::permissions)
     }
 }
 
@@ -81,7 +103,8 @@ pub(crate) fn time(_: &mut Client, _: Arguments<'_>) -> Result<Value, ErrorReply
 pub(crate) fn client(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     match (arguments.keyword(1).as_str(), &arguments.all[2..]) {
         ("id", []) => return Ok(Value::Integer(client.id)),
-        ("info", []) => return Ok(Value::Text(client.describe())),
+        ("info", []) => return Ok(clients::info(client)),
+        ("list", _) => return clients::list(client, arguments),
         ("getname", []) => return Ok(if client.name.is_empty() { Value::Null } else { Value::bulk(&client.name) }),
         ("setname", [name]) => client.name = label(name)?,
         ("setinfo", [option, value]) => match arguments.keyword(2).as_str() {
@@ -92,7 +115,7 @@ pub(crate) fn client(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
         (known @ ("id" | "info" | "getname" | "setname" | "setinfo"), _) => {
             return Err(ErrorReply::arity(&format!("client|{known}")));
         }
-        _ => return Err(unknown_subcommand(arguments, "GETNAME, ID, INFO, SETINFO and SETNAME")),
+        _ => return Err(unknown_subcommand(arguments, "GETNAME, ID, INFO, LIST, SETINFO and SETNAME")),
     }
     Ok(Value::OK)
 }
@@ -110,46 +133,13 @@ pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
         ("maxmemory", Value::bulk(0)),
         ("maxmemory-policy", Value::bulk("noeviction")),
         ("save", Value::bulk("")),
+        ("slowlog-log-slower-than", Value::bulk(slowlog::THRESHOLD.as_micros())),
+        ("slowlog-max-len", Value::bulk(slowlog::ENTRIES_MAX)),
         ("timeout", Value::bulk(0)),
     ];
     Ok(Value::map(
         settings.into_iter().filter(|(name, _)| patterns.iter().any(|pattern| matches(pattern, name.as_bytes()))),
     ))
-}
-
-pub(crate) fn info(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
-    let Gateway { connector, connections, accepted, started, .. } = &*client.gateway;
-    let server = format!(
-        "redis_version:{REDIS_VERSION} server_name:polyarch polyarch_version:{} polyarch_server_id:{} \
-         redis_mode:standalone arch_bits:{} process_id:{} tcp_port:{} uptime_in_seconds:{}",
-        env!("CARGO_PKG_VERSION"),
-        connector.server_id(),
-        usize::BITS,
-        std::process::id(),
-        client.local.port(),
-        started.elapsed().as_secs(),
-    );
-    let availability = connector.availability();
-    let replication = match availability {
-        Availability::ReadWrite => "role:master connected_slaves:0",
-        Availability::ReadOnly => "role:slave master_link_status:up connected_slaves:0",
-        _ => "role:slave master_link_status:down connected_slaves:0",
-    };
-    let sections: [(&str, &str); _] = [
-        ("Server", &server),
-        ("Clients", &format!("connected_clients:{} maxclients:{}", connections.open(), connections.max())),
-        ("Memory", "maxmemory:0 maxmemory_policy:noeviction"),
-        ("Persistence", &format!("loading:{} aof_enabled:1", u8::from(availability == Availability::Loading))),
-        ("Stats", &format!("total_connections_received:{}", accepted.load(Ordering::Relaxed))),
-        ("Replication", replication),
-        ("Cluster", "cluster_enabled:0"),
-    ];
-    let is_named = |name: &str| arguments.all[1..].iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-    let is_all = arguments.all.len() == 1 || ["all", "default", "everything"].into_iter().any(is_named);
-    let selected = sections.iter().filter(|(name, _)| is_all || is_named(name));
-    let texts: Vec<String> =
-        selected.map(|(name, fields)| format!("# {name}\r\n{}\r\n", fields.replace(' ', "\r\n"))).collect();
-    Ok(Value::Text(texts.join("\r\n")))
 }
 
 /// A node has no single master and no replication offset, so those fields are empty.
@@ -207,6 +197,6 @@ pub(super) fn label(text: &[u8]) -> Result<String, ErrorReply> {
     }
 }
 
-fn unknown_subcommand(arguments: Arguments<'_>, supported: &str) -> ErrorReply {
+pub(crate) fn unknown_subcommand(arguments: Arguments<'_>, supported: &str) -> ErrorReply {
     ErrorReply::new(format_args!("unknown subcommand '{}'. Polyarch supports {supported}", echoed(&arguments.all[1])))
 }

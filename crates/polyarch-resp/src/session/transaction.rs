@@ -12,8 +12,10 @@ use crate::parser::memory_bytes;
 use crate::table::{Control, Handler, Spec};
 
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// What a command counts for its reply, if the gateway makes that. `COMMAND` has the largest.
+/// What a command counts for its reply, if the gateway makes that.
 const LOCAL_REPLY_BYTES: usize = 16 << 10;
+/// The same for `CLIENT LIST` and `SLOWLOG GET`.
+const LISTING_REPLY_BYTES: usize = 1 << 20;
 
 /// The commands since `MULTI`.
 #[derive(Default)]
@@ -39,13 +41,16 @@ impl Queue {
         !matches!(spec.handler, Handler::Control(Control::Exec | Control::Discard | Control::Quit | Control::Reset))
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes
     }
 
     pub(super) fn push(&mut self, spec: &'static Spec, request: Vec<Bytes>) -> Result<Value, ErrorReply> {
-        let bytes =
-            memory_bytes(&request) + if matches!(spec.handler, Handler::Local(_)) { LOCAL_REPLY_BYTES } else { 0 };
+        let bytes = memory_bytes(&request) + reply_bytes(spec, &request);
         let error = match spec.handler {
             Handler::Control(control) if !matches!(control, Control::Unwatch | Control::Wait) => {
                 ErrorReply::new(format_args!("Command '{}' not allowed inside a transaction", spec.name))
@@ -141,5 +146,16 @@ impl Session<'_> {
             drop(node.send(Request::Commands(Commands::unwatch())).await);
         }
         Value::OK
+    }
+}
+
+/// What a queued command counts for a reply that the gateway makes.
+fn reply_bytes(spec: &Spec, request: &[Bytes]) -> usize {
+    if !matches!(spec.handler, Handler::Local(_)) {
+        return 0;
+    }
+    match (spec.name, Arguments::new(spec.name, request).keyword(1).as_str()) {
+        ("client", "list") | ("slowlog", "get") => LISTING_REPLY_BYTES,
+        _ => LOCAL_REPLY_BYTES,
     }
 }

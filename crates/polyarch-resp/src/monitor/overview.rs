@@ -1,0 +1,93 @@
+//! The figures of `INFO` that need requests to the node.
+//!
+//! Counting keys is a scan, and some libraries send `INFO` on every new connection. The figures are therefore collected in
+//! the background, only on demand, and for a bounded share of the time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use polyarch_node::{Connector, LocalConnection};
+use polyarch_protocol::admin::KeyspaceStats;
+use polyarch_protocol::client::{Request, Response};
+use polyarch_protocol::redis::DatabaseId;
+use polyarch_protocol::users::Access;
+use polyarch_redis::Place;
+use tokio::time::timeout;
+
+/// The pause after a collection, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 20;
+/// How long the `INFO` that starts a collection waits for it, before it replies with the previous figures.
+const WAIT_MAX: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Overview {
+    pub(crate) memory_bytes: u64,
+    pub(crate) reachable_members: usize,
+    pub(crate) expired_records: u64,
+    pub(crate) databases: BTreeMap<DatabaseId, KeyspaceStats>,
+}
+
+#[derive(Default)]
+pub(crate) struct OverviewCache {
+    overview: Mutex<Overview>,
+    /// When the next collection may start. A running one holds the lock.
+    due: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+impl OverviewCache {
+    pub(crate) fn get(&self) -> Overview {
+        self.overview.lock().clone()
+    }
+
+    /// Starts a collection if one is due.
+    pub(crate) async fn refresh(self: Arc<Self>, connector: &Connector) {
+        let started = Instant::now();
+        let Ok(mut due) = self.due.clone().try_lock_owned() else { return };
+        if due.is_some_and(|due| started < due) {
+            return;
+        }
+        self.overview.lock().memory_bytes = connector.memory_bytes().unwrap_or(0);
+        // All users share the result, and `INFO` filters it.
+        let node = connector.connect(&connector.anonymous(Access::Read));
+        let collection = tokio::spawn(async move {
+            self.collect(&node).await;
+            *due = Some(Instant::now() + started.elapsed() * PAUSE_FACTOR);
+        });
+        let _ = timeout(WAIT_MAX, collection).await;
+    }
+
+    /// A figure that the node cannot provide keeps its previous value.
+    async fn collect(&self, node: &LocalConnection) {
+        if let Ok(Response::Status(status)) = node.call(Request::Status).await {
+            self.overview.lock().reachable_members = status.peers.iter().filter(|peer| peer.reachable).count();
+        }
+        if let Ok(Response::Coordination(coordination)) = node.call(Request::Coordination).await {
+            self.overview.lock().expired_records = coordination.counters.swept_expired;
+        }
+        let Ok(Response::Keyspaces(keyspaces)) = node.call(Request::ListKeyspaces).await else { return };
+        let databases: Vec<_> = keyspaces.iter().filter_map(|keyspace| DatabaseId::named(&keyspace.name)).collect();
+        self.overview.lock().databases.retain(|database, _| databases.contains(database));
+        for database in databases {
+            if let Some(stats) = count_keys(node, database).await {
+                self.overview.lock().databases.insert(database, stats);
+            }
+        }
+    }
+}
+
+/// Reads only the pages that contain heads, so that large collections cost nothing.
+async fn count_keys(node: &LocalConnection, database: DatabaseId) -> Option<KeyspaceStats> {
+    let heads = Place::head(b"");
+    let mut after = Some(Bytes::from(vec![heads[0] - 1]));
+    let mut total = KeyspaceStats::default();
+    while after.is_some() {
+        let request = Request::KeyspaceStats { keyspace: database.keyspace().to_owned(), after };
+        let Ok(Response::KeyspaceStats { stats, next }) = node.call(request).await else { return None };
+        total += stats;
+        after = next.filter(|next| next.first() <= heads.first());
+    }
+    Some(total)
+}
