@@ -38,7 +38,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::directory::caught;
 use super::health::Health;
-use super::layout::{Layout, RECORD_PREFIX};
+use super::layout::Layout;
 use super::{
     BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
 };
@@ -125,7 +125,8 @@ impl Handles {
 
     /// The stored entries of records, from the start of a range on.
     fn entries(&self, range: &ScanRange) -> impl Iterator<Item = Result<fjall::KvPair, StateError>> {
-        let entries = self.records.range(LAYOUT.first(range)..vec![RECORD_PREFIX + 1]);
+        // Without an upper bound, fjall would pass over all tombstones up to the next live record.
+        let entries = self.records.range(LAYOUT.first(range)..LAYOUT.end(range));
         entries.map(|entry| entry.into_inner().map_err(failed("read")))
     }
 
@@ -333,6 +334,20 @@ mod tests {
     fn io_bytes(counter: &str) -> u64 {
         let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
         counters.lines().find_map(|line| line.strip_prefix(counter)?.strip_prefix(": ")).unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn a_prefix_scan_takes_no_later_entry_from_fjall() {
+        let dir = tempfile::tempdir().unwrap();
+        let state = FjallState::open(dir.path(), &StateConfig::default()).unwrap();
+        let keys: [&[u8]; _] = [b"a", b"a\xff", b"a\xff\xff", b"b", b"c"];
+        let entry = |key| (RecordKey::new(KeyspaceId::SYSTEM, key), Some(BatchRecord::Encoded(Cow::Borrowed(&[7]))));
+        state.apply_sorted(keys.map(entry).into(), &Checkpoint::default()).unwrap();
+        let count = |prefix: &[u8], after: Option<&[u8]>| {
+            let range = ScanRange::prefix_after(KeyspaceId::SYSTEM, prefix, after);
+            state.read(|handles| Ok(handles.entries(&range).count())).unwrap()
+        };
+        assert_eq!([count(b"", None), count(b"a", None), count(b"a\xff", None), count(b"a", Some(b"c"))], [5, 3, 2, 0]);
     }
 
     /// A tiny cache stands in for the small shards of a machine with many cores.

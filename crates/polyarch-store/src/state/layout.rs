@@ -88,6 +88,14 @@ impl Layout {
         }
     }
 
+    /// The first backend key after all those with the prefix of `range`, but not before [`Layout::first`].
+    pub(super) fn end(&self, range: &ScanRange) -> Vec<u8> {
+        let mut end = place(&range.prefix[..range.prefix.len().min(self.key_bytes_max)]);
+        while end.pop_if(|last| *last == u8::MAX).is_some() {}
+        *end.last_mut().expect("the record prefix remains") += 1;
+        end.max(self.first(range))
+    }
+
     /// The first records of `range` up to `budget`, read from the backend's entries from [`Layout::first`] on.
     pub(super) fn scan<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         &self,
