@@ -10,7 +10,7 @@ use crate::model::digest::record_hash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::scan::{ScanBudget, ScanPage};
 
-/// What one step of the sweeper examines. It runs at most ten steps a second.
+/// One page of the sweeper. Unless it is behind, it examines at most ten pages a second.
 const SWEEP_BUDGET: ScanBudget = ScanBudget::new(2_048, 4 << 20);
 /// Receipts are small, and must be deleted as fast as clients write.
 const RECEIPTS_BUDGET: ScanBudget = ScanBudget::new(16_384, 4 << 20);

@@ -10,6 +10,7 @@
 //! [`Sweep`] is the state. A [`Sweeper`] borrows it with what it reads of the replica, and returns the next step. Only
 //! [`steps`] has the whole replica, and carries that step out.
 
+mod pace;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -32,6 +33,7 @@ use crate::replica::peers::Peers;
 use crate::replica::write::receipts::{RECEIPT_MS, receipt_ms};
 use crate::replica::{CoordinationConfig, Now};
 use crate::replication::call::MemberReport;
+use pace::Pace;
 
 /// How long the sweeper waits for the barrier, and for linked members to apply its previous deletes.
 const WAIT_MS_MAX: u64 = 10_000;
@@ -55,6 +57,7 @@ pub(in crate::replica) struct Sweep {
     /// What this node had applied when that barrier started.
     reached: AppliedSet,
     job: Option<Job>,
+    pace: Pace,
     /// The last write set of deletes, and until when the next step waits for linked members to apply it.
     last_write: Option<(Dot, u64)>,
 }
@@ -168,6 +171,7 @@ impl Sweep {
     fn start_job(&mut self, is_caretaker: bool) {
         if is_caretaker {
             self.job = self.next_job();
+            self.pace = Pace::default();
         } else {
             self.pass.clear();
         }
@@ -246,6 +250,7 @@ impl Sweeper<'_> {
         if !self.have_peers_followed(now) {
             return None;
         }
+        self.state.pace.begin_step(now.mono_ms);
         self.scan_next_page()
     }
 
@@ -325,10 +330,11 @@ impl Sweeper<'_> {
     }
 
     /// Moves past a page, or repeats it unless it `is_swept`. Returns a scan that does not wait for the next tick.
-    fn finish_page(&mut self, Page { job, next, .. }: Page, is_swept: bool, now: Now) -> Option<BackgroundScan> {
+    fn finish_page(&mut self, Page { job, keys, next }: Page, is_swept: bool, now: Now) -> Option<BackgroundScan> {
         if job.range.is_timed() {
             self.state.next_pass_ms = now.mono_ms + self.config.sweep_interval_ms;
         }
+        let continues = job.range == Range::Expiring && self.state.pace.finish_page(keys.len(), now.mono_ms);
         self.state.job = match (is_swept, next, job.range) {
             (false, ..) => Some(job),
             (true, Some(next), _) => Some(Job { after: Some(next), ..job }),
@@ -339,7 +345,7 @@ impl Sweeper<'_> {
         // These ranges are usually empty, and a tick for each would triple the time per dropped keyspace.
         let is_short =
             |job: &Job| job.after.is_none() && matches!(job.range, Range::DroppedClaims | Range::DroppedMarks);
-        if is_swept && self.state.job.as_ref().is_some_and(is_short) {
+        if is_swept && (continues || self.state.job.as_ref().is_some_and(is_short)) {
             return self.scan_next_page();
         }
         None

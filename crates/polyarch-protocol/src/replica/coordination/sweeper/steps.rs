@@ -36,7 +36,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Takes the next step: at most one page of records per tick.
+    /// Takes the next step, which is one page of records unless the sweeper is behind.
     pub(in crate::replica::coordination) fn tick_sweeper(&mut self, now: Now) {
         self.sweeper().begin_pass_if_due(now);
         if self.coordination.sweep.has_job_to_start() {

@@ -131,6 +131,24 @@ fn values_expire_by_the_earliest_clock_and_get_a_grace_period_if_a_member_is_mis
 }
 
 #[test]
+fn the_sweeper_speeds_up_while_it_is_behind_unless_members_follow_slowly() {
+    let mut node = Node::new(expiring("cache"));
+    node.tick(0).unwrap();
+    node.pass_barrier(&[key("cache")], &[WALL_MS], true);
+    let mut pages_of_step = |now_ms, expired| {
+        node.tick(now_ms).unwrap();
+        let last = (1..100).find(|_| {
+            let page = node.page(&vec![key("cache"); expired], Some(key("cache")));
+            node.sweeper().finish_page(page, true, at(now_ms)).is_none()
+        });
+        last.unwrap()
+    };
+    assert_eq!([0, 100].map(|ms| pages_of_step(ms, 10)), [1, 1]);
+    assert_eq!([2, 3, 4, 5, 6, 7, 8].map(|tick| pages_of_step(tick * 100, 2_000)), [1, 2, 4, 8, 16, 32, 32]);
+    assert_eq!([1, 2, 3, 4, 5].map(|step| pages_of_step(step * 5_000, 2_000)), [8, 4, 2, 1, 1]);
+}
+
+#[test]
 fn only_old_receipts_are_deleted() {
     let receipt = |time_ms: u64| RecordKey::new(KeyspaceId::RECEIPTS, &(u128::from(time_ms) << 80).to_be_bytes());
     let keys = [receipt(WALL_MS - RECEIPT_MS - 1), receipt(WALL_MS - RECEIPT_MS)];
