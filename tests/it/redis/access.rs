@@ -58,7 +58,7 @@ fn every_role_can_run_exactly_its_commands() {
     let check = |cluster: &Cluster, login: &str, level: Level| {
         for (needed, line) in commands() {
             let reply = cluster.redis(1).run(&format!("{login}; {line}"));
-            let code = ["NOAUTH", "NOPERM"].into_iter().find(|code| reply.contains(code));
+            let code = ["NOAUTH", "NOPERM"].into_iter().find(|code| reply.contains(&format!("{code} ")));
             let expected = (needed > level).then_some(if level == Level::Nothing { "NOAUTH" } else { "NOPERM" });
             assert_eq!(code, expected, "{level:?}: {line}: {reply}");
         }
