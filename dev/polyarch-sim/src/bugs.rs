@@ -64,6 +64,8 @@ impl Bug {
         match self.name {
             "reset-without-marks" => Some(redis::invariants::SUMS_ARE_EXACT),
             "deadline-not-kept" => Some(redis::invariants::NO_DEADLINE_IS_LOST),
+            "index-ignores-peers" | "index-survives-snapshot" => Some(redis::queues::INDEXES_EQUAL_SCANS),
+            "single-group-cursor" => Some(redis::queues::GROUPS_MISS_NO_ENTRY),
             _ => None,
         }
     }
@@ -95,7 +97,7 @@ impl Bug {
 }
 
 /// All seeded bugs.
-pub const BUGS: [Bug; 79] = [
+pub const BUGS: [Bug; 82] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -199,6 +201,9 @@ pub const BUGS: [Bug; 79] = [
     Bug { name: "receipt-floor-ignored", what: "a retry runs again after its receipt was deleted" },
     Bug { name: "reset-without-marks", what: "an increment brings back the total that a concurrent SET or DEL reset" },
     Bug { name: "deadline-not-kept", what: "a write that is concurrent with a delete leaves a key without a deadline" },
+    Bug { name: "index-ignores-peers", what: "the write sets of peers do not update the indexes of collections" },
+    Bug { name: "index-survives-snapshot", what: "the indexes of collections are kept when a snapshot is merged" },
+    Bug { name: "single-group-cursor", what: "a consumer group skips an entry that arrives late from another site" },
 ];
 
 /// The bug of a name.

@@ -45,14 +45,16 @@ pub(crate) fn check_deadlines(server_id: u32, read: impl Fn(Command) -> Reply) -
 }
 
 pub(crate) fn check_markers(server_id: u32, registers: &Registers) -> Checked {
-    stored(registers).filter(|place| Part::of(&place.field) != Some(Part::Marks)).try_for_each(|place| {
-        let Some(Place { key, element: Some((of, _)) }) = Place::parse(place.key.key()) else { return Ok(()) };
-        let field = Part::Marker(of).path().into();
-        let marker = FieldKey { key: RecordKey::new(place.key.keyspace(), &Place::head(&key)), field };
-        require(ELEMENTS_HAVE_MARKERS, !registers.live_dots(&marker).is_empty(), || {
-            format!("node {server_id} has {place:?} without a marker")
+    stored(registers)
+        .filter(|place| !matches!(Part::of(&place.field), Some(Part::Marks | Part::FloatMarks)))
+        .try_for_each(|place| {
+            let Some(Place { key, element: Some((of, _)) }) = Place::parse(place.key.key()) else { return Ok(()) };
+            let field = Part::Marker(of).path().into();
+            let marker = FieldKey { key: RecordKey::new(place.key.keyspace(), &Place::head(&key)), field };
+            require(ELEMENTS_HAVE_MARKERS, !registers.live_dots(&marker).is_empty(), || {
+                format!("node {server_id} has {place:?} without a marker")
+            })
         })
-    })
 }
 
 pub(crate) fn check_swept(server_id: u32, registers: &Registers) -> Checked {

@@ -1,10 +1,11 @@
-//! The Redis scenarios: counters, hashes, sets, deadlines and the sweeper.
+//! The Redis scenarios: counters, collections, deadlines and the sweeper.
 //!
 //! Like the [coordination scenarios](crate::coordination), they keep the nodes, network, faults and replication invariants
 //! and replace the clients.
 
 pub mod invariants;
 pub(crate) mod model;
+pub mod queues;
 pub(crate) mod workload;
 
 use std::ops::Range;

@@ -15,7 +15,7 @@ pub(crate) const PERMANENT: [&str; 4] = [COUNTERS[0], COUNTERS[1], HASH, SET];
 pub(crate) const EXPIRING: [&str; 4] = ["", "e", "e\0", "ee"];
 /// The hash fields and set members.
 pub(crate) const ELEMENTS: [&str; 2] = ["", "a"];
-const TTL_MS: (u64, u64) = (20, 1_000);
+pub(crate) const TTL_MS: (u64, u64) = (20, 1_000);
 /// Clients use one expiring key for this long, so that the others can be swept.
 const TURN_US: u64 = 1_500_000;
 
@@ -46,7 +46,7 @@ pub(crate) const STEPS: [(Step, u64); 9] = [
 
 /// The commands of a step, which must run in one transaction.
 pub(crate) fn commands(step: Step, now_us: u64, rng: &mut Rng) -> Vec<Command> {
-    let expiring = EXPIRING[(now_us / TURN_US) as usize % EXPIRING.len()];
+    let expiring = expiring_key(now_us);
     let (number, expiry) = (rng.below(200) as i64 - 50, Expiry::In(rng.between(TTL_MS) as i64));
     let (value, element) = (Bytes::from(number.to_string()), pick(&ELEMENTS, rng));
     let (keys, operation): (&[&'static str], _) = match step {
@@ -67,6 +67,10 @@ pub(crate) fn commands(step: Step, now_us: u64, rng: &mut Rng) -> Vec<Command> {
     }
     let (key, if_none) = (Bytes::from(expiring), ExpireIf { has_deadline: Some(false), is_later: None });
     vec![Command::Key(key.clone(), operation), Command::Key(key, Operation::Expire(expiry, if_none))]
+}
+
+pub(crate) fn expiring_key(now_us: u64) -> &'static str {
+    EXPIRING[(now_us / TURN_US) as usize % EXPIRING.len()]
 }
 
 fn pick(names: &[&'static str], rng: &mut Rng) -> Bytes {

@@ -234,6 +234,7 @@ pub struct World {
     coordination: coordination::Coordination,
     ownership: ownership::Ownership,
     redis: crate::redis::model::Model,
+    queues: crate::redis::queues::Queues,
     /// The traffic on links, during a measurement.
     meter: Option<Meter>,
     report: Report,
@@ -385,6 +386,7 @@ impl World {
             coordination: coordination::Coordination::new(nodes.len()),
             ownership: ownership::Ownership::default(),
             redis: Default::default(),
+            queues: Default::default(),
             images: nodes.iter().map(|_| images::Images::default()).collect(),
             evidence: vec![Evidence::default(); nodes.len()],
             ever_durable: vec![Seen::default(); nodes.len()],

@@ -381,6 +381,7 @@ impl World {
         let looked = self.note_appended(at, intent);
         self.observe_ownership_input(at, None);
         redis_before.into_iter().for_each(|before| self.observe_redis_writes(at, &before));
+        let looked = looked.and_then(|()| self.check_indexes(at));
         let looked = looked.and_then(|()| self.observe_restart(at));
         let looked = looked.and_then(|()| begins.map_or(Ok(()), |donor| self.check_fetch(at, donor)));
         let looked = looked.and_then(|()| before.map_or(Ok(()), |before| self.observe_effects(at, before)));

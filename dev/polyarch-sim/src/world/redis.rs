@@ -7,15 +7,15 @@ use polyarch_crdt::Record;
 use polyarch_protocol::client::Response;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_protocol::{Input, KeyspaceId, RecordKey, RequestTag, Work, admin};
-use polyarch_redis::{Command, Part, Source, SourcePage, Transaction};
+use polyarch_redis::{Command, Invocation, Part, Source, SourcePage, Transaction};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 
 use super::{Drawn, Phase, World};
 use crate::coordination::model::Answer;
 use crate::disk::SimStateReader;
-use crate::invariants::Checked;
+use crate::invariants::{Checked, require};
 use crate::redis::workload::{self, PERMANENT};
-use crate::redis::{Outcome, invariants};
+use crate::redis::{Outcome, invariants, queues};
 use crate::registers::FieldKey;
 
 /// The connection of all requests of a Redis scenario.
@@ -27,6 +27,8 @@ pub(super) struct Before {
     written: usize,
     /// The commands of the input.
     commands: Vec<(DatabaseId, Command)>,
+    /// The last of them, whether or not they are typed.
+    last: Option<Invocation>,
 }
 
 impl World {
@@ -36,7 +38,13 @@ impl World {
         }
         let (at, step) = (self.clients[client].home, Drawn::Step(self.step_of(client)));
         let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.redis) else { return Ok(()) };
-        if process.catalog.schema().is_upgrade_finished() {
+        let is_upgraded = process.catalog.schema().is_upgrade_finished();
+        if is_upgraded && self.rng.chance(300) {
+            let commands = queues::commands(self.requests_made, self.now_us, &mut self.rng);
+            self.has_happened(step, format!("client {client}, node {}: {commands:?}", at + 1));
+            let work = Work::Commands(Commands::in_database(DatabaseId::default(), commands).expect("they are few"));
+            self.send_redis_input(at, |tag| Input::Submit(tag, Box::new(work.into())));
+        } else if is_upgraded {
             let steps = 0..self.rng.weighted(&[(1, 4), (3, 1)]);
             let commands =
                 steps.flat_map(|_| workload::commands(self.rng.weighted(&settings.steps), self.now_us, &mut self.rng));
@@ -67,13 +75,14 @@ impl World {
     /// Returns `None` in other scenarios.
     pub(super) fn observe_redis_input(&self, at: usize, input: &Input) -> Option<Before> {
         self.scenario.redis.as_ref()?;
-        let commands = match input {
-            Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => {
-                request.typed().unwrap_or_default().to_vec()
-            }
-            _ => Vec::new(),
+        let (commands, last) = match input {
+            Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => (
+                request.typed().unwrap_or_default().to_vec(),
+                request.invocations().last().map(|(_, last)| last.clone()),
+            ),
+            _ => (Vec::new(), None),
         };
-        Some(Before { written: self.history.node(at).own().len(), commands })
+        Some(Before { written: self.history.node(at).own().len(), commands, last })
     }
 
     /// No key has an owner and no delete is large, so commands run when they are received. Other writes are the sweeper's.
@@ -81,11 +90,12 @@ impl World {
         let own = self.history.node(at).own()[before.written..].iter().filter_map(|dot| self.history.written(*dot));
         for written in own.filter(|one| one.changes.iter().any(|change| change.place.key.keyspace().is_redis())) {
             before.commands.iter().for_each(|(_, command)| self.redis.note(command, written));
+            self.queues.note(before.last.as_ref(), written);
             for change in written.changes.iter().filter(|_| self.phase == Phase::Safety) {
                 let outcome = match (Part::of(&change.place.field), &change.put) {
                     (Some(Part::Marks), Some(_)) => Outcome::Marked,
                     (Some(Part::Marks), None) => Outcome::SweptMark,
-                    (Some(Part::Ttl), None) if before.commands.is_empty() => Outcome::SweptDeadline,
+                    (Some(Part::Ttl), None) if before.last.is_none() => Outcome::SweptDeadline,
                     _ => continue,
                 };
                 *self.report.redis_outcomes.entry(outcome).or_default() += 1;
@@ -100,6 +110,11 @@ impl World {
         }
     }
 
+    pub(super) fn check_indexes(&mut self, at: usize) -> Checked {
+        let agree = self.nodes[at].process.as_mut().is_none_or(|process| process.replica.indexes_agree_with_records());
+        require(queues::INDEXES_EQUAL_SCANS, agree, || format!("an index of node {} differs from its records", at + 1))
+    }
+
     /// Reads all keys from a node's published records.
     pub(super) fn check_redis(&self, at: usize) -> Checked {
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
@@ -112,18 +127,25 @@ impl World {
         let (server_id, published) = (self.nodes[at].server_id, self.history.node(at).published());
         invariants::check_markers(server_id, published)?;
         invariants::check_sums(server_id, &self.redis, published.seen(), read)?;
+        let mut discarded = Transaction::read_only(0);
+        self.queues.check(server_id, published.seen(), |mut invocation| {
+            let reply = discarded.run(Published(&process.reader, keyspace), &mut invocation);
+            reply.expect("these scenarios do not damage the state store")
+        })?;
         invariants::check_deadlines(server_id, read)
     }
 
     /// Deletes the permanent keys once the others are swept. All nodes must be equal.
     pub(super) fn continue_redis_closing(&mut self) -> Checked {
         let stored = || invariants::stored(self.history.node(0).staged());
-        let is_permanent = |place: &FieldKey| PERMANENT.iter().any(|key| *key.as_bytes() == *place.key.logical_key());
+        let keys: Vec<Bytes> = PERMANENT.into_iter().chain(queues::KEYS).map(Bytes::from).collect();
+        let is_permanent = |place: &FieldKey| keys.iter().any(|key| key[..] == *place.key.logical_key());
         if stored().all(is_permanent)
-            && stored().any(|place| matches!(Part::of(&place.field), Some(Part::Value | Part::Totals)))
+            && stored()
+                .any(|place| matches!(Part::of(&place.field), Some(Part::Value | Part::Totals | Part::Marker(_))))
         {
             (0..self.members()).try_for_each(|at| self.check_redis(at))?;
-            self.send_commands(0, vec![Command::Delete(PERMANENT.map(Bytes::from).into())]);
+            self.send_commands(0, vec![Command::Delete(keys)]);
         }
         Ok(())
     }
