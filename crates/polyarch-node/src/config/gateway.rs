@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use polyarch_protocol::INDEX_BYTES_DEFAULT;
 use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::users::Access;
 use polyarch_transport::CredentialsError;
@@ -65,6 +66,8 @@ pub struct GatewayConfig {
     pub allowed_hosts: Vec<String>,
     /// `[redis]` only: databases that never raise the conflict-rate alarm. It applies even without `listen`.
     pub cache_databases: Vec<DatabaseId>,
+    /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
+    pub index_mib: u32,
 }
 
 impl Default for GatewayConfig {
@@ -80,6 +83,7 @@ impl Default for GatewayConfig {
             connections_max: 3_000,
             allowed_hosts,
             cache_databases,
+            index_mib: (INDEX_BYTES_DEFAULT >> 20) as u32,
         }
     }
 }
@@ -115,6 +119,7 @@ impl GatewayConfig {
                  `plaintext = true` on a trusted network"
             }
             Self { connections_max: 0 | 1_000_001.., .. } => "needs a `connections_max` from 1 to 1000000",
+            Self { index_mib: 0, .. } => "needs an `index_mib` of at least 1",
             _ => return None,
         };
         Some(problem.to_owned())

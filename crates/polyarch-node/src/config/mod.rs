@@ -120,7 +120,20 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("roles", &["admin", "write", "read"]),
     ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms"]),
     ("watch", &["log_mib_min"]),
-    ("redis", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "cache_databases"]),
+    (
+        "redis",
+        &[
+            "listen",
+            "anonymous_role",
+            "tls",
+            "cert",
+            "key",
+            "plaintext",
+            "connections_max",
+            "cache_databases",
+            "index_mib",
+        ],
+    ),
     ("http", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "allowed_hosts"]),
     (
         "limits",

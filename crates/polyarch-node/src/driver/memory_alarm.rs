@@ -1,4 +1,5 @@
-//! The alarm that a node's data is outgrowing its memory. It concerns sled, whose cache limit does not bound its memory.
+//! The alarm that a node's data is outgrowing its memory. It concerns sled, whose cache limit does not bound its memory,
+//! and indexes of Redis collections that exceed their limit.
 
 use std::time::{Duration, Instant};
 
@@ -16,23 +17,29 @@ const CLEAR_PERCENT: u64 = 50;
 
 /// Watches the process's memory.
 pub(super) struct MemoryAlarm {
-    /// `None` if the backend's memory is bounded.
-    next: Option<Instant>,
+    is_backend_bounded: bool,
+    next: Instant,
     alarm: Option<Event>,
 }
 
 impl MemoryAlarm {
     pub(super) fn new(backend: StateBackend) -> Self {
-        Self { next: (backend == StateBackend::Sled).then(Instant::now), alarm: None }
+        Self { is_backend_bounded: backend != StateBackend::Sled, next: Instant::now(), alarm: None }
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
         self.alarm.clone()
     }
 
-    pub(super) fn tick(&mut self, events: &mut EventLog) {
-        let Some(next) = self.next.as_mut().filter(|next| **next <= Instant::now()) else { return };
-        *next = Instant::now() + MEASURE_EVERY;
+    pub(super) fn tick(&mut self, has_oversized_indexes: bool, events: &mut EventLog) {
+        let is_bounded = self.is_backend_bounded && !has_oversized_indexes;
+        if is_bounded {
+            self.alarm = None;
+        }
+        if is_bounded || Instant::now() < self.next {
+            return;
+        }
+        self.next = Instant::now() + MEASURE_EVERY;
         let Some(MemoryUse { used_bytes, limit_bytes }) = MemoryUse::measure() else { return };
         let percent = if self.alarm.is_some() { CLEAR_PERCENT } else { RAISE_PERCENT };
         let alarm = (used_bytes >= limit_bytes / 100 * percent).then_some(Event::MemoryLow { used_bytes, limit_bytes });

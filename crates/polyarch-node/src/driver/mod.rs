@@ -149,7 +149,7 @@ impl Driver {
         self.checkpoints.watch_state(&mut self.committer);
         self.retention.tick(&mut self.committer);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
-        self.memory.tick(&mut self.committer.events);
+        self.memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         let now_ms = self.committer.now().wall_ms;
         self.committer.replica.storage_mut().review_ledger(now_ms);
     }

@@ -56,6 +56,7 @@ impl Data {
             ReplicaConfig { merge_rules: own_rules, coordination, ..replica_config(config, server_id, cluster_id) };
         let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
         replica.set_cache_databases(settings.redis.cache_databases.clone());
+        replica.limit_indexes((settings.redis.index_mib as usize) << 20);
         markers.raise_format(&replica);
         let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
         let has_salvage = !matches!(salvage, Ok(None));

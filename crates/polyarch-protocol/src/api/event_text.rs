@@ -336,8 +336,9 @@ impl fmt::Display for Event {
             }
             Self::MemoryLow { used_bytes, limit_bytes } => write!(
                 f,
-                "this node uses {} MiB of the {} MiB of memory available to it, and sled keeps its data in memory; add \
-                 memory, or stop the node and run `polyarch storage convert --config FILE --to fjall`",
+                "this node uses {} MiB of the {} MiB of memory available to it. Add memory, or shrink Redis \
+                 collections that exceed `redis.index_mib`. Since sled keeps its data in memory, you can also stop \
+                 such a node and run `polyarch storage convert --config FILE --to fjall`",
                 used_bytes >> 20,
                 limit_bytes >> 20
             ),
