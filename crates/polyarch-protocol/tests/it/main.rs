@@ -32,6 +32,7 @@ mod quarantine;
 mod ranges;
 mod receipts;
 mod redis;
+mod redis_indexes;
 mod reviews;
 mod salvage;
 mod schema;

@@ -122,7 +122,8 @@ fn a_flush_reads_deleted_counters_in_batches() {
 fn own_changes_large_values_and_patterns_count_towards_the_limit_of_a_transaction() {
     let (mut node, long) = (Node::upgraded(), "a".repeat(1 << 20));
     run(&mut node, [set("k", &long), set(&long[..4_000], "v")]);
-    let own_changes = [vec![add("s", 0..1_000)], vec![on("s", Operation::CountMembers); 300]].concat();
+    let own_changes =
+        [vec![add("s", 0..1_000)], vec![Command::Combine(SetOperator::Union, vec!["s".into()]); 300]].concat();
     let values = vec![Command::Exists(vec!["k".into(); 1_000])];
     let pattern =
         vec![Command::Keys(KeyFilter { pattern: Some(format!("*[^{long}]").into()), ..KeyFilter::default() })];
@@ -214,7 +215,7 @@ fn forwarded_argument_lists_get_their_values() {
 fn argument_lists_and_their_values_have_frozen_bytes() {
     let commands = argument_lists(Mode::Transaction, &["GET k"]);
     let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Commands(commands.clone()) };
-    let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00\x00";
+    let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00\x00\x00";
     assert_eq!(request.encode(), frame);
     assert_eq!(ClientRequest::decode(frame), Ok(request));
     for first_letter in *b"XS" {

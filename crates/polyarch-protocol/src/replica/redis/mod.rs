@@ -93,6 +93,9 @@ impl<S: Storage> Replica<S> {
             self.check_writable()?;
             // List positions and stream ids contain the origin, so the epoch must be open.
             self.dot_of_next_write(now);
+        } else if let Some(reason) = self.faults.failure() {
+            // The staged records can have writes that will never be durable.
+            return Err(Refusal::WritesStopped(reason.to_owned()));
         }
         let is_batched = is_batched(request);
         let delete_bytes =
