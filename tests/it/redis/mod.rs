@@ -6,6 +6,7 @@ mod deadlines;
 mod differential;
 mod limits;
 mod monitoring;
+mod queues;
 mod sites;
 
 use std::time::Duration;

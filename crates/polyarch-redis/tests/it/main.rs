@@ -2,6 +2,8 @@
 
 mod deadlines;
 mod histories;
+mod indexes;
+mod lists;
 mod model;
 mod site;
 mod streams;
