@@ -80,10 +80,11 @@ impl<'a> Group<'a> {
     fn store_progress(&mut self, db: &mut Database<'_>, delivered: &[Id]) -> Result<(), Aborted> {
         let counters = self.stream.counters(db)?;
         for &id in delivered {
-            self.progress.last = self.progress.last.max(id);
+            let previous = self.progress.last;
+self.progress.last = previous.max(id);
             self.progress.read = match self.progress.read {
-                Some(read) if !counters.has_gap_from(id) => Some(read.saturating_add(1)),
-                _ => counters.added_until(id),
+                Some(read) if Some(previous) >= counters.first && !counters.has_gap_from(previous) => Some(read.saturating_add(1)),
+                _ => counters.added_until(self.progress.last),
             };
         }
         self.stream.set_state(db, &Kind::Progress.key(&[self.name], b""), &self.progress)
