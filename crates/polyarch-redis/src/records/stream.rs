@@ -63,19 +63,24 @@ pub(crate) fn split_name(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_be_bytes(*len) as usize)
 }
 
+/// What the entries do not show. Removals write it, which saves a plain `XADD` one record.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Metadata {
     pub(crate) last: Id,
     pub(crate) deleted_max: Id,
-    pub(crate) added: i64,
+    pub(crate) removed: i64,
 }
 
 impl Metadata {
+    pub(crate) fn after_removing(self, count: i64) -> Self {
+        Self { removed: self.removed.saturating_add(count), ..self }
+    }
+
     pub(crate) fn merge(self, other: Self) -> Self {
         Self {
             last: self.last.max(other.last),
             deleted_max: self.deleted_max.max(other.deleted_max),
-            added: self.added.max(other.added),
+            removed: self.removed.max(other.removed),
         }
     }
 }

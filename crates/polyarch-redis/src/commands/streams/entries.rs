@@ -82,15 +82,18 @@ pub(super) fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
     let id = addition.id.after(metadata.last, db)?;
     let excess = addition.trim.excess(db, &stream, Some(id))?;
     stream.create_if_absent(db)?;
-    stream.set_metadata(db, Metadata { last: id, added: metadata.added.saturating_add(1), ..metadata })?;
-    if excess <= stream.len {
+    let mut removed = remove_oldest(db, &stream, excess, args)?;
+    if excess > stream.len {
+        removed = removed.saturating_add(1);
+    } else {
         let value = Entry::encode(db.dot(), args.rest(addition.first_field));
+        stream.mark(db);
         db.put_element(&stream.head, STREAM, &Entry::element(id), value)?;
     }
-    db.note_modified(&stream.head);
-    if excess > 0 || args.context.position.is_some() {
-        remove_oldest(db, stream, excess, args)?;
+    if removed > 0 {
+        stream.set_metadata(db, Metadata { last: id, ..metadata.after_removing(removed) })?;
     }
+    db.note_modified(&stream.head);
     Ok(id.into())
 }
 
@@ -130,7 +133,7 @@ pub(super) fn delete(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Valu
         }
     }
     if deleted > 0 {
-        stream.set_metadata(db, metadata)?;
+        stream.set_metadata(db, metadata.after_removing(deleted))?;
         db.note_modified(&stream.head);
     }
     Ok(Value::Integer(deleted))
@@ -144,17 +147,17 @@ pub(super) fn set_id(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Valu
         return Err(CommandError::NoSuchKey.into());
     }
     let old = stream.metadata(db)?;
-    let added = added.unwrap_or(old.added);
+    let removed = added.map_or(old.removed, |added| added - stream.len as i64);
     if last < old.deleted_max {
         return Err(too_small("ID", "current max_deleted_entry_id"));
     }
     if stream.ends(db, &Ids::entries())?.is_some_and(|(_, top)| last < top) {
         return Err(too_small("ID", "the target stream top item"));
     }
-    if added < stream.len as i64 {
+    if removed < 0 {
         return Err(too_small("entries_added", "the target stream length"));
     }
-    stream.set_metadata(db, Metadata { last, added, deleted_max: deleted_max.unwrap_or(old.deleted_max) })?;
+    stream.set_metadata(db, Metadata { last, removed, deleted_max: deleted_max.unwrap_or(old.deleted_max) })?;
     Ok(Value::OK)
 }
 

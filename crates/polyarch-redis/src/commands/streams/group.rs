@@ -81,9 +81,11 @@ impl<'a> Group<'a> {
         let counters = self.stream.counters(db)?;
         for &id in delivered {
             let previous = self.progress.last;
-self.progress.last = previous.max(id);
+            self.progress.last = previous.max(id);
             self.progress.read = match self.progress.read {
-                Some(read) if Some(previous) >= counters.first && !counters.has_gap_from(previous) => Some(read.saturating_add(1)),
+                Some(read) if Some(previous) >= counters.first && !counters.has_gap_from(previous) => {
+                    Some(read.saturating_add(1))
+                }
                 _ => counters.added_until(self.progress.last),
             };
         }

@@ -70,7 +70,7 @@ fn describe(db: &mut Database<'_>, stream: &mut Stream, detail: Detail) -> Resul
         ("radix-tree-nodes", Value::count(blocks + 1)),
         ("last-generated-id", counters.metadata.last.into()),
         ("max-deleted-entry-id", counters.metadata.deleted_max.into()),
-        ("entries-added", Value::Integer(counters.metadata.added)),
+        ("entries-added", Value::Integer(counters.added)),
         ("recorded-first-entry-id", counters.first.unwrap_or_default().into()),
     ];
     if let Detail::Full(count) = detail {

@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use crate::database::{Database, Outcome};
 use crate::index::By;
 use crate::records::head::Head;
-use crate::records::state::encode_item;
+use crate::records::state::{encode_item, take_item};
 use crate::records::stream::{Entry, Kind, Metadata};
 use crate::records::stream_id::Id;
-use crate::{Aborted, Part, STREAM, Value};
+use crate::{Aborted, Arguments, Part, STREAM, Value};
 
 /// An absent key is an empty stream.
 pub(super) struct Stream {
@@ -32,6 +32,10 @@ pub(super) struct Ids {
 impl Ids {
     pub(super) fn entries() -> Self {
         Self { by: By::Element, prefix: Kind::Entry.prefix().into() }
+    }
+
+    fn key(&self, id: Id) -> Vec<u8> {
+        [&self.prefix[..], &id.to_bytes()].concat()
     }
 }
 
@@ -55,6 +59,33 @@ impl Stream {
         Ok(())
     }
 
+    /// Records the write of an element.
+    pub(super) fn mark(&mut self, db: &mut Database<'_>) {
+        if !std::mem::replace(&mut self.is_marked, true) {
+            self.head.mark_as(STREAM);
+            db.store(self.head.record_key.clone(), self.head.draft.clone());
+        }
+    }
+
+    /// Removes the ids up to `last`, and returns their number. If the command runs in batches, the `last` of its first
+    /// batch applies, and the number includes all batches.
+    pub(super) fn remove_until(
+        &self,
+        db: &mut Database<'_>,
+        ids: &Ids,
+        last: Id,
+        args: Arguments<'_>,
+    ) -> Result<i64, Aborted> {
+        let resumed = args.context.position.as_deref().and_then(|mut position| take_item(&mut position));
+        let (last, earlier) = resumed.unwrap_or((last, 0_i64));
+        let removed =
+            earlier.saturating_add_unsigned(db.remove_between(&self.head, ids.by, &ids.prefix, &ids.key(last))?);
+        if db.transaction.is_incomplete() {
+            db.transaction.resume_after = Some(encode_item(&(last, removed)));
+        }
+        Ok(removed)
+    }
+
     /// The concurrent items of an element.
     pub(super) fn state<T: DeserializeOwned>(
         &self,
@@ -76,16 +107,16 @@ impl Stream {
         element: &[u8],
         item: &impl Serialize,
     ) -> Result<(), Aborted> {
-        if !std::mem::replace(&mut self.is_marked, true) {
-            self.head.mark_as(STREAM);
-            db.store(self.head.record_key.clone(), self.head.draft.clone());
-        }
+        self.mark(db);
         let item = db.reserved(encode_item(item))?;
         db.put_part(&self.head, STREAM, element, Part::State, item).map(drop)
     }
 
+    /// Its last id is at least that of the last entry.
     pub(super) fn metadata(&self, db: &mut Database<'_>) -> Result<Metadata, Aborted> {
-        let least = Metadata { added: self.len as i64, ..Metadata::default() };
+        let top = self.ranks(db, &Ids::entries())?.next_back();
+        let last = top.map_or(Ok(Id::MIN), |rank| self.id_at(db, By::Element, rank))?;
+        let least = Metadata { last, ..Metadata::default() };
         Ok(self.state(db, &Kind::Metadata.prefix())?.fold(least, Metadata::merge))
     }
 
@@ -105,9 +136,8 @@ impl Stream {
         last: Id,
     ) -> Result<Range<usize>, Aborted> {
         let order = db.order(&self.head, ids.by)?;
-        let key = |id: Id| [&ids.prefix[..], &id.to_bytes()].concat();
-        let start = order.rank(&key(first));
-        Ok(start..start.max(order.rank_after(&key(last))))
+        let start = order.rank(&ids.key(first));
+        Ok(start..start.max(order.rank_after(&ids.key(last))))
     }
 
     pub(super) fn ranks_after(&self, db: &mut Database<'_>, ids: &Ids, after: Id) -> Result<Range<usize>, Aborted> {
@@ -163,7 +193,8 @@ impl Stream {
 
     pub(super) fn counters(&self, db: &mut Database<'_>) -> Result<Counters, Aborted> {
         let first = self.ends(db, &Ids::entries())?.map(|(first, _)| first);
-        Ok(Counters { metadata: self.metadata(db)?, first, len: self.len as i64 })
+        let metadata = self.metadata(db)?;
+        Ok(Counters { metadata, first, added: metadata.removed.saturating_add(self.len as i64) })
     }
 }
 
@@ -176,7 +207,7 @@ pub(super) fn id_reply(db: &mut Database<'_>, id: Id) -> Result<Value, Aborted> 
 pub(super) struct Counters {
     pub(super) metadata: Metadata,
     pub(super) first: Option<Id>,
-    len: i64,
+    pub(super) added: i64,
 }
 
 impl Counters {
@@ -187,11 +218,11 @@ impl Counters {
 
     /// The number of entries that were ever added up to an id. It is known only at the ends of the stream.
     pub(super) fn added_until(&self, id: Id) -> Option<i64> {
-        let Metadata { last, added, .. } = self.metadata;
-        if added == 0 || id == last || (self.len == 0 && id < last) {
-            return Some(added);
+        let Metadata { last, removed, .. } = self.metadata;
+        if self.added == 0 || id == last || (self.first.is_none() && id < last) {
+            return Some(self.added);
         }
         let first = self.first.filter(|first| id <= *first && !self.has_gap_from(id))?;
-        Some(added - self.len + i64::from(id == first))
+        Some(removed.saturating_add(i64::from(id == first)))
     }
 }

@@ -85,20 +85,31 @@ pub(super) fn trim(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value>
         return Err(ErrorReply::SYNTAX.into());
     }
     trim.check(true)?;
-    let stream = Stream::open(db, args.key())?;
+    let mut stream = Stream::open(db, args.key())?;
+    let metadata = stream.metadata(db)?;
     let excess = trim.excess(db, &stream, None)?;
-    Ok(Value::Integer(remove_oldest(db, stream, excess, args)?))
+    let removed = remove_oldest(db, &stream, excess, args)?;
+    // Another client can delete the key between batches.
+    if removed > 0 && stream.exists {
+        stream.set_metadata(db, metadata.after_removing(removed))?;
+        db.note_modified(&stream.head);
+    }
+    Ok(Value::Integer(removed))
 }
 
-/// Removes only entries that the stream had when it was opened.
+/// Returns the number removed. The caller stores the metadata.
 pub(super) fn remove_oldest(
     db: &mut Database<'_>,
-    stream: Stream,
+    stream: &Stream,
     count: usize,
     args: Arguments<'_>,
 ) -> Result<i64, Aborted> {
-    let start = db.order(&stream.head, By::Element)?.rank(&Ids::entries().prefix);
-    db.trim(stream.head, By::Element, Some(start..start + count.min(stream.len)), args)
+    if count == 0 && args.context.position.is_none() {
+        return Ok(0);
+    }
+    let rank = stream.ranks(db, &Ids::entries())?.take(count).next_back();
+    let last = rank.map_or(Ok(Id::MIN), |rank| stream.id_at(db, By::Element, rank))?;
+    stream.remove_until(db, &Ids::entries(), last, args)
 }
 
 fn non_negative(args: Arguments<'_>, index: usize, option: &str) -> Result<usize, ErrorReply> {

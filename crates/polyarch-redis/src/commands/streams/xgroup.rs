@@ -122,16 +122,9 @@ fn create_consumer(db: &mut Database<'_>, mut group: Group<'_>, name: &[u8]) -> 
     Ok(Value::count(is_new))
 }
 
-/// Returns the number of its pending entries. Each batch passes the number so far to the next.
+/// Returns the number of its pending entries.
 fn delete_consumer(db: &mut Database<'_>, args: Arguments<'_>, group: &Group<'_>) -> Outcome<Value> {
-    let head = &group.stream.head;
-    let pending = group.pending(Some(&args.all[4]));
-    let last = [&pending.prefix[..], &Id::MAX.to_bytes()].concat();
-    let earlier = args.context.position.as_deref().and_then(<[u8]>::first_chunk).copied().map_or(0, u64::from_be_bytes);
-    let removed = earlier.saturating_add(db.remove_between(head, pending.by, &pending.prefix, &last)?);
-    if db.transaction.is_incomplete() {
-        db.transaction.resume_after = Some(removed.to_be_bytes().to_vec().into());
-    }
-    db.remove_element(head, &group.consumer_element(&args.all[4]))?;
-    Ok(Value::Integer(removed as i64))
+    let removed = group.stream.remove_until(db, &group.pending(Some(&args.all[4])), Id::MAX, args)?;
+    db.remove_element(&group.stream.head, &group.consumer_element(&args.all[4]))?;
+    Ok(Value::Integer(removed))
 }

@@ -34,6 +34,7 @@ fn concurrent_commands_merge_without_a_conflict_and_a_copy_behaves_alike() {
         (PENDING, "XACK k g 5", "XCLAIM k g d 0 5", "XPENDING k g - + 9", "5-0 d 0 2"),
         ("XADD k 5 f v", "DEL k", GROUP, READ_NEW, "nil"),
         (ENTRY, "DEL k", "XADD k 6 f b", "XRANGE k - +", "6-0 f b"),
+        (ENTRY, "DEL k", "XADD k 6 f b", "XTRIM k MAXLEN 0; XADD k 6-* f c", "6-1"),
         (ENTRY, "XTRIM k MAXLEN 0", "XADD k 6 f b", READ_NEW, "k 6-0 f b"),
         (ENTRY, "XGROUP DESTROY k g", READ_NEW, READ_NEW, "NOGROUP"),
         (ENTRY, "DEL k", READ_NEW, "XGROUP CREATE k g 0; XPENDING k g", "0 nil nil nil"),

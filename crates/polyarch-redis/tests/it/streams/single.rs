@@ -129,8 +129,9 @@ fn native_views_show_entries_and_positions_as_text() {
 fn the_records_of_a_stream_have_frozen_bytes() {
     let mut site = backlog(1);
     site.invoke(9, invocation(READ_NEW));
+    run(&mut site, "XADD k 2 f v; XDEL k 2; XSETID k 3");
     let expected: [(&[u8], &[u8]); 6] = [
-        (b"\0", &[1, 1, 0, 0, 0, 2]),
+        (b"\0", &[1, 3, 0, 2, 0, 2]),
         (b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0", b"\x01\x01\x01\x02\x02\x01f\x01v"),
         (b"\x02g", &[1, 0, 0, 1, 1, 1]),
         (b"\x03\0\0\0\x01g", &[1, 0, 0, 1, 1, 1, 1, 0, 1, 2, 1, 1, 1, 2, 1, 0]),
