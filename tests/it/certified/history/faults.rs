@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::trial::Trial;
+use super::workload::APPENDS_IN_FLIGHT_MAX;
 use crate::certified::group::other_voters;
 use crate::coordination::ring::ALL;
 
@@ -18,12 +19,17 @@ pub(super) enum Fault {
     KillOne,
     KillAll,
     /// A voter returns from an image, while the only other voter with the last commits is unreachable.
+    /// The third voter has seen it since the image was taken.
     Restore,
+    /// As [`Fault::Restore`], but the third voter may not have seen it. These are the three faults that promise 43
+    /// excludes for the default restart check.
+    UnnoticedRestore,
     PowerCutOne,
     PowerCutAll,
 }
 
 impl Fault {
+    /// The faults that the default restart check survives.
     pub(super) const ALL: [Self; 8] = [
         Self::IsolateLeader,
         Self::Partition,
@@ -58,7 +64,7 @@ impl Trial {
             }
             Fault::KillOne | Fault::PowerCutOne => self.crash(&[victim], fault.needs_disks()),
             Fault::KillAll | Fault::PowerCutAll => self.crash(&ALL, fault.needs_disks()),
-            Fault::Restore => self.restore(),
+            Fault::Restore | Fault::UnnoticedRestore => self.restore(fault == Fault::Restore),
         }
         self.relay.heal();
         self.wait_for_appends(40);
@@ -96,16 +102,21 @@ impl Trial {
         victims.iter().cycle().skip(first).take(victims.len()).for_each(|id| self.cluster.node(*id).serve());
     }
 
-    fn restore(&mut self) {
+    fn restore(&mut self, leaves_evidence: bool) {
         let (voter, image) = (self.restored, self.cluster.directory().join("image"));
         let data = self.cluster.node(voter).data_dir().canonicalize().expect("the data directory exists");
         self.cluster.node(voter).kill();
         replace(&image, &data);
         self.cluster.node(voter).serve();
-        // The restart check needs all voters, and is complete once this voter follows a leader.
         self.wait_until_all_vote();
         let [one, other] = other_voters(voter);
         let (witness, behind) = if self.leader_except(None) == one { (one, other) } else { (other, one) };
+        if leaves_evidence {
+            // Either `behind` leads and gets this voter's acknowledgements, or it follows this voter in a new term.
+            self.isolate(witness);
+            self.wait_for_appends(APPENDS_IN_FLIGHT_MAX + 1);
+            self.relay.heal();
+        }
         self.isolate(behind);
         self.wait_for_appends(20);
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use adya::Valid;
 
-use crate::certified::group::FAST_ELECTIONS;
+use crate::certified::group::{ALL_MEMBERS, FAST_ELECTIONS};
 use crate::coordination::ring::ALL;
 use crate::support::writers::size;
 use faults::Fault;
@@ -26,26 +26,34 @@ use trial::Trial;
 
 #[test]
 fn histories_in_a_mesh_are_strictly_serializable() {
-    run("mesh");
+    run("mesh", FAST_ELECTIONS, &Fault::ALL);
 }
 
 #[test]
 fn histories_in_a_ring_are_strictly_serializable() {
-    run("ring");
+    run("ring", FAST_ELECTIONS, &Fault::ALL);
 }
 
-fn run(topology: &str) {
+#[test]
+#[ignore = "long; .ci/long runs it"]
+fn with_all_members_histories_with_unnoticed_restores_are_strictly_serializable() {
+    run("mesh", &format!("{FAST_ELECTIONS}{ALL_MEMBERS}"), &[&Fault::ALL[..], &[Fault::UnnoticedRestore]].concat());
+}
+
+fn run(topology: &str, settings: &str, faults: &[Fault]) {
     let has_disks = size("POLYARCH_CERTIFIED_DISKS", 0) > 0;
-    let mut trial = Trial::start(topology, has_disks, FAST_ELECTIONS, &[]);
+    let mut trial = Trial::start(topology, has_disks, settings, &[]);
     trial.start_load();
-    let until = Instant::now() + Duration::from_secs(size("POLYARCH_CERTIFIED_SECONDS", 20));
-    let kinds = Fault::ALL.into_iter().filter(|fault| has_disks || !fault.needs_disks()).collect::<Vec<_>>();
+    let started = Instant::now();
+    let until = started + Duration::from_secs(size("POLYARCH_CERTIFIED_SECONDS", 20));
+    let kinds = faults.iter().copied().filter(|fault| has_disks || !fault.needs_disks()).collect::<Vec<_>>();
     let (mut round, mut counts) = (Vec::new(), BTreeMap::<Fault, u32>::new());
     while Instant::now() < until || counts.len() < kinds.len() {
         if round.is_empty() {
             round.clone_from(&kinds);
         }
         let fault = round.swap_remove(trial.rng.below(round.len() as u64) as usize);
+        eprintln!("{:.0?}: {fault:?}", started.elapsed());
         trial.suffer(fault);
         *counts.entry(fault).or_default() += 1;
     }

@@ -84,11 +84,14 @@ impl Trial {
         self.runtime.block_on(workload.append_around(one, async || workload.append(other).await));
     }
 
-    /// Waits until this many more appends are acknowledged.
+    /// Waits until this many more appends are acknowledged. Each has its own deadline, because their rate depends on the
+    /// load of the machine.
     #[track_caller]
     pub(super) fn wait_for_appends(&self, count: usize) {
-        let goal = self.workload.acknowledged_appends() + count;
-        eventually("transactions to commit", WITHIN, || (self.workload.acknowledged_appends() >= goal).then_some(()));
+        let before = self.workload.acknowledged_appends();
+        for goal in before + 1..=before + count {
+            eventually("the next commit", WITHIN, || (self.workload.acknowledged_appends() >= goal).then_some(()));
+        }
     }
 
     /// Waits until a voter other than `except` leads a majority. All voters must be running.

@@ -10,11 +10,14 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::certified::group::despite_elections;
-use crate::coordination::ring::WITHIN;
+use crate::coordination::ring::{ALL, WITHIN};
 use crate::support::writers::Rng;
 
 const KEYSPACE: &str = "accounts";
 const WORKERS_PER_NODE: usize = 2;
+const STEPS_MAX: u64 = 3;
+/// The most appends that have begun and can still be acknowledged.
+pub(super) const APPENDS_IN_FLIGHT_MAX: usize = ALL.len() * WORKERS_PER_NODE * STEPS_MAX as usize;
 /// The number of keys in use at one time.
 const WINDOW: u64 = 6;
 /// The window moves by one key after this many appends, which keeps the lists short.
@@ -140,7 +143,7 @@ async fn work(client: Client, shared: Arc<Shared>, mut rng: Rng) {
     while !shared.is_stopped.load(Ordering::Relaxed) {
         tokio::time::sleep(Duration::from_millis(rng.below(PAUSE_MS_MAX))).await;
         let is_get = rng.below(3) == 0;
-        let count = if is_get { 1 } else { 1 + rng.below(3) };
+        let count = if is_get { 1 } else { 1 + rng.below(STEPS_MAX) };
         let steps: Vec<_> = (0..count).map(|_| shared.step(!is_get && rng.below(3) > 0, &mut rng)).collect();
         shared.record("invoke", process, &steps, &[]);
         let result = match is_get {
