@@ -47,7 +47,8 @@ fn evidence_that_arrives_late_raises_an_alarm_and_the_missed_commit_returns() {
     cluster.node(stale).kill();
     let image = cluster.node(restored).stop_and_take_image();
     cluster.node(restored).serve();
-    cluster.commit(holder, "missed", "v");
+    // If the other voter leads by now, a commit alone could be in the holder's Raft log only.
+    cluster.decided(holder, "put accounts missed v --write-concern 2 --timeout 60s").ok();
     cluster.node(restored).kill();
     cluster.node(holder).stop();
 

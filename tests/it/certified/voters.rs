@@ -65,11 +65,18 @@ fn after_the_majority_is_lost_for_good_a_new_group_keeps_what_a_survivor_had() {
 
 #[test]
 fn a_leader_that_was_just_removed_can_be_added_again_immediately() {
-    let cluster = certified(3, FAST_ELECTIONS);
+    let mut cluster = certified(3, FAST_ELECTIONS);
     let leader = cluster.wait_for_voters(&VOTERS);
+    // A slow start of the group raises the same alarm.
+    let log = cluster.node(leader).log();
+    let alarms = || {
+        let log = std::fs::read_to_string(&log).unwrap();
+        ["this node reaches no leader", "this node has no quorum"].map(|text| log.matches(text).count())
+    };
+    let before = alarms();
     cluster.at(leader, &format!("node remove {leader}")).exits(3).says("it is a voter");
     cluster.decided(leader, &format!("certify voters {}", listed(&other_voters(leader)))).ok();
     cluster.decided(leader, "certify voters 1,2,3").ok();
-    assert!(!cluster.has_logged(leader, "this node reaches no leader"));
+    assert_eq!(alarms(), before);
     cluster.wait_for_voters(&VOTERS);
 }
