@@ -28,7 +28,7 @@ pub(crate) enum Failure {
     /// The reader closed standard output. This is not an error.
     BrokenPipe,
     /// Everything else.
-    Said { status: Status, message: String, hint: Option<String>, object: Option<Box<ErrorObject>> },
+    Reported { status: Status, message: String, hint: Option<String>, object: Option<Box<ErrorObject>> },
 }
 
 /// How a command ended; the number is the process's exit status.
@@ -85,7 +85,12 @@ impl Failure {
         let hint = "do not repeat the command: a member follows the old settings until it reconnects, and then receives \
             the change. `polyarch status --all` shows the members";
         let object = error.refusal().and_then(ErrorObject::of).map(Box::new);
-        Self::Said { status: Status::Unreplicated, message: one_line(&message), hint: Some(hint.to_owned()), object }
+        Self::Reported {
+            status: Status::Unreplicated,
+            message: one_line(&message),
+            hint: Some(hint.to_owned()),
+            object,
+        }
     }
 
     /// A file of the user's cannot be read or written.
@@ -112,8 +117,8 @@ impl Failure {
     pub(crate) fn hint(self, hint: impl Display) -> Self {
         match self {
             Self::BrokenPipe => self,
-            Self::Said { status, message, object, .. } => {
-                Self::Said { status, message, hint: Some(hint.to_string()), object }
+            Self::Reported { status, message, object, .. } => {
+                Self::Reported { status, message, hint: Some(hint.to_string()), object }
             }
         }
     }
@@ -126,7 +131,7 @@ impl Failure {
     /// Adds a hint unless there is one already.
     pub(crate) fn or_hint(self, hint: impl Display) -> Self {
         match self {
-            Self::Said { hint: Some(_), .. } => self,
+            Self::Reported { hint: Some(_), .. } => self,
             other => other.hint(hint),
         }
     }
@@ -135,8 +140,8 @@ impl Failure {
     pub(crate) fn after(self, progress: impl Display) -> Self {
         match self {
             Self::BrokenPipe => self,
-            Self::Said { status, message, hint, object } => {
-                Self::Said { status, message: format!("{progress}: {message}"), hint, object }
+            Self::Reported { status, message, hint, object } => {
+                Self::Reported { status, message: format!("{progress}: {message}"), hint, object }
             }
         }
     }
@@ -145,20 +150,20 @@ impl Failure {
     pub(crate) fn object(&self) -> Option<&ErrorObject> {
         match self {
             Self::BrokenPipe => None,
-            Self::Said { object, .. } => object.as_deref(),
+            Self::Reported { object, .. } => object.as_deref(),
         }
     }
 
     fn status(&self) -> Status {
         match self {
             Self::BrokenPipe => Status::Done,
-            Self::Said { status, .. } => *status,
+            Self::Reported { status, .. } => *status,
         }
     }
 
     /// Prints the failure and returns the exit status.
     pub(crate) fn report(&self) -> ExitCode {
-        if let Self::Said { message, hint, .. } = self {
+        if let Self::Reported { message, hint, .. } = self {
             let (message, hint) = (message.clone(), hint.clone());
             log_queue::print_last(move || terminal::complain(&message, hint.as_deref()));
         }
@@ -196,7 +201,7 @@ impl Failure {
     }
 
     fn new(status: Status, message: impl Display) -> Self {
-        Self::Said { status, message: one_line(&message.to_string()), hint: None, object: None }
+        Self::Reported { status, message: one_line(&message.to_string()), hint: None, object: None }
     }
 }
 
@@ -230,7 +235,7 @@ impl From<polyarch_client::Error> for Failure {
             _ if error.is_setup() => Self::usage(&error),
             _ => Self::unreachable(&error),
         };
-        if let Self::Said { object, .. } = &mut failure {
+        if let Self::Reported { object, .. } = &mut failure {
             *object = error.refusal().and_then(ErrorObject::of).map(Box::new);
         }
         failure

@@ -60,7 +60,7 @@ pub struct ApplySummary {
     /// Whether a record of the system keyspace changed.
     pub system_changed: bool,
     /// A record in which a field has just reached the sibling warning threshold ([`SIBLINGS_WARNING`]).
-    pub crowded: Option<RecordKey>,
+    pub many_siblings: Option<RecordKey>,
 }
 
 /// A field to which a write set added a value without superseding all other values.
@@ -139,7 +139,7 @@ impl Frontier {
                 summary.contested.extend(ContestedField::of(&key, change, record.siblings(&change.field)));
             }
             if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) {
-                summary.crowded = Some(key.clone());
+                summary.many_siblings = Some(key.clone());
             }
             let meets_shape = record.has_another_shape(&change.field);
             let meets_shape_of_others =

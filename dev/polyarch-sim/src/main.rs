@@ -109,7 +109,7 @@ fn main() -> ExitCode {
 }
 
 fn story() -> ExitCode {
-    match polyarch_sim::story::tell() {
+    match polyarch_sim::story::narrate() {
         Ok(story) => {
             print!("{story}");
             ExitCode::SUCCESS

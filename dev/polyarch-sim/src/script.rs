@@ -54,7 +54,7 @@ fn perform(world: &mut World, nodes: usize, statement: &str) -> Result<Option<St
     match words.as_slice() {
         ["cut", one, two] => world.cut(on(one)?, on(two)?).map(|()| None),
         ["rest"] => world.pass(3_000).map(|()| None),
-        ["heal"] => world.mend().map(|()| None),
+        ["heal"] => world.restore_network().map(|()| None),
         ["power-cut", name] => world.power_cut(on(name)?).map(|()| None),
         ["digests"] => {
             let standings: Vec<_> = (0..nodes).map(|at| world.standing(at)).collect();

@@ -210,7 +210,7 @@ fn keeping(case: &Case, kept: &[Drawn]) -> Case {
 }
 
 /// Describes a run: its scenario, its events and its end.
-pub fn tell(case: &Case, run: &Run) -> String {
+pub fn narrate(case: &Case, run: &Run) -> String {
     let scenario = case.scenario();
     let mut text = String::new();
     let mut line = |words: std::fmt::Arguments<'_>| writeln!(text, "{words}").expect("a string takes all");

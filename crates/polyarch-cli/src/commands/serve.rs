@@ -246,8 +246,8 @@ async fn reload(mut hang_up: Signal, reloader: Reloader, config: PathBuf) {
 fn announce(address: SocketAddr) {
     log_queue::flush();
     let mut stdout = io::stdout().lock();
-    let told = writeln!(stdout, "listening on {address}").and_then(|()| stdout.flush());
-    if let Err(error) = told {
+    let announced = writeln!(stdout, "listening on {address}").and_then(|()| stdout.flush());
+    if let Err(error) = announced {
         warn!(%error, "cannot write the listening address to standard output");
     }
 }

@@ -98,7 +98,7 @@ impl Collector {
             disk: &answers.disk,
             dropped_log_lines: self.service.host.dropped_log_lines(),
             waiting_watches: self.service.waiting_watches.load(Ordering::Relaxed),
-            alarms_told: self.alarms.load(Ordering::Relaxed),
+            alarms_raised: self.alarms.load(Ordering::Relaxed),
             memtable_bytes: self.service.view.records.memtable_bytes(),
             request_bytes: self.service.clients.request_bytes(),
             contested_reads: self.service.contested_reads.load(Ordering::Relaxed),

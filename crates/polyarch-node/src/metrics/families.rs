@@ -31,7 +31,7 @@ pub(super) struct Measured<'a> {
     pub(super) dropped_log_lines: u64,
     pub(super) waiting_watches: usize,
     /// Told since the process began.
-    pub(super) alarms_told: u64,
+    pub(super) alarms_raised: u64,
     pub(super) memtable_bytes: usize,
     /// Of clients' requests that are not answered yet.
     pub(super) request_bytes: usize,
@@ -65,7 +65,7 @@ impl Measured<'_> {
         text.gauge("polyarch_build_info", "The node's identity and version; always 1.").labelled(&labels, 1);
         text.gauge("polyarch_takes_writes", "Whether this node accepts writes. If not, /readyz gives the reason.")
             .value(u32::from(self.status.writes_refused.is_none()));
-        text.counter("polyarch_alarms_total", "Alarms raised by this node.").value(self.alarms_told);
+        text.counter("polyarch_alarms_total", "Alarms raised by this node.").value(self.alarms_raised);
         let mut alarms: BTreeMap<&str, usize> = BTreeMap::new();
         self.alarms.iter().for_each(|alarm| *alarms.entry(&alarm.name).or_default() += 1);
         text.gauge("polyarch_active_alarms", "Alarms that are currently active.").by("alarm", alarms);
@@ -333,7 +333,7 @@ mod tests {
             condition: &condition,
             conflict_rates: &[notes],
             alarms: &[alarm("fork"), alarm("disk-full"), alarm("fork")],
-            alarms_told: 2,
+            alarms_raised: 2,
             coordination: &CoordinationView::default(),
             certificates: &CertificatesView::default(),
             disk: &DiskView::default(),

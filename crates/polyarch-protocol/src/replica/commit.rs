@@ -52,7 +52,7 @@ impl<S: Storage> Replica<S> {
             );
         }
         self.conflicts.note_settled(&write_set.changes, &self.catalog);
-        if let Some(key) = summary.crowded.clone() {
+        if let Some(key) = summary.many_siblings.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());
             let name = name.map_or_else(|| key.keyspace().to_string(), |(_, definition, _)| definition.name.clone());
             self.event(Event::ManySiblings {

@@ -43,7 +43,7 @@ pub(super) struct Observation<'a> {
     pub(super) shown: Vec<usize>,
     /// The returned value of a counter.
     pub(super) counted: Option<i128>,
-    heard_at: usize,
+    answered_at: usize,
 }
 
 /// A value that was not returned, although the node had it and no write can have replaced it.
@@ -71,7 +71,7 @@ pub(super) enum Through {
 #[derive(Clone, Copy)]
 struct Times {
     asked: usize,
-    heard: usize,
+    answered: usize,
 }
 
 /// A set of requests.
@@ -111,7 +111,7 @@ impl<'a> Facts<'a> {
             changes: BTreeMap::new(),
             increments: BTreeMap::new(),
             stamps: BTreeMap::new(),
-            times: vec![Times { asked: 0, heard: usize::MAX }; len],
+            times: vec![Times { asked: 0, answered: usize::MAX }; len],
             pasts: vec![Past::default(); len],
             looks: Vec::new(),
             end: Past::default(),
@@ -157,8 +157,8 @@ impl<'a> Facts<'a> {
                     }
                 }
                 Moment::Receives(number) => {
-                    self.times[number].heard = at;
-                    self.hear(number, at);
+                    self.times[number].answered = at;
+                    self.note_response(number, at);
                     let operation = self.operation(number);
                     if !matches!(operation.answer, Answer::Unknown | Answer::Refused) {
                         let seen = sessions.entry(operation.client).or_default();
@@ -172,10 +172,10 @@ impl<'a> Facts<'a> {
     }
 
     /// Records the contents of a response.
-    fn hear(&mut self, number: usize, heard_at: usize) {
+    fn note_response(&mut self, number: usize, answered_at: usize) {
         let operation = self.operation(number);
         let (node, asked) = (operation.node, Some(number));
-        let look = |key, shown| Observation { key, node, asked, shown, counted: None, heard_at };
+        let look = |key, shown| Observation { key, node, asked, shown, counted: None, answered_at };
         match (&operation.asked, &operation.answer) {
             (Asked::Get(key), Answer::Shown(values)) => {
                 let shown = self.note_values(values);
@@ -233,8 +233,8 @@ impl<'a> Facts<'a> {
             for (key, values) in &last.shown {
                 let shown = self.note_values(values);
                 self.join_writers(&mut end, &shown);
-                let (node, heard_at) = (last.node, usize::MAX);
-                self.looks.push(Observation { key, node, asked: None, shown, counted: None, heard_at });
+                let (node, answered_at) = (last.node, usize::MAX);
+                self.looks.push(Observation { key, node, asked: None, shown, counted: None, answered_at });
             }
             for (key, number) in &last.counted {
                 let (node, counted) = (last.node, Some(*number));
@@ -244,7 +244,7 @@ impl<'a> Facts<'a> {
                     asked: None,
                     shown: Vec::new(),
                     counted,
-                    heard_at: usize::MAX,
+                    answered_at: usize::MAX,
                 });
             }
         }
@@ -314,7 +314,7 @@ impl<'a> Facts<'a> {
 
     /// Whether a change of an `mv` key may have replaced what another request put.
     fn may_replace(&self, by: usize, change: &Change, of: usize) -> bool {
-        let may_have_met = by != of && self.times[of].asked < self.times[by].heard && !self.came_before(by, of);
+        let may_have_met = by != of && self.times[of].asked < self.times[by].answered && !self.came_before(by, of);
         may_have_met
             && match change.over {
                 Over::Shown(read) => self.showed(read, of),
@@ -372,7 +372,7 @@ impl<'a> Facts<'a> {
 
     /// Whether a request was sent before a response arrived.
     pub(super) fn was_asked_before(&self, number: usize, look: &Observation<'_>) -> bool {
-        self.times[number].asked < look.heard_at
+        self.times[number].asked < look.answered_at
     }
 
     /// Whether the node of the later write already had the earlier one.

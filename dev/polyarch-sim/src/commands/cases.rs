@@ -26,7 +26,7 @@ pub(crate) fn replay(which: &str, trace: bool, bug: Option<Bug>) -> ExitCode {
         Err(error) => return refuse(&error.to_string()),
     };
     let run = run_case(&case, known, if trace { Sink::Stdout } else { Sink::Nowhere });
-    let script = shrink::tell(&case, &run);
+    let script = shrink::narrate(&case, &run);
     if let Some(file) = file {
         println!("{script}");
         if !file.matches_script(&script) {
@@ -55,7 +55,7 @@ pub(crate) fn shrink(seed: u64, bug: Option<Bug>, seconds: u64, out: Option<Path
         return ExitCode::SUCCESS;
     };
     let path = out.unwrap_or_else(|| regressions().join(name(&shrunken)));
-    print!("{}", told(&shrunken));
+    print!("{}", describe_shrunk(&shrunken));
     match keep(&shrunken, &path) {
         Ok(()) => {
             println!("written to {}", path.display());
@@ -72,7 +72,7 @@ pub(crate) fn shrink_within(seed: u64, bug: Option<Bug>, time: Duration) -> Opti
 }
 
 /// Describes the result of shrinking and the remaining events.
-pub(crate) fn told(shrunken: &ShrunkCase) -> String {
+pub(crate) fn describe_shrunk(shrunken: &ShrunkCase) -> String {
     let (before, after) = (shrunken.before, shrunken.after);
     format!(
         "{} nodes, {} faults and {} steps of clients before; {} nodes, {} faults and {} steps after {} runs:\n\n{}\n",
@@ -83,7 +83,7 @@ pub(crate) fn told(shrunken: &ShrunkCase) -> String {
         after.faults,
         after.steps,
         shrunken.runs,
-        shrink::tell(&shrunken.case, &shrunken.run)
+        shrink::narrate(&shrunken.case, &shrunken.run)
     )
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn keep(shrunken: &ShrunkCase, path: &Path) -> Result<(), String> {
         invariant: shrunken.violation.invariant.to_owned(),
         what: shrunken.violation.what.clone(),
         commit: outside::commit(),
-        script: shrink::tell(&shrunken.case, &shrunken.run),
+        script: shrink::narrate(&shrunken.case, &shrunken.run),
         case: shrunken.case.clone(),
     };
     file.write(path).map_err(|error| error.to_string())

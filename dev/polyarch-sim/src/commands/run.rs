@@ -134,7 +134,7 @@ fn shrink_failures(totals: &Totals, asked: &Seeds) {
     for failure in totals.failures.iter().filter(|_| !time.is_zero()) {
         let Some(shrunken) = cases::shrink_within(failure.seed, asked.bug, time) else { continue };
         if !asked.json {
-            println!("\nseed {}: {}", failure.seed, cases::told(&shrunken));
+            println!("\nseed {}: {}", failure.seed, cases::describe_shrunk(&shrunken));
         }
         if asked.bug.is_some() {
             continue;

@@ -40,16 +40,16 @@ impl Machine<'_> {
         let mut any = false;
         for to in 0..NODES {
             for from in (0..NODES).filter(|from| *from != to) {
-                let lacking = self.lacking(to, from);
-                if lacking == 0 {
+                let missing_writes = self.missing_writes(to, from);
+                if missing_writes == 0 {
                     continue;
                 }
                 any = true;
-                if self.feed(to, from, Feeding::Whole)? && self.lacking(to, from) == lacking {
+                if self.feed(to, from, Feeding::Whole)? && self.missing_writes(to, from) == missing_writes {
                     self.begin_fetch(to, from, 0)?;
                     self.join(to)?;
                 }
-                if self.lacking(to, from) == lacking {
+                if self.missing_writes(to, from) == missing_writes {
                     return Err(violation(names::CONVERGES, to, "is not fed what another has"));
                 }
             }

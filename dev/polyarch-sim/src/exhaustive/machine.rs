@@ -473,7 +473,7 @@ impl<'a> Machine<'a> {
     }
 
     /// The writes that are durable on `from` and missing on `to`.
-    pub(super) fn lacking(&self, to: usize, from: usize) -> Writes {
+    pub(super) fn missing_writes(&self, to: usize, from: usize) -> Writes {
         self.model.nodes[from].durable & !self.model.nodes[to].staged
     }
 }

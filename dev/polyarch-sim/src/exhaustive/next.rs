@@ -82,12 +82,12 @@ impl Machine<'_> {
     }
 
     fn add_feeds(&self, events: &mut Vec<Event>, to: usize, from: usize, scope: &Scope, left: usize) {
-        let lacking = self.lacking(to, from).count_ones();
-        if lacking == 0 {
+        let missing_writes = self.missing_writes(to, from).count_ones();
+        if missing_writes == 0 {
             return;
         }
         events.push(Event::Feed { to, from, how: Feeding::Whole });
-        if lacking > 1 {
+        if missing_writes > 1 {
             events.push(Event::Feed { to, from, how: Feeding::One });
         }
         if scope.unsynced && left > 0 {
@@ -109,7 +109,7 @@ impl Machine<'_> {
             }
             Some(_) => {}
             None => {
-                if self.lacking(to, from) != 0 {
+                if self.missing_writes(to, from) != 0 {
                     events.push(Event::Snapshot { to, from });
                 }
                 // Only useful if another event can come before the merge.

@@ -27,22 +27,22 @@ pub struct Reported {
 }
 
 /// Checks a node's ledger at the end. `applied` has the write sets of all nodes.
-pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Reported) -> Checked {
+pub fn check(server_id: u32, applied: &[&Rc<Written>], reported: &mut Reported) -> Checked {
     let with_values = with_values(applied);
     let (open, settled) = (open(applied), settled(applied, &with_values));
     // Conflicts between elements of sets are never reported.
     let has_value =
         |place: &FieldKey, dots: &BTreeSet<Dot>| dots.iter().any(|dot| with_values.contains(&(place, *dot)));
-    told.settled.retain(|(place, _), dots| has_value(place, dots));
-    if told.open == open && told.settled == settled {
+    reported.settled.retain(|(place, _), dots| has_value(place, dots));
+    if reported.open == open && reported.settled == settled {
         return Ok(());
     }
-    let what = match told.open == open {
-        false => format!("says {:?} are in conflict, and {open:?} are", told.open),
+    let what = match reported.open == open {
+        false => format!("says {:?} are in conflict, and {open:?} are", reported.open),
         true => {
-            let known = |(place, dots): &(&(FieldKey, Dot), &BTreeSet<Dot>)| told.settled.get(*place) != Some(dots);
+            let known = |(place, dots): &(&(FieldKey, Dot), &BTreeSet<Dot>)| reported.settled.get(*place) != Some(dots);
             let missing = settled.iter().find(known);
-            let invented = told.settled.iter().find(|(place, dots)| settled.get(*place) != Some(dots));
+            let invented = reported.settled.iter().find(|(place, dots)| settled.get(*place) != Some(dots));
             format!("lacks the conflict {missing:?} and tells {invented:?}")
         }
     };
@@ -53,7 +53,7 @@ pub fn check(server_id: u32, applied: &[&Rc<Written>], told: &mut Reported) -> C
 /// replaced too may be pruned before any node knows of the conflict. `applied` has the write sets of all nodes.
 /// `is_excused` is true for a write that may have been destroyed, or that is in a node's log, where the node also finds
 /// the value.
-pub fn check_values(applied: &[&Rc<Written>], told: &[Reported], is_excused: impl Fn(Dot) -> bool) -> Checked {
+pub fn check_values(applied: &[&Rc<Written>], reported: &[Reported], is_excused: impl Fn(Dot) -> bool) -> Checked {
     let mut replaced: BTreeMap<(FieldKey, Dot), u32> = BTreeMap::new();
     for written in applied {
         for change in &WriteSet::decode(&written.bytes).expect("it was applied").changes {
@@ -61,8 +61,10 @@ pub fn check_values(applied: &[&Rc<Written>], told: &[Reported], is_excused: imp
             change.supersedes.iter().for_each(|dot| *replaced.entry((place.clone(), *dot)).or_default() += 1);
         }
     }
-    let is_known = |value: &(FieldKey, Dot)| told.iter().any(|told| told.values.contains(value)) || is_excused(value.1);
-    let named = told.iter().flat_map(|told| &told.settled);
+    let is_known = |value: &(FieldKey, Dot)| {
+        reported.iter().any(|reported| reported.values.contains(value)) || is_excused(value.1)
+    };
+    let named = reported.iter().flat_map(|reported| &reported.settled);
     let mut named = named.flat_map(|((place, _), dots)| dots.iter().map(|dot| (place.clone(), *dot)));
     match named.find(|value| replaced.get(value) == Some(&1) && !is_known(value)) {
         None => Ok(()),
@@ -76,10 +78,10 @@ pub fn check_shown<'a>(
     server_id: u32,
     mut shown: impl Iterator<Item = &'a (FieldKey, Dot)>,
     live: &BTreeMap<FieldKey, BTreeSet<Dot>>,
-    told: &Reported,
+    reported: &Reported,
 ) -> Checked {
     let is_live = |(place, dot): &(FieldKey, Dot)| live.get(place).is_some_and(|live| live.contains(dot));
-    match shown.find(|value| !is_live(value) && !told.values.contains(value)) {
+    match shown.find(|value| !is_live(value) && !reported.values.contains(value)) {
         None => Ok(()),
         Some((place, dot)) => {
             let what = format!("node {server_id} has shown {dot} of {place:?} beside others, and has it no more");

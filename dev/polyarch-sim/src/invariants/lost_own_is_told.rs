@@ -37,7 +37,7 @@ impl Reported {
     }
 
     /// Records that all outputs of the process so far have been read.
-    pub fn heard(&mut self) {
+    pub fn note_outputs_read(&mut self) {
         for dot in std::mem::take(&mut self.unheard) {
             // Further write sets of an epoch that was already reported cause no new report.
             if let Some(lost) = self.lost.get_mut(&dot.origin).filter(|lost| dot.seq > lost.peer_has) {
@@ -125,18 +125,18 @@ mod tests {
             seen.add(Dot::new(origin, seq));
             seen
         };
-        let mut told = Reported::default();
-        (1..=2).for_each(|seq| told.came(Dot::new(origin, seq)));
-        told.lost(3, &[LostEpoch { origin, had: 0, peer_has: 2 }], true, |_| true).unwrap();
-        told.heard();
+        let mut reported = Reported::default();
+        (1..=2).for_each(|seq| reported.came(Dot::new(origin, seq)));
+        reported.lost(3, &[LostEpoch { origin, had: 0, peer_has: 2 }], true, |_| true).unwrap();
+        reported.note_outputs_read();
 
         // The recovery was complete, and another write set arrived before that report was read.
-        told.came(Dot::new(origin, 3));
-        told.regained(3, 2, &durable(2)).unwrap();
-        told.heard();
-        assert!(told.check_end(3, |_| false).is_err(), "the third is not yet told to be back");
-        told.regained(3, 3, &durable(2)).unwrap_err();
-        told.regained(3, 3, &durable(3)).unwrap();
-        told.check_end(3, |_| false).unwrap();
+        reported.came(Dot::new(origin, 3));
+        reported.regained(3, 2, &durable(2)).unwrap();
+        reported.note_outputs_read();
+        assert!(reported.check_end(3, |_| false).is_err(), "the third is not yet told to be back");
+        reported.regained(3, 3, &durable(2)).unwrap_err();
+        reported.regained(3, 3, &durable(3)).unwrap();
+        reported.check_end(3, |_| false).unwrap();
     }
 }

@@ -382,8 +382,8 @@ impl World {
         for link in self.network.ids() {
             let is_cut = self.is_cut(link);
             if is_cut {
-                let patience_us = self.scenario.link_timeout_us + self.rng.below(100_000);
-                self.after(patience_us, Event::LinkTimeout { link });
+                let link_timeout_us = self.scenario.link_timeout_us + self.rng.below(100_000);
+                self.after(link_timeout_us, Event::LinkTimeout { link });
             }
         }
     }

@@ -227,7 +227,7 @@ pub struct World {
     /// The subscriptions that donors rejected, by donor, receiver and origin.
     refusals: BTreeMap<(usize, usize, Origin), snapshots::FeedRefusal>,
     /// Each process's reports about its own lost write sets.
-    told: Vec<Reported>,
+    reported: Vec<Reported>,
     clones: clones::Clones,
     armed: Vec<faults::Armed>,
     operators: Operators,
@@ -292,11 +292,11 @@ enum Event {
     /// A process continues to read for a snapshot.
     PollSnapshot { at: usize, boot: u64, link: u64, fetch: u64 },
     /// The pin of an interrupted snapshot scan is released.
-    ForgetWalk { at: usize, boot: u64, id: SnapshotId },
+    ReleaseScan { at: usize, boot: u64, id: SnapshotId },
     /// The donor of a snapshot may have been silent for too long.
     SnapshotSilence { at: usize, boot: u64, fetch: u64 },
     /// A snapshot is merged.
-    RunJoin { at: usize, boot: u64 },
+    RunMerge { at: usize, boot: u64 },
     /// The driver learns that a snapshot is merged.
     Joined { at: usize, boot: u64 },
     /// A dial succeeds.
@@ -314,7 +314,7 @@ enum Event {
     /// A node's process is started.
     Start { at: usize },
     /// An operator recovers a node that does not start.
-    Mend { at: usize },
+    RecoverDisk { at: usize },
     /// An operator verifies a node's disk.
     Verify { at: usize, boot: u64 },
     /// A process continues to apply its salvage.
@@ -396,7 +396,7 @@ impl World {
             was_damaged: false,
             refusals: BTreeMap::new(),
             clones: clones::Clones::default(),
-            told: nodes.iter().map(|_| Reported::default()).collect(),
+            reported: nodes.iter().map(|_| Reported::default()).collect(),
             armed: vec![faults::Armed::default(); nodes.len()],
             network: Network::new(scenario.reach.as_ref()),
             report: Report {
@@ -502,7 +502,7 @@ impl World {
             Event::RunCheckpoint { at, boot } => self.run_checkpoint(at, boot),
             Event::PollFeed { at, boot, link } => self.poll_feed(at, boot, link),
             Event::PollSnapshot { at, boot, link, fetch } => self.poll_snapshot(at, boot, link, fetch),
-            Event::ForgetWalk { at, boot, id } => {
+            Event::ReleaseScan { at, boot, id } => {
                 self.forget_walk(at, boot, id);
                 Ok(())
             }
@@ -510,7 +510,7 @@ impl World {
                 self.snapshot_silence(at, boot, fetch);
                 Ok(())
             }
-            Event::RunJoin { at, boot } => self.run_join(at, boot),
+            Event::RunMerge { at, boot } => self.run_merge(at, boot),
             Event::Joined { at, boot } => {
                 self.join_ended(at, boot);
                 Ok(())
@@ -525,7 +525,7 @@ impl World {
             }
             Event::LinkTimeout { link } => self.time_out_link(link),
             Event::Start { at } => self.start(at),
-            Event::Mend { at } => self.recover_disk(at),
+            Event::RecoverDisk { at } => self.recover_disk(at),
             Event::Verify { at, boot } => self.verify(at, boot),
             Event::Salvage { at, boot } => self.salvage(at, boot),
             Event::Stop { at, boot, how } => self.stop_if(at, boot, how),
@@ -696,7 +696,7 @@ impl World {
             self.check_salvage(at)?;
             let acked: Vec<_> = self.history.acked_and_kept().filter(|dot| !waiting.contains(dot)).collect();
             acked_is_durable::check_everywhere(server_id, node.durable().seen(), acked.iter().copied())?;
-            self.told[at].check_end(server_id, |origin| self.history.is_missing(at, origin))?;
+            self.reported[at].check_end(server_id, |origin| self.history.is_missing(at, origin))?;
             interval_loses_a_suffix::check_gone(server_id, node.staged().seen(), self.history.lost())?;
             let fresh = Registers::of(node.order());
             let live = |place: &FieldKey| (place.clone(), fresh.live_dots(place).into_iter().collect::<BTreeSet<_>>());
@@ -709,10 +709,10 @@ impl World {
             let applied: Vec<_> = node.order().iter().collect();
             no_lost_sibling::check(server_id, &applied, acked, &shown)?;
             // The ledger's invariant would count concurrent expiries, id marks and receipts as conflicts.
-            if let Some(mut told) = self.reported_conflicts(at)?.filter(|_| self.scenario.is_replication()) {
-                ledger_tells_each_conflict::check(server_id, &applied, &mut told)?;
-                ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &told)?;
-                ledgers.push(told);
+            if let Some(mut reported) = self.reported_conflicts(at)?.filter(|_| self.scenario.is_replication()) {
+                ledger_tells_each_conflict::check(server_id, &applied, &mut reported)?;
+                ledger_tells_each_conflict::check_shown(server_id, self.siblings_kept(at), &shown, &reported)?;
+                ledgers.push(reported);
             }
         }
         if !self.scenario.is_replication() {
@@ -770,9 +770,9 @@ impl World {
                 .map(|page| page.records)
                 .map_err(unreadable)
         };
-        let mut told = ledger_tells_each_conflict::Reported::default();
+        let mut reported = ledger_tells_each_conflict::Reported::default();
         let open = entries(KeyspaceId::OPEN)?.into_iter();
-        told.open = open.filter_map(|(key, _)| RecordKey::from_bytes(key.key())).collect();
+        reported.open = open.filter_map(|(key, _)| RecordKey::from_bytes(key.key())).collect();
         for (key, entry) in entries(KeyspaceId::SETTLED)? {
             let Some(settled) = Settled::read(&key, Record::clone(&entry)) else {
                 return Err(Violation::new(ledger_tells_each_conflict::NAME, format!("{key:?} is no entry")));
@@ -781,14 +781,14 @@ impl World {
             for field in settled.values.fields() {
                 let place = FieldKey { key: settled.key.clone(), field: field.path().clone() };
                 let known = field.siblings().iter().filter(|sibling| Settled::knows(sibling));
-                told.values.extend(known.map(|sibling| (place.clone(), sibling.dot)));
+                reported.values.extend(known.map(|sibling| (place.clone(), sibling.dot)));
             }
             for (field, values) in settled.fields() {
                 let place = FieldKey { key: settled.key.clone(), field: field.clone() };
-                told.settled.insert((place, settled.dot), values.iter().map(|sibling| sibling.dot).collect());
+                reported.settled.insert((place, settled.dot), values.iter().map(|sibling| sibling.dot).collect());
             }
         }
-        Ok(Some(told))
+        Ok(Some(reported))
     }
 
     fn inspect_from_time_to_time(&mut self, at: usize, boot: u64) -> Checked {

@@ -65,7 +65,7 @@ impl World {
             Err(error) => return Err(node_always_starts::violation(server_id, &error.to_string())),
         }
         self.report.starts += 1;
-        self.told[at] = Reported::default();
+        self.reported[at] = Reported::default();
         self.note_late_join(at);
         let Some(process) = &self.nodes[at].process else { return Ok(()) };
         let heads = process.replica.frontier().heads.clone();
@@ -465,8 +465,8 @@ impl World {
     pub(super) fn note_own_came(&mut self, at: usize, dot: Dot) {
         let has_twin = self.clones.ever.contains(&self.member_of(at));
         match has_twin || self.evidence[at].waiting().contains_key(&dot) {
-            true => self.told[at].salvaged(dot),
-            false => self.told[at].came(dot),
+            true => self.reported[at].salvaged(dot),
+            false => self.reported[at].came(dot),
         }
     }
 
@@ -501,7 +501,7 @@ impl World {
                 None => {
                     // Outputs that wait for a sync come later.
                     if !process.is_staged() || self.scenario.durability[at] == Durability::Interval {
-                        self.told[at].heard();
+                        self.reported[at].note_outputs_read();
                     }
                     return self.unless_history_only(self.check_answered(at));
                 }
@@ -613,14 +613,15 @@ impl World {
                     }
                     polyarch_protocol::Event::OwnWritesLost { epochs, .. } => {
                         let is_written = |dot| self.history.is_written(dot);
-                        let looked = self.told[at].lost(server_id, &epochs, self.images[at].was_set_back, is_written);
+                        let looked =
+                            self.reported[at].lost(server_id, &epochs, self.images[at].was_set_back, is_written);
                         self.unless_history_only(looked)?;
                     }
                     polyarch_protocol::Event::LateWrite { .. } => self.count_outcome(Outcome::LateWrite),
                     polyarch_protocol::Event::SnapshotFailed { .. } => self.report.snapshots.failed += 1,
                     polyarch_protocol::Event::OwnWritesRegained { write_sets, .. } => {
                         let durable = self.history.node(at).durable().seen();
-                        let looked = self.told[at].regained(server_id, write_sets, durable);
+                        let looked = self.reported[at].regained(server_id, write_sets, durable);
                         self.unless_history_only(looked)?;
                     }
                     _ => {}

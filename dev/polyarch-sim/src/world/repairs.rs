@@ -52,7 +52,7 @@ impl World {
     /// Schedules the recovery of a node that does not start.
     pub(super) fn schedule_recovery(&mut self, at: usize) {
         let delay_us = if self.is_settled_phase() { 10_000 } else { self.between((10_000, 2_000_000)) };
-        self.after(delay_us, Event::Mend { at });
+        self.after(delay_us, Event::RecoverDisk { at });
     }
 
     /// May schedule a verification of a corrupt disk.

@@ -117,7 +117,7 @@ impl World {
     ///
     /// # Errors
     /// If an invariant is violated.
-    pub fn mend(&mut self) -> Checked {
+    pub fn restore_network(&mut self) -> Checked {
         self.network.unblock_all();
         self.pass(6_000)
     }

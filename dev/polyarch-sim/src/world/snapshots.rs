@@ -72,7 +72,7 @@ struct Fetching {
     receiver: Option<SimIncoming>,
     /// The request that would have resumed the transfer after its first part.
     begun_at: Option<SnapshotFetch>,
-    heard_us: u64,
+    received_us: u64,
 }
 
 /// The state of a snapshot's merge.
@@ -267,7 +267,7 @@ impl World {
                 process.snapshots.held.insert(id, (begin, pin));
             }
             let delay_us = self.between((500_000, 20_000_000));
-            self.after(delay_us, Event::ForgetWalk { at, boot, id });
+            self.after(delay_us, Event::ReleaseScan { at, boot, id });
         }
     }
 
@@ -361,9 +361,9 @@ impl World {
         };
         let rest = held.as_ref().map_or_else(SnapshotFetch::default, SimIncoming::fetch_rest);
         self.fetches_made += 1;
-        let (fetch, heard_us) = (self.fetches_made, self.now_us);
+        let (fetch, received_us) = (self.fetches_made, self.now_us);
         process.snapshots.fetching =
-            Some(Fetching { link: link.0, fetch, donor, held, receiver: None, begun_at: None, heard_us });
+            Some(Fetching { link: link.0, fetch, donor, held, receiver: None, begun_at: None, received_us });
         let frame = match self.version_of(at, link.0) >= PeerVersion::V3 {
             true => rest.encode(),
             false => SnapshotRequest { resume: rest.resume }.encode(),
@@ -379,8 +379,8 @@ impl World {
         let Some(fetching) = process.snapshots.fetching.as_ref().filter(|fetching| fetching.fetch == fetch) else {
             return;
         };
-        let (heard_us, link) = (fetching.heard_us, fetching.link);
-        let until_us = heard_us + SILENT_MAX_US + SILENT_ROUND_TRIPS * self.round_trip_us(link);
+        let (received_us, link) = (fetching.received_us, fetching.link);
+        let until_us = received_us + SILENT_MAX_US + SILENT_ROUND_TRIPS * self.round_trip_us(link);
         match until_us.checked_sub(now_us).filter(|left_us| *left_us > 0) {
             Some(left_us) => self.after(left_us.min(SILENT_MAX_US), Event::SnapshotSilence { at, boot, fetch }),
             None => self.fetch_breaks(at, "it is silent".to_owned()),
@@ -391,7 +391,7 @@ impl World {
     pub(super) fn snapshot_progress(&mut self, at: usize, fetch: u64) {
         let fetching = self.nodes[at].process.as_mut().and_then(|process| process.snapshots.fetching.as_mut());
         if let Some(fetching) = fetching.filter(|fetching| fetching.fetch == fetch) {
-            fetching.heard_us = self.now_us;
+            fetching.received_us = self.now_us;
         }
     }
 
@@ -433,7 +433,7 @@ impl World {
         let Some(fetching) = process.snapshots.fetching.as_mut().filter(|fetching| fetching.fetch == fetch) else {
             return Ok(());
         };
-        fetching.heard_us = now_us;
+        fetching.received_us = now_us;
         let is_resumed = fetching.receiver.is_none() && fetching.held.is_some();
         let pushed = match fetching.receiver.as_mut() {
             Some(receiver) => receiver.push(frame).map_err(|error| error.to_string()),
@@ -535,16 +535,16 @@ impl World {
             Ok(job) => {
                 process.snapshots.joining = Joining::Begun(Box::new(job));
                 let delay_us = self.between((100, 500_000));
-                self.after(delay_us, Event::RunJoin { at, boot });
+                self.after(delay_us, Event::RunMerge { at, boot });
             }
             Err(snapshot) => process.snapshots.joining = Joining::Due(snapshot),
         }
     }
 
     /// Runs the whole merge in one step.
-    pub(super) fn run_join(&mut self, at: usize, boot: u64) -> Checked {
+    pub(super) fn run_merge(&mut self, at: usize, boot: u64) -> Checked {
         if let Some(left_us) = self.pause_left(at) {
-            self.after(left_us, Event::RunJoin { at, boot });
+            self.after(left_us, Event::RunMerge { at, boot });
             return Ok(());
         }
         let dies = std::mem::take(&mut self.armed[at].in_join);

@@ -119,14 +119,14 @@ impl World {
             | Event::RunCheckpoint { at, .. }
             | Event::PollFeed { at, .. }
             | Event::PollSnapshot { at, .. }
-            | Event::ForgetWalk { at, .. }
+            | Event::ReleaseScan { at, .. }
             | Event::SnapshotSilence { at, .. }
-            | Event::RunJoin { at, .. }
+            | Event::RunMerge { at, .. }
             | Event::Joined { at, .. }
             | Event::LinkDown { at, .. }
             | Event::Start { at }
             | Event::Stop { at, .. }
-            | Event::Mend { at }
+            | Event::RecoverDisk { at }
             | Event::Verify { at, .. }
             | Event::Salvage { at, .. }
             | Event::Remove { at }

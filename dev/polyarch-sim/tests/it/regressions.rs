@@ -23,7 +23,7 @@ fn every_regression_passes_and_matches_its_recorded_script() {
         let file = CaseFile::read(&path).unwrap_or_else(|error| panic!("{error}"));
         let run = run_case(&file.case, None, Sink::Nowhere);
         assert_eq!(run.violation, None, "{}", path.display());
-        let told = shrink::tell(&file.case, &run);
+        let told = shrink::narrate(&file.case, &run);
         assert!(
             file.matches_script(&told),
             "{}: the simulator draws something else now, so this case shows nothing any more. Write a test or a \

@@ -2,7 +2,7 @@
 
 #[test]
 fn two_masters_conflict_heal_and_resolve() {
-    let story = polyarch_sim::story::tell().expect("the story keeps all invariants");
+    let story = polyarch_sim::story::narrate().expect("the story keeps all invariants");
     let at = |text: &str| story.find(text).unwrap_or_else(|| panic!("`{text}` is not in the story:\n{story}"));
     let acts = [
         at("A get alice -> milk and bread\n"),
@@ -14,5 +14,5 @@ fn two_masters_conflict_heal_and_resolve() {
         at("replay 7 --trace"),
     ];
     assert!(acts.is_sorted(), "{story}");
-    assert_eq!(story, polyarch_sim::story::tell().expect("as before"), "it is always the same");
+    assert_eq!(story, polyarch_sim::story::narrate().expect("as before"), "it is always the same");
 }

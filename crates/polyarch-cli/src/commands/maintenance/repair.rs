@@ -77,32 +77,33 @@ impl Repair {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
         let repaired = runtime.block_on(repaired(config))?;
-        self.print(&RepairedObject::of(&problems, &repaired), &self.said(&problems, &repaired))
+        self.print(&RepairedObject::of(&problems, &repaired), &self.summary_lines(&problems, &repaired))
     }
 
-    fn said(&self, problems: &[Problem], report: &RepairReport) -> Vec<String> {
+    fn summary_lines(&self, problems: &[Problem], report: &RepairReport) -> Vec<String> {
         const LISTED_MAX: usize = 10;
-        let mut said: Vec<String> =
+        let mut lines: Vec<String> =
             problems.iter().take(LISTED_MAX).map(|problem| format!("problem  {problem}")).collect();
         if problems.len() > LISTED_MAX {
-            said.push(format!("problem  and {} more", problems.len() - LISTED_MAX));
+            lines.push(format!("problem  and {} more", problems.len() - LISTED_MAX));
         }
         if report.is_resumed {
-            said.push("completed an interrupted repair".to_owned());
+            lines.push("completed an interrupted repair".to_owned());
         } else {
-            said.push(format!(
+            lines.push(format!(
                 "log      segments: {}, intact write sets: {}, damaged regions: {}",
                 report.log.segments, report.log.frames, report.log.damaged_places
             ));
-            said.push(match &report.state_lost {
+            lines.push(match &report.state_lost {
                 None => "records  kept".to_owned(),
                 Some(why) => format!("records  not kept: {why}"),
             });
-            said.push(format!("waiting  {}, to be applied after the node starts", plural(report.waiting, "write set")));
+            lines
+                .push(format!("waiting  {}, to be applied after the node starts", plural(report.waiting, "write set")));
         }
-        said.extend(report.set_aside.iter().map(|path| format!("moved    {}", path.display())));
-        said.push(format!("now run `polyarch serve --config {}`", shell_word(&self.config)));
-        said
+        lines.extend(report.set_aside.iter().map(|path| format!("moved    {}", path.display())));
+        lines.push(format!("now run `polyarch serve --config {}`", shell_word(&self.config)));
+        lines
     }
 
     fn print(&self, object: &RepairedObject<'_>, lines: &[String]) -> Result<(), Failure> {

@@ -218,7 +218,11 @@ mod tests {
         for dir in [dir.path().to_owned(), dir.path().join("none"), dir.path().join("file")] {
             fs::write(dir.with_file_name("file"), "").unwrap();
             let failure = Verify { dir: dir.clone(), json: false }.run().unwrap_err();
-            assert!(matches!(failure, Failure::Said { status: Status::Usage, .. }), "{}: {failure:?}", dir.display());
+            assert!(
+                matches!(failure, Failure::Reported { status: Status::Usage, .. }),
+                "{}: {failure:?}",
+                dir.display()
+            );
         }
     }
 }

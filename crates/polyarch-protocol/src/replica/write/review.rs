@@ -36,9 +36,9 @@ impl<S: Storage> Replica<S> {
         self.check_key(&key)?;
         self.check_not_quiesced(id)?;
         let review_key = Review::key(&RecordKey::new(id, &key));
-        let said = self.storage.record(&review_key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        let reviews = self.storage.record(&review_key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
         let (own, others): (Vec<_>, Vec<_>) =
-            Review::claims(&said, now.wall_ms).into_iter().partition(|claim| claim.by == reviewer);
+            Review::claims(&reviews, now.wall_ms).into_iter().partition(|claim| claim.by == reviewer);
         // Two reviewers with concurrent claims may both proceed.
         let may_proceed = !own.is_empty() || matches!(action, ReviewAction::Claim { takes_over: true, .. });
         if let Some(claim) = others.into_iter().next().filter(|_| !may_proceed) {
@@ -67,8 +67,8 @@ impl<S: Storage> Replica<S> {
             Some(Review::Claimed(claim)) => ends_all || claim.by == reviewer || claim.until_ms <= now.wall_ms,
             None => true,
         };
-        let said = said.siblings(&FieldPath::opaque()).iter().filter(is_replaced);
-        let supersedes: Vec<Dot> = said.map(|sibling| sibling.dot).collect();
+        let reviews = reviews.siblings(&FieldPath::opaque()).iter().filter(is_replaced);
+        let supersedes: Vec<Dot> = reviews.map(|sibling| sibling.dot).collect();
         if !supersedes.is_empty() || effect.value().is_some() {
             let key = review_key.key_bytes();
             let field = FieldPath::opaque();

@@ -219,7 +219,7 @@ impl Import {
                 note(&summary.total());
                 Ok(())
             }
-            Err(failure @ Failure::Said { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
+            Err(failure @ Failure::Reported { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),
             Err(failure) => {
                 Err(failure.after(summary.stopped()).or_hint("fix the cause; the import is safe to repeat"))
