@@ -41,6 +41,31 @@ const COMMANDS: &[(Level, &str)] = &[
          append k v; incr k; decr k; incrby k 1; decrby k 1; hset k f v; hmset k f v; hsetnx k f v; hdel k f; \
          hincrby k f 1; sadd k m; srem k m; wait 0 1; waitaof 0 0 1; setrange k 0 v; copy k k2",
     ),
+    (
+        Level::ReadKey,
+        "llen k; lindex k 0; lrange k 0 1; lpos k v; zcard k; zscore k m; zmscore k m; zrank k m; zrevrank k m; \
+         zcount k 0 1; zlexcount k - +; zscan k 0; zrandmember k; zrange k 0 1; zrevrange k 0 1; zrangebyscore k 0 1; \
+         zrevrangebyscore k 1 0; zrangebylex k - +; zrevrangebylex k + -; zunion 1 k; zinter 1 k; zdiff 1 k; \
+         zintercard 1 k; getbit k 0; bitcount k; bitpos k 0; bitfield_ro k; pfcount k; hrandfield k; srandmember k; \
+         sintercard 1 k",
+    ),
+    (
+        Level::WriteKey,
+        "lpush k v; rpush k v; lpushx k v; rpushx k v; lpop k; rpop k; lmpop 1 k left; lset k 0 v; \
+         linsert k after v v; lrem k 0 v; ltrim k 0 1; lmove k k2 left left; rpoplpush k k2; blpop k 0.01; \
+         brpop k 0.01; blmpop 0.01 1 k left; blmove k k2 left left 0.01; brpoplpush k k2 0.01; zadd k 1 m; \
+         zincrby k 1 m; zrem k m; zrangestore k k2 0 1; zremrangebyrank k 0 1; zremrangebyscore k 0 1; \
+         zremrangebylex k - +; zpopmin k; zpopmax k; zmpop 1 k min; bzpopmin k 0.01; bzpopmax k 0.01; \
+         bzmpop 0.01 1 k min; zunionstore k 1 k2; zinterstore k 1 k2; zdiffstore k 1 k2; incrbyfloat k 1; \
+         hincrbyfloat k f 1; setbit k 0 1; bitop not k k2; bitfield k; pfadd k; pfmerge k; spop k; smove k k2 m; \
+         sinterstore k k2; sunionstore k k2; sdiffstore k k2",
+    ),
+    (
+        Level::WriteDatabase,
+        "zunionstore other 1 k; zunionstore k 2 k other; zrangestore k other 0 1; bitop or other k; \
+         bitop or k k other; pfmerge k other; sdiffstore k other; smove k other m; lmove k other left left; \
+         bzmpop 0.01 2 k other min",
+    ),
     (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other; copy k other; copy other k"),
     (Level::WriteAll, "flushall"),
 ];

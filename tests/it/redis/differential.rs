@@ -6,66 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use redis::{Cmd, Connection, Value};
 
+use super::templates::{BLOCKING, CHOICES, FINAL_READS, MIXES, NOT_COMPARED};
 use crate::import::redis_fixture::RedisServer;
 use crate::support::writers::{Rng, size};
 
-/// A word in angle brackets is replaced by one of its [`CHOICES`]. A command that is listed twice is twice as frequent.
-#[rustfmt::skip]
-const COMMANDS: &[&str] = &[
-    "SET <key> <value>", "SET <key> <value> <set-condition> <set-deadline> <get>", "SETNX <key> <value>",
-    "GET <key>", "GETSET <key> <value>", "GETDEL <key>", "GETEX <key> <getex-deadline>", "MGET <keys>",
-    "MSET <pairs>", "MSETNX <pairs>", "APPEND <key> <value>", "STRLEN <key>", "GETRANGE <key> <index> <index>",
-    "SUBSTR <key> <index> <index>", "SETRANGE <key> <index> <value>",
-
-    "INCR <key>", "DECR <key>", "INCRBY <key> <number>", "DECRBY <key> <number>",
-
-    "HSET <key> <fields>", "HSET <key> <fields>", "HMSET <key> <fields>", "HSETNX <key> <name> <value>",
-    "HGET <key> <name>", "HMGET <key> <names>", "HGETALL <key>", "HKEYS <key>", "HVALS <key>", "HLEN <key>",
-    "HDEL <key> <names>", "HEXISTS <key> <name>", "HSTRLEN <key> <name>", "HINCRBY <key> <name> <number>",
-    "HSCAN <key> 0 <match> COUNT 1000",
-
-    "SADD <key> <names>", "SADD <key> <names>", "SREM <key> <names>", "SMEMBERS <key>", "SCARD <key>",
-    "SISMEMBER <key> <name>", "SMISMEMBER <key> <names>", "SINTER <keys>", "SUNION <keys>", "SDIFF <keys>",
-    "SSCAN <key> 0 <match> COUNT 1000",
-
-    // DBSIZE is missing, because Redis counts expired keys until it comes across them.
-    "DEL <keys>", "DEL <key>", "UNLINK <keys>", "EXISTS <keys>", "TOUCH <keys>", "TYPE <key>", "KEYS <pattern>",
-    "RENAME <key> <key>", "RENAMENX <key> <key>", "SCAN 0 <match> COUNT 1000",
-    "COPY <key> <key>", "COPY <key> <key> REPLACE", "RANDOMKEY",
-
-    "EXPIREAT <key> <seconds> <expire-condition>", "PEXPIREAT <key> <milliseconds> <expire-condition>",
-    "EXPIREAT <key> <seconds>", "EXPIRE <key> <not-positive>", "PERSIST <key>",
-    "TTL <key>", "PTTL <key>", "EXPIRETIME <key>", "PEXPIRETIME <key>",
-];
-
-/// Words are separated by spaces, so `<empty>` stands for an empty argument. Deadlines have passed, or are multiples of
-/// [`DEADLINE_STEP_SECONDS`] in the next century, so no reply depends on the moment of a command.
-#[rustfmt::skip]
-const CHOICES: &[(&str, &[&str])] = &[
-    ("<key>", &["a", "b", "ab", "a\0", "<empty>"]),
-    ("<keys>", &["<key>", "<key> <key>", "<key> <key> <key>"]),
-    ("<name>", &["f", "g", "1", "\0/~\r\n", "<empty>"]),
-    ("<names>", &["<name>", "<name> <name>", "<name> <name> <name>"]),
-    ("<value>", &["<number>", "<number>", "text", "é\0\r\n", "<empty>"]),
-    ("<number>", &["0", "1", "-1", "7", "-40", "<unusual-number>"]),
-    ("<unusual-number>", &["9223372036854775807", "-9223372036854775808", "9223372036854775808", "007", "+1", "1.5"]),
-    ("<pairs>", &["<key> <value>", "<key> <value> <key> <value>"]),
-    ("<fields>", &["<name> <value>", "<name> <value> <name> <value>"]),
-    ("<index>", &["0", "1", "2", "-1", "-3", "50"]),
-    ("<pattern>", &["*", "a*", "?", "[a-f]*", "[^a]"]),
-    ("<match>", &["", "MATCH <pattern>"]),
-    ("<seconds>", &["5000000000", "5001000000", "5002000000", "1000"]),
-    ("<milliseconds>", &["5000000000000", "5001000000000", "5003000000000", "1000"]),
-    ("<not-positive>", &["0", "-1"]),
-    ("<expire-condition>", &["NX", "XX", "GT", "LT", "XX GT", "NX LT"]),
-    ("<set-condition>", &["", "", "NX", "XX"]),
-    ("<set-deadline>", &["", "KEEPTTL", "KEEPTTL", "EXAT <seconds>", "PXAT <milliseconds>", "EX <not-positive>"]),
-    ("<get>", &["", "GET"]),
-    ("<getex-deadline>", &["", "PERSIST", "EXAT <seconds>", "PXAT <milliseconds>"]),
-];
-
-/// The reads that show the state of each key at the end of a sequence.
-const FINAL_READS: [&str; 4] = ["GET", "HGETALL", "SMEMBERS", "PEXPIRETIME"];
 const DEADLINE_STEP_SECONDS: i64 = 1_000_000;
 const SEQUENCE_STEPS: usize = 60;
 
@@ -77,8 +21,9 @@ fn random_commands_get_the_replies_of_redis() {
     let (_server, mut reference) = RedisServer::start();
     let cluster = super::cluster(1);
     let mut node = cluster.redis(1);
-    for _ in 0..size("POLYARCH_SEQUENCES", 60) {
-        let commands = sequence(&mut rng);
+    assert_that_all_commands_are_covered(&mut node.0);
+    for (_, mix) in (0..size("POLYARCH_SEQUENCES", 130)).zip(MIXES.iter().cycle()) {
+        let commands = sequence(&mix.concat(), &mut rng);
         let expected = replies(&mut reference.0, &commands);
         let actual = replies(&mut node.0, &commands);
         if let Some(at) = (0..commands.len()).find(|at| actual[*at] != expected[*at]) {
@@ -88,22 +33,63 @@ fn random_commands_get_the_replies_of_redis() {
     }
 }
 
+#[test]
+fn sparse_and_dense_hyperloglogs_move_between_redis_and_a_node() {
+    let (_server, mut reference) = RedisServer::start();
+    let cluster = super::cluster(1);
+    let mut node = cluster.redis(1);
+    let mut servers = [&mut reference.0, &mut node.0];
+    for len in [1, 300, 1_000, 5_000, 30_000] {
+        let elements: Vec<String> = (0..len).map(|element| format!("{len}-{element}")).collect();
+        let mut pipeline = redis::pipe();
+        pipeline.pfadd("k", &elements).ignore().pfcount("k").get("k");
+        let [theirs, ours] = servers.each_mut().map(|server| pipeline.query::<(u64, Vec<u8>)>(*server).unwrap());
+        assert_eq!(ours.0, theirs.0);
+        for (server, (count, string)) in servers.iter_mut().zip([ours, theirs]) {
+            let mut pipeline = redis::pipe();
+            pipeline.set("k", string).ignore().pfadd("k", &elements).pfcount("k");
+            assert_eq!(pipeline.query::<(u64, u64)>(*server).unwrap(), (0, count));
+        }
+    }
+}
+
+fn assert_that_all_commands_are_covered(node: &mut Connection) {
+    let templates = MIXES.concat().concat();
+    let covered: Vec<&str> = templates.iter().chain(NOT_COMPARED).filter_map(|line| line.split(' ').next()).collect();
+    let mut names = Vec::new();
+    for row in redis::cmd("COMMAND").query::<Vec<Vec<Value>>>(node).unwrap() {
+        if let [Value::BulkString(name), _, Value::Array(flags), ..] = &row[..]
+            && ["readonly", "write"].iter().any(|flag| flags.contains(&Value::SimpleString(flag.to_string())))
+        {
+            names.push(String::from_utf8_lossy(name).to_uppercase());
+        }
+    }
+    assert!(!names.is_empty());
+    names.retain(|name| !covered.contains(&name.as_str()));
+    assert!(names.is_empty(), "{names:?} have no template");
+}
+
 /// Commands and transactions that start from an empty database.
-fn sequence(rng: &mut Rng) -> Vec<Words> {
+fn sequence(templates: &[&'static str], rng: &mut Rng) -> Vec<Words> {
     let mut commands = vec![vec!["FLUSHALL"]];
     for _ in 0..SEQUENCE_STEPS {
-        if rng.below(10) > 0 {
-            commands.push(expand(pick(COMMANDS, rng), rng));
+        let first = expand(pick(templates, rng), rng);
+        if rng.below(10) > 0 && !BLOCKING.contains(&first[0]) {
+            commands.push(first);
             continue;
         }
-        commands.push(vec!["MULTI"]);
-        for _ in 0..rng.below(7) {
-            commands.push(expand(pick(COMMANDS, rng), rng));
+        commands.extend([vec!["MULTI"], first]);
+        for _ in 0..rng.below(6) {
+            commands.push(expand(pick(templates, rng), rng));
         }
         commands.push(vec![if rng.below(8) == 0 { "DISCARD" } else { "EXEC" }]);
     }
     for key in choices("<key>").unwrap() {
-        commands.extend(FINAL_READS.map(|read| [vec![read], expand(key, rng)].concat()));
+        for read in FINAL_READS {
+            let mut words = expand(read, rng);
+            words.insert(1, expand(key, rng)[0]);
+            commands.push(words);
+        }
     }
     commands
 }
@@ -154,6 +140,8 @@ fn replies(connection: &mut Connection, commands: &[Words]) -> Vec<String> {
 
 /// A reply without what Redis does not promise: orders, random choices, the texts of errors, and the current time.
 fn normalized(command: &str, reply: &Value) -> String {
+    let has_scores = command.starts_with('Z') || command.starts_with("BZ");
+    let reply = &if has_scores { with_shortest_floats(reply) } else { reply.clone() };
     match (command, reply) {
         (_, Value::ServerError(error)) => error.code().to_owned(),
         ("TTL", Value::Int(seconds @ 0..)) => deadline_step(*seconds),
@@ -161,15 +149,28 @@ fn normalized(command: &str, reply: &Value) -> String {
         ("KEYS" | "HKEYS" | "HVALS" | "SMEMBERS" | "SINTER" | "SUNION" | "SDIFF", Value::Array(items)) => {
             sorted(items, 1)
         }
+        ("SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER", Value::Array(items)) => sorted(items, 1),
         ("RANDOMKEY", Value::BulkString(_)) => "a key".to_owned(),
         ("HGETALL", Value::Array(items)) => sorted(items, 2),
-        ("SCAN" | "SSCAN" | "HSCAN", Value::Array(page)) => match &page[..] {
+        ("SCAN" | "SSCAN" | "HSCAN" | "ZSCAN", Value::Array(page)) => match &page[..] {
             [cursor, Value::Array(items)] => {
-                format!("{cursor:?} {}", sorted(items, if command == "HSCAN" { 2 } else { 1 }))
+                format!("{cursor:?} {}", sorted(items, if matches!(command, "HSCAN" | "ZSCAN") { 2 } else { 1 }))
             }
             _ => format!("{reply:?}"),
         },
         _ => format!("{reply:?}"),
+    }
+}
+
+/// Before version 7.2, Redis prints 17 digits of a score, and the sign of zero.
+fn with_shortest_floats(reply: &Value) -> Value {
+    match reply {
+        Value::Array(items) => Value::Array(items.iter().map(with_shortest_floats).collect()),
+        Value::BulkString(text) => match String::from_utf8_lossy(text).parse::<f64>() {
+            Ok(number) => Value::Double(number + 0.0),
+            Err(_) => reply.clone(),
+        },
+        _ => reply.clone(),
     }
 }
 

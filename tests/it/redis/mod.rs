@@ -8,6 +8,7 @@ mod limits;
 mod monitoring;
 mod queues;
 mod sites;
+mod templates;
 
 use std::time::Duration;
 

@@ -34,6 +34,14 @@ const OUTCOMES: &[(&str, &str, &str, &str, &str, bool)] = &[
     ("SET K x", "SET K y", "EXPIREAT K @10", "GET K; TTL K", "y; -1", false),
     ("SET K x", "DEL K", "EXPIREAT K @50", "EXISTS K", "0", false),
     ("INCR K", "EXPIREAT K @10", "INCR K", "GET K; EXPIRETIME K", "2; @10", false),
+    ("SET K 1", "INCRBYFLOAT K 0.1", "INCRBYFLOAT K 0.2", "GET K", "1.3", false),
+    ("HINCRBYFLOAT K f 1.5", "HINCRBYFLOAT K f 0.1", "DEL K", "HGET K f", "0.1", false),
+    ("", "SET K abc", "INCRBYFLOAT K 0.5", "GET K", "abc", true),
+    ("", "ZADD K inf m", "ZINCRBY K 1 m", "ZSCORE K m", "inf", true),
+    ("PFADD K a", "PFADD K b", "PFADD K c", "PFCOUNT K", "3", false),
+    ("", "PFADD K a", "SET K abc", "GET K", "abc", true),
+    ("", "PFADD K a", "INCR K", "PFCOUNT K", "1", true),
+    ("", "SETBIT K 0 1", "SETBIT K 1 1", "BITPOS K 1", "1", true),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

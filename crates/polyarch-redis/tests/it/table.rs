@@ -13,11 +13,11 @@ pub(crate) const NOW_MS: u64 = 1_000_000;
 
 /// Keys, numbers and the options of all commands.
 const WORDS: [&[&str]; 3] = [
-    &["string", "hash", "set", "absent", "f"],
+    &["string", "hash", "set", "zset", "absent", "f"],
     &["0", "1", "2", "-1", "2000000", "9223372036854775807", "-9223372036854775808"],
     &[
         "nx", "XX", "gt", "lt", "get", "ex", "px", "exat", "pxat", "keepttl", "persist", "match", "count", "type",
-        "list", "novalues", "sync", "replace", "*",
+        "list", "novalues", "sync", "replace", "*", "incr", "min", "limit", "byscore", "bit", "not", "i64",
     ],
 ];
 
@@ -28,7 +28,7 @@ pub(crate) fn invocation(line: &str) -> Invocation {
 /// A site with one key of each type.
 pub(crate) fn filled() -> Site {
     let mut site = Site::new(1);
-    for line in ["SET string 5", "HSET hash f 1 1 text", "SADD set f 1", "EXPIRE hash 1000"] {
+    for line in ["SET string 5", "HSET hash f 1 1 text", "SADD set f 1", "ZADD zset 1 f inf 1", "EXPIRE hash 1000"] {
         site.invoke(NOW_MS, invocation(line));
     }
     site
