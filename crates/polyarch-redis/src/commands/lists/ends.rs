@@ -100,6 +100,8 @@ pub(super) fn pop_many(db: &mut Database<'_>, args: Arguments<'_>, first: usize)
 }
 
 pub(super) fn blocking_pop_many(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
+    // Redis checks the timeout last.
+    MultiPop::parse(args, 2, &ENDS)?;
     let timeout_ms = timeout_ms(&args.all[1], db.now_ms())?;
     Ok(pop_many(db, args, 2)?.unwrap_or_else(|| args.block(timeout_ms, Vec::new(), Value::NullArray)))
 }
