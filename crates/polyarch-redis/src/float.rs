@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Arguments, ErrorReply};
 
-/// The longest text of a number.
-pub(crate) const FLOAT_BYTES_MAX: usize = 5 << 10;
+/// The longest text of a number. It fits any exact sum of floats, and parsing a decimal takes quadratic time.
+pub(crate) const FLOAT_BYTES_MAX: usize = 768;
 pub(crate) const NOT_FLOAT: ErrorReply = ErrorReply::fixed("ERR value is not a valid float");
 /// Integers up to this size are printed with all their digits.
 const INTEGER_MAX: f64 = (1_u64 << 62) as f64;

@@ -1,6 +1,7 @@
 //! Commands on HyperLogLogs.
 
-use crate::Flag::{Read, Write};
+use crate::Flag::{Read, Unbatched, Write};
+use crate::commands::sets::check_set_count;
 use crate::database::{Database, Outcome};
 use crate::records::head::Head;
 use crate::records::hyperloglog::{HyperLogLog, REGISTERS};
@@ -10,7 +11,8 @@ use crate::{Aborted, Arguments, ErrorReply, KeyType, Part, Spec, Value};
 pub(super) const COMMANDS: &[Spec] = &[
     spec("pfadd", -2, &[Write], ONE, add),
     spec("pfcount", -2, &[Read], ALL, |db, args| Ok(Value::Integer(union(db, args)?.estimate()))),
-    spec("pfmerge", -2, &[Write], ALL, merge),
+    // A command that can run in batches has no limit on its work.
+    spec("pfmerge", -2, &[Write, Unbatched], ALL, merge),
 ];
 
 fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
@@ -34,6 +36,7 @@ fn merge(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
 
 fn union(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<HyperLogLog> {
     let mut union = HyperLogLog::default();
+    check_set_count(args.rest(1).len()).map_err(ErrorReply::new)?;
     for key in args.rest(1) {
         union.merge(&open(db, key)?.1);
     }

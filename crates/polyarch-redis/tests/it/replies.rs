@@ -76,6 +76,7 @@ fn oversized_counts_offsets_and_numbers_are_rejected() {
         ("BITFIELD b SET i64 #9223372036854775807 1", "out of range"),
         ("INCRBYFLOAT b 1e-999999999", "not a valid float"),
         ("INCRBYFLOAT b 1e308; INCRBYFLOAT b 1e308", "NaN or Infinity"),
+        (&format!("PFMERGE{}", " h".repeat(1_025)), "the limit is 1024"),
         (&format!("ZUNION 1025{}", " k".repeat(1_025)), "the limit is 1024"),
     ] {
         let reply = run(&mut site, NOW_MS, line);

@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
 
-use crate::Flag::{Read, Write};
+use crate::Flag::{Read, Unbatched, Write};
 use crate::database::{Database, Outcome};
 use crate::spec::{ONE, spec};
 use crate::{Arguments, ErrorReply, KeySpec, KeyType, Part, Spec, Value};
@@ -16,7 +16,8 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("bitcount", -2, &[Read], ONE, count),
     spec("bitfield", -2, &[Write], ONE, fields::run_all),
     spec("bitfield_ro", -2, &[Read], ONE, fields::run_all),
-    spec("bitop", -4, &[Write], KeySpec::Arguments { first: 2, last: -1, step: 1 }, combine),
+    // A command that can run in batches has no limit on its work.
+    spec("bitop", -4, &[Write, Unbatched], KeySpec::Arguments { first: 2, last: -1, step: 1 }, combine),
     spec("bitpos", -3, &[Read], ONE, position),
     spec("getbit", 3, &[Read], ONE, fields::get_bit),
     spec("setbit", 4, &[Write], ONE, fields::set_bit),
