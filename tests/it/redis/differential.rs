@@ -21,7 +21,6 @@ fn random_commands_get_the_replies_of_redis() {
     let (_server, mut reference) = RedisServer::start();
     let cluster = super::cluster(1);
     let mut node = cluster.redis(1);
-    assert_that_all_commands_are_covered(&mut node.0);
     for (_, mix) in (0..size("POLYARCH_SEQUENCES", 130)).zip(MIXES.iter().cycle()) {
         let commands = sequence(&mix.concat(), &mut rng);
         let expected = replies(&mut reference.0, &commands);
@@ -53,11 +52,13 @@ fn sparse_and_dense_hyperloglogs_move_between_redis_and_a_node() {
     }
 }
 
-fn assert_that_all_commands_are_covered(node: &mut Connection) {
+#[test]
+fn every_data_command_has_a_template() {
+    let cluster = super::cluster(1);
     let templates = MIXES.concat().concat();
     let covered: Vec<&str> = templates.iter().chain(NOT_COMPARED).filter_map(|line| line.split(' ').next()).collect();
     let mut names = Vec::new();
-    for row in redis::cmd("COMMAND").query::<Vec<Vec<Value>>>(node).unwrap() {
+    for row in redis::cmd("COMMAND").query::<Vec<Vec<Value>>>(&mut cluster.redis(1).0).unwrap() {
         if let [Value::BulkString(name), _, Value::Array(flags), ..] = &row[..]
             && ["readonly", "write"].iter().any(|flag| flags.contains(&Value::SimpleString(flag.to_string())))
         {

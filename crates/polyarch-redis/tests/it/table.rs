@@ -28,7 +28,7 @@ pub(crate) fn invocation(line: &str) -> Invocation {
 /// A site with one key of each type.
 pub(crate) fn filled() -> Site {
     let mut site = Site::new(1);
-    for line in ["SET string 5", "HSET hash f 1 1 text", "SADD set f 1", "ZADD zset 1 f inf 1", "EXPIRE hash 1000"] {
+    for line in ["SET string 5", "HSET hash f 1 1 text", "SADD set f 1", "EXPIRE hash 1000"] {
         site.invoke(NOW_MS, invocation(line));
     }
     site
@@ -88,7 +88,8 @@ proptest! {
     /// Authorization and routing rely on this.
     #[test]
     fn a_command_changes_only_the_keys_of_its_row_and_none_if_it_reads_or_fails(invocation in any_invocation()) {
-        let before = filled();
+        let mut before = filled();
+        before.invoke(NOW_MS, self::invocation("ZADD zset 1 f inf 1"));
         let mut site = before.clone();
         let value = site.invoke(NOW_MS, invocation.clone());
         let records = before.records.keys().chain(site.records.keys());
