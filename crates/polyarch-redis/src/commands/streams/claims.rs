@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use super::budget::{Budget, DELIVERIES_MAX};
+use super::elapsed_ms;
 use super::group::Group;
 use super::stream::{Stream, id_reply};
-use super::{DELIVERIES_MAX, elapsed_ms};
 use crate::database::{Database, Outcome};
 use crate::records::stream::Delivery;
 use crate::records::stream_id::Id;
@@ -26,6 +27,7 @@ struct Claim {
     is_forced: bool,
     returns_ids: bool,
     last_delivered: Id,
+    budget: Budget,
     claimed: Vec<Value>,
     /// The ids of pending entries that are no longer in the stream.
     deleted: Vec<Value>,
@@ -95,7 +97,8 @@ impl Claim {
             consumer: self.consumer.clone(),
         };
         group.set_delivery(db, id, &delivery)?;
-        self.claimed.push(if self.returns_ids { id_reply(db, id)? } else { group.stream.reply(db, id)? });
+        let reply = if self.returns_ids { id_reply(db, id)? } else { group.stream.reply(db, id)? };
+        self.claimed.push(self.budget.spend(reply));
         Ok(())
     }
 }
@@ -127,7 +130,8 @@ pub(super) fn claim_idle(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<
     for (attempts, rank) in group.stream.ranks_between(db, &pending, first, Id::MAX)?.enumerate() {
         // Each removal lowers the later ranks.
         let id = group.stream.id_at(db, pending.by, rank - claim.deleted.len())?;
-        if attempts == count * ATTEMPTS_PER_CLAIM || claim.claimed.len() + claim.deleted.len() == count {
+        let is_full = claim.claimed.len() + claim.deleted.len() == count || claim.budget.is_spent();
+        if is_full || attempts == count * ATTEMPTS_PER_CLAIM {
             next = id;
             break;
         }

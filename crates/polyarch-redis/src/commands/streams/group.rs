@@ -53,8 +53,12 @@ impl<'a> Group<'a> {
         stream.set_state(db, &Kind::Progress.key(&[name], b""), &Progress::new(start, read))
     }
 
-    /// Advances the group over up to `count` undelivered entries, and returns their ids in order.
-    pub(super) fn advance(&mut self, db: &mut Database<'_>, count: usize) -> Result<Vec<Id>, Aborted> {
+    /// Up to `count` undelivered entries, in the order of their ids.
+    pub(super) fn next_entries(
+        &mut self,
+        db: &mut Database<'_>,
+        count: usize,
+    ) -> Result<Vec<(Origin, Cursor)>, Aborted> {
         let order = db.order(&self.stream.head, By::SortKey)?;
         let undelivered = self.undelivered(order);
         self.progress.cursors.retain(|origin, _| undelivered.contains_key(origin));
@@ -63,25 +67,23 @@ impl<'a> Group<'a> {
             Some((cursor.id, (origin, cursor, ranks)))
         };
         let mut firsts: BTreeMap<Id, _> = undelivered.into_values().filter_map(first_of).collect();
-        let mut ids = Vec::new();
-        while ids.len() < count
-            && let Some((id, (origin, cursor, rest))) = firsts.pop_first()
+        let mut next = Vec::new();
+        while next.len() < count
+            && let Some((_, (origin, cursor, rest))) = firsts.pop_first()
         {
-            ids.push(id);
-            self.progress.cursors.insert(origin, cursor);
+            next.push((origin, cursor));
             firsts.extend(first_of(rest));
         }
-        if !ids.is_empty() {
-            self.store_progress(db, &ids)?;
-        }
-        Ok(ids)
+        Ok(next)
     }
 
-    fn store_progress(&mut self, db: &mut Database<'_>, delivered: &[Id]) -> Result<(), Aborted> {
+    /// Records the delivery of the first of the [next entries](Group::next_entries).
+    pub(super) fn advance(&mut self, db: &mut Database<'_>, delivered: &[(Origin, Cursor)]) -> Result<(), Aborted> {
         let counters = self.stream.counters(db)?;
-        for &id in delivered {
+        for &(origin, cursor) in delivered {
+            self.progress.cursors.insert(origin, cursor);
             let previous = self.progress.last;
-            self.progress.last = previous.max(id);
+            self.progress.last = previous.max(cursor.id);
             self.progress.read = match self.progress.read {
                 Some(read) if Some(previous) >= counters.first && !counters.has_gap_from(previous) => {
                     Some(read.saturating_add(1))

@@ -1,5 +1,6 @@
 //! Commands on streams and their consumer groups.
 
+mod budget;
 mod claims;
 mod entries;
 mod group;
@@ -18,10 +19,6 @@ use crate::spec::{ONE, spec};
 use crate::{Arguments, ErrorReply, KeySpec, Spec, Value, check_arity, echoed};
 
 const AFTER_SUBCOMMAND: KeySpec = KeySpec::Arguments { first: 2, last: 2, step: 1 };
-
-/// The most entries that `XREADGROUP` and `XAUTOCLAIM` deliver at a time. Each delivery is a write, and a
-/// backlog that exceeds a write set must not stop its consumers.
-const DELIVERIES_MAX: usize = 2_000;
 
 pub(super) const COMMANDS: &[Spec] = &[
     spec("xack", -4, &[Write], ONE, pending::acknowledge),

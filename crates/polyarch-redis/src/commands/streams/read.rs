@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 
+use super::budget::{Budget, DELIVERIES_MAX};
+use super::clamped_count;
 use super::group::Group;
 use super::stream::{Ids, Stream};
-use super::{DELIVERIES_MAX, clamped_count};
 use crate::Flag::{self, Blocks, Conditional, Range, Read, WakesAll, Write};
 use crate::database::{Database, Outcome};
-use crate::records::stream::Delivery;
+use crate::index::By;
+use crate::records::stream::{Cursor, Delivery};
 use crate::records::stream_id::Id;
 use crate::{Aborted, Arguments, ErrorReply, Value, parse_integer};
 
@@ -81,6 +83,7 @@ impl<'a> Request<'a> {
 pub(super) fn read(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let request = Request::parse(args, db.now_ms())?;
     let mut found = Vec::new();
+    let mut budget = Budget::default();
     // Later attempts must not resolve `$` again.
     let mut retry = args.all[..args.all.len() - request.ids.len()].to_vec();
     for (key, id) in request.keys.iter().zip(request.ids) {
@@ -93,9 +96,16 @@ pub(super) fn read(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value>
         };
         retry.push(db.reserved(after.to_string().into())?);
         let key = db.reserved(key.clone())?;
-        let ranks = stream.ranks_after(db, &Ids::entries(), after)?;
-        if !ranks.is_empty() {
-            found.extend([Value::Bulk(key), stream.replies(db, ranks.take(request.count.unwrap_or(usize::MAX)))?]);
+        let mut entries = Vec::new();
+        for rank in stream.ranks_after(db, &Ids::entries(), after)?.take(request.count.unwrap_or(usize::MAX)) {
+            if budget.is_spent() {
+                break;
+            }
+            let id = stream.id_at(db, By::Element, rank)?;
+            entries.push(budget.spend(stream.reply(db, id)?));
+        }
+        if !entries.is_empty() {
+            found.extend([Value::Bulk(key), Value::Array(entries)]);
         }
     }
     Ok(request.reply(args, found, retry))
@@ -114,13 +124,14 @@ pub(super) fn read_group(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<
     }
     let count = request.count.unwrap_or(usize::MAX).min(DELIVERIES_MAX.div_ceil(request.keys.len()));
     let mut found = Vec::new();
+    let mut budget = Budget::default();
     for (key, id) in request.keys.iter().zip(request.ids) {
         let mut stream = Stream::open(db, key)?;
         let mut group = Group::open(db, &mut stream, name, NO_GROUP_CONTEXT)?;
         let history_start = parse_history_start(id)?;
         let entries = match history_start {
-            Some(after) => deliver_again(db, &mut group, consumer, after, count)?,
-            None => deliver_new(db, &mut group, consumer, request.skips_pending, count)?,
+            Some(after) => deliver_again(db, &mut group, consumer, after, count, &mut budget)?,
+            None => deliver_new(db, &mut group, consumer, request.skips_pending, count, &mut budget)?,
         };
         if history_start.is_some() || !entries.is_empty() {
             found.extend([Value::Bulk(db.reserved(key.clone())?), Value::Array(entries)]);
@@ -135,14 +146,22 @@ fn deliver_new(
     consumer: &Bytes,
     skips_pending: bool,
     count: usize,
+    budget: &mut Budget,
 ) -> Result<Vec<Value>, Aborted> {
     let delivery = Delivery { at_ms: db.now_ms(), count: 1, consumer: consumer.clone() };
     let mut entries = Vec::new();
-    for id in group.advance(db, count)? {
-        entries.push(group.stream.reply(db, id)?);
+    let next = group.next_entries(db, count)?;
+    for &(_, Cursor { id, .. }) in &next {
+        if budget.is_spent() {
+            break;
+        }
+        entries.push(budget.spend(group.stream.reply(db, id)?));
         if !skips_pending {
             group.set_delivery(db, id, &delivery)?;
         }
+    }
+    if !entries.is_empty() {
+        group.advance(db, &next[..entries.len()])?;
     }
     group.note_seen(db, consumer, !skips_pending && !entries.is_empty())?;
     Ok(entries)
@@ -154,12 +173,17 @@ fn deliver_again(
     consumer: &[u8],
     after: Id,
     count: usize,
+    budget: &mut Budget,
 ) -> Result<Vec<Value>, Aborted> {
     let pending = group.pending(Some(consumer));
     let mut entries = Vec::new();
     for rank in group.stream.ranks_after(db, &pending, after)?.take(count) {
+        // An empty history would mean that nothing is pending.
+        if budget.is_spent() && !entries.is_empty() {
+            break;
+        }
         let id = group.stream.id_at(db, pending.by, rank)?;
-        entries.push(group.stream.reply(db, id)?);
+        entries.push(budget.spend(group.stream.reply(db, id)?));
         if group.stream.has_entry(db, id)?
             && let Some(old) = group.delivery(db, id)?
         {

@@ -100,6 +100,22 @@ fn a_large_backlog_is_delivered_and_trimmed_in_bounded_steps() {
 }
 
 #[test]
+fn large_entries_are_read_and_claimed_in_replies_of_bounded_size() {
+    fn entries(reply: &Value) -> usize {
+        match reply {
+            Value::Array(items) | Value::Entries(items) => items.iter().map(entries).sum(),
+            other => usize::from(*other == Value::bulk("f")),
+        }
+    }
+    let mut site = backlog(0);
+    let add = invocation(&format!("XADD k * f {}", "v".repeat(1 << 20)));
+    (0..11).for_each(|_| _ = site.invoke(NOW_MS, add.clone()));
+    let lines =
+        [READ_NEW, READ_NEW, "XREADGROUP GROUP g c STREAMS k 0", "XAUTOCLAIM k g d 0 -", "XREAD STREAMS k k 0 0"];
+    assert_eq!(lines.map(|line| entries(&site.invoke(NOW_MS, invocation(line)))), [8, 3, 8, 8, 8]);
+}
+
+#[test]
 fn native_views_show_entries_and_positions_as_text() {
     let mut site = backlog(1);
     run(&mut site, &format!("{READ_NEW}; RPUSH list a"));
