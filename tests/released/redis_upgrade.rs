@@ -107,3 +107,19 @@ fn redis_commands_reach_an_owner_of_either_release() {
     cluster.redis(1).expect("SELECT 2; SETRANGE new 2 c", "OK; 3");
     forward_both_ways(&cluster);
 }
+
+#[test]
+fn messages_pass_between_upgraded_nodes_and_the_older_node_keeps_its_links() {
+    let mut cluster = Cluster::start_of(&older_with_gateway(), 3, &open_gateway());
+    [1, 2].into_iter().for_each(|id| upgrade(&mut cluster, id));
+    cluster.wait_until_linked(EQUAL_MAX);
+    let log = cluster.node(3).log();
+    let logged = std::fs::read_to_string(&log).unwrap().len();
+    let [mut redis, mut subscriber] = [1, 2].map(|id| cluster.redis(id));
+    subscriber.expect("SUBSCRIBE c", "[subscribe c 1]");
+    redis.expect("PUBLISH c 1; MULTI; SET k v; PUBLISH c 2; EXEC; WAIT 2 0", "0; OK; QUEUED; QUEUED; [OK 0]; 2");
+    assert_eq!([subscriber.receive(), subscriber.receive()], ["[message c 1]", "[message c 2]"]);
+    let since = &std::fs::read_to_string(&log).unwrap()[logged..];
+    // An older node would take the stream of messages for a snapshot request.
+    assert!(!since.contains("link closed") && !since.contains("snapshot"), "{since}");
+}

@@ -29,10 +29,20 @@ impl Redis {
 
     /// Sends commands that are separated by `; ` as one pipeline, and joins their replies in the same way.
     pub(crate) fn run(&mut self, commands: &str) -> String {
+        (0..self.send(commands)).map(|_| self.receive()).collect::<Vec<_>>().join("; ")
+    }
+
+    /// The next reply or message.
+    pub(crate) fn receive(&mut self) -> String {
+        text(&self.0.recv_response().unwrap())
+    }
+
+    /// Sends commands without reading their replies, and returns their number.
+    pub(crate) fn send(&mut self, commands: &str) -> usize {
         let pack = |line: &str| Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).get_packed_command();
         let packed: Vec<_> = commands.split("; ").filter(|line| !line.is_empty()).map(pack).collect();
         self.0.send_packed_command(&packed.concat()).unwrap();
-        packed.iter().map(|_| text(&self.0.recv_response().unwrap())).collect::<Vec<_>>().join("; ")
+        packed.len()
     }
 
     #[track_caller]

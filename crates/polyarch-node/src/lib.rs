@@ -5,6 +5,7 @@
 //! - `connector`: authentication and connections for gateways.
 //! - `peers`: the links to other members, with their feeds and snapshots.
 //! - `channels`: the messages between the driver and those tasks.
+//! - `blocking`, `pubsub`: the waiters of blocking Redis commands, and Redis channels.
 //! - `view`: the published state that reads see.
 //! - `availability`: whether the node may serve data.
 //! - `certificates`: reload, revocation and expiry of certificates.
@@ -27,6 +28,7 @@
 
 mod availability;
 mod backup_reader;
+mod blocking;
 mod buckets;
 mod certificates;
 mod channels;
@@ -42,12 +44,14 @@ mod lifecycle;
 mod metrics;
 mod node;
 mod peers;
+mod pubsub;
 mod reload;
 mod service;
 mod view;
 
 pub use availability::Availability;
 pub use backup_reader::{BackupReadError, BackupReader};
+pub use blocking::KeyWaiter;
 pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
 pub use config::{
@@ -68,6 +72,8 @@ pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_transport::CongestionControl;
 pub use polyarch_transport::tcp::ClientCertificate;
+pub use pubsub::mailboxes::ReceivedMessage;
+pub use pubsub::subscriptions::Subscriber;
 pub use reload::{ReloadError, Reloader};
 pub use service::access::passwords::AuthError;
 pub use service::access::permissions::Permissions;

@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::Reader;
 use crate::availability::{Availability, SharedAvailability};
+use crate::blocking::Waiters;
 
 /// The metadata of the published state.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +42,7 @@ impl Published {
 pub(crate) struct View {
     pub(crate) records: Reader,
     pub(crate) availability: SharedAvailability,
+    pub(crate) waiters: Waiters,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
     published: RwLock<Published>,
@@ -62,6 +64,7 @@ impl View {
             catalog: watch::Sender::new(published.catalog.clone()),
             records,
             availability: SharedAvailability::new(availability),
+            waiters: Waiters::default(),
             is_voter_ready: AtomicBool::new(false),
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),

@@ -40,6 +40,8 @@ pub enum Kind {
     CompressedSnapshotPart = b'Y',
     /// The start of a stream of routed calls.
     Calls = b'C',
+    /// A [`crate::pubsub::Packet`], or the start of a stream of them.
+    PubSub = b'M',
 }
 
 /// Why a frame cannot be decoded.

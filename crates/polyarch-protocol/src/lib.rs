@@ -71,6 +71,7 @@ pub use replication::digest_diff::{
 pub use replication::feed::{Feed, FeedStep};
 pub use replication::peer;
 pub use replication::plan::{FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
+pub use replication::pubsub;
 pub use replication::snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,

@@ -13,19 +13,24 @@ use bytes::{BufMut, BytesMut};
 use polyarch_gateway::Stream;
 use polyarch_redis::ErrorReply;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{sleep, timeout};
 
 use crate::Gateway;
 use crate::memory::Reservation;
 use crate::parser::Parser;
 use crate::session::server::Client;
-use crate::session::{Next, Session, Wait};
+use crate::session::{MESSAGE_OUTPUT_BYTES, Next, Session, Wait};
 
 /// The least free space for a read, and the most that is read at a time.
 const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 /// No further command runs while this many bytes of replies are unsent.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
+/// The most input that waits behind those replies or behind a blocked command.
+const INPUT_BYTES_MAX: usize = 64 << 20;
+/// How long a client that has sent so much can leave its replies unread. It is probably waiting to send more.
+const FULL_STALL_MAX: Duration = Duration::from_secs(2);
 /// How long a client can stall within a request, with replies unread, or before it authenticates.
 const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long a `WAIT` continues after the end of the input. The client may have closed only its side, or be gone.
@@ -65,10 +70,25 @@ impl Connection<'_> {
     async fn run(&mut self, gateway: &Gateway) -> io::Result<()> {
         let mut shutdown = pin!(gateway.shutdown.wait());
         loop {
+            // A stream of messages keeps this loop busy.
+            consume_budget().await;
+            if self.session.is_blocked() {
+                Box::pin(self.resume()).await?;
+            }
             let next = self.execute_input().await;
             self.session.collect_replies().await;
+            let next = next.and_then(|next| self.session.receive_messages(MESSAGE_OUTPUT_BYTES).map(|()| next));
             match next.and_then(|next| self.account().map(|()| next)) {
-                Ok(Next::Continue) if self.is_input_closed => return self.close().await,
+                Ok(Next::Continue) if self.is_input_closed && (self.session.is_blocked() || !self.is_output_full()) => {
+                    return self.close().await;
+                }
+                Ok(Next::Continue) if self.input.len() >= INPUT_BYTES_MAX => {
+                    if self.session.is_blocked()
+                        || timeout(FULL_STALL_MAX, self.transfer()).await.ok().transpose()?.is_none()
+                    {
+                        return self.reject_pipeline().await;
+                    }
+                }
                 Ok(Next::Continue) => tokio::select! {
                     biased;
                     result = self.transfer() => result?,
@@ -85,9 +105,27 @@ impl Connection<'_> {
         }
     }
 
+    /// Continues a blocked command, unless its client is gone. That shows only behind all of the client's input.
+    async fn resume(&mut self) -> io::Result<()> {
+        if self.may_receive()
+            && unconstrained(poll_fn(|context| Poll::Ready(self.poll_receive(context)))).await?.is_pending()
+        {
+            self.session.resume().await;
+        }
+        Ok(())
+    }
+
+    async fn reject_pipeline(&mut self) -> io::Result<()> {
+        self.session.reply(Err(ErrorReply::new(format_args!(
+            "{INPUT_BYTES_MAX} bytes of commands are waiting, so they are discarded and this connection is closed. \
+             Read replies before sending more"
+        ))));
+        self.close().await
+    }
+
     /// Starts the commands that have arrived. An error ends the connection.
     async fn execute_input(&mut self) -> Result<Next, ErrorReply> {
-        while !self.is_output_full() {
+        while !self.is_output_full() && !self.session.is_blocked() {
             let request = self.parser.parse(&mut self.input, self.session.limits());
             let code = if self.session.has_logged_in() { "ERR" } else { "NOAUTH Authentication required." };
             let Some(request) =
@@ -95,6 +133,8 @@ impl Connection<'_> {
             else {
                 break;
             };
+            // The messages that were published before a command precede its reply.
+            self.session.receive_messages(OUTPUT_BYTES_MAX)?;
             match self.session.execute(request).await {
                 Next::Continue => self.account()?,
                 next => return Ok(next),
@@ -105,6 +145,12 @@ impl Connection<'_> {
 
     fn is_output_full(&mut self) -> bool {
         self.session.output().len() >= if self.session.has_logged_in() { OUTPUT_BYTES_MAX } else { READ_BYTES_MIN }
+    }
+
+    fn may_receive(&mut self) -> bool {
+        !self.is_input_closed
+            && self.input.len() < INPUT_BYTES_MAX
+            && (self.session.has_logged_in() || !self.is_output_full())
     }
 
     fn account(&mut self) -> Result<(), ErrorReply> {
@@ -118,7 +164,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Sends replies and receives input, until there may be commands to run or memory to release.
+    /// Sends replies and receives input, until there may be commands to run, messages to send or memory to release.
     async fn transfer(&mut self) -> io::Result<()> {
         let was_full = self.is_output_full();
         let is_sent = poll_fn(|context| Poll::Ready(self.poll_send(context))).await?.is_ready();
@@ -130,13 +176,14 @@ impl Connection<'_> {
         if was_full && !self.is_output_full() {
             return Ok(());
         }
-        let is_idle =
-            is_sent && self.input.is_empty() && self.parser.memory_bytes() == 0 && self.session.has_logged_in();
+        let is_within_request =
+            !self.session.is_blocked() && (!self.input.is_empty() || self.parser.memory_bytes() > 0);
+        let is_idle = is_sent && !is_within_request && self.session.has_logged_in();
         let unsent = self.session.output().len();
         let progress = poll_fn(|context| match !is_sent && self.poll_send(context)?.is_ready() {
             is_done if is_done || self.session.output().len() < unsent => Poll::Ready(Ok(())),
-            _ if was_full => Poll::Pending,
-            _ => self.poll_receive(context),
+            _ if self.may_receive() && self.poll_receive(context)?.is_ready() => Poll::Ready(Ok(())),
+            _ => self.session.poll_event(context).map(Ok),
         });
         if is_idle { progress.await } else { timeout(STALL_MAX, progress).await? }
     }
@@ -183,8 +230,17 @@ impl Connection<'_> {
 
     async fn close(&mut self) -> io::Result<()> {
         (self.input, self.parser) = Default::default();
+        self.session.stop_listening();
         self.memory.resize(self.session.memory_bytes());
-        timeout(STALL_MAX, poll_fn(|context| self.poll_send(context))).await??;
+        let send = poll_fn(|context| {
+            let sent = self.poll_send(context)?;
+            // The client may read nothing until it has sent its whole pipeline.
+            while sent.is_pending() && !self.is_input_closed && self.poll_receive(context)?.is_ready() {
+                self.input.clear();
+            }
+            sent.map(io::Result::Ok)
+        });
+        timeout(STALL_MAX, send).await??;
         let linger = async {
             self.stream.shutdown().await?;
             tokio::io::copy(&mut self.stream, &mut tokio::io::sink()).await

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use polyarch_protocol::pubsub::SubscriptionKind;
 use polyarch_redis::{Arguments, ErrorReply, Value, check_arity, command_named, commands, echoed};
 
 use crate::monitor::slowlog;
@@ -49,6 +50,15 @@ pub(crate) enum Control {
     Token,
     After,
     Explain,
+    PubSub(PubSub),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PubSub {
+    Subscribe(SubscriptionKind),
+    Unsubscribe(SubscriptionKind),
+    /// `PUBSUB`.
+    Count,
 }
 
 /// Sorted by name.
@@ -84,6 +94,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         spec("waitaof", 4, Control(Wait)),
         spec("watch", -2, Control(Watch)),
     ];
+    all.extend(pubsub_commands());
     all.extend(commands().iter().map(|data| spec(data.name, data.arity, Data(data, Databases::Selected))));
     all.sort_unstable_by_key(|spec| spec.name);
     all
@@ -106,6 +117,20 @@ impl Spec {
         let spec = Self::named(&request[0]).ok_or_else(unknown)?;
         check_arity(spec.name, spec.arity, request.len()).map(|()| spec)
     }
+}
+
+fn pubsub_commands() -> [Spec; 7] {
+    use SubscriptionKind::{Channel, Pattern, Shard};
+    [
+        ("psubscribe", -2, PubSub::Subscribe(Pattern)),
+        ("pubsub", -2, PubSub::Count),
+        ("punsubscribe", -1, PubSub::Unsubscribe(Pattern)),
+        ("ssubscribe", -2, PubSub::Subscribe(Shard)),
+        ("subscribe", -2, PubSub::Subscribe(Channel)),
+        ("sunsubscribe", -1, PubSub::Unsubscribe(Shard)),
+        ("unsubscribe", -1, PubSub::Unsubscribe(Channel)),
+    ]
+    .map(|(name, arity, command)| spec(name, arity, Handler::Control(Control::PubSub(command))))
 }
 
 const fn spec(name: &'static str, arity: i64, handler: Handler) -> Spec {

@@ -242,6 +242,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         }
     }
 
+    /// The keys of the records that [`Store::publish_staged`] will change, apart from those of a snapshot.
+    pub fn staged_keys(&self) -> impl Iterator<Item = &RecordKey> + Clone {
+        self.staged_records.keys()
+    }
+
     /// The end of the durable log.
     pub fn durable_end(&self) -> LogPosition {
         self.log.durable_end()

@@ -68,6 +68,9 @@ const COMMANDS: &[(Level, &str)] = &[
     ),
     (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other; copy k other; copy other k"),
     (Level::WriteAll, "flushall"),
+    (Level::Login, "unsubscribe; punsubscribe; sunsubscribe"),
+    (Level::ReadKey, "subscribe k; psubscribe k; ssubscribe k; pubsub numsub k"),
+    (Level::WriteKey, "publish k m; spublish k m"),
 ];
 
 /// Adds a user, and returns the command that logs it in.
@@ -95,8 +98,8 @@ fn every_role_can_run_exactly_its_commands() {
         ("elsewhere", "--read redis-1", Level::Login),
         ("neighbour", "--read redis-0:x", Level::List),
         ("reader", "--read redis-*", Level::ReadKey),
-        ("tenant", "--write redis-0:k", Level::WriteKey),
-        ("writer", "--write redis-0", Level::WriteDatabase),
+        ("tenant", "--write redis-0:k --write redis-channels:k", Level::WriteKey),
+        ("writer", "--write redis-0 --write redis-channels", Level::WriteDatabase),
         ("root", "--role admin", Level::WriteAll),
     ] {
         check(&cluster, &add_user(&cluster, name, options), level);

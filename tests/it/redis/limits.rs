@@ -7,7 +7,7 @@ use crate::redis::{WITHIN, cluster, each};
 use crate::support::redis::open_gateway;
 use crate::support::{Cluster, eventually, gateways};
 
-fn send(cluster: &Cluster, input: &str) -> TcpStream {
+pub(super) fn send(cluster: &Cluster, input: &str) -> TcpStream {
     let mut stream = TcpStream::connect(cluster.gateway(1, "redis")).unwrap();
     stream.set_read_timeout(Some(WITHIN)).unwrap();
     stream.write_all(input.as_bytes()).unwrap();
@@ -15,7 +15,7 @@ fn send(cluster: &Cluster, input: &str) -> TcpStream {
 }
 
 /// All that the node sends until it closes the connection.
-fn output(mut stream: TcpStream) -> String {
+pub(super) fn output(mut stream: TcpStream) -> String {
     let mut output = String::new();
     stream.read_to_string(&mut output).unwrap();
     output
@@ -88,6 +88,16 @@ fn clients_that_do_not_read_are_disconnected_and_use_bounded_memory() {
         output(send(&cluster, &format!("{}QUIT\r\n", "GET big\r\n".repeat(100)))).len(),
         100 * ((1 << 20) + 12) + 5
     );
+}
+
+#[test]
+fn a_pipeline_that_is_sent_before_any_reply_is_read_gets_all_replies_or_an_error() {
+    let cluster = cluster(1);
+    let echo = format!("*2\r\n$4\r\nECHO\r\n$1048576\r\n{}\r\n", "v".repeat(1 << 20));
+    let stream = send(&cluster, &echo.repeat(90));
+    stream.shutdown(Shutdown::Write).unwrap();
+    assert_eq!(output(stream).len(), 90 * ((1 << 20) + 12));
+    assert!(output(send(&cluster, &echo.repeat(160))).ends_with("Read replies before sending more\r\n"));
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! The Redis gateway of real processes, through the `redis` crate, `redis-cli` and plain sockets.
 
 mod access;
+mod blocking;
 mod commands;
 mod deadlines;
 mod differential;
 mod limits;
 mod monitoring;
+mod pubsub;
 mod queues;
 mod sites;
 mod templates;

@@ -2,7 +2,7 @@
 
 use crate::support::eventually;
 use crate::support::redis::open_gateway;
-use crate::wan::links::INTERCONTINENTAL;
+use crate::wan::links::{BRANCH, INTERCONTINENTAL};
 use crate::wan::sites::{ARRIVES_WITHIN, Sites};
 
 #[test]
@@ -26,4 +26,24 @@ fn counters_add_up_and_a_lock_holds_across_the_intercontinental_link() {
     eventually("the owner to be confirmed", ARRIVES_WITHIN, || (near.run("SETNX hits 0") == "0").then_some(()));
     far.expect("SET lock far NX; WAIT 1 0; GET lock", "OK; 1; far");
     near.expect("SET lock near NX", "nil");
+}
+
+#[test]
+#[ignore = "long; .ci/long runs it"]
+fn messages_keep_their_order_on_a_slow_link_and_a_flood_is_dropped_without_losing_the_link() {
+    let mut sites = Sites::start(BRANCH, 2, &open_gateway());
+    sites.start_far();
+    eventually("the far node to join", ARRIVES_WITHIN, || sites.cluster.status(2).filter(|s| s["status"] == "active"));
+    sites.converge();
+    let [mut near, mut far] = [1, 2].map(|id| sites.cluster.redis(id));
+    far.expect("PSUBSCRIBE *", "[psubscribe * 1]");
+    let payload = "m".repeat(100_000);
+    (0..300).for_each(|n| near.expect(&format!("PUBLISH {n} {payload}"), "0"));
+    near.expect("SET k v; WAIT 1 0", "OK; 1");
+    let mut next = || far.receive().split(' ').nth(2).unwrap().parse::<u32>().unwrap();
+    (0..100).for_each(|n| assert_eq!(next(), n));
+    near.expect("PUBLISH 300 last", "0");
+    let rest: Vec<u32> = (0..300).map(|_| next()).take_while(|n| *n < 300).collect();
+    assert!(rest.is_sorted_by(|a, b| a < b) && (60..200).contains(&rest.len()), "{rest:?}");
+    sites.assert_no_alarm_was_raised();
 }

@@ -93,6 +93,8 @@ impl Committer {
     pub(super) fn publish(&mut self) {
         let (view, replica) = (self.view.clone(), &mut self.replica);
         replica.storage_mut().prepare_publication();
+        let has_new_catalog = !Arc::ptr_eq(&view.published().catalog, replica.catalog());
+        let paused = view.waiters.wake(&replica.storage().staged_keys(), replica.catalog());
         view.advance(|| {
             replica.storage_mut().publish_staged();
             let applied = match self.durability {
@@ -101,6 +103,10 @@ impl Committer {
             };
             Published::new(applied.clone(), replica.catalog().clone(), replica.storage().staged_end())
         });
+        drop(paused);
+        if has_new_catalog {
+            view.waiters.wake_all();
+        }
     }
 
     pub(super) fn fail(&mut self, reason: String) {

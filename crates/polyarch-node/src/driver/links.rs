@@ -1,6 +1,7 @@
-//! The driver's end of the links: it performs the replica's outputs on them, and publishes the dial targets.
+//! The driver's end of the links: it performs the replica's outputs on them, and publishes dial targets and routes.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::peer::PeerMessage;
@@ -10,18 +11,20 @@ use polyarch_transport::CloseCode;
 use tokio::sync::watch;
 
 use crate::channels::link::{Control, LinkHandle, Targets};
+use crate::pubsub::Broker;
 
 /// The open links.
-pub(super) struct LinkTable {
+pub(crate) struct LinkTable {
     handles: HashMap<LinkId, LinkHandle>,
     /// Bytes sent and received on links that are gone.
     closed_bytes: (u64, u64),
     targets: watch::Sender<Targets>,
+    broker: Arc<Broker>,
 }
 
 impl LinkTable {
-    pub(super) fn new(targets: watch::Sender<Targets>) -> Self {
-        Self { handles: HashMap::new(), closed_bytes: (0, 0), targets }
+    pub(crate) fn new(targets: watch::Sender<Targets>, broker: Arc<Broker>) -> Self {
+        Self { handles: HashMap::new(), closed_bytes: (0, 0), targets, broker }
     }
 
     pub(super) fn get(&self, link: LinkId) -> Option<&LinkHandle> {
@@ -73,6 +76,10 @@ impl LinkTable {
         for (link, handle) in &self.handles {
             replica.set_round_trip(*link, handle.connection.round_trip().as_millis() as u64);
         }
+    }
+
+    pub(super) fn signal_routes(&self, replica: &Replica<DiskStore>) {
+        self.broker.follow_routes(replica);
     }
 
     pub(super) fn signal_targets(&self, replica: &Replica<DiskStore>) {

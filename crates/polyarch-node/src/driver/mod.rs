@@ -30,12 +30,11 @@ use polyarch_protocol::peer::{ClusterId, PeerMessage};
 use polyarch_protocol::{Durability, Event, Input, Output, RequestTag};
 use polyarch_store::Salvage;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 
 use crate::availability::Availability;
 use crate::channels::ToDriver;
 use crate::channels::answers::Outbox;
-use crate::channels::link::{Control, Targets};
+use crate::channels::link::Control;
 use crate::config::settings::NodeSettings;
 use crate::lifecycle::availability_files::AvailabilityFiles;
 use background_scans::BackgroundScans;
@@ -43,7 +42,7 @@ use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
 use digest_scan::DigestScan;
-use links::LinkTable;
+pub(crate) use links::LinkTable;
 use memory_alarm::MemoryAlarm;
 use reclamation::Reclamation;
 use retention::{LogPruner, Retention};
@@ -80,7 +79,7 @@ impl Driver {
     pub(crate) fn new(
         mut committer: Committer,
         inbox: mpsc::Receiver<ToDriver>,
-        targets: watch::Sender<Targets>,
+        links: LinkTable,
         cluster_id: ClusterId,
         settings: &NodeSettings,
         salvage: Result<Option<Salvage>, String>,
@@ -105,7 +104,7 @@ impl Driver {
             outbox: Outbox::default(),
             runtime: Handle::current(),
             sync_interval: Duration::from_millis(storage.sync_interval_ms),
-            links: LinkTable::new(targets),
+            links,
             checkpoints: Checkpoints::new(retention != Retention::All),
             retention: LogPruner::new(retention, watch_bytes),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
@@ -267,12 +266,14 @@ impl Driver {
         let view = &self.committer.view;
         if view.availability.get() != availability {
             view.availability.set(availability);
-            // Waiting watches must move to another node.
+            // Waiting watches and blocked commands must move to another node.
             view.wake();
+            view.waiters.wake_all();
         }
     }
 
     fn perform(&mut self) {
+        self.links.signal_routes(&self.committer.replica);
         self.perform_outputs();
         self.checkpoints.begin_checkpoint(&mut self.committer, self.snapshots.awaits_adoption());
     }

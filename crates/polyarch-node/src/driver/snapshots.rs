@@ -236,6 +236,7 @@ impl Snapshots {
                     return;
                 }
                 committer.publish();
+                committer.view.waiters.wake_all();
                 Self::remove_retired(committer);
             }
             Err(error) => committer.fail(error.to_string()),

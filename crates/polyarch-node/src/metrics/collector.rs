@@ -97,6 +97,7 @@ impl Collector {
             certificates: &self.service.certificates.view(&self.service.view.published().catalog),
             disk: &answers.disk,
             dropped_log_lines: self.service.host.dropped_log_lines(),
+            dropped_messages: self.service.broker.dropped.load(Ordering::Relaxed),
             waiting_watches: self.service.waiting_watches.load(Ordering::Relaxed),
             alarms_raised: self.alarms.load(Ordering::Relaxed),
             memtable_bytes: self.service.view.records.memtable_bytes(),

@@ -29,6 +29,7 @@ pub(super) struct Measured<'a> {
     pub(super) certificates: &'a CertificatesView,
     pub(super) disk: &'a DiskView,
     pub(super) dropped_log_lines: u64,
+    pub(super) dropped_messages: u64,
     pub(super) waiting_watches: usize,
     /// Told since the process began.
     pub(super) alarms_raised: u64,
@@ -175,6 +176,8 @@ impl Measured<'_> {
         text.counter("polyarch_replayed_writes_total", "Retries that this node answered from a receipt.")
             .value(counters.replayed_writes);
         text.gauge("polyarch_watchers", "Watchers that are waiting for a change.").value(self.waiting_watches);
+        text.counter("polyarch_pubsub_dropped_total", "Pub/sub packets that were dropped between members.")
+            .value(self.dropped_messages);
     }
 
     fn storage(&self, text: &mut Exposition) {
@@ -338,6 +341,7 @@ mod tests {
             certificates: &CertificatesView::default(),
             disk: &DiskView::default(),
             dropped_log_lines: 0,
+            dropped_messages: 0,
             waiting_watches: 0,
             memtable_bytes: 4_096,
             request_bytes: 2_048,

@@ -17,7 +17,7 @@ use crate::channels::link::Targets;
 use crate::config::NodeConfig;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
-use crate::driver::{Committer, Driver};
+use crate::driver::{Committer, Driver, LinkTable};
 use crate::error::StartError;
 use crate::events::EventLog;
 use crate::host::{Host, descriptors};
@@ -26,6 +26,7 @@ use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::metrics::{self, Collector};
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
+use crate::pubsub::Broker;
 use crate::service::Service;
 use crate::service::access::passwords::Passwords;
 use crate::service::admission::Clients;
@@ -50,7 +51,7 @@ impl Node {
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
         let data = Data::open(settings, identity, &rules)?;
         let published = data.published();
-        let Data { cluster_id, replica, log, records, markers, salvage, mut availability_files } = data;
+        let Data { cluster_id, mut replica, log, records, markers, salvage, mut availability_files } = data;
 
         let (driver, inbox) = mpsc::channel();
         let certificates = Arc::new(Certificates::new(credentials, files_version, settings, driver.clone()));
@@ -63,7 +64,10 @@ impl Node {
         let address = endpoint.local_address().map_err(StartError::Address)?;
 
         let view = Arc::new(View::new(records, published, availability_files.update(&replica)));
+        let broker = Arc::new(Broker::new(server_id, view.clone()));
+        replica.set_audience(broker.subscriptions.clone());
         let (targets_sender, targets) = watch::channel(Targets::default());
+        let link_table = LinkTable::new(targets_sender, broker.clone());
         let latencies = Arc::new(Latencies::default());
         let events = EventLog::open(&config.data_dir);
         let alarms = events.alarm_count();
@@ -76,14 +80,20 @@ impl Node {
             latencies.clone(),
             markers,
         );
-        let runs = Driver::new(committer, inbox, targets_sender, cluster_id, settings, salvage, availability_files);
+        let runs = Driver::new(committer, inbox, link_table, cluster_id, settings, salvage, availability_files);
         let (driver_thread, running) = spawn_driver(runs)?;
 
         let dial = dial_config(config);
-        let donor =
-            Arc::new(Donor::new(view.clone(), log.clone(), driver.clone(), cluster_id, server_id, dial.compression));
-        let links =
-            Arc::new(Links::new(endpoint.clone(), server_id, driver.clone(), log, targets, dial, donor.clone()));
+        let donor = Arc::new(Donor::new(view.clone(), log, driver.clone(), cluster_id, server_id, dial.compression));
+        let links = Arc::new(Links::new(
+            endpoint.clone(),
+            server_id,
+            driver.clone(),
+            targets,
+            dial,
+            donor.clone(),
+            broker.clone(),
+        ));
         let service = Arc::new(Service {
             merging: Merging::new(rules, driver.clone()),
             host: Host { data_dir: config.data_dir.clone(), backend: config.storage.state_backend, dropped_log_lines },
@@ -101,6 +111,7 @@ impl Node {
             open_streams: watch::Sender::new(0),
             donor,
             gateways: Arc::default(),
+            broker: broker.clone(),
             latencies,
             contested_reads: AtomicU64::new(0),
             waiting_watches: AtomicUsize::new(0),
@@ -114,7 +125,8 @@ impl Node {
         let accepting = tokio::spawn(accept(endpoint.clone(), links, service.clone()));
         let revoking = tokio::spawn(certificates.clone().watch_revocations(service.view.clone()));
         let reloading = tokio::spawn(certificates.watch_files());
-        let tasks = [dialling, accepting, revoking, reloading].into_iter().chain(monitoring).collect();
+        let delivering = tokio::spawn(broker.deliver_held());
+        let tasks = [dialling, accepting, revoking, reloading, delivering].into_iter().chain(monitoring).collect();
         info!(%address, server_id, %cluster, "serving");
         Ok(Self {
             endpoint,

@@ -13,6 +13,7 @@ use polyarch_protocol::call::CALL_STREAM_HEADER;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
+use polyarch_protocol::pubsub::PUBSUB_STREAM_HEADER;
 use polyarch_protocol::{FeedStep, Input, LinkId, REMOVED_DIAL_INTERVAL_MS};
 use polyarch_transport::{
     Alpn, CloseCode, Connection, Endpoint, Expect, FrameError, FrameReader, FrameWriter, StreamError, first_success,
@@ -29,6 +30,7 @@ use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
 use crate::peers::feed_reader::FeedReader;
 use crate::peers::snapshots::{Donor, give_up};
+use crate::pubsub::Broker;
 use crate::{CompressionConfig, LogReader, random_u64};
 
 /// While links are up, the configured addresses are dialled again after this multiple of the maximum backoff.
@@ -76,6 +78,7 @@ pub(crate) struct Links {
     pub(crate) targets: watch::Receiver<Targets>,
     pub(crate) config: DialConfig,
     pub(crate) donor: Arc<Donor>,
+    broker: Arc<Broker>,
     dial_log: Arc<DialLog>,
     next_link: AtomicU64,
     /// The number of links to each linked member, and a signal for each change.
@@ -88,20 +91,21 @@ impl Links {
         endpoint: Endpoint,
         server_id: u32,
         driver: ToDriverSender,
-        log: LogReader,
         targets: watch::Receiver<Targets>,
         config: DialConfig,
         donor: Arc<Donor>,
+        broker: Arc<Broker>,
     ) -> Self {
         let (next_link, linked, changed) = (AtomicU64::new(1), Mutex::default(), watch::Sender::new(()));
         Self {
             endpoint,
             server_id,
             driver,
-            log,
+            log: donor.log.clone(),
             targets,
             config,
             donor,
+            broker,
             dial_log: Arc::default(),
             next_link,
             linked,
@@ -289,6 +293,7 @@ impl Links {
         let (feeds, closing) = (Arc::new(NewestFeed::default()), Arc::new(Notify::new()));
         let (more, groups) = (Arc::new(Notify::new()), Arc::new(Semaphore::new(FEED_GROUPS_MAX)));
         let (calls, call_queue) = CallQueue::new();
+        let write_packets = self.broker.open_link(link, connection.clone());
         let handle = LinkHandle {
             calls,
             control: control.clone(),
@@ -311,6 +316,7 @@ impl Links {
         // Each task returns the peer's protocol violation, if that ended it.
         tasks.spawn(silent(write_control(connection.clone(), control_writer, control_queue)));
         tasks.spawn(silent(write_calls(connection.clone(), call_queue)));
+        tasks.spawn(silent(write_packets));
         tasks.spawn(read_control(link, control_reader, self.driver.clone()));
         tasks.spawn(silent(self.clone().serve_feeds(connection.clone(), feeds, more, control)));
         let feed = FeedReader {
@@ -320,7 +326,13 @@ impl Links {
             progress_interval: self.config.feed_progress_interval,
         };
         tasks.spawn(feed.run(connection.clone()));
-        tasks.spawn(silent(serve_streams(link, connection.clone(), self.donor.clone(), server_id)));
+        tasks.spawn(silent(serve_streams(
+            link,
+            connection.clone(),
+            self.donor.clone(),
+            self.broker.clone(),
+            server_id,
+        )));
         tokio::select! {
             reason = connection.closed() => match self.targets.borrow().is_removed {
                 true => debug!(server_id, %reason, "link closed"),
@@ -429,15 +441,19 @@ impl Links {
     }
 }
 
-/// Serves the streams that the peer opens after the control stream: its calls, and requests for snapshots.
-async fn serve_streams(link: LinkId, connection: Connection, donor: Arc<Donor>, server_id: u32) {
+/// Serves the streams that the peer opens after the control stream: its calls, its pub/sub packets, and requests for snapshots.
+async fn serve_streams(link: LinkId, connection: Connection, donor: Arc<Donor>, broker: Arc<Broker>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
         let (donor, request_max) = (donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
+        let broker = broker.clone();
         // The task outlives the link, so that an interrupted snapshot keeps its pin for a while.
         tokio::spawn(async move {
             if let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await {
                 if frame[..] == CALL_STREAM_HEADER {
                     return read_calls(link, reader, donor.driver.clone()).await;
+                }
+                if frame[..] == PUBSUB_STREAM_HEADER {
+                    return broker.read_packets(link, writer, reader).await;
                 }
                 if !donor.knows(link).await {
                     return give_up(&mut writer, "no link is established".to_owned()).await;

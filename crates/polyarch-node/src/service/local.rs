@@ -20,6 +20,7 @@ use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::Client;
 use super::pipeline::{Pipeline, Received, Transport};
+use crate::blocking::KeyWaiter;
 
 type Caller = oneshot::Sender<Result<Response, Refusal>>;
 
@@ -44,7 +45,7 @@ type Caller = oneshot::Sender<Result<Response, Refusal>>;
 pub struct LocalConnection {
     client: Arc<Client>,
     requests: mpsc::Sender<(Received, Caller)>,
-    /// For [`LocalConnection::try_read`]. A connection must not keep the store of a stopped node open.
+    /// For what bypasses the pipeline. A connection must not keep the store of a stopped node open.
     direct: Option<(Weak<Service>, Arc<Mutex<CachedPermissions>>)>,
 }
 
@@ -122,6 +123,25 @@ impl LocalConnection {
         service.authorize(permissions.lock().current(), request).ok()?;
         let (Request::Commands(commands), since) = (request, Instant::now()) else { return None };
         service.read_commands_now(commands).inspect(|_| service.latencies.reads.note(since.elapsed()))
+    }
+
+    /// Puts a blocking Redis command in the queues of its keys. Its attempts are requests, which are authorized as usual.
+    ///
+    /// # Errors
+    /// If the node serves no data.
+    pub fn wait_for_keys(&self, database: DatabaseId, invocation: &Invocation) -> Result<KeyWaiter, Refusal> {
+        Ok(self.direct()?.0.view.waiters.join(database, invocation))
+    }
+
+    /// The service of a node that serves data, and this connection's permissions.
+    pub(super) fn direct(&self) -> Result<(Arc<Service>, &Mutex<CachedPermissions>), Refusal> {
+        let (service, permissions) =
+            self.direct.as_ref().filter(|_| !self.requests.is_closed()).ok_or(Refusal::Stopping)?;
+        let service = service.upgrade().ok_or(Refusal::Stopping)?;
+        match service.view.availability.get().refusal() {
+            Some(refusal) => Err(refusal),
+            None => Ok((service, permissions.as_ref())),
+        }
     }
 
     async fn submit(&self, mut request: ClientRequest) -> PendingResponse {

@@ -32,6 +32,7 @@ use crate::gateway_stats::AllGatewayStats;
 use crate::host::Host;
 use crate::latency::Latencies;
 use crate::peers::snapshots::Donor;
+use crate::pubsub::Broker;
 use crate::view::View;
 use admission::Clients;
 use merge::Merging;
@@ -56,6 +57,7 @@ pub(crate) struct Service {
     pub(crate) open_streams: tokio::sync::watch::Sender<usize>,
     pub(crate) donor: Arc<Donor>,
     pub(crate) gateways: Arc<AllGatewayStats>,
+    pub(crate) broker: Arc<Broker>,
     pub(crate) latencies: Arc<Latencies>,
     /// Reads that found a field with siblings.
     pub(crate) contested_reads: AtomicU64,

@@ -78,6 +78,8 @@ pub struct Replica<S> {
     faults: Faults,
     counters: CountersView,
     conflicts: Conflicts,
+    /// The subscribers that `PUBLISH` counts in a transaction.
+    audience: Option<Arc<dyn polyarch_redis::Audience>>,
     coordination: Coordination,
     watches: Watches,
     indexes: IndexCache,
@@ -114,6 +116,7 @@ impl<S: Storage> Replica<S> {
             invalid_base: None,
             faults: Faults::default(),
             counters: CountersView::default(),
+            audience: None,
             conflicts: Conflicts::new(now),
             watches: Watches::default(),
             indexes: IndexCache::default(),

@@ -6,6 +6,7 @@ pub(crate) mod digest_diff;
 pub(crate) mod feed;
 pub mod peer;
 pub(crate) mod plan;
+pub mod pubsub;
 pub(crate) mod snapshot;
 pub(crate) mod snapshot_transfer;
 

@@ -46,7 +46,7 @@ pub enum PeerVersion {
     V2,
     /// Version 2, clock probes, routed calls, and [`SnapshotFetch`](crate::SnapshotFetch).
     V3,
-    /// Version 3, and the barrier of level 4.
+    /// Version 3, the barrier of level 4, and pub/sub.
     V4,
 }
 

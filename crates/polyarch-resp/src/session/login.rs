@@ -88,6 +88,7 @@ impl Session<'_> {
 
     pub(super) async fn reset(&mut self) -> Value {
         self.unwatch().await;
+        self.stop_listening();
         (self.queue, self.client.database, self.client.is_resp3, self.client.name) = Default::default();
         self.log_in(self.initial.clone());
         Value::status("RESET")

@@ -1,24 +1,30 @@
 //! The state of one connection, and the dispatch of its commands.
 
+mod blocking;
 mod explain;
 pub(crate) mod info;
 mod login;
+mod pubsub;
 mod replication;
 mod replies;
 pub(crate) mod server;
 mod transaction;
 
+use std::task::{Context, Poll};
+
 use bytes::{Bytes, BytesMut};
-use polyarch_node::{LocalConnection, Principal};
+use polyarch_node::{LocalConnection, Principal, Subscriber};
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_redis::{Arguments, ErrorReply, Invocation, Value};
+use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
 
 use crate::Gateway;
 use crate::errors::NO_AUTH;
 use crate::monitor::Monitor;
-use crate::parser::RequestLimits;
+use crate::parser::{RequestLimits, memory_bytes};
 use crate::table::{Control, Databases, Handler, Spec};
+use blocking::Blocked;
+pub(crate) use pubsub::MESSAGE_OUTPUT_BYTES;
 pub(crate) use replication::Wait;
 use replies::{Layout, ReplyQueue};
 use server::Client;
@@ -33,6 +39,8 @@ pub(crate) struct Session<'a> {
     /// The commands since `MULTI`.
     queue: Option<Queue>,
     watch: Watch,
+    blocked: Option<Box<Blocked>>,
+    subscriber: Option<Subscriber>,
     replies: ReplyQueue,
 }
 
@@ -46,9 +54,10 @@ pub(crate) enum Next {
 
 impl<'a> Session<'a> {
     pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
-        let (login, queue, watch) = Default::default();
+        let (login, queue, watch, blocked, subscriber) = Default::default();
         let replies = ReplyQueue::new(Monitor::new(&client));
-        let mut session = Self { gateway, client, initial: initial.clone(), login, queue, watch, replies };
+        let mut session =
+            Self { gateway, client, initial: initial.clone(), login, queue, watch, blocked, subscriber, replies };
         session.log_in(initial);
         session.replies.monitor.publish(&session.client, None);
         session
@@ -72,7 +81,29 @@ impl<'a> Session<'a> {
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.replies.output.len() + self.queue.as_ref().map_or(0, Queue::memory_bytes)
+        self.replies.output.len()
+            + self.queue.as_ref().map_or(0, Queue::memory_bytes)
+            + self.blocked.as_ref().map_or(0, |blocked| blocked.memory_bytes)
+            + self.subscriber.as_ref().map_or(0, Subscriber::memory_bytes)
+    }
+
+    /// Ready when [`Session::resume`] or [`Session::receive_messages`] has work.
+    pub(crate) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Some(subscriber) = &self.subscriber {
+            subscriber.register(context.waker());
+            if subscriber.unread().is_none_or(|unread| unread > 0 && self.replies.output.len() < MESSAGE_OUTPUT_BYTES) {
+                return Poll::Ready(());
+            }
+        }
+        self.blocked.as_mut().map_or(Poll::Pending, |blocked| blocked.poll(context).map(|_| ()))
+    }
+
+    /// Ends the subscriptions and the blocked command.
+    pub(crate) fn stop_listening(&mut self) {
+        self.blocked = None;
+        self.subscriber = None;
+        self.monitor().set_blocked(false);
+        self.monitor().set_subscriptions([0; 3]);
     }
 
     /// Waits until the output has the replies to all commands so far.
@@ -98,6 +129,13 @@ impl<'a> Session<'a> {
                 Ok(Next::Close)
             }
             Err(error) => Err(self.fail_transaction(&request, error).await),
+            Ok(spec)
+                if self.only_subscribes()
+                    && let Some(result) = Self::reply_of_subscriber(spec, &request) =>
+            {
+                self.reply(result);
+                Ok(Next::Continue)
+            }
             Ok(spec) if let Some(queue) = self.queue.as_mut().filter(|_| Queue::takes(spec)) => {
                 let result = queue.push(spec, request);
                 self.reply(result);
@@ -118,9 +156,22 @@ impl<'a> Session<'a> {
     async fn run(&mut self, spec: &Spec, request: Vec<Bytes>) -> Result<Next, ErrorReply> {
         let arguments = Arguments::new(spec.name, &request);
         match spec.handler {
+            Handler::Data(data, _)
+                if data.flags.contains(&Flag::Publishes)
+                    && let Some(receivers) = self.try_publish(arguments) =>
+            {
+                self.reply(Ok(receivers));
+                // The tasks of subscribers and links must keep up with a long pipeline.
+                tokio::task::coop::consume_budget().await;
+            }
             Handler::Data(data, databases) => {
+                let request_bytes = memory_bytes(&request);
+                let invocation = data.invoke(request)?;
+                if invocation.has(Flag::Blocks) {
+                    return Box::pin(self.block(invocation, request_bytes)).await.map(|()| Next::Continue);
+                }
                 let mut invocations = Vec::with_capacity(1);
-                self.append_to(&mut invocations, data.invoke(request)?, databases)?;
+                self.append_to(&mut invocations, invocation, databases)?;
                 self.send(Commands::of(Mode::Single, invocations), Layout::Single).await?;
             }
             Handler::Local(run) => {
@@ -159,6 +210,7 @@ impl<'a> Session<'a> {
         let result = match control {
             Control::Exec => return self.exec().await.map(|()| Next::Continue),
             Control::Wait => return self.wait(arguments).map(Next::Wait),
+            Control::PubSub(command) => return self.answer_pubsub(command, arguments).await.map(|()| Next::Continue),
             Control::Quit => Ok(Value::OK),
             Control::Auth => self.auth(arguments).await,
             Control::Hello => self.hello(arguments).await,

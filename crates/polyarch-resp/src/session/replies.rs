@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
-use polyarch_crdt::AppliedSet;
+use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_node::PendingResponse;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_redis::{ErrorReply, Value, encode_resp};
@@ -45,6 +45,7 @@ pub(super) struct ReplyQueue {
     pub(super) output: BytesMut,
     /// The write sets of this connection.
     pub(super) written: AppliedSet,
+    pub(super) last_write: Option<Dot>,
     pending: VecDeque<Slot>,
     pending_values: usize,
 }
@@ -55,6 +56,7 @@ impl ReplyQueue {
             monitor,
             output: BytesMut::new(),
             written: AppliedSet::new(),
+            last_write: None,
             pending: VecDeque::new(),
             pending_values: 0,
         }
@@ -86,6 +88,16 @@ impl ReplyQueue {
         self.pending_values = self.pending_values.saturating_add(values_max);
     }
 
+    /// Appends an array that RESP3 sends as a push: a message, or the confirmation of a subscription.
+    pub(super) fn push_out_of_band(&mut self, array: &Value, is_resp3: bool) {
+        debug_assert!(self.is_idle() && matches!(array, Value::Array(_)));
+        let start = self.output.len();
+        encode_resp(array, is_resp3, &|_| 0, &mut self.output);
+        if is_resp3 {
+            self.output[start] = b'>';
+        }
+    }
+
     /// Waits for all responses and encodes them.
     pub(super) async fn collect(&mut self, is_resp3: bool, cursors: &Cursors) {
         while let Some(slot) = self.pending.pop_front() {
@@ -113,6 +125,7 @@ impl ReplyQueue {
             Err(refusal) => return Value::Error(refused(refusal)),
         };
         result.written.dot.into_iter().for_each(|dot| self.written.reach(dot));
+        self.last_write = result.written.dot.or(self.last_write);
         let last = result.values.len().saturating_sub(1);
         let mut value = |step| match step {
             Step::Local(value) => value,

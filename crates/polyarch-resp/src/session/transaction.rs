@@ -9,12 +9,12 @@ use super::replies::{Layout, Step};
 use super::{Session, replication};
 use crate::errors::refused;
 use crate::parser::memory_bytes;
-use crate::table::{Control, Handler, Spec};
+use crate::table::{Control, Handler, PubSub, Spec};
 
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 /// What a command counts for its reply, if the gateway makes that.
 const LOCAL_REPLY_BYTES: usize = 16 << 10;
-/// The same for `CLIENT LIST` and `SLOWLOG GET`.
+/// The same for `CLIENT LIST`, `PUBSUB` and `SLOWLOG GET`.
 const LISTING_REPLY_BYTES: usize = 1 << 20;
 
 /// The commands since `MULTI`.
@@ -24,6 +24,14 @@ pub(super) struct Queue {
     bytes: usize,
     /// Whether a command could not be queued, so that `EXEC` fails.
     has_failed: bool,
+}
+
+/// A pub/sub command, which runs after the rest of its transaction.
+struct QueuedPubSub {
+    index: usize,
+    name: &'static str,
+    command: PubSub,
+    request: Vec<Bytes>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -49,10 +57,18 @@ impl Queue {
         self.bytes
     }
 
+    fn pubsub_commands(&self) -> Vec<QueuedPubSub> {
+        let queued = self.commands.iter().enumerate().filter_map(|(index, (spec, request))| {
+            let Handler::Control(Control::PubSub(command)) = spec.handler else { return None };
+            Some(QueuedPubSub { index, name: spec.name, command, request: request.clone() })
+        });
+        queued.collect()
+    }
+
     pub(super) fn push(&mut self, spec: &'static Spec, request: Vec<Bytes>) -> Result<Value, ErrorReply> {
         let bytes = memory_bytes(&request) + reply_bytes(spec, &request);
         let error = match spec.handler {
-            Handler::Control(control) if !matches!(control, Control::Unwatch | Control::Wait) => {
+            Handler::Control(control) if !matches!(control, Control::Unwatch | Control::Wait | Control::PubSub(_)) => {
                 ErrorReply::new(format_args!("Command '{}' not allowed inside a transaction", spec.name))
             }
             _ if self.bytes + bytes > QUEUED_BYTES_MAX => {
@@ -95,19 +111,38 @@ impl Session<'_> {
             self.unwatch().await;
             return Err(ErrorReply::fixed("EXECABORT Transaction discarded because of previous errors."));
         }
-        let changes_client = queue.commands.iter().any(|(spec, _)| matches!(spec.handler, Handler::Local(_)));
+        let pubsub = queue.pubsub_commands();
+        let changes_client =
+            !pubsub.is_empty() || queue.commands.iter().any(|(spec, _)| matches!(spec.handler, Handler::Local(_)));
         let before = changes_client.then(|| self.client.clone());
         let (request, layout) = self.request_of(queue);
         let Some(before) = before else { return self.send(request, layout).await };
         // `SELECT` takes effect only if the transaction runs.
         let result = self.node()?.call(Request::Commands(request)).await;
-        let value = self.replies.value_of(result, layout);
+        let mut value = self.replies.value_of(result, layout);
         if !matches!(value, Value::Array(_)) {
             self.client = before;
         }
         self.collect_replies().await;
+        let confirmations = match &mut value {
+            Value::Array(replies) => self.run_pubsub_commands(pubsub, replies).await,
+            _ => Vec::new(),
+        };
         self.reply(Ok(value));
+        confirmations.iter().for_each(|value| self.replies.push_out_of_band(value, self.client.is_resp3));
         Ok(())
+    }
+
+    /// Fills in the replies of a transaction that has run. Returns the confirmations after the first of each command.
+    async fn run_pubsub_commands(&mut self, commands: Vec<QueuedPubSub>, replies: &mut [Value]) -> Vec<Value> {
+        let mut confirmations = Vec::new();
+        for QueuedPubSub { index, name, command, request } in commands {
+            let result = self.pubsub(command, Arguments::new(name, &request)).await;
+            let mut values = result.unwrap_or_else(|error| vec![Value::Error(error)]);
+            replies[index] = values.remove(0);
+            confirmations.append(&mut values);
+        }
+        confirmations
     }
 
     fn request_of(&mut self, queue: Queue) -> (Commands, Layout) {
@@ -151,11 +186,11 @@ impl Session<'_> {
 
 /// What a queued command counts for a reply that the gateway makes.
 fn reply_bytes(spec: &Spec, request: &[Bytes]) -> usize {
-    if !matches!(spec.handler, Handler::Local(_)) {
+    if !matches!(spec.handler, Handler::Local(_) | Handler::Control(Control::PubSub(PubSub::Count))) {
         return 0;
     }
     match (spec.name, Arguments::new(spec.name, request).keyword(1).as_str()) {
-        ("client", "list") | ("slowlog", "get") => LISTING_REPLY_BYTES,
+        ("client", "list") | ("pubsub", _) | ("slowlog", "get") => LISTING_REPLY_BYTES,
         _ => LOCAL_REPLY_BYTES,
     }
 }

@@ -112,6 +112,11 @@ impl<S: StateStore> StagedRecords<S> {
         self.staged + self.notes.settled.len()
     }
 
+    /// The keys of the unpublished records.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &RecordKey> + Clone {
+        self.records.iter().filter(|(_, held)| held.is_staged).map(|(key, _)| key)
+    }
+
     /// The record as staged.
     pub(crate) fn get(&mut self, key: &RecordKey) -> Result<Arc<Record>, StateError> {
         if let Some(held) = self.records.get(key) {

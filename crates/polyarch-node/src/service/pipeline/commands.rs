@@ -35,6 +35,15 @@ impl<T: Transport> Pipeline<T> {
         }
     }
 
+    /// Sends the messages of acknowledged commands, and removes them from the replies.
+    pub(super) fn publish_messages(&mut self, result: &mut Result<Response, Refusal>) {
+        let Ok(Response::Replies(replies)) = result else { return };
+        self.last_write = replies.written.dot.or(self.last_write);
+        for message in replies.values.iter_mut().flat_map(polyarch_redis::Value::take_messages) {
+            self.service.broker.publish(message, self.last_write);
+        }
+    }
+
     /// Ends the watch that the replica may hold for this connection.
     pub(super) fn unwatch_keys(&mut self) {
         if self.has_watched_keys {

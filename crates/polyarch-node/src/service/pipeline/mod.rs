@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use polyarch_crdt::{AppliedSet, SessionToken};
+use polyarch_crdt::{AppliedSet, Dot, SessionToken};
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Execution, Refusal, Request, RequestClass};
 use polyarch_protocol::{Input, RequestTag, Watcher};
 use tokio::sync::{mpsc, watch};
@@ -56,6 +56,8 @@ pub(super) struct Pipeline<T> {
     no_quorum_at: Option<Instant>,
     /// Whether the replica may hold a Redis watch of this connection.
     has_watched_keys: bool,
+    /// The last write set of this connection's Redis commands.
+    last_write: Option<Dot>,
 }
 
 impl<T: Transport> Pipeline<T> {
@@ -81,6 +83,7 @@ impl<T: Transport> Pipeline<T> {
             forwarded: AppliedSet::new(),
             no_quorum_at: None,
             has_watched_keys: false,
+            last_write: None,
         }
     }
 
@@ -231,7 +234,8 @@ impl<T: Transport> Pipeline<T> {
                 && let Some(due) = self.order.pop_due()
             {
                 let Deferred { id, request, class, since, wait, permit } = match due {
-                    Due::Ready(response) => {
+                    Due::Ready(mut response) => {
+                        self.publish_messages(&mut response.result);
                         self.transport.queue(response);
                         continue;
                     }

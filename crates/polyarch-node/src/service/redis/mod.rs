@@ -4,6 +4,7 @@
 //! state, unless it is so large that writes would wait noticeably. The driver also runs the reads that need an index.
 
 mod native;
+mod pubsub;
 mod source;
 
 use std::sync::Arc;

@@ -8,6 +8,7 @@ mod links;
 mod loading;
 mod lost_writes;
 pub(super) mod progress;
+mod pubsub;
 mod quarantine;
 mod salvage;
 pub(super) mod sessions;

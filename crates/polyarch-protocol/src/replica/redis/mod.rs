@@ -140,7 +140,8 @@ impl<S: Storage> Replica<S> {
     }
 
     fn redis_transaction(&self, delete_bytes: usize) -> Transaction {
-        let transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1));
+        let transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
+            .with_audience(self.audience.clone());
         if self.catalog.schema().supports(Feature::DeadlineHistories) {
             transaction.with_histories(self.writes.next_timestamp_min())
         } else {

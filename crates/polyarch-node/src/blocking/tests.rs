@@ -1,0 +1,145 @@
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
+
+use bytes::Bytes;
+use polyarch_protocol::redis::DatabaseId;
+use proptest::prelude::*;
+use proptest::test_runner::TestRunner;
+
+use super::queues::{Awaited, Queues};
+
+const KEYS: [&str; 3] = ["a", "b", "c"];
+const TYPES: [Awaited; 3] = [Awaited::List, Awaited::SortedSet, Awaited::Stream];
+
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Waiting,
+    Sent,
+    Missed,
+    Served,
+}
+
+struct Client {
+    id: u64,
+    keys: Vec<usize>,
+    awaited: Awaited,
+    phase: Phase,
+    woken: Arc<Woken>,
+}
+
+/// Clients that run only when they are woken, and the number of elements of each key and type.
+#[derive(Default)]
+struct Model {
+    queues: Queues,
+    clients: Vec<Client>,
+    elements: [[usize; 3]; 3],
+    served: Vec<u64>,
+}
+
+impl Model {
+    fn join(&mut self, keys: &[usize], awaited: Awaited) {
+        let names = keys.iter().map(|key| Bytes::from(KEYS[*key])).collect();
+        let id = self.queues.join(DatabaseId::default(), names, awaited);
+        let woken = Arc::new(Woken(AtomicBool::new(true)));
+        self.clients.push(Client { id, keys: keys.to_vec(), awaited, phase: Phase::Waiting, woken });
+    }
+
+    fn push(&mut self, key: usize, awaited: Awaited, count: usize) {
+        self.elements[key][awaited as usize] += count;
+        self.queues.wake(DatabaseId::default(), KEYS[key].as_bytes());
+    }
+
+    fn leave(&mut self, at: usize) {
+        self.queues.leave(self.clients.remove(at).id);
+    }
+
+    /// Returns whether the client had anything to do.
+    fn step(&mut self, at: usize) -> bool {
+        let client = &mut self.clients[at];
+        match client.phase {
+            Phase::Waiting if !client.woken.0.swap(false, Ordering::Relaxed) => return false,
+            Phase::Waiting => {
+                if self.queues.poll_turn(client.id, &Waker::from(client.woken.clone())).is_ready() {
+                    client.phase = Phase::Sent;
+                }
+            }
+            Phase::Sent => {
+                client.phase = Phase::Missed;
+                if let Some(key) = client.keys.iter().find(|key| self.elements[**key][client.awaited as usize] > 0) {
+                    self.elements[*key][client.awaited as usize] -= usize::from(client.awaited != Awaited::Stream);
+                    self.served.push(client.id);
+                    client.phase = Phase::Served;
+                }
+            }
+            Phase::Missed => {
+                self.queues.miss(client.id);
+                client.phase = Phase::Waiting;
+                client.woken.wake_by_ref();
+            }
+            Phase::Served => self.leave(at),
+        }
+        true
+    }
+
+    /// The newest client is always the fastest.
+    fn settle(&mut self) {
+        let is_at_rest = (0..10_000).any(|_| !(0..self.clients.len()).rev().any(|at| self.step(at)));
+        assert!(is_at_rest, "the waiters wake each other without end");
+    }
+}
+
+#[test]
+fn at_rest_no_waiter_is_blocked_on_a_non_empty_key() {
+    let steps = prop::collection::vec((0..14_u8, 0..3_usize, 0..3_usize, 0..60_usize), 0..80);
+    let run = |steps: Vec<(u8, usize, usize, usize)>| {
+        let mut model = Model::default();
+        for (action, key, awaited, number) in steps {
+            match (action, number.checked_rem(model.clients.len())) {
+                (0..3, _) | (_, None) => model.join(&[key, number % 3], TYPES[awaited]),
+                (3, _) => model.push(key, TYPES[awaited], number % 4),
+                (4, Some(at)) => model.leave(at),
+                (5, _) => model.settle(),
+                (_, Some(at)) => _ = model.step(at),
+            }
+        }
+        model.settle();
+        for client in &model.clients {
+            prop_assert!(client.keys.iter().all(|key| model.elements[*key][client.awaited as usize] == 0));
+        }
+        (0..model.clients.len()).for_each(|_| model.leave(0));
+        prop_assert!(model.queues.databases().is_empty());
+        Ok(())
+    };
+    let config = ProptestConfig { cases: 3_000, failure_persistence: None, ..ProptestConfig::default() };
+    TestRunner::new_with_rng(config, TestRunner::deterministic().new_rng()).run(&steps, run).unwrap();
+}
+
+#[test]
+fn waiters_are_served_in_order_and_a_new_one_does_not_overtake_them() {
+    let mut model = Model::default();
+    (0..3).for_each(|_| model.join(&[0], Awaited::List));
+    model.settle();
+    model.push(0, Awaited::List, 4);
+    model.join(&[1, 0], Awaited::List);
+    model.settle();
+    assert_eq!(model.served, [1, 2, 3, 4]);
+}
+
+#[test]
+fn first_attempts_do_not_wait_for_each_other() {
+    let mut model = Model::default();
+    for at in 0..3 {
+        model.join(&[0], Awaited::List);
+        model.step(at);
+    }
+    assert!(model.clients.iter().all(|client| client.phase == Phase::Sent));
+}

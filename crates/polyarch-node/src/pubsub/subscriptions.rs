@@ -1,0 +1,172 @@
+//! The channels and patterns to which a node's clients subscribe.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::Waker;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
+use polyarch_redis::{Audience, ChannelMessage, matches};
+
+use super::mailboxes::{Mailboxes, ReceivedMessage};
+
+/// What a subscription uses in addition to its name.
+const SUBSCRIPTION_BYTES: usize = 256;
+/// The most bytes of distinct patterns, each with [`SUBSCRIPTION_BYTES`]. Each message is compared with all of them.
+pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;
+const KINDS: [SubscriptionKind; 3] = [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard];
+
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions {
+    table: RwLock<Table>,
+    mailboxes: Mutex<Mailboxes>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// For each kind, the subscribers of each name.
+    names: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
+    pattern_bytes: usize,
+}
+
+/// The subscriptions and unread messages of one client, from [`LocalConnection::subscriber`](crate::LocalConnection::subscriber).
+#[derive(Debug)]
+pub struct Subscriber {
+    all: Arc<Subscriptions>,
+    id: u64,
+    names: [BTreeSet<Bytes>; 3],
+    bytes: usize,
+}
+
+impl Subscriptions {
+    pub(crate) fn subscriber(self: &Arc<Self>) -> Subscriber {
+        Subscriber { all: self.clone(), id: self.mailboxes.lock().open(), names: Default::default(), bytes: 0 }
+    }
+
+    pub(super) fn deliver(&self, message: ChannelMessage) {
+        let table = self.table.read();
+        let matching: Vec<_> = table.matching(&message).collect();
+        if !matching.is_empty() {
+            let to = matching.into_iter().flat_map(|(pattern, ids)| ids.iter().map(move |id| (*id, pattern)));
+            self.mailboxes.lock().push(message, to);
+        }
+    }
+
+    /// The names that have subscribers, each with their number. Returns `None` if they do not fit in a packet.
+    pub(super) fn count(&self, query: &SubscriptionQuery) -> Option<Vec<(Bytes, u64)>> {
+        let table = self.table.read();
+        let names = &table.names[query.kind as usize];
+        let found: BTreeMap<_, _> = match &query.pattern {
+            Some(pattern) => names.iter().filter(|(name, _)| matches(pattern, name)).take(NAMES_MAX + 1).collect(),
+            None => query.names.iter().filter_map(|name| names.get_key_value(name)).collect(),
+        };
+        let counts = found.iter().map(|(name, ids)| (Bytes::clone(name), ids.len() as u64));
+        fit_in_packet(found.keys().copied()).then(|| counts.collect())
+    }
+}
+
+impl Audience for Subscriptions {
+    fn receivers(&self, message: &ChannelMessage) -> usize {
+        self.table.read().matching(message).map(|(_, ids)| ids.len()).sum()
+    }
+}
+
+impl Table {
+    /// The subscribers of a message's channel, and those of each pattern that matches it.
+    fn matching<'a>(
+        &'a self,
+        message: &ChannelMessage,
+    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a BTreeSet<u64>)> {
+        let [channels, patterns, shards] = &self.names;
+        let exact = if message.is_sharded { shards } else { channels };
+        let patterns = patterns.iter().take_while(|_| !message.is_sharded);
+        let patterns = patterns.filter(|(pattern, _)| matches(pattern, &message.channel));
+        let exact = exact.get(&message.channel).map(|ids| (None, ids));
+        exact.into_iter().chain(patterns.map(|(pattern, ids)| (Some(pattern), ids)))
+    }
+}
+
+impl Subscriber {
+    /// Adds subscriptions, and returns their total number of this kind after each. If the node would have too many
+    /// patterns, adds none and returns `None`.
+    pub(crate) fn subscribe(&mut self, kind: SubscriptionKind, names: &[Bytes]) -> Option<Vec<usize>> {
+        let table = &mut *self.all.table.write();
+        let all = &mut table.names[kind as usize];
+        if kind == SubscriptionKind::Pattern {
+            let new: BTreeSet<&Bytes> = names.iter().filter(|name| !all.contains_key(*name)).collect();
+            let bytes = table.pattern_bytes + new.into_iter().map(bytes_of).sum::<usize>();
+            table.pattern_bytes = (bytes <= PATTERN_BYTES_MAX).then_some(bytes)?;
+        }
+        let own = &mut self.names[kind as usize];
+        let mut counts = Vec::with_capacity(names.len());
+        for name in names {
+            if own.insert(name.clone()) {
+                all.entry(name.clone()).or_default().insert(self.id);
+                self.bytes += bytes_of(name);
+            }
+            counts.push(own.len());
+        }
+        Some(counts)
+    }
+
+    /// Ends a subscription, if it exists. Its unread messages remain.
+    pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &Bytes) {
+        if !self.names[kind as usize].remove(name) {
+            return;
+        }
+        self.bytes -= bytes_of(name);
+        let mut table = self.all.table.write();
+        let ids = table.names[kind as usize].get_mut(name).expect("the table has each subscription");
+        ids.remove(&self.id);
+        if ids.is_empty() {
+            table.names[kind as usize].remove(name);
+            if kind == SubscriptionKind::Pattern {
+                table.pattern_bytes -= bytes_of(name);
+            }
+        }
+    }
+
+    /// The subscriptions of one kind.
+    pub fn names(&self, kind: SubscriptionKind) -> &BTreeSet<Bytes> {
+        &self.names[kind as usize]
+    }
+
+    /// The memory of the subscriptions, which the caller must limit. It is 0 without any.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The number of unread messages. It is `None` once there were too many: the subscriber then receives no more.
+    pub fn unread(&self) -> Option<usize> {
+        self.all.mailboxes.lock().unread(self.id)
+    }
+
+    /// Sets the task that is woken when [`unread`](Self::unread) becomes 1 or `None`.
+    pub fn register(&self, waker: &Waker) {
+        self.all.mailboxes.lock().register(self.id, waker);
+    }
+
+    pub(crate) fn pop(&self) -> Option<ReceivedMessage> {
+        self.all.mailboxes.lock().pop(self.id)
+    }
+}
+
+impl Drop for Subscriber {
+    fn drop(&mut self) {
+        for kind in KINDS {
+            while let Some(name) = self.names(kind).first().cloned() {
+                self.unsubscribe(kind, &name);
+            }
+        }
+        self.all.mailboxes.lock().close(self.id);
+    }
+}
+
+pub(super) fn fit_in_packet<'a>(names: impl ExactSizeIterator<Item = &'a Bytes>) -> bool {
+    names.len() <= NAMES_MAX && names.map(Bytes::len).sum::<usize>() <= NAME_BYTES_MAX
+}
+
+fn bytes_of(name: &Bytes) -> usize {
+    SUBSCRIPTION_BYTES + name.len()
+}

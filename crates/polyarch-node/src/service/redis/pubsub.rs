@@ -1,0 +1,101 @@
+//! Pub/sub for gateways. Grants treat channels as the keys of the name [`CHANNELS`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::Dot;
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
+use polyarch_protocol::users::Access;
+use polyarch_redis::{Audience, CHANNELS, ChannelMessage};
+
+use crate::availability::Availability;
+use crate::pubsub::Broker;
+use crate::pubsub::mailboxes::ReceivedMessage;
+use crate::pubsub::subscriptions::{PATTERN_BYTES_MAX, Subscriber};
+use crate::service::access::permissions::Permissions;
+use crate::service::local::LocalConnection;
+
+impl LocalConnection {
+    /// Publishes a message without waiting for unanswered requests, and returns the number of receivers at this node.
+    /// Subscribers wait a while for the write `after`. Returns `None` if the command must be [sent](Self::send).
+    pub fn try_publish(&self, message: ChannelMessage, after: Option<Dot>) -> Option<usize> {
+        let (service, permissions) = self.direct().ok()?;
+        if service.view.availability.get() != Availability::ReadWrite
+            || !permissions.lock().current().allows(CHANNELS, &message.channel, Access::Write)
+        {
+            return None;
+        }
+        let receivers = service.broker.subscriptions.receivers(&message);
+        service.broker.publish(message, after);
+        Some(receivers)
+    }
+
+    /// A subscriber without subscriptions.
+    ///
+    /// # Errors
+    /// If the node serves no data.
+    pub fn subscriber(&self) -> Result<Subscriber, Refusal> {
+        Ok(self.direct()?.0.broker.subscriptions.subscriber())
+    }
+
+    /// Adds subscriptions, and returns the subscriber's number of this kind after each.
+    ///
+    /// # Errors
+    /// If the client may not read a channel, or the node has too many patterns. No subscription is then added.
+    pub fn subscribe(
+        &self,
+        subscriber: &mut Subscriber,
+        kind: SubscriptionKind,
+        names: &[Bytes],
+    ) -> Result<Vec<usize>, Refusal> {
+        self.authorize_channels(if kind == SubscriptionKind::Pattern { &[] } else { names })?;
+        subscriber.subscribe(kind, names).ok_or_else(|| {
+            Refusal::Malformed(format!("the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes"))
+        })
+    }
+
+    /// Takes a subscriber's next message. Returns `None` if there is none, or if a pattern matched a channel that the
+    /// client may not read.
+    ///
+    /// # Errors
+    /// If the client could no longer make the subscription.
+    pub fn take_message(&self, subscriber: &Subscriber) -> Result<Option<ReceivedMessage>, Refusal> {
+        let Some(received) = subscriber.pop() else { return Ok(None) };
+        let mut permissions = self.direct()?.1.lock();
+        let permissions = permissions.current();
+        if received.pattern.is_some() && !permissions.allows(CHANNELS, &received.message.channel, Access::Read) {
+            return permissions.require_some(CHANNELS, Access::Read).map(|()| None);
+        }
+        permissions.require(CHANNELS, &received.message.channel, Access::Read)?;
+        Ok(Some(received))
+    }
+
+    /// Counts the subscribers of all members that answer within a second, for each name that the client may read.
+    ///
+    /// # Errors
+    /// If the client may not read a named channel, or if there are too many names.
+    pub async fn count_subscribers(&self, query: SubscriptionQuery) -> Result<BTreeMap<Bytes, u64>, Refusal> {
+        let (broker, permissions) = self.authorize_channels(&query.names)?;
+        if let Some(Err(error)) = query.pattern.as_deref().map(ChannelMessage::check_channel) {
+            return Err(Refusal::Malformed(error.text().trim_start_matches("ERR ").to_owned()));
+        }
+        let mut counts = broker.count(query).await.ok_or_else(|| {
+            Refusal::Malformed(format!(
+                "a query can cover at most {NAMES_MAX} channels of {NAME_BYTES_MAX} bytes in all"
+            ))
+        })?;
+        counts.retain(|name, _| permissions.allows(CHANNELS, name, Access::Read));
+        Ok(counts)
+    }
+
+    /// Checks that the client may read these channels, and some channel in any case.
+    fn authorize_channels(&self, channels: &[Bytes]) -> Result<(Arc<Broker>, Permissions), Refusal> {
+        let (service, permissions) = self.direct()?;
+        let permissions = permissions.lock().current().clone();
+        channels.iter().try_for_each(|channel| permissions.require(CHANNELS, channel, Access::Read))?;
+        permissions.require_some(CHANNELS, Access::Read)?;
+        Ok((service.broker.clone(), permissions))
+    }
+}
