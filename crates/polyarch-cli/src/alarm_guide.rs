@@ -187,11 +187,11 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "memory-low",
-        meaning: "The node uses the sled backend, which keeps its data in memory, and has used 60 % of the memory that \
-            is available to it.",
+        meaning: "The node has used 60 % of the memory that is available to it. It uses the sled backend, which keeps \
+            its data in memory, or has Redis collections whose indexes exceed `redis.index_mib`.",
         risk: "No acknowledged write. If memory runs out, the operating system kills the node.",
-        action: "Add memory, or stop the node and run `polyarch storage convert --config FILE --to fjall`. Convert one \
-            node at a time.",
+        action: "Add memory, or shrink such collections. With sled, you can stop the node and run `polyarch storage \
+            convert --config FILE --to fjall`. Convert one node at a time.",
     },
     AlarmGuide {
         name: "no-answer",

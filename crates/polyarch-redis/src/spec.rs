@@ -37,7 +37,7 @@ pub enum Flag {
     Write,
     /// At most one of several competing clients should win, so only the owner of its keys runs it.
     Conditional,
-    /// Its deletes cannot be committed ahead of it, so it never runs in batches.
+    /// It never runs in batches, and has the limits of a transaction.
     Unbatched,
     /// Its reply has at most one stored value.
     ReturnsOne,

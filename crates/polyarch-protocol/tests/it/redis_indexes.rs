@@ -2,7 +2,7 @@
 
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
-use polyarch_protocol::{INDEX_BYTES_DEFAULT, Input, Work, admin};
+use polyarch_protocol::{INDEX_BYTES_DEFAULT, Input, RequestTag, Work, admin};
 use polyarch_redis::Value::Integer;
 use polyarch_redis::{Invocation, Value};
 
@@ -10,9 +10,13 @@ use crate::support::{Node, config};
 
 /// Sends commands that are separated by `; `.
 fn send(node: &mut Node, mode: Mode, lines: &str) -> u64 {
+    node.submit(work(mode, lines).into())
+}
+
+fn work(mode: Mode, lines: &str) -> Work {
     let invocation = |line: &str| Invocation::new(line.split(' ').map(str::to_owned)).unwrap();
     let commands = lines.split("; ").map(|line| (DatabaseId::default(), invocation(line))).collect();
-    node.submit(Work::Commands(Commands::of(mode, commands)).into())
+    Work::Commands(Commands::of(mode, commands))
 }
 
 fn values(node: &mut Node, request: u64) -> Result<Vec<Value>, Refusal> {
@@ -55,6 +59,16 @@ fn a_batched_trim_removes_the_ranks_of_its_start_and_a_rejected_one_removes_noth
     assert_eq!(run(&mut node, "LLEN big"), Ok(vec![Integer(200)]));
     assert_eq!(run_in_steps(&mut node, Mode::Single, "LTRIM big 100 101"), [Value::OK]);
     assert_eq!(run(&mut node, "LRANGE big 0 -1"), Ok(vec![Value::Array(vec![Value::bulk(100), Value::bulk(101)])]));
+}
+
+#[test]
+fn a_batched_trim_keeps_what_another_client_writes_meanwhile() {
+    let mut node = with_large_list();
+    send(&mut node, Mode::Single, "LTRIM big -1 -1");
+    let other = RequestTag { connection: 77, request: u64::MAX };
+    node.replica.handle(Input::Submit(other, Box::new(work(Mode::Single, "LSET big -2 new").into())), node.now);
+    node.run_ms(10_000);
+    assert_eq!(run(&mut node, "LRANGE big 0 -1"), Ok(vec![Value::Array(vec![Value::bulk("new"), Value::bulk(199)])]));
 }
 
 #[test]

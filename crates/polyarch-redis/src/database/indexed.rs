@@ -121,7 +121,7 @@ impl Database<'_> {
     }
 
     fn indexes(&mut self) -> &mut Indexes {
-        self.source.indexes().unwrap_or(&mut self.temporary_indexes)
+        self.source.indexes().unwrap_or(&mut self.transaction.temporary_indexes)
     }
 
     fn open_index(&mut self, prefix: &Bytes, elements: Elements<'_>) -> &mut Index {
@@ -153,7 +153,7 @@ impl Database<'_> {
 
     /// Applies the transaction's changes to the part of an index that follows the record key `after`.
     fn index_drafts(&mut self, prefix: &[u8], after: Option<&[u8]>) {
-        let indexes = self.source.indexes().unwrap_or(&mut self.temporary_indexes);
+        let indexes = self.source.indexes().unwrap_or(&mut self.transaction.temporary_indexes);
         let start = after.map_or(Bound::Included(prefix), Bound::Excluded);
         for (record_key, draft) in self.transaction.drafts.range::<[u8], _>((start, Bound::Unbounded)) {
             if !record_key.strip_prefix(prefix).is_some_and(|element| indexes.opened(prefix).covers(element)) {

@@ -46,6 +46,8 @@ pub struct Transaction {
     has_stored: bool,
     /// Whether its own changes may have moved the horizon of an index. Another attempt would then start that index again.
     has_replaced_index: bool,
+    /// For a source that has no indexes.
+    temporary_indexes: Indexes,
     /// The key after which the running command continues in its next batch.
     pub(crate) resume_after: Option<Bytes>,
 }
@@ -66,6 +68,7 @@ impl Transaction {
             is_incomplete: false,
             has_stored: false,
             has_replaced_index: false,
+            temporary_indexes: Indexes::default(),
             resume_after: None,
         }
     }
@@ -103,11 +106,7 @@ impl Transaction {
         use_database: impl FnOnce(&mut Database<'_>) -> Result<T, Aborted>,
     ) -> Result<T, S::Error> {
         let mut source = Erased { source, error: None };
-        let result = use_database(&mut Database {
-            source: &mut source,
-            transaction: self,
-            temporary_indexes: Indexes::default(),
-        });
+        let result = use_database(&mut Database { source: &mut source, transaction: self });
         result.map_err(|_| source.error.expect("only the source aborts a transaction"))
     }
 
@@ -137,8 +136,6 @@ impl Transaction {
 pub struct Database<'a> {
     source: &'a mut dyn Source<Error = Aborted>,
     pub(crate) transaction: &'a mut Transaction,
-    /// For a source that has no indexes.
-    temporary_indexes: Indexes,
 }
 
 /// Why a command ended early.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use polyarch_crdt::append_encoded;
+use polyarch_crdt::{Hlc, append_encoded};
 use serde::{Deserialize, Serialize};
 
 use crate::database::Database;
@@ -16,6 +16,8 @@ use crate::{Aborted, Arguments, KeyType};
 struct Trim {
     /// The first and the last key of each range.
     bounds: Vec<(Bytes, Bytes)>,
+    /// Elements that other clients write after this time stay.
+    started: Option<Hlc>,
     removed: u64,
 }
 
@@ -43,16 +45,19 @@ impl Database<'_> {
         ranges: impl IntoIterator<Item = Range<usize>>,
         args: Arguments<'_>,
     ) -> Result<i64, Aborted> {
+        let started = head.draft.committed_writes().max().max(self.transaction.timestamp);
         let order = self.order(&head, by)?;
-        let resumed = args.context.position.as_deref().and_then(|position| postcard::from_bytes(position).ok());
+        let resumed: Option<Trim> =
+            args.context.position.as_deref().and_then(|position| postcard::from_bytes(position).ok());
+        let kept_after = resumed.as_ref().and_then(|trim| trim.started);
         let mut trim = resumed.unwrap_or_else(|| {
             let ranges = ranges.into_iter().filter(|range| !range.is_empty());
             let bounds = ranges.filter_map(|range| order.get(range.start).zip(order.get(range.end - 1)));
-            Trim { bounds: bounds.collect(), removed: 0 }
+            Trim { bounds: bounds.collect(), started, removed: 0 }
         });
         let removed_before = trim.removed;
         for (first, last) in &trim.bounds {
-            trim.removed = trim.removed.saturating_add(self.remove_between(&head, by, first, last)?);
+            trim.removed = trim.removed.saturating_add(self.remove_between(&head, by, first, last, kept_after)?);
         }
         if self.transaction.is_incomplete {
             let mut position = Vec::new();
@@ -66,14 +71,25 @@ impl Database<'_> {
     }
 
     /// Removes the elements from `first` to `last`, or as many as fit in the batch. Returns their number.
-    pub(crate) fn remove_between(&mut self, head: &Head, by: By, first: &[u8], last: &[u8]) -> Result<u64, Aborted> {
+    pub(crate) fn remove_between(
+        &mut self,
+        head: &Head,
+        by: By,
+        first: &[u8],
+        last: &[u8],
+        kept_after: Option<Hlc>,
+    ) -> Result<u64, Aborted> {
         let Some(KeyType::Collection(of)) = head.of else { return Ok(0) };
-        let rank = self.order(head, by)?.rank(first);
+        let mut rank = self.order(head, by)?.rank(first);
         let mut removed = 0;
         while let Some(key) = self.at_rank(head, by, rank)?.filter(|key| &key[..] <= last) {
             let element = if by == By::SortKey { of.element_of_sort_key(key) } else { key };
             let record_key = head.elements(of).record_key(&element);
             let mut draft = self.draft(&record_key)?;
+            if kept_after.is_some() && draft.committed_writes().max() > kept_after {
+                rank += 1;
+                continue;
+            }
             draft.reset();
             if self.store_separable(record_key, draft).is_break() {
                 break;

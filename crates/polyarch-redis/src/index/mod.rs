@@ -9,6 +9,7 @@
 mod collection;
 mod order;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -22,6 +23,9 @@ pub(crate) use order::Order;
 
 /// An index that was used within this many ticks is not evicted.
 const IN_USE_TICKS: u64 = 10;
+/// The same for the few largest indexes, which take seconds to build again.
+const LARGE_IN_USE_TICKS: u64 = 6_000;
+const LARGE_KEPT_MAX: usize = 4;
 
 /// The indexes of one keyspace.
 #[derive(Debug, Clone)]
@@ -72,13 +76,23 @@ impl Indexes {
     /// Advances the time, and evicts the least recently used indexes down to `bytes_max`. Those in use stay.
     pub fn tick(&mut self, bytes_max: usize) {
         self.tick += 1;
-        if self.bytes <= bytes_max {
+        if self.bytes <= bytes_max || !self.tick.is_multiple_of(IN_USE_TICKS) {
             return;
         }
         let idle = self.by_prefix.iter().filter(|(_, index)| index.used_tick + IN_USE_TICKS < self.tick);
         let mut idle: Vec<(u64, Bytes)> = idle.map(|(prefix, index)| (index.used_tick, prefix.clone())).collect();
-        idle.sort_by_key(|(used_tick, _)| *used_tick);
-        for (_, prefix) in idle {
+        idle.sort_by_key(|(used_tick, _)| Reverse(*used_tick));
+        let mut kept = Vec::new();
+        idle.retain(|(used_tick, prefix)| {
+            let index = &self.by_prefix[prefix];
+            let is_large = index.is_ranked && index.bytes > self.index_bytes_max / LARGE_KEPT_MAX;
+            let is_kept = is_large && kept.len() < LARGE_KEPT_MAX && used_tick + LARGE_IN_USE_TICKS >= self.tick;
+            kept.extend(is_kept.then_some(index.bytes));
+            !is_kept
+        });
+        // They must not displace all others.
+        let bytes_max = bytes_max.saturating_add(kept.iter().sum());
+        for (_, prefix) in idle.into_iter().rev() {
             if self.bytes <= bytes_max {
                 return;
             }

@@ -78,8 +78,9 @@ impl Service {
     ) -> Result<Option<Response>, ReadError> {
         usage.prefers_index = prefers_index && !lists_keys(request);
         let before = self.view.published();
-        let mut transaction = Transaction::read_only(self.view.expiry_clock());
+        let now_ms = self.view.expiry_clock();
         let values = request.run_each(|database, invocation| {
+            let mut transaction = Transaction::read_only(now_ms);
             transaction.run(PublishedRecords::new(&self.view, database.resolve(&before.catalog)?, usage), invocation)
         })?;
         let after = self.view.published();

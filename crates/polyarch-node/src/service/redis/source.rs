@@ -13,6 +13,8 @@ use crate::view::View;
 
 /// The most single records that a request reads on a network thread.
 const NONBLOCKING_RECORDS_MAX: usize = 128;
+/// The most records of a request that builds an index of its own, which no memory limit covers.
+const INDEXED_RECORDS_MAX: usize = 1_000_000;
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Why a read of the published records ended.
@@ -100,6 +102,19 @@ impl Source for PublishedRecords<'_> {
 
     fn reserve(&mut self, bytes: usize) -> Result<(), ReadError> {
         Ok(self.usage.reply_bytes.add(bytes)?)
+    }
+
+    fn scan_for_index(
+        &mut self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+        _: bool,
+    ) -> Result<SourcePage, ReadError> {
+        if self.usage.records > INDEXED_RECORDS_MAX {
+            return Err(Refusal::TransactionTooLarge { records_max: INDEXED_RECORDS_MAX as u64 }.into());
+        }
+        self.scan(prefix, after, limit)
     }
 
     fn prefer_index(&mut self) -> Result<(), ReadError> {

@@ -64,13 +64,14 @@ impl IndexCache {
         self.by_keyspace.clear();
     }
 
-    /// Above the limit, each keyspace keeps its share of nine tenths of it.
+    /// Above the limit, only keyspaces with more than an equal share lose indexes.
     pub(in crate::replica) fn tick(&mut self) {
         self.records_left = RECORDS_PER_TICK;
         let bytes = self.bytes();
-        let kept_share = if bytes > self.bytes_max { 0.9 * self.bytes_max as f64 / bytes as f64 } else { 1.0 };
+        let equal_share = self.bytes_max / self.by_keyspace.len().max(1);
         self.by_keyspace.retain(|_, indexes| {
-            indexes.tick((indexes.bytes() as f64 * kept_share) as usize);
+            let unused_by_others = self.bytes_max.saturating_sub(bytes - indexes.bytes());
+            indexes.tick(equal_share.max(unused_by_others));
             indexes.bytes() > 0
         });
     }

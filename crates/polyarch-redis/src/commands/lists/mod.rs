@@ -5,7 +5,7 @@ mod search;
 
 use bytes::Bytes;
 
-use crate::Flag::{self, Blocks, Conditional, Range, Read, ReturnsOne, Write};
+use crate::Flag::{self, Blocks, Conditional, Range, Read, ReturnsOne, Unbatched, Write};
 use crate::database::ranks::rank_range;
 use crate::database::{Database, Outcome};
 use crate::index::By;
@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("brpop", -3, AWAITS_ONE, ALL_BUT_LAST, |db, args| ends::blocking_pop(db, args, Right)),
     spec("brpoplpush", 4, AWAITS_ONE, TWO, |db, args| ends::blocking_move(db, args, [Right, Left])),
     spec("lindex", 3, &[Read, ReturnsOne], ONE, get),
-    spec("linsert", 5, &[Write], ONE, search::insert),
+    spec("linsert", 5, &[Write, Unbatched], ONE, search::insert),
     spec("llen", 2, &[Read], ONE, |db, args| Ok(Value::count(List::open(db, args.key())?.len))),
     spec("lmove", 5, TAKES_ONE, TWO, |db, args| ends::move_one(db, args, ends::parse_ends(args)?).map(Value::from)),
     spec("lmpop", -4, TAKES_MANY, counted(1), |db, args| Ok(ends::pop_many(db, args, 1)?.unwrap_or(Value::NullArray))),
@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("lpush", -3, &[Write], ONE, |db, args| ends::push(db, args.key(), Left, args.rest(2))),
     spec("lpushx", -3, &[Write], ONE, |db, args| ends::push_if_exists(db, args, Left)),
     spec("lrange", 4, &[Read, Range], ONE, range),
-    spec("lrem", 4, &[Write], ONE, search::remove),
+    spec("lrem", 4, &[Write, Unbatched], ONE, search::remove),
     spec("lset", 4, &[Write], ONE, set),
     spec("ltrim", 4, &[Write], ONE, trim),
     spec("rpop", -2, TAKES_ONE, ONE, |db, args| ends::pop(db, args, Right)).with_flags(pop_flags),
