@@ -19,6 +19,11 @@ impl ErrorReply {
         Self(Cow::Borrowed(text))
     }
 
+    /// Like [`ErrorReply::fixed`], for a text that is not constant.
+    pub fn verbatim(text: String) -> Self {
+        Self(text.into())
+    }
+
     /// An error with the general code `ERR`.
     pub fn new(message: impl Display) -> Self {
         Self::with_code("ERR", message)

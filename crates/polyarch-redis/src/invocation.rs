@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::scripts::Prepared;
 use crate::spec::TWO;
 use crate::{Arguments, ErrorReply, Flag, KeySpec, Spec, command_named, echoed};
 
@@ -30,10 +31,12 @@ pub(crate) struct Context {
     pub(crate) seed: u64,
     /// Whether the caller handles [`Value::Blocked`](crate::Value::Blocked).
     pub(crate) can_block: bool,
+    /// The text and the grants of a script.
+    pub(crate) script: Option<Box<Prepared>>,
 }
 
 impl Context {
-    pub(crate) const NONE: Self = Self { prefixes: None, position: None, seed: 0, can_block: false };
+    pub(crate) const NONE: Self = Self { prefixes: None, position: None, seed: 0, can_block: false, script: None };
 }
 
 impl Invocation {

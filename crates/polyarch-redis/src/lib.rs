@@ -23,6 +23,7 @@ mod glob;
 mod index;
 mod invocation;
 mod records;
+mod scripts;
 mod spec;
 mod typed;
 mod types;
@@ -45,6 +46,9 @@ pub use records::cell::parse_integer;
 pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
 pub use records::draft::{Draft, Part};
 pub use records::place::{Place, field_of_path, path_of_field};
+pub use scripts::{
+    CheckOwner, Host, SCRIPT_MEMORY_BYTES_MAX, Script, ScriptGrants, ScriptRunner, ScriptTexts, Scripts, Stop,
+};
 pub use spec::{Flag, KeySpec, Spec, check_arity};
 pub use typed::command::{Command, KeyFilter, Operation, Page, Type};
 pub use typed::reply::Reply;

@@ -51,6 +51,8 @@ pub enum Flag {
     Random,
     /// Its first argument is a [channel](Invocation::channel), to which it sends a message.
     Publishes,
+    /// It manages or runs scripts, and needs a [`ScriptRunner`](crate::ScriptRunner).
+    Script,
     /// If it finds nothing, it can return [`Value::Blocked`].
     Blocks,
     /// A change of a key is of interest to all clients that this command has blocked, not only to the first.

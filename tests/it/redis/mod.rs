@@ -9,6 +9,7 @@ mod limits;
 mod monitoring;
 mod pubsub;
 mod queues;
+mod scripts;
 mod sites;
 mod templates;
 

@@ -1,6 +1,7 @@
 //! The settings of the gateways: `[redis]` and `[http]`.
 
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use polyarch_protocol::INDEX_BYTES_DEFAULT;
@@ -68,6 +69,9 @@ pub struct GatewayConfig {
     pub cache_databases: Vec<DatabaseId>,
     /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
     pub index_mib: u32,
+    /// `[redis]` only: the CPU time for the scripts of one request, in milliseconds. The default is 500, or
+    /// `voter_heartbeat_ms` if that is less. It applies even without `listen`.
+    pub script_ms_max: Option<NonZeroU16>,
 }
 
 impl Default for GatewayConfig {
@@ -84,6 +88,7 @@ impl Default for GatewayConfig {
             allowed_hosts,
             cache_databases,
             index_mib: (INDEX_BYTES_DEFAULT >> 20) as u32,
+            script_ms_max: None,
         }
     }
 }

@@ -132,6 +132,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "connections_max",
             "cache_databases",
             "index_mib",
+            "script_ms_max",
         ],
     ),
     ("http", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "allowed_hosts"]),

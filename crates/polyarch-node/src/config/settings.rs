@@ -1,6 +1,7 @@
 //! A node's complete configuration: [`NodeConfig`], whose fields are fixed, and the tables that it has no field for.
 
 use std::path::Path;
+use std::time::Duration;
 
 use polyarch_certify::VoterConfig;
 use polyarch_protocol::CoordinationConfig;
@@ -118,6 +119,12 @@ pub struct NetworkConfig {
 }
 
 impl NodeSettings {
+    /// Raft's messages wait for a script, so by default it cannot outlast a heartbeat.
+    pub(crate) fn script_time_max(&self) -> Duration {
+        let default_ms = self.cluster.voter_heartbeat_ms.min(500);
+        Duration::from_millis(self.redis.script_ms_max.map_or(default_ms, |ms| ms.get().into()))
+    }
+
     /// Reads and checks a file of at most 1 MiB, in UTF-8 or UTF-16. Relative paths in it start at the file's directory.
     /// If the file does not set `storage.state_backend`, the result has the backend that the data directory uses.
     ///

@@ -134,6 +134,10 @@ impl Driver {
                 self.tick();
                 self.flush();
             }
+            if self.to_script_turn().is_zero() {
+                self.committer.handle(Input::ScriptTurn);
+                self.flush();
+            }
             // Behind a sync: while writes come all the time, something is staged at any other moment.
             if self.salvage.advance(&mut self.committer) {
                 self.flush();
@@ -158,7 +162,7 @@ impl Driver {
         if self.salvage.is_due(&self.committer) {
             return Duration::ZERO;
         }
-        let to_tick = self.to_tick();
+        let to_tick = self.to_tick().min(self.to_script_turn());
         match self.committer.durability {
             Durability::Interval if self.committer.is_staged() && !self.committer.failed => {
                 to_tick.min(self.sync_interval.saturating_sub(self.committer.synced.elapsed()))
@@ -170,6 +174,12 @@ impl Driver {
     /// How long until the replica is to be told that time has passed.
     fn to_tick(&self) -> Duration {
         Duration::from_millis(self.committer.replica.tick_due_ms()).saturating_sub(self.committer.started.elapsed())
+    }
+
+    /// How long until waiting scripts may run.
+    fn to_script_turn(&self) -> Duration {
+        let Some(due_ms) = self.committer.replica.script_turn_due_ms() else { return Duration::MAX };
+        Duration::from_millis(due_ms).saturating_sub(self.committer.started.elapsed())
     }
 
     /// Takes a message and those that wait behind it; says whether the last was among them.

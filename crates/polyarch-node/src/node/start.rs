@@ -5,6 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use polyarch_lua::{Interpreter, ScriptCache};
 use polyarch_transport::{Alpn, CloseCode, Endpoint};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -52,6 +53,8 @@ impl Node {
         let data = Data::open(settings, identity, &rules)?;
         let published = data.published();
         let Data { cluster_id, mut replica, log, records, markers, salvage, mut availability_files } = data;
+        let scripts = Arc::<ScriptCache>::default();
+        replica.set_interpreter(Box::new(Interpreter::new(settings.script_time_max(), scripts.clone())));
 
         let (driver, inbox) = mpsc::channel();
         let certificates = Arc::new(Certificates::new(credentials, files_version, settings, driver.clone()));
@@ -105,6 +108,7 @@ impl Node {
             stall_max: Duration::from_millis(config.limits.client_stall_ms),
             clients: Arc::new(Clients::new(config.roles.clone())),
             passwords: Arc::new(Passwords::new()),
+            scripts,
             cursor_key: crate::random_bytes(),
             certificates: certificates.clone(),
             next_stream: AtomicU64::new(1),

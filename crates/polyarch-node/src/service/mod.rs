@@ -41,6 +41,7 @@ use merge::Merging;
 pub(crate) struct Service {
     pub(crate) merging: Merging,
     pub(crate) host: Host,
+    pub(crate) scripts: Arc<polyarch_lua::ScriptCache>,
     pub(crate) view: Arc<View>,
     pub(crate) driver: ToDriverSender,
     pub(crate) cluster_id: ClusterId,

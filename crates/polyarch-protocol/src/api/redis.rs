@@ -325,6 +325,12 @@ impl Commands {
         }
     }
 
+    /// The commands that manage or run scripts.
+    #[doc(hidden)]
+    pub fn scripts_mut(&mut self) -> impl Iterator<Item = &mut (DatabaseId, Invocation)> {
+        self.invocations.iter_mut().filter(|(_, invocation)| invocation.has(Flag::Script))
+    }
+
     /// Gives a seed to each command that chooses at random.
     pub fn set_seeds(&mut self, random: impl Fn() -> u64) {
         for (_, invocation) in self.invocations.iter_mut().filter(|(_, invocation)| invocation.has(Flag::Random)) {

@@ -152,6 +152,8 @@ pub enum Input {
     StorageFailed(String),
     /// Some time has passed; expected at [`Replica::tick_due_ms`](crate::Replica::tick_due_ms).
     Tick,
+    /// The driver has served its inbox, so waiting scripts can run.
+    ScriptTurn,
 }
 
 impl Input {

@@ -54,7 +54,7 @@ use outputs::OutputQueue;
 use peers::Peers;
 use peers::sessions::PeerSession;
 pub use redis::INDEX_BYTES_DEFAULT;
-use redis::{IndexCache, Watches};
+use redis::{IndexCache, Scripting, Watches};
 use requester::{Requester, StreamId};
 use ticks::Ticks;
 use write::WritePath;
@@ -83,6 +83,7 @@ pub struct Replica<S> {
     coordination: Coordination,
     watches: Watches,
     indexes: IndexCache,
+    scripting: Scripting,
     outputs: OutputQueue,
 }
 
@@ -120,6 +121,7 @@ impl<S: Storage> Replica<S> {
             conflicts: Conflicts::new(now),
             watches: Watches::default(),
             indexes: IndexCache::default(),
+            scripting: Scripting::default(),
             outputs: OutputQueue::default(),
         };
         replica.note_drain();
@@ -223,6 +225,7 @@ impl<S: Storage> Replica<S> {
             Input::BucketsScanned(keys) => self.take_scanned(keys),
             Input::Durable(position) => self.synced(position),
             Input::StorageFailed(reason) => self.fail(reason),
+            Input::ScriptTurn => self.start_script_turn(now),
             Input::Tick => {
                 self.ticks.note_tick(now);
                 self.indexes.tick();
@@ -313,6 +316,7 @@ impl<S: Storage> Replica<S> {
             return Err("the open epoch belongs to another server");
         }
         self.indexes.validate()?;
+        self.scripting.validate()?;
         self.coordination.validate()
     }
 }

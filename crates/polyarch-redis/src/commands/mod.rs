@@ -12,6 +12,7 @@ mod memory;
 mod multi_pop;
 pub(crate) mod publish;
 mod random;
+mod scripts;
 pub(crate) mod sets;
 mod sorted_sets;
 mod streams;
@@ -33,6 +34,7 @@ static GROUPS: &[&[Spec]] = &[
     memory::COMMANDS,
     random::COMMANDS,
     publish::COMMANDS,
+    scripts::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
     streams::COMMANDS,

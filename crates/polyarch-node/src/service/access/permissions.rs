@@ -30,6 +30,10 @@ impl Permissions {
         Self { client: client.clone(), is_valid, listed: client.role().filter(|_| is_valid), account, catalog }
     }
 
+    pub(crate) fn client_name(&self) -> &str {
+        &self.client.name
+    }
+
     /// The cluster-wide role.
     pub fn role(&self) -> Option<Role> {
         match self.listed {

@@ -11,6 +11,7 @@ impl<T: Transport> Pipeline<T> {
     /// Restricts the commands to what the client may read, before they start.
     pub(super) fn prepare_commands(&mut self, commands: &mut Commands) -> Result<(), Refusal> {
         redis::restrict(commands, self.permissions.current())?;
+        self.service.prepare_scripts(commands, self.permissions.current());
         self.has_watched_keys |= commands.uses_watch();
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 mod native;
 mod pubsub;
+mod scripts;
 mod source;
 
 use std::sync::Arc;

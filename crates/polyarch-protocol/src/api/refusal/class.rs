@@ -219,6 +219,7 @@ impl Refusal {
             Self::TransactionTooLarge { .. } => class("transaction-too-large", Kind::TooLarge),
             Self::DeleteTooLarge => class("delete-too-large", Kind::TooLarge),
             Self::Watch(_) => class("watch", Kind::Invalid),
+            Self::ScriptStopped(_) => class("script-stopped", Kind::TooLarge),
         }
     }
 }
@@ -240,7 +241,7 @@ mod tests {
         idempotency-unavailable idempotency-mismatch retry-too-late no-quorum leader-changed undecided
         no-voters mixed-transaction not-for-certified invalid-voters voter-change unauthenticated no-such-user
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
-        transaction-too-large delete-too-large watch";
+        transaction-too-large delete-too-large watch script-stopped";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

@@ -540,6 +540,9 @@ pub enum Refusal {
     /// A Redis watch is not possible.
     #[error("cannot use WATCH: {0}")]
     Watch(String),
+    /// A Redis script has reached a limit.
+    #[error("the script was stopped because {0}; nothing was written. Do less work in one script or transaction")]
+    ScriptStopped(String),
 }
 
 impl Refusal {

@@ -25,6 +25,7 @@ use crate::api::admin::{CoordinationCounters, CoordinationView};
 use crate::api::event::Event;
 use crate::background_scan::Scanned;
 use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::cluster::ownership::Tenure;
 use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 use barrier::Barriers;
@@ -57,6 +58,11 @@ pub(super) struct Coordination {
 }
 
 impl Coordination {
+    /// Whether this node may check conditions on the keys of a range that it owns.
+    pub(super) fn has_confirmed(&self, tenure: Tenure) -> bool {
+        self.confirmation.covers(&[tenure].into())
+    }
+
     pub(super) fn new(config: &ReplicaConfig, catalog: &Catalog) -> Self {
         Self {
             ids: Ids::default(),

@@ -54,7 +54,9 @@ impl<S: Storage> Replica<S> {
                 _ => {}
             }
         }
-        transactions.iter().try_for_each(|(keyspace, transaction)| self.append_changes(*keyspace, transaction, changes))
+        transactions
+            .iter()
+            .try_for_each(|(keyspace, transaction)| self.append_changes(*keyspace, transaction, false, changes))
     }
 
     fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Command>, Refusal> {

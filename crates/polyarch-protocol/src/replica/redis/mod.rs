@@ -2,6 +2,7 @@
 
 mod edits;
 mod index_cache;
+mod scripts;
 mod source;
 mod sweep;
 mod watches;
@@ -22,6 +23,7 @@ use crate::model::write_set::Change;
 use crate::storage::Storage;
 pub use index_cache::INDEX_BYTES_DEFAULT;
 pub(super) use index_cache::IndexCache;
+pub(super) use scripts::Scripting;
 use source::{Staged, Usage};
 pub(super) use watches::Watches;
 
@@ -49,8 +51,13 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Runs commands that were routed to this node, and responds. Returns false instead if it only wrote one batch of a
-    /// large delete, or built a part of an index. The request must then run again, before any later one of its connection.
+    /// large delete, built a part of an index, or has no time for scripts. The request must then run again, before any
+    /// later one of its connection.
     pub(super) fn answer_commands(&mut self, tag: Requester, request: &mut Commands, now: Now) -> bool {
+        let has_scripts = request.has(Flag::Script);
+        if has_scripts && !self.scripting.start_request(tag.stream()) {
+            return false;
+        }
         let result = match (request.mode, tag) {
             (Mode::Watch | Mode::WatchMore | Mode::Watched | Mode::Unwatch, Requester::Member { .. }) => {
                 Err(Refusal::Watch("the request was forwarded".to_owned()))
@@ -70,6 +77,9 @@ impl<S: Storage> Replica<S> {
             (Mode::Single | Mode::Transaction | Mode::Watched, _) => self.run_commands(request, now),
         };
         self.indexes.refresh(&mut self.storage);
+        if has_scripts {
+            self.scripting.end_request();
+        }
         let Some(result) = result.transpose() else { return false };
         if let (Mode::Watched, Requester::Client(tag)) = (request.mode, tag) {
             self.watches.remove(tag.connection);
@@ -98,8 +108,12 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::WritesStopped(reason.to_owned()));
         }
         let is_batched = is_batched(request);
-        let delete_bytes =
-            self.delete_bytes(is_batched) / if is_batched { request.invocations().len().clamp(1, 16) } else { 1 };
+        let has_scripts = request.has(Flag::Script);
+        let delete_bytes = if has_scripts {
+            self.script_write_bytes_max()
+        } else {
+            self.delete_bytes(is_batched) / if is_batched { request.invocations().len().clamp(1, 16) } else { 1 }
+        };
         let mut usage = Usage::default();
         // A flush stores its position as it runs, so it cannot be repeated.
         usage.can_postpone = !request.invocations().iter().any(is_flush);
@@ -112,8 +126,16 @@ impl<S: Storage> Replica<S> {
             }
             let Open { keyspace, transaction, .. } = &mut opened[at];
             usage.limits_reads = !is_batched || !invocation.writes();
-            transaction
-                .run(Staged::new(&mut self.storage, *keyspace, &mut usage).with_indexes(&mut self.indexes), invocation)
+            let source = Staged::new(&mut self.storage, *keyspace, &mut usage).with_indexes(&mut self.indexes);
+            self.scripting.run(transaction, source, invocation, &|call| {
+                let ownership = keyspace.and_then(|id| self.catalog.ownership(id));
+                scripts::check_owner(
+                    ownership,
+                    self.config.server_id,
+                    |tenure| self.coordination.has_confirmed(tenure),
+                    call,
+                )
+            })
         });
         if usage.is_postponed {
             return Ok(None);
@@ -121,13 +143,13 @@ impl<S: Storage> Replica<S> {
         let values = values?;
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
         // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
-        let mut changes = self.redis_changes(&opened, now)?;
+        let mut changes = self.redis_changes(&opened, has_scripts, now)?;
         if !is_complete {
             if !is_batched {
                 return Err(Refusal::DeleteTooLarge);
             }
             opened.iter_mut().for_each(|open| open.transaction.keep_separable_deletes());
-            changes = self.redis_changes(&opened, now)?;
+            changes = self.redis_changes(&opened, has_scripts, now)?;
         }
         let written = self.write_unwatched(changes, now)?;
         opened.iter().for_each(|open| self.watches.note_modified(open.database, open.transaction.modified()));
@@ -156,7 +178,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The changes of a request, including the creation of its databases.
-    fn redis_changes(&mut self, opened: &[Open], now: Now) -> Result<Vec<Change>, Refusal> {
+    fn redis_changes(&mut self, opened: &[Open], has_scripts: bool, now: Now) -> Result<Vec<Change>, Refusal> {
         let mut changes = Vec::new();
         for Open { database, keyspace, transaction } in opened {
             let keyspace = match keyspace {
@@ -168,10 +190,12 @@ impl<S: Storage> Replica<S> {
                     keyspace
                 }
             };
-            self.append_changes(keyspace, transaction, &mut changes)?;
+            self.append_changes(keyspace, transaction, has_scripts, &mut changes)?;
         }
         check_wire_count(&changes)?;
-        self.check_length(&changes)?;
+        let bytes_max =
+            if has_scripts { self.script_write_bytes_max() } else { self.config.limits.write_set_bytes_max };
+        self.check_length_within(&changes, bytes_max)?;
         Ok(changes)
     }
 
@@ -180,6 +204,7 @@ impl<S: Storage> Replica<S> {
         &self,
         keyspace: KeyspaceId,
         transaction: &Transaction,
+        has_scripts: bool,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let (before, mut puts) = (changes.len(), 0);
@@ -196,7 +221,9 @@ impl<S: Storage> Replica<S> {
             }
             changes.push(Change::of_field(keyspace, key.clone(), write));
         }
-        self.check_count(puts)?;
+        if !has_scripts {
+            self.check_count(puts)?;
+        }
         if changes.len() > before { self.check_not_quiesced(keyspace) } else { Ok(()) }
     }
 

@@ -45,6 +45,10 @@ impl<S: Storage> Replica<S> {
     /// Rejects changes that would not fit in a write set, before the epoch is modified. The estimate is an upper bound,
     /// because a longer write set could neither be stored here nor be read by peers.
     pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
+        self.check_length_within(changes, self.config.limits.write_set_bytes_max)
+    }
+
+    pub(in crate::replica) fn check_length_within(&self, changes: &[Change], max: usize) -> Result<(), Refusal> {
         let applied = self.frontier.heads.applied();
         let depends_on = match &self.writes.epoch {
             Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.new_dependencies.len(),
@@ -52,7 +56,6 @@ impl<S: Storage> Replica<S> {
         };
         let dependencies = depends_on * DOT_BYTES;
         let len = WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>();
-        let max = self.config.limits.write_set_bytes_max;
         if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
     }
 }

@@ -56,7 +56,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    fn advance_stream(&mut self, id: StreamId, now: Now) {
+    pub(in crate::replica) fn advance_stream(&mut self, id: StreamId, now: Now) {
         let Some(mut stream) = self.coordination.routing.take_stream(id) else { return };
         let lost = self.router().check_flight(&mut stream, now);
         self.reject_all(lost);

@@ -1,0 +1,116 @@
+//! One Lua state, with the scripts that it has compiled.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, Result, StdLib, Table, Value as LuaValue, VmState};
+use polyarch_redis::{ErrorReply, Float, Host, SCRIPT_MEMORY_BYTES_MAX, Script, Stop, Value};
+
+use crate::cache::sha1;
+use crate::libraries::{self, Settings};
+use crate::meter::{Meter, VALUE_WORK};
+use crate::replies::{self, FromScript, ToScript};
+
+/// The instructions between two readings of the clock. They are few, because one can copy or compare megabytes.
+const INSTRUCTIONS_MAX: u32 = 16;
+/// A state is replaced when its compiled scripts and garbage, or the texts of the scripts, exceed this.
+const RETAINED_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) struct Machine {
+    pub(crate) meter: Rc<Meter>,
+    settings: Rc<Settings>,
+    /// Comparing long texts is faster than hashing them.
+    compiled: BTreeMap<Bytes, Function>,
+    source_bytes: usize,
+    compile: Function,
+    run: Function,
+    lua: Lua,
+}
+
+impl Machine {
+    /// Each takes one of the 8,000 references that Rust can hold in Lua 5.1.
+    const COMPILED_MAX: usize = 2_000;
+
+    pub(crate) fn new() -> Result<Self> {
+        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE | StdLib::MATH, LuaOptions::new())?;
+        let meter = Rc::<Meter>::default();
+        let settings = Rc::<Settings>::default();
+        let native = libraries::native(&lua, &meter, &settings)?;
+        let load = |source: &'static str| lua.load(source).set_name("=library");
+        load(include_str!("libraries/standard.lua")).call::<()>(&native)?;
+        let (compile, run) = load(include_str!("sandbox.lua")).call(&native)?;
+        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_MAX);
+        let hooked = meter.clone();
+        lua.set_global_hook(triggers, move |_, _| hooked.check().map(|()| VmState::Continue))?;
+        Ok(Self { meter, settings, compiled: BTreeMap::new(), source_bytes: 0, compile, run, lua })
+    }
+
+    pub(crate) fn is_reusable(&self) -> bool {
+        matches!(self.meter.stopped(), None | Some(Stop::Host))
+            && self.compiled.len() < Self::COMPILED_MAX
+            && self.source_bytes.max(self.lua.used_memory()) < RETAINED_BYTES_MAX
+    }
+
+    /// The function of a script, or the compiler's message.
+    pub(crate) fn compile(&mut self, source: &Bytes) -> Result<std::result::Result<Function, String>> {
+        self.meter.check()?;
+        self.lua.set_memory_limit(self.lua.used_memory() + SCRIPT_MEMORY_BYTES_MAX)?;
+        if let Some(function) = self.compiled.get(source) {
+            return Ok(Ok(function.clone()));
+        }
+        let (function, message): (Option<Function>, Option<LuaString>) =
+            self.compile.call(self.lua.create_string(source)?)?;
+        let Some(function) = function else { return Ok(Err(message.as_ref().map(replies::line).unwrap_or_default())) };
+        self.source_bytes += source.len();
+        // The text can be a slice of a much larger buffer.
+        self.compiled.insert(Bytes::copy_from_slice(source), function.clone());
+        Ok(Ok(function))
+    }
+
+    pub(crate) fn run(&self, function: &Function, script: &Script<'_>, host: &mut dyn Host) -> Result<Value> {
+        self.settings.reset(script.seed);
+        let converter = ToScript { lua: &self.lua, meter: &self.meter, is_resp3: false };
+        let keys = converter.strings(script.keys)?;
+        let arguments = converter.strings(script.arguments)?;
+        let (result, error, line): (LuaValue, Option<LuaString>, Option<usize>) = self.lua.scope(|scope| {
+            let call = scope.create_function_mut(|_, (words, count, protocol): (Table, usize, Option<u8>)| {
+                let reply = match (self.command(&words, count)?, protocol) {
+                    (Err(error), _) => Value::Error(error),
+                    (Ok(command), None) => {
+                        host.allows(command).map_or_else(Value::Error, |is| Value::Integer(is.into()))
+                    }
+                    (Ok(command), Some(_)) => host.call(command).map_err(|stop| self.meter.stop(stop))?,
+                };
+                let converted = ToScript { is_resp3: protocol == Some(3), ..converter }.convert(&reply)?;
+                Ok((converted, matches!(reply, Value::Error(_))))
+            })?;
+            self.run.call((function, call, keys, arguments))
+        })?;
+        let Some(error) = error else { return FromScript::new(&self.meter).convert(&result, 0) };
+        // A tail call leaves no line.
+        let line = line.map_or("?".to_owned(), |line| line.to_string());
+        let place = format!("script: {}, on @user_script:{line}.", sha1(script.source));
+        Ok(Value::Error(ErrorReply::with_code(&replies::line(&error), place)))
+    }
+
+    /// The arguments of `redis.call`.
+    fn command(&self, words: &Table, count: usize) -> Result<std::result::Result<Vec<Bytes>, ErrorReply>> {
+        let mut command = Vec::with_capacity(count);
+        let mut bytes = 0;
+        for index in 1..=count {
+            let word = match words.raw_get(index)? {
+                LuaValue::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
+                LuaValue::Integer(number) => number.to_string().into(),
+                // Unlike `tostring`, this loses no digit.
+                LuaValue::Number(number) => Float::from(number).to_string().into(),
+                _ => return Ok(Err(ErrorReply::fixed("ERR Command arguments must be strings or integers"))),
+            };
+            bytes += word.len();
+            self.meter.check_length(bytes)?;
+            self.meter.count(VALUE_WORK)?;
+            command.push(word);
+        }
+        Ok(Ok(command))
+    }
+}

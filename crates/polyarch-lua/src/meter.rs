@@ -1,0 +1,126 @@
+//! The limits of a running script.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use mlua::{Error, Result};
+use polyarch_redis::Stop;
+
+/// The longest string that a library function returns.
+pub(crate) const STRING_BYTES_MAX: usize = 16 << 20;
+/// The work between two readings of the clock. A unit is about the time to examine one byte.
+const WORK_MAX: usize = 8_192;
+/// The work of converting one value.
+pub(crate) const VALUE_WORK: usize = 64;
+
+/// The time since the start of a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stopwatch {
+    pub(crate) time_max: Duration,
+    started: Instant,
+    cpu_at_start: Duration,
+}
+
+impl Stopwatch {
+    pub(crate) fn start(time_max: Duration) -> Self {
+        Self { time_max, started: Instant::now(), cpu_at_start: thread_cpu_time() }
+    }
+
+    pub(crate) fn elapsed(self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// A paused process must not fail short scripts, so the limit is on CPU time. On an overloaded host that could take
+    /// long enough for an election, so a long script also ends after twice the limit in real time.
+    fn has_expired(self) -> bool {
+        let elapsed = self.elapsed();
+        if elapsed < self.time_max {
+            return false;
+        }
+        let cpu_max = if elapsed < self.time_max * 2 { self.time_max } else { self.time_max / 5 };
+        thread_cpu_time().saturating_sub(self.cpu_at_start) >= cpu_max
+    }
+}
+
+/// Stops a script at a limit. Once it has, every check fails.
+#[derive(Default)]
+pub(crate) struct Meter {
+    stopwatch: Cell<Option<Stopwatch>>,
+    stop: Cell<Option<Stop>>,
+    work: Cell<usize>,
+}
+
+impl Meter {
+    pub(crate) fn start(&self, stopwatch: Stopwatch) {
+        self.stopwatch.set(Some(stopwatch));
+        self.stop.set(None);
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.stopwatch.get().map_or(Duration::ZERO, Stopwatch::elapsed)
+    }
+
+    pub(crate) fn stopped(&self) -> Option<Stop> {
+        self.stop.get()
+    }
+
+    /// Records the first reason to stop, and returns the error that unwinds the script.
+    pub(crate) fn stop(&self, stop: Stop) -> Error {
+        self.stop.set(self.stop.get().or(Some(stop)));
+        Error::runtime("the script was stopped")
+    }
+
+    pub(crate) fn check(&self) -> Result<()> {
+        match (self.stop.get(), self.stopwatch.get()) {
+            (Some(stop), _) => Err(self.stop(stop)),
+            (None, Some(stopwatch)) if stopwatch.has_expired() => Err(self.stop(Stop::Time(stopwatch.time_max))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Counts work in a library function.
+    pub(crate) fn count(&self, work: usize) -> Result<()> {
+        self.work.set(self.work.get().saturating_add(work));
+        if self.work.get() < WORK_MAX {
+            return Ok(());
+        }
+        self.work.set(0);
+        self.check()
+    }
+
+    /// Checks the length of a buffer outside Lua's heap.
+    pub(crate) fn check_length(&self, bytes: usize) -> Result<()> {
+        if bytes > STRING_BYTES_MAX { Err(self.stop(Stop::Length)) } else { Ok(()) }
+    }
+
+    /// Stops the script if Lua raised this message at one of its own limits.
+    pub(crate) fn note_message(&self, message: &[u8]) {
+        if message.ends_with(b"not enough memory") {
+            self.stop(Stop::Memory);
+        } else if message.ends_with(b"stack overflow") || message == b"error in error handling" {
+            self.stop(Stop::Depth);
+        }
+    }
+
+    /// The message of an error, without a traceback. Stops the script if the cause is a limit.
+    pub(crate) fn explain(&self, error: &Error) -> String {
+        let message = match error {
+            Error::CallbackError { cause, .. } => return self.explain(cause),
+            Error::RuntimeError(message) => message.lines().next().unwrap_or_default().to_owned(),
+            other => other.to_string(),
+        };
+        self.note_message(message.as_bytes());
+        message
+    }
+}
+
+#[expect(unsafe_code, reason = "the standard library has no CPU clocks")]
+fn thread_cpu_time() -> Duration {
+    // SAFETY: all zeros is a valid `timespec`, and the call only writes it.
+    let time = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time);
+        time
+    };
+    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
+}

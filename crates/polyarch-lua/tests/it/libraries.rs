@@ -1,0 +1,57 @@
+//! Conversions and library functions.
+
+use crate::{assert_fails, reply};
+
+#[test]
+fn expressions_have_the_values_that_they_have_in_redis() {
+    for (expressions, expected) in [
+        ("KEYS[1], ARGV[1], 3.9, true, false, nil, 1", "k a 3 1 Null"),
+        ("0.1 + 0.2 .. '', 2^53 .. ''", "0.3 9.007199254741e+15"),
+        ("redis.call(2^53, 0.1, 1e300, -1/0)", "9007199254740992 0.1 1e+300 -inf"),
+        ("redis.pcall('fail').err, pcall(redis.call, 'fail')", "CODE cause Null CODE cause"),
+        ("redis.error_reply('x'), {ok = 'a\\r\\nb'}", "-ERR x Status(\"a  b\")"),
+        ("redis.sha1hex('abc')", "a9993e364706816aba3e25717850c26c9cd0d89d"),
+        ("cjson.encode({1.5, 'a/\\n\\1', {}, {k = cjson.null}})", r#"[1.5,"a\/\n\u0001",{},{"k":null}]"#),
+        (r#"cjson.decode(' {"a": [1e2, "\\u00e9", true]}').a"#, "100 é 1"),
+        ("cjson.decode(cjson.encode('\\255')):byte()", "255"),
+        ("cmsgpack.pack({1, -200, 0.5, {a = true}}):byte(1, -1)", "148 1 209 255 56 202 63 0 0 0 129 161 97 195"),
+        ("cmsgpack.unpack(cmsgpack.pack('a', {2^40, -1}))", "a 1099511627776 -1"),
+        ("cmsgpack.unpack_one('\\1\\2\\3', 1)", "2 2"),
+        ("struct.pack('>H<!4i', 258, -2):byte(1, -1)", "1 2 0 0 254 255 255 255"),
+        ("struct.unpack('dLc0sb', struct.pack('dLc0sb', 7, 2, 'ab', 'c', -1))", "7 ab c -1 22"),
+        ("bit.bxor(1, 2, 7), bit.rshift(-1, 28), bit.tobit(2^31), bit.tohex(255, -4)", "4 15 -2147483648 00FF"),
+    ] {
+        assert_eq!(reply(&format!("return {{{expressions}}}")), expected, "{expressions}");
+    }
+}
+
+#[test]
+fn errors_name_their_cause_and_line() {
+    for (source, cause) in [
+        ("return (", "-ERR Error compiling script"),
+        ("redis.call('fail')", "-CODE cause script: "),
+        ("\n\nredis.call({})", "on @user_script:3."),
+        ("error('x')", "-ERR user_script:1: x"),
+        ("local t = {} t[1] = t return t", "stack limit"),
+        ("cjson.decode('[1,]')", "Expected value"),
+        ("cjson.decode(('['):rep(1e6))", "nested"),
+        ("local t = {} t.t = t cjson.encode(t)", "nesting"),
+        ("cjson.encode({[100] = 1})", "sparse"),
+        ("cmsgpack.unpack(('\\145'):rep(1e6))", "nested"),
+        ("cmsgpack.unpack('\\221\\255\\255\\255\\255')", "Missing bytes"),
+        ("cmsgpack.unpack('\\129\\192\\1')", "nil"),
+        ("struct.unpack('i', 'a')", "too short"),
+    ] {
+        assert_fails(source, cause);
+    }
+}
+
+/// The oracle is Lua's own library, outside the sandbox.
+#[test]
+fn the_replaced_functions_behave_as_the_originals() {
+    let source = include_str!("replaced.lua");
+    let expected: String = mlua::Lua::new().load(source).eval().unwrap();
+    let found = reply(source);
+    found.lines().zip(expected.lines()).for_each(|(found, expected)| assert_eq!(found, expected));
+    assert_eq!(found.len(), expected.len());
+}
