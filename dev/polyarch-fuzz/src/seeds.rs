@@ -88,6 +88,11 @@ pub fn resp_requests() -> Vec<Vec<u8>> {
     ["a\n", "*1\r\n$0\r\n\r\n", "a b c d e\n"].map(pipeline).into()
 }
 
+/// Deeply nested JSON and MessagePack.
+pub fn lua_decoders() -> Vec<Vec<u8>> {
+    [b'[', 0x91, 0x81].map(|opening| [&b"\n"[..], &[opening; 2_000]].concat()).into()
+}
+
 /// Groups that are worth compressing, without kind and version.
 pub fn compressed_groups() -> Vec<Vec<u8>> {
     use polyarch_protocol::peer::FeedGroup;

@@ -60,6 +60,7 @@ replayed! {
     names
     command_lines
     resp_requests
+    lua_decoders
 }
 
 #[test]
