@@ -13,7 +13,7 @@ use crate::meter::{Meter, VALUE_WORK};
 use crate::replies::{self, FromScript, ToScript};
 
 /// The instructions between two readings of the clock. They are few, because one can copy or compare megabytes.
-const INSTRUCTIONS_MAX: u32 = 16;
+const INSTRUCTIONS_MAX: u32 = 4;
 /// A state is replaced when its compiled scripts and garbage, or the texts of the scripts, exceed this.
 const RETAINED_BYTES_MAX: usize = 16 << 20;
 

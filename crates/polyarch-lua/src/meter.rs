@@ -95,9 +95,13 @@ impl Meter {
 
     /// Stops the script if Lua raised this message at one of its own limits.
     pub(crate) fn note_message(&self, message: &[u8]) {
-        if message.ends_with(b"not enough memory") {
+        let mut message = str::from_utf8(message).unwrap_or_default();
+        while message.starts_with("user_script:") || message.starts_with("library:") {
+            message = message.split_once(' ').map_or("", |(_, rest)| rest);
+        }
+        if message == "not enough memory" {
             self.stop(Stop::Memory);
-        } else if message.ends_with(b"stack overflow") || message == b"error in error handling" {
+        } else if matches!(message, "stack overflow" | "C stack overflow" | "error in error handling") {
             self.stop(Stop::Depth);
         }
     }
@@ -106,7 +110,9 @@ impl Meter {
     pub(crate) fn explain(&self, error: &Error) -> String {
         let message = match error {
             Error::CallbackError { cause, .. } => return self.explain(cause),
-            Error::RuntimeError(message) => message.lines().next().unwrap_or_default().to_owned(),
+            Error::RuntimeError(message) | Error::MemoryError(message) => {
+                message.lines().next().unwrap_or_default().to_owned()
+            }
             other => other.to_string(),
         };
         self.note_message(message.as_bytes());

@@ -18,7 +18,8 @@ fn a_script_is_cached_and_keeps_its_writes_unless_it_is_stopped() {
     let cluster = patient_node();
     let mut redis = cluster.redis(1);
     let sha = redis.run(&format!("SCRIPT LOAD {CALL}"));
-    redis.expect(&format!("MULTI; SET k 1; EVALSHA {sha} 0 INCR k; EXEC"), "OK; QUEUED; QUEUED; [OK 2]");
+    redis
+        .expect(&format!("MULTI; EVALSHA {sha} 0 SET k 1; EVALSHA {sha} 0 INCR k; EXEC"), "OK; QUEUED; QUEUED; [OK 2]");
     redis.rejects(&format!("EVALSHA_RO {sha} 0 INCR k"), "read-only scripts");
     redis.rejects(&format!("EVAL #!lua\tflags=no-writes\n{CALL} 0 INCR k"), "read-only scripts");
     redis.rejects(&format!("EVALSHA {sha} 0 EVAL return 0"), "not allowed");

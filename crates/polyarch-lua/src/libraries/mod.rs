@@ -9,7 +9,7 @@ mod structs;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{Error, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, LuaString, Result, Table, Value};
+use mlua::{Error, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, LuaString, Result, Table, Value, ffi};
 
 use crate::cache::sha1;
 use crate::meter::{Meter, VALUE_WORK};
@@ -96,6 +96,7 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
     structs::register(&native.nested("struct")?)?;
     native.add("search", patterns::search)?;
     native.add("check_time", |context, ()| context.meter.check())?;
+    native.add("shift", shift)?;
     native.add("caught", caught)?;
     native.add("current_line", |context, ()| Ok(current_line(context.lua)))?;
     native.add("clock", |context, ()| Ok(context.meter.elapsed().as_secs_f64()))?;
@@ -122,6 +123,28 @@ fn caught(context: Context<'_>, mut cause: Value) -> Result<Value> {
         _ => {}
     }
     context.meter.check().map(|()| cause)
+}
+
+/// The fast path of `shift` in `standard.lua`. It ends at the first absent key, whose insertion could rehash the whole
+/// table, and returns the position that it has reached.
+#[expect(unsafe_code, reason = "the safe interface makes a protected call for each element")]
+fn shift(context: Context<'_>, (list, mut at, last, step): (Table, i32, f64, i32)) -> Result<i32> {
+    let count = (last - f64::from(at)) * f64::from(step) + 1.0;
+    // SAFETY: the table is on top of the stack, which has room for two more values. Replacing a value raises no error.
+    unsafe {
+        context.lua.exec_raw::<()>(list, |state| {
+            for _ in 0..count as usize {
+                if ffi::lua_rawgeti(state, -1, at.into()) == ffi::LUA_TNIL {
+                    break;
+                }
+                ffi::lua_rawgeti(state, -2, (at + step).into());
+                ffi::lua_rawseti(state, -3, at.into());
+                ffi::lua_pop(state, 1);
+                at += step;
+            }
+        })?;
+    }
+    Ok(at)
 }
 
 /// The line of the script that is running, or that has called the running library function.

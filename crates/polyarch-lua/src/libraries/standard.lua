@@ -1,7 +1,7 @@
 -- Replaces the functions of Lua's libraries that could run for long without a check of the time, and completes the
 -- libraries that are written in Rust.
 local native = ...
-local error, getmetatable, next, rawget, rawset = error, getmetatable, next, rawget, rawset
+local error, next, rawget, rawset = error, next, rawget, rawset
 local select, tonumber, type = select, tonumber, type
 local concat, modf, sort, sub, raw_unpack = table.concat, math.modf, table.sort, string.sub, unpack
 local search = native.search
@@ -39,10 +39,10 @@ end
 
 -- Gives each of the positions from `first` to `last` the value of the next position in that direction.
 local function shift(list, first, last, step)
-  if getmetatable(list) == nil then
-    for index = first, last, step do list[index] = list[index + step] end
-  else
-    for index = first, last, step do rawset(list, index, rawget(list, index + step)) end
+  while (last - first) * step >= 0 do
+    rawset(list, first, rawget(list, first + step))
+    first = first + step
+    if first > 0 and first < 2 ^ 30 then first = native.shift(list, first, last, step) end
   end
 end
 
@@ -66,6 +66,19 @@ function table.remove(list, position)
   shift(list, position, last - 1, 1)
   rawset(list, last, nil)
   return value
+end
+
+local SLICE_ITEMS = 4096
+
+function table.concat(list, separator, first, last)
+  check_table(list, "concat")
+  first = first and integer_of(first, 3, "concat") or 1
+  last = last and integer_of(last, 4, "concat") or #list
+  local slices = {}
+  for start = first, last, SLICE_ITEMS do
+    slices[#slices + 1] = concat(list, separator, start, last - start < SLICE_ITEMS and last or start + SLICE_ITEMS - 1)
+  end
+  return concat(slices, separator)
 end
 
 local function less(left, right) return left < right end

@@ -10,6 +10,7 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("redis.call(2^53, 0.1, 1e300, -1/0)", "9007199254740992 0.1 1e+300 -inf"),
         ("redis.pcall('fail').err, pcall(redis.call, 'fail')", "CODE cause Null CODE cause"),
         ("redis.error_reply('x'), {ok = 'a\\r\\nb'}", "-ERR x Status(\"a  b\")"),
+        ("pcall(error, 'job failed: stack overflow')", "Null job failed: stack overflow"),
         ("redis.sha1hex('abc')", "a9993e364706816aba3e25717850c26c9cd0d89d"),
         ("cjson.encode({1.5, 'a/\\n\\1', {}, {k = cjson.null}})", r#"[1.5,"a\/\n\u0001",{},{"k":null}]"#),
         (r#"cjson.decode(' {"a": [1e2, "\\u00e9", true]}').a"#, "100 é 1"),

@@ -7,6 +7,7 @@ mod calls;
 mod cursors;
 mod prepare;
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -113,6 +114,8 @@ pub type CheckOwner<'a> = &'a dyn Fn(&Invocation) -> Result<(), ErrorReply>;
 pub struct ScriptRunner {
     interpreter: Box<dyn Scripts>,
     cursors: Cursors,
+    /// The texts that the request has brought, by their names.
+    texts: BTreeMap<Bytes, Bytes>,
     /// The arguments of the request's writes, which its transactions hold.
     written_bytes: usize,
 }
@@ -120,12 +123,13 @@ pub struct ScriptRunner {
 impl ScriptRunner {
     /// A runner on this interpreter.
     pub fn new(interpreter: Box<dyn Scripts>) -> Self {
-        Self { interpreter, cursors: Cursors::default(), written_bytes: 0 }
+        Self { interpreter, cursors: Cursors::default(), texts: BTreeMap::new(), written_bytes: 0 }
     }
 
     /// Starts the limits that the scripts of one request share.
     pub fn start_request(&mut self) {
         self.written_bytes = 0;
+        self.texts.clear();
         self.interpreter.start_request();
     }
 
@@ -150,12 +154,17 @@ impl ScriptRunner {
             Some(Prepared::Reply(encoded)) => Ok(Value::decode(encoded).unwrap_or(Value::Error(NO_INTERPRETER))),
             Some(Prepared::Load(source)) => self.interpreter.load(source),
             Some(Prepared::Run { cached, is_read_only, grants }) => {
+                let first = &arguments.all[1];
+                if let Some(text) = cached {
+                    self.texts.insert(first.clone(), text.clone());
+                }
+                let named = self.texts.get(first).filter(|_| arguments.name.starts_with("evalsha"));
                 let (keys, rest) = match prepare::keys_and_arguments(arguments) {
                     Ok(split) => split,
                     Err(error) => return Ok(Ok(Value::Error(error))),
                 };
                 let seed = invocation.context.seed;
-                let script = Script { seed, ..Script::new(cached.as_ref().unwrap_or(&arguments.all[1]), keys, rest) };
+                let script = Script { seed, ..Script::new(named.unwrap_or(first), keys, rest) };
                 let mut calls = Calls {
                     database,
                     grants,

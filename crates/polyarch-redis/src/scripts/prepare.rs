@@ -1,5 +1,7 @@
 //! The part of the script commands that runs at the client's node.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +45,7 @@ pub(crate) enum Prepared {
     Reply(Bytes),
     Load(Bytes),
     Run {
-        /// The text, unless it is an argument.
+        /// The text, unless it is an argument or an earlier command of the request has it.
         cached: Option<Bytes>,
         is_read_only: bool,
         grants: ScriptGrants,
@@ -53,10 +55,19 @@ pub(crate) enum Prepared {
 impl Invocation {
     /// Applies a command with [`Flag::Script`](crate::Flag::Script) to the user's cache, and adds what it needs to run.
     /// A node does so for every such command that it receives from a client, so a client cannot choose its grants.
+    /// `included` has the names of the scripts whose texts are already in the request.
     #[doc(hidden)]
-    pub fn prepare_script(&mut self, texts: &mut dyn ScriptTexts, grants: ScriptGrants) {
+    pub fn prepare_script(
+        &mut self,
+        texts: &mut dyn ScriptTexts,
+        grants: ScriptGrants,
+        included: &mut BTreeSet<Bytes>,
+    ) {
         let args = self.arguments();
-        let prepared = if args.name == "script" { manage(args, texts) } else { evaluate(args, texts, grants) };
+        let mut prepared = if args.name == "script" { manage(args, texts) } else { evaluate(args, texts, grants) };
+        if let Ok(Prepared::Run { cached, .. }) = &mut prepared {
+            cached.take_if(|_| !included.insert(args.at(1)));
+        }
         self.context.script = Some(Box::new(prepared.unwrap_or_else(|error| reply(&Value::Error(error)))));
     }
 }

@@ -23,7 +23,7 @@ use crate::model::write_set::Change;
 use crate::storage::Storage;
 pub use index_cache::INDEX_BYTES_DEFAULT;
 pub(super) use index_cache::IndexCache;
-pub(super) use scripts::Scripting;
+pub(super) use scripts::{Scripting, check_script_delay};
 use source::{Staged, Usage};
 pub(super) use watches::Watches;
 

@@ -11,6 +11,7 @@ use polyarch_redis::{
 };
 
 use crate::api::Refusal;
+use crate::api::redis::Commands;
 use crate::cluster::ownership::{Ownership, Tenure};
 use crate::limits::wire;
 use crate::model::range::Owner;
@@ -120,6 +121,14 @@ impl<S: Storage> Replica<S> {
             self.advance_stream(stream, now);
         }
     }
+}
+
+/// Requests outlive their connections, so without this a backlog of endless scripts could take hours.
+pub(in crate::replica) fn check_script_delay(request: &Commands, overdue_ms: u64) -> Result<(), Refusal> {
+    if overdue_ms > 60_000 && request.has(Flag::Script) {
+        return Err(Refusal::ScriptStopped("it has waited more than a minute for other scripts".to_owned()));
+    }
+    Ok(())
 }
 
 /// A script is routed by the keys that it declares. Any other key that it uses must need no other route.

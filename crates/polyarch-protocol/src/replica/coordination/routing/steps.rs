@@ -12,6 +12,7 @@ use crate::api::redis::Mode;
 use crate::api::{Refusal, Response};
 use crate::replica::coordination::Coordination;
 use crate::replica::coordination::calls::Caller;
+use crate::replica::redis::check_script_delay;
 use crate::replica::{Now, Replica, RequestTag, StreamId};
 use crate::replication::call::CallBody;
 use crate::storage::Storage;
@@ -163,6 +164,10 @@ impl<S: Storage> Replica<S> {
     /// Returns the request if it is a large delete that needs another batch.
     fn run(&mut self, mut queued: Queued, now: Now) -> Option<Queued> {
         if let Work::Commands(request) = &mut queued.submission.work {
+            if let Err(refusal) = check_script_delay(request, now.mono_ms.saturating_sub(queued.deadline_ms)) {
+                self.answer(queued.tag, Err(refusal));
+                return None;
+            }
             return (!self.answer_commands(queued.tag, request, now)).then_some(queued);
         }
         let Queued { tag, submission, deadline_ms, .. } = queued;
