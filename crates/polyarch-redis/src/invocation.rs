@@ -102,6 +102,16 @@ impl Invocation {
         self.keys().take(if self.spec.keys == TWO { 1 } else { usize::MAX })
     }
 
+    /// Replaces the [awaited keys](Self::awaited_keys) with as many others.
+    pub fn set_awaited_keys(&mut self, keys: Vec<Bytes>) {
+        let count = self.awaited_keys().count();
+        let first =
+            self.awaited_keys().next().and_then(|key| self.arguments.iter().position(|at| std::ptr::eq(at, key)));
+        for (argument, key) in self.arguments.iter_mut().skip(first.unwrap_or(0)).take(count).zip(keys) {
+            *argument = key;
+        }
+    }
+
     /// Lets a [blocking](Flag::Blocks) command return [`Value::Blocked`](crate::Value::Blocked) instead of nil.
     pub fn allow_blocking(&mut self) {
         self.context.can_block = true;

@@ -27,7 +27,9 @@ const READ_BYTES_MIN: usize = 16 << 10;
 const READ_BYTES_MAX: usize = 64 << 10;
 /// No further command runs while this many bytes of replies are unsent.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
-/// The most input that waits behind those replies or behind a blocked command.
+/// Up to this many bytes of the messages that were published before a command precede its reply.
+const PRECEDING_MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// The most input that waits behind unsent replies or behind a blocked command.
 const INPUT_BYTES_MAX: usize = 64 << 20;
 /// How long a client that has sent so much can leave its replies unread. It is probably waiting to send more.
 const FULL_STALL_MAX: Duration = Duration::from_secs(2);
@@ -133,8 +135,7 @@ impl Connection<'_> {
             else {
                 break;
             };
-            // The messages that were published before a command precede its reply.
-            self.session.receive_messages(OUTPUT_BYTES_MAX)?;
+            self.session.receive_messages(PRECEDING_MESSAGE_BYTES_MAX)?;
             match self.session.execute(request).await {
                 Next::Continue => self.account()?,
                 next => return Ok(next),

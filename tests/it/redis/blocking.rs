@@ -39,12 +39,12 @@ fn a_client_stays_blocked_while_its_key_has_another_type() {
     let mut redis = cluster.redis(1);
     redis.expect("SET text v; XGROUP CREATE s g $ MKSTREAM", "OK; OK");
     let [mut list, mut sorted, mut mover, mut group] =
-        ["BLPOP k 0", "BZPOPMIN k 0", "BRPOPLPUSH from text 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"]
+        ["BLPOP changed k 0", "BZPOPMIN k 0", "BRPOPLPUSH from text 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS s >"]
             .map(|command| block(cluster.redis(1), command));
     redis.rejects("SET k v; BLPOP k 0", "WRONGTYPE");
     redis.expect("DEL k; ZADD k 1 m", "1; 1");
     assert_eq!(sorted.receive(), "[k m 1]");
-    redis.expect("RPUSH k a; RPUSH from b; SET s v", "1; 1; OK");
+    redis.expect("SET changed v; RPUSH k a; RPUSH from b; SET s v", "OK; 1; 1; OK");
     assert_eq!(list.receive(), "[k a]");
     assert!(mover.receive().starts_with("WRONGTYPE") && group.receive().starts_with("WRONGTYPE"));
 }

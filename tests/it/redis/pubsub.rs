@@ -34,6 +34,17 @@ fn subscribers_receive_the_messages_of_commands_that_took_effect() {
 }
 
 #[test]
+fn the_work_of_matching_patterns_is_limited() {
+    let cluster = cluster(1);
+    let [mut redis, mut subscriber] = [1, 1].map(|id| cluster.redis(id));
+    let long = "a".repeat(4_000);
+    subscriber.run(&each(0..10, "; ", |n| format!("SUBSCRIBE {long}{n}")));
+    redis.rejects(&format!("PUBSUB CHANNELS *{long}b"), "a long pattern");
+    subscriber.rejects(&each(0..5, "; ", |n| format!("PSUBSCRIBE *{n}{long}")), "patterns of a node");
+    redis.rejects(&format!("MULTI; {}EXEC", format!("PUBLISH {long} m; ").repeat(10)), "200000");
+}
+
+#[test]
 fn messages_reach_every_site_once_and_in_order_over_a_ring_and_a_star() {
     let cluster = cluster(4);
     let ids = [1, 2, 3, 4];

@@ -13,8 +13,10 @@ use super::mailboxes::{Mailboxes, ReceivedMessage};
 
 /// What a subscription uses in addition to its name.
 const SUBSCRIPTION_BYTES: usize = 256;
-/// The most bytes of distinct patterns, each with [`SUBSCRIPTION_BYTES`]. Each message is compared with all of them.
+/// The most bytes of distinct patterns, by [`weight_of`]. Each message is compared with all of them.
 pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;
+/// The most comparisons of bytes for the pattern of a query.
+const QUERY_STEPS_MAX: usize = 100_000_000;
 const KINDS: [SubscriptionKind; 3] = [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard];
 
 #[derive(Debug, Default)]
@@ -53,10 +55,18 @@ impl Subscriptions {
         }
     }
 
-    /// The names that have subscribers, each with their number. Returns `None` if they do not fit in a packet.
+    /// The names that have subscribers, each with their number. Returns `None` if they do not fit in a packet,
+    /// or if the pattern could take too long.
     pub(super) fn count(&self, query: &SubscriptionQuery) -> Option<Vec<(Bytes, u64)>> {
         let table = self.table.read();
         let names = &table.names[query.kind as usize];
+        if let Some(pattern) = &query.pattern {
+            let bytes: usize = names.keys().map(Bytes::len).sum();
+            let steps = bytes.saturating_mul(repeated_bytes(pattern)).saturating_add(names.len() * pattern.len());
+            if steps > QUERY_STEPS_MAX {
+                return None;
+            }
+        }
         let found: BTreeMap<_, _> = match &query.pattern {
             Some(pattern) => names.iter().filter(|(name, _)| matches(pattern, name)).take(NAMES_MAX + 1).collect(),
             None => query.names.iter().filter_map(|name| names.get_key_value(name)).collect(),
@@ -69,6 +79,10 @@ impl Subscriptions {
 impl Audience for Subscriptions {
     fn receivers(&self, message: &ChannelMessage) -> usize {
         self.table.read().matching(message).map(|(_, ids)| ids.len()).sum()
+    }
+
+    fn steps_max(&self, message: &ChannelMessage) -> usize {
+        self.table.read().pattern_bytes / SUBSCRIPTION_BYTES * (1 + message.channel.len())
     }
 }
 
@@ -95,7 +109,7 @@ impl Subscriber {
         let all = &mut table.names[kind as usize];
         if kind == SubscriptionKind::Pattern {
             let new: BTreeSet<&Bytes> = names.iter().filter(|name| !all.contains_key(*name)).collect();
-            let bytes = table.pattern_bytes + new.into_iter().map(bytes_of).sum::<usize>();
+            let bytes = table.pattern_bytes + new.into_iter().map(weight_of).sum::<usize>();
             table.pattern_bytes = (bytes <= PATTERN_BYTES_MAX).then_some(bytes)?;
         }
         let own = &mut self.names[kind as usize];
@@ -122,7 +136,7 @@ impl Subscriber {
         if ids.is_empty() {
             table.names[kind as usize].remove(name);
             if kind == SubscriptionKind::Pattern {
-                table.pattern_bytes -= bytes_of(name);
+                table.pattern_bytes -= weight_of(name);
             }
         }
     }
@@ -165,6 +179,16 @@ impl Drop for Subscriber {
 
 pub(super) fn fit_in_packet<'a>(names: impl ExactSizeIterator<Item = &'a Bytes>) -> bool {
     names.len() <= NAMES_MAX && names.map(Bytes::len).sum::<usize>() <= NAME_BYTES_MAX
+}
+
+/// What a pattern counts for its memory and for the time of matching it.
+fn weight_of(pattern: &Bytes) -> usize {
+    bytes_of(pattern) + SUBSCRIPTION_BYTES * repeated_bytes(pattern)
+}
+
+/// The bytes after the first `*`, which can be compared at each position of a channel.
+fn repeated_bytes(pattern: &[u8]) -> usize {
+    pattern.iter().skip_while(|byte| **byte != b'*').skip(1).count()
 }
 
 fn bytes_of(name: &Bytes) -> usize {

@@ -16,6 +16,9 @@ pub const CHANNELS: &str = "redis-channels";
 
 const NO_KEYS: KeySpec = KeySpec::Arguments { first: 1, last: 0, step: 1 };
 
+/// One step of matching a pattern takes as long as reading this many bytes of records.
+const STEP_BYTES: usize = 4;
+
 pub(super) static COMMANDS: &[Spec] = &[
     spec("publish", 3, &[Write, Publishes], NO_KEYS, publish),
     spec("spublish", 3, &[Write, Publishes], NO_KEYS, publish),
@@ -37,6 +40,8 @@ pub struct ChannelMessage {
 pub trait Audience: fmt::Debug + Send + Sync {
     /// The number of subscriptions that match a message.
     fn receivers(&self, message: &ChannelMessage) -> usize;
+    /// The most comparisons of bytes that [`receivers`](Self::receivers) needs.
+    fn steps_max(&self, message: &ChannelMessage) -> usize;
 }
 
 impl ChannelMessage {
@@ -114,6 +119,8 @@ impl Value {
 fn publish(database: &mut Database<'_>, arguments: Arguments<'_>) -> Outcome<Value> {
     let message = ChannelMessage::of(arguments)?;
     database.reserve(size_of::<ChannelMessage>() + message.bytes())?;
+    let steps = database.transaction.audience.as_ref().map_or(0, |audience| audience.steps_max(&message));
+    database.count_work(steps.saturating_mul(STEP_BYTES))?;
     let receivers = database.transaction.audience.as_ref().map_or(0, |audience| audience.receivers(&message));
     database.transaction.messages.push(message);
     Ok(Value::count(receivers))

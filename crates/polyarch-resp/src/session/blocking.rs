@@ -11,7 +11,7 @@ use bytes::Bytes;
 use polyarch_node::KeyWaiter;
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, Mode};
-use polyarch_redis::{CommandError, ErrorReply, Invocation, Value};
+use polyarch_redis::{CommandError, ErrorReply, Flag, Invocation, Value};
 use tokio::time::{Sleep, sleep};
 
 use super::Session;
@@ -98,20 +98,44 @@ impl Session<'_> {
         Ok(None)
     }
 
-    /// Repeats an attempt that found a wrong type. Returns `None` for that error if no awaited key has the right type: the
-    /// client then stays blocked, whereas a wrong destination of `BLMOVE` is reported.
+    /// Repeats an attempt that found a wrong type, without the awaited keys that have one. Returns `None` if no awaited key
+    /// has the right type: the client then stays blocked, whereas a wrong destination of `BLMOVE` is reported.
     async fn attempt_with_types(&mut self, blocked: &Blocked) -> Result<Option<Value>, ErrorReply> {
+        let awaited = Value::status(blocked.waiter.type_name());
+        let mut invocation = blocked.invocation.clone();
+        loop {
+            let keys: Vec<Bytes> = invocation.awaited_keys().cloned().collect();
+            let (types, value) = self.call_with_types(&keys, invocation.clone()).await?;
+            if !is_wrong_type(&value) {
+                return Ok(Some(value));
+            }
+            let Some(ready) = types.iter().position(|found| *found == awaited) else { return Ok(None) };
+            // A pop examines no key after the first that is ready. The keys of a stream reader each have their own id.
+            if ready == 0 || invocation.has(Flag::WakesAll) {
+                return Ok(Some(value));
+            }
+            // Repeating the last key keeps the number of arguments.
+            invocation
+                .set_awaited_keys((0..keys.len()).map(|at| keys[(ready + at).min(keys.len() - 1)].clone()).collect());
+        }
+    }
+
+    /// The types of some keys and the reply to a command, at one moment.
+    async fn call_with_types(
+        &mut self,
+        keys: &[Bytes],
+        invocation: Invocation,
+    ) -> Result<(Vec<Value>, Value), ErrorReply> {
         let type_of = |key: &Bytes| Invocation::new([Bytes::from("type"), key.clone()]);
-        let mut invocations = blocked.invocation.awaited_keys().map(type_of).collect::<Result<Vec<_>, _>>()?;
-        invocations.push(blocked.invocation.clone());
+        let mut invocations = keys.iter().map(type_of).collect::<Result<Vec<_>, _>>()?;
+        invocations.push(invocation);
         let layout = Layout::Transaction((0..invocations.len()).map(Step::Sent).collect());
         let mut types = match self.call(Mode::Transaction, invocations, layout).await? {
             Value::Array(values) => values,
-            error => return Ok(Some(error)),
+            error => vec![error],
         };
         let value = types.pop().ok_or(UNEXPECTED)?;
-        let is_ready = types.contains(&Value::status(blocked.waiter.type_name()));
-        Ok((is_ready || !is_wrong_type(&value)).then_some(value))
+        Ok((types, value))
     }
 
     async fn call(&mut self, mode: Mode, invocations: Vec<Invocation>, layout: Layout) -> Result<Value, ErrorReply> {

@@ -52,7 +52,7 @@ impl LocalConnection {
     ) -> Result<Vec<usize>, Refusal> {
         self.authorize_channels(if kind == SubscriptionKind::Pattern { &[] } else { names })?;
         subscriber.subscribe(kind, names).ok_or_else(|| {
-            Refusal::Malformed(format!("the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes"))
+            Refusal::Malformed(format!("the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes, and each byte after a `*` counts 256 more"))
         })
     }
 
@@ -83,7 +83,7 @@ impl LocalConnection {
         }
         let mut counts = broker.count(query).await.ok_or_else(|| {
             Refusal::Malformed(format!(
-                "a query can cover at most {NAMES_MAX} channels of {NAME_BYTES_MAX} bytes in all"
+                "a query can cover at most {NAMES_MAX} channels of {NAME_BYTES_MAX} bytes in all, and fewer with a long pattern"
             ))
         })?;
         counts.retain(|name, _| permissions.allows(CHANNELS, name, Access::Read));
