@@ -172,6 +172,7 @@ fn describe(spec: &Spec) -> Value {
     let data = if let Handler::Data(data, _) = spec.handler { Some(data) } else { None };
     let flag = data.map(|data| if data.flags.contains(&Flag::Write) { "write" } else { "readonly" });
     let keys = match data.map(|data| data.keys) {
+        Some(KeySpec::Arguments { last: 0, .. }) => [0; 3],
         Some(KeySpec::Arguments { first, last, step }) => [first as i64, last as i64, step as i64],
         Some(KeySpec::Counted { has_target: true, .. }) => [1; 3],
         Some(KeySpec::Counted { .. } | KeySpec::Streams | KeySpec::Readable | KeySpec::Database) | None => [0; 3],
