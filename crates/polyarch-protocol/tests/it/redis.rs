@@ -166,6 +166,26 @@ fn a_watch_is_aborted_by_writes_of_peers_and_by_expiry() {
 }
 
 #[test]
+fn a_watch_is_aborted_if_a_delete_uncovers_a_key_that_a_deadline_hid() {
+    let mut cluster = Cluster::upgraded(3);
+    let exists = |node: &mut Node| run(node, [Command::Exists(vec!["k".into()])]) == [Integer(1)];
+    cluster.isolate(&[0]);
+    run(&mut cluster.nodes[0], [add("k", 0..1)]);
+    cluster.run_ms(1_000);
+    run(&mut cluster.nodes[1], [set("k", "text"), expire("k", 8_000)]);
+    cluster.run_ms(1_000);
+    cluster.end_partition();
+    cluster.isolate(&[2]);
+    assert_eq!(run(&mut cluster.nodes[2], [delete("k")]), [Integer(1)]);
+    cluster.live_ms(10_000);
+    assert!(!exists(&mut cluster.nodes[0]));
+    call(&mut cluster.nodes[0], Mode::Watch, [on("k", Operation::Type)]).expect("it has no owner");
+    cluster.heal();
+    assert!(exists(&mut cluster.nodes[0]));
+    assert!(call(&mut cluster.nodes[0], Mode::Watched, [increment("n")]).expect("it is writable").is_aborted);
+}
+
+#[test]
 fn forwarded_commands_get_their_own_replies() {
     let mut cluster = Cluster::upgraded(3);
     cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");

@@ -69,9 +69,7 @@ impl<S: Storage> Replica<S> {
                 self.watches.remove(tag.connection);
                 Ok(Some(self.no_replies()))
             }
-            (Mode::Watched, Requester::Client(tag))
-                if !self.watches.is_intact(tag.connection, self.writes.wall_ms()) =>
-            {
+            (Mode::Watched, Requester::Client(tag)) if !self.is_watch_intact(tag.connection) => {
                 Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
             }
             (Mode::Single | Mode::Transaction | Mode::Watched, _) => self.run_commands(request, now),

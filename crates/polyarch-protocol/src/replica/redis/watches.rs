@@ -42,7 +42,7 @@ struct Watch {
 
 impl Watches {
     /// Whether none of the keys of a connection's watch has changed or expired.
-    pub(super) fn is_intact(&self, connection: u64, now_ms: u64) -> bool {
+    fn is_intact(&self, connection: u64, now_ms: u64) -> bool {
         self.by_connection.get(&connection).is_some_and(|watch| watch.deadline_ms > now_ms)
     }
 
@@ -81,7 +81,7 @@ impl Watches {
         }
     }
 
-    /// Without `can_create`, a key that was absent stays absent: another node's sweeper removes what has expired.
+    /// Without `can_create`, the watch of an absent key continues: another node's sweeper removes what has expired.
     fn abort(&mut self, database: DatabaseId, key: &Bytes, can_create: bool) {
         let watchers = self.by_key.range((database, key.clone(), 0)..=(database, key.clone(), u64::MAX));
         let aborted: Vec<u64> =
@@ -125,6 +125,27 @@ impl Watches {
 }
 
 impl<S: Storage> Replica<S> {
+    /// Whether a connection's transaction may run. Absent keys are read again, because a peer's delete can remove the
+    /// deadline that hid a concurrent value.
+    pub(super) fn is_watch_intact(&mut self, connection: u64) -> bool {
+        let now_ms = self.writes.wall_ms();
+        if !self.watches.is_intact(connection, now_ms) {
+            return false;
+        }
+        let mut usage = Usage::default();
+        for (database, key) in &self.watches.by_connection[&connection].keys {
+            if self.watches.by_key[&(*database, key.clone(), connection)] {
+                continue;
+            }
+            let Ok(keyspace) = database.resolve(&self.catalog) else { return false };
+            let source = Staged::new(&mut self.storage, keyspace, &mut usage).with_indexes(&mut self.indexes);
+            if Transaction::read_only(now_ms).with(source, |records| records.deadline(key)) != Ok(None) {
+                return false;
+            }
+        }
+        true
+    }
+
     pub(super) fn watch_keys(&mut self, connection: u64, request: &Commands) -> Result<(), Refusal> {
         if request.mode == Mode::Watch {
             self.watches.remove(connection);
