@@ -92,7 +92,7 @@ impl Client {
             values.extend(known.map(|(_, value)| (conflict.field, value)));
         }
         if values.remove(Component::TYPE_PATH).is_some() && values.is_empty() {
-            let (keyspace, feature) = (keyspace.to_owned(), "restoring a whole hash or set".to_owned());
+            let (keyspace, feature) = (keyspace.to_owned(), "restoring a whole hash or other collection".to_owned());
             return Err(Error::Refused(Refusal::NotForRedis { keyspace, feature }));
         }
         if values.is_empty() {

@@ -57,7 +57,7 @@ impl Arguments<'_> {
 }
 
 /// Parses a decimal number or an infinity. As Redis does, it rejects NaN and numbers that overflow or round to zero.
-pub(crate) fn parse_float(text: &[u8]) -> Option<f64> {
+pub fn parse_float(text: &[u8]) -> Option<f64> {
     if text.len() > FLOAT_BYTES_MAX {
         return None;
     }

@@ -38,7 +38,7 @@ pub use database::inspect::{Component, Summary};
 pub use database::source::{Aborted, Source, SourcePage};
 pub use database::{Database, Transaction};
 pub use error::{CommandError, ErrorReply, echoed};
-pub use float::Float;
+pub use float::{Float, parse_float};
 pub use glob::matches;
 pub use index::Indexes;
 pub use invocation::Invocation;

@@ -86,6 +86,33 @@ fn conflicts_are_listed_resolved_and_restored_by_logical_key() {
     run(&cluster, "conflicts show redis-0/users").exits(1);
 }
 
+#[test]
+fn conflicts_of_scores_list_elements_and_stream_entries_are_shown_resolved_and_restored() {
+    let (cluster, mut redis) = after_partition("ZADD z 1 m; RPUSH l x y", "ZADD z 2 m");
+    cluster.cut(1, 2);
+    redis.script("LSET l 0 one");
+    redis::cmd("XADD").arg(&["s", "5-0", "f"]).arg(&b"\xff"[..]).exec(&mut redis.0).unwrap();
+    Redis::of(&cluster, 2).script("LSET l 0 two; XADD s 5-0 f two");
+    cluster.mend(1, 2);
+    cluster.wait_until_linked(EQUAL_MAX);
+    assert_eq!(conflicts(&cluster, "list")[1..], ["s /5-0 merged", "z /m merged"]);
+    run(&cluster, "conflicts resolve redis-0/z --field /m --value high").exits(3).says("not a number");
+    run(&cluster, "conflicts resolve redis-0/s --field /5-0 --value []").exits(3).says("FIELD");
+    for (verb, values, expected) in [
+        ("resolve", ["1", "one", r#"["f",{"hex":"ff"}]"#], r"[m 1]; [one y]; [[5-0 [f \xff]]]"),
+        ("restore", ["2", "two", r#"["f","two"]"#], "[m 2]; [two y]; [[5-0 [f two]]]"),
+    ] {
+        for (key, value) in ["z", "l", "s"].into_iter().zip(values) {
+            run(&cluster, &format!("conflicts {verb} {}", sibling(&cluster, key, value))).ok();
+        }
+        cluster.redis(1).expect("ZRANGE z 0 -1 WITHSCORES; LRANGE l 0 -1; XRANGE s - +", expected);
+    }
+    redis.script("LPOP l");
+    run(&cluster, &format!("conflicts restore {}", sibling(&cluster, "l", "one")))
+        .exits(3)
+        .says("no longer in its list");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_of_one_key_cover_its_fields_and_its_head_and_grants_apply_to_logical_keys() {
     let (cluster, mut redis) =

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_client::RecordKey;
 use polyarch_client::redis::{DatabaseId, Type};
-use polyarch_redis::{Place, path_of_field};
+use polyarch_redis::Place;
 use serde::{Deserialize, Serialize};
 
 use super::input::{List, from_base64};
@@ -150,8 +150,8 @@ impl LeftOutObject {
     }
 }
 
-/// The hash field or set member that a record stores, as `/NAME`.
+/// The element that a record stores, as `/NAME`.
 pub(crate) fn element_path(key: &RecordKey) -> Option<String> {
-    let (_, name) = Place::parse(key.key()).filter(|_| key.keyspace().is_redis())?.element?;
-    Some(path_of_field(name).as_str().to_owned())
+    let (of, element) = Place::parse(key.key()).filter(|_| key.keyspace().is_redis())?.element?;
+    Some(of.path_of(element).as_str().to_owned())
 }

@@ -101,6 +101,10 @@ impl<'a> Entry<'a> {
         encode_item(&(dot, fields))
     }
 
+    pub(crate) fn dot(mut self) -> Option<Dot> {
+        take_item(&mut self.0)
+    }
+
     pub(crate) fn fields(mut self) -> Vec<&'a [u8]> {
         take_item::<(Dot, _)>(&mut self.0).map(|(_, fields)| fields).unwrap_or_default()
     }

@@ -1,6 +1,8 @@
 //! The list: values whose elements are [positions](crate::records::position).
 
-use super::Collection;
+use bytes::Bytes;
+
+use super::{Collection, from_hex, to_hex};
 
 #[derive(Debug)]
 pub(super) struct List;
@@ -28,8 +30,15 @@ impl Collection for List {
 
     /// Hexadecimal digits, which sort as the list does.
     fn shown_name(&self, position: &[u8]) -> Vec<u8> {
-        let digits = position.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        digits.map(|digit| b"0123456789abcdef"[usize::from(digit)]).collect()
+        to_hex(position).into()
+    }
+
+    fn element_named(&self, name: &[u8]) -> Option<Vec<u8>> {
+        from_hex(name)
+    }
+
+    fn stored_value(&self, shown: Bytes, current: Option<&[u8]>) -> Result<Bytes, &'static str> {
+        current.map(|_| shown).ok_or("writing an element that is no longer in its list")
     }
 
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {

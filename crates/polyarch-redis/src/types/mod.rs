@@ -65,6 +65,19 @@ pub trait Collection: Debug + Sync {
         element.to_vec()
     }
 
+    /// The inverse of [`Collection::shown_name`]. `None` if no element can have the name.
+    fn element_named(&self, name: &[u8]) -> Option<Vec<u8>> {
+        Some(name.to_vec())
+    }
+
+    /// The inverse of [`Collection::shown_value`], for an element whose stored value is `current`.
+    ///
+    /// # Errors
+    /// A description of the write, if the type does not allow it.
+    fn stored_value(&self, shown: Bytes, _current: Option<&[u8]>) -> Result<Bytes, &'static str> {
+        Ok(shown)
+    }
+
     /// An element's stored value as it is shown outside the Redis protocol.
     fn shown_value(&self, value: Bytes) -> Bytes {
         value
@@ -125,6 +138,16 @@ impl KeyType {
 /// Escapes the bytes unless they are UTF-8.
 pub(crate) fn as_text(bytes: &[u8]) -> String {
     str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
+}
+
+fn to_hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
+fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
+    text.chunks(2).map(|pair| Some(digit(&pair[0])? * 16 + digit(pair.get(1)?)?)).collect()
 }
 
 #[cfg(test)]

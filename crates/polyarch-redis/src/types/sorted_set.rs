@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes};
 
 use super::Collection;
-use crate::{Draft, Float};
+use crate::{Draft, Float, parse_float};
 
 const SIGN: u64 = 1 << 63;
 
@@ -37,6 +37,10 @@ impl Collection for SortedSet {
 
     fn element_of_sort_key(&self, sort_key: Bytes) -> Bytes {
         split_sort_key(sort_key).0
+    }
+
+    fn stored_value(&self, shown: Bytes, _: Option<&[u8]>) -> Result<Bytes, &'static str> {
+        parse_float(shown.trim_ascii()).map(score_text).ok_or("a score that is not a number")
     }
 
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {

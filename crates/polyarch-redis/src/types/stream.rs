@@ -1,9 +1,10 @@
 //! The stream: entries, and the state of its consumer groups.
 
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::json;
 
-use super::{Collection, as_text};
+use super::{Collection, from_hex, to_hex};
 use crate::Draft;
 use crate::records::stream::{Delivery, Entry, Kind, split_name};
 use crate::records::stream_id::Id;
@@ -57,7 +58,21 @@ impl Collection for Stream {
 
     /// A JSON array, because an entry can have a field twice.
     fn shown_value(&self, value: Bytes) -> Bytes {
-        Entry(&value).fields().into_iter().map(as_text).collect::<serde_json::Value>().to_string().into()
+        Entry(&value).fields().into_iter().map(word_to_json).collect::<serde_json::Value>().to_string().into()
+    }
+
+    fn element_named(&self, name: &[u8]) -> Option<Vec<u8>> {
+        Id::parse(name).ok().map(Entry::element)
+    }
+
+    /// The entry keeps its dot, which is its place in the order in which groups deliver.
+    fn stored_value(&self, shown: Bytes, current: Option<&[u8]>) -> Result<Bytes, &'static str> {
+        let dot =
+            current.and_then(|value| Entry(value).dot()).ok_or("writing an entry that is no longer in its stream")?;
+        let words: Vec<Word> = serde_json::from_slice(&shown).unwrap_or_default();
+        let fields: Option<Vec<Bytes>> = words.into_iter().map(Word::into_bytes).collect();
+        let fields = fields.filter(|fields| !fields.is_empty() && fields.len().is_multiple_of(2));
+        Ok(Entry::encode(dot, &fields.ok_or(r#"a stream entry in another form than ["FIELD","VALUE",...]"#)?))
     }
 
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {
@@ -65,4 +80,26 @@ impl Collection for Stream {
             |(id, fields): (String, String)| json!({ "id": id, "fields": fields.parse::<serde_json::Value>().ok() });
         ("entries", elements.into_iter().map(entry).collect())
     }
+}
+
+/// A field or a value of an entry, as [`word_to_json`] writes it.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Word {
+    Text(String),
+    Binary { hex: String },
+}
+
+impl Word {
+    fn into_bytes(self) -> Option<Bytes> {
+        match self {
+            Self::Text(text) => Some(text.into()),
+            Self::Binary { hex } => from_hex(hex.as_bytes()).map(Bytes::from),
+        }
+    }
+}
+
+/// It loses nothing, because the resolution of a conflict writes it back.
+fn word_to_json(word: &[u8]) -> serde_json::Value {
+    str::from_utf8(word).map_or_else(|_| json!({ "hex": to_hex(word) }), serde_json::Value::from)
 }

@@ -33,8 +33,8 @@ impl<'a> Reading<'a> {
         Ok(Self { session, id, kind, is_redis, record, fields })
     }
 
-    /// Whether all conflicts of the key are in the fields of a Redis hash.
-    pub(crate) fn is_hash(&self) -> bool {
+    /// Whether all conflicts of the key are in the elements of a Redis collection.
+    pub(crate) fn is_collection(&self) -> bool {
         self.is_redis && self.fields.iter().all(|field| field.path.is_below(&FieldPath::opaque()))
     }
 
@@ -93,7 +93,8 @@ impl<'a> Reading<'a> {
         if self.is_redis {
             edits.retain(|edit| edit.path.as_str() != Component::TYPE_PATH);
             if edits.is_empty() {
-                let (keyspace, feature) = (self.id.keyspace.clone(), "choosing a whole hash or set".to_owned());
+                let (keyspace, feature) =
+                    (self.id.keyspace.clone(), "choosing a whole hash or other collection".to_owned());
                 return Err(Error::Refused(Refusal::NotForRedis { keyspace, feature }));
             }
         }

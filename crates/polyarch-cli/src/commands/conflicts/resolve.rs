@@ -20,7 +20,8 @@ The ledger records who resolved the conflict. The command supersedes only the va
 write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
-otherwise a string. For a Redis hash, --value needs --field /NAME, and is stored as it is.
+otherwise a string. For a Redis collection, --value needs --field /NAME, and has the form that `conflicts show` \
+prints.
 
 Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
 
@@ -36,7 +37,7 @@ pub(crate) struct Resolve {
     which: Which,
     #[command(flatten)]
     decision: Decision,
-    /// Resolve only this field of a document or a Redis hash, given as a JSON Pointer
+    /// Resolve only this field of a document or element of a Redis collection, given as a JSON Pointer
     #[arg(long, value_name = "POINTER", value_parser = parse_field)]
     field: Option<FieldPath>,
 }
@@ -96,8 +97,10 @@ impl Decision {
                 return Ok(reading.resolve(Action::Patch(text::decoded(value_of(&patch)?)?.into())).await?);
             }
             Self { value: Some(value), .. } => match field {
-                None if reading.is_hash() => {
-                    return Err(Failure::usage("the key is a hash, so --value needs --field /NAME"));
+                None if reading.is_collection() => {
+                    return Err(Failure::usage(
+                        "the key is a collection, so --value needs --field with a path that `conflicts show` prints",
+                    ));
                 }
                 Some(path) if !reading.is_document() => vec![FieldEdit { path, put: Some(value_of(&value)?.into()) }],
                 Some(path) => {

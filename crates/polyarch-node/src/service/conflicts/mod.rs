@@ -25,7 +25,7 @@ use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, R
 use polyarch_redis as redis;
 use polyarch_store::state::{ScanBudget, ScanRange, paged};
 
-use self::places::{Place, logical_field, scopes_of_key};
+use self::places::{Place, logical_field, logical_value, scopes_of_key};
 use crate::Reader;
 use crate::config::derived::now;
 use crate::service::Service;
@@ -95,7 +95,8 @@ impl Service {
         let record = self.view.records.get(&place.key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let record = self.view.visible(record);
         let record = redis::with_hidden_increments(&record);
-        let live = record.siblings(&place.field).iter().find(|sibling| sibling.dot == dot).map(value);
+        let live =
+            record.siblings(&place.field).iter().find(|sibling| sibling.dot == dot).map(|live| value(&place.key, live));
         let found = match live {
             None => self.value_in_ledger(place, dot, usize::MAX)?,
             live => live,
@@ -117,7 +118,7 @@ impl Service {
                         return Ok(());
                     }
                     if let Some(found) = nearby.get(&(&place.key, &place.field, value.dot)) {
-                        value.known = Some((found.hlc, found.value.clone()));
+                        value.known = Some(logical_value(&place.key, (found.hlc, found.value.clone())));
                     } else if lookups < LOOKUPS_MAX {
                         value.known =
                             self.value_in_ledger(&place, value.dot, PAGE_RECORDS)?.and_then(|found| found.known);
@@ -140,7 +141,7 @@ impl Service {
         for entry in entries(&self.view.records, range).take(entries_max) {
             let (_, entry) = entry?;
             let named = entry.siblings(&place.field).iter().find(|sibling| sibling.dot == dot);
-            found = named.map(value).or(found);
+            found = named.map(|named| value(&place.key, named)).or(found);
             if named.is_some_and(Settled::knows) {
                 break;
             }
@@ -212,7 +213,7 @@ fn value_in_log(log: &impl LogSource, place: &Place, dot: Dot) -> Option<(Hlc, B
                 let write_set = WriteSet::decode(bytes).ok()?;
                 let is_it = |change: &&Change| change.record_key() == place.key && change.field == place.field;
                 let value = write_set.changes.iter().find(is_it)?.effect.value()?;
-                return Some((write_set.hlc, value.clone()));
+                return Some(logical_value(&place.key, (write_set.hlc, value.clone())));
             }
             if next.origin == dot.origin && next.seq > dot.seq {
                 return None;
@@ -359,7 +360,8 @@ impl ConflictReader<'_> {
             let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
             let state = if state == ConflictState::Open && !claims.is_empty() { ConflictState::Claimed } else { state };
             let conflict = ConflictView { rule, claims: claims.clone(), ..self.view(&key, field.path(), state) };
-            self.collect_conflict(ConflictView { values: field.siblings().iter().map(value).collect(), ..conflict });
+            let values = field.siblings().iter().map(|sibling| value(&key, sibling)).collect();
+            self.collect_conflict(ConflictView { values, ..conflict });
         }
         Ok(true)
     }
@@ -406,7 +408,7 @@ impl ConflictReader<'_> {
         }
         let reviewer = settled.reviewer();
         for (path, values) in settled.fields() {
-            let values: Vec<ConflictValue> = values.into_iter().map(value).collect();
+            let values: Vec<ConflictValue> = values.into_iter().map(|sibling| value(&settled.key, sibling)).collect();
             let state = ConflictState::of_settled(&values);
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
             self.collect_conflict(ConflictView { values, settled_by, ..self.view(&settled.key, path, state) });
@@ -444,8 +446,8 @@ impl ConflictReader<'_> {
     }
 }
 
-fn value(sibling: &Sibling) -> ConflictValue {
-    let known = Settled::knows(sibling).then(|| (sibling.hlc, sibling.value.clone()));
+fn value(key: &RecordKey, sibling: &Sibling) -> ConflictValue {
+    let known = Settled::knows(sibling).then(|| logical_value(key, (sibling.hlc, sibling.value.clone())));
     ConflictValue { dot: sibling.dot, known }
 }
 

@@ -1,9 +1,9 @@
 //! The mapping between stored records and the keys and fields that clients use. They differ in `redis` keyspaces.
 
 use bytes::Bytes;
-use polyarch_crdt::FieldPath;
+use polyarch_crdt::{FieldPath, Hlc};
 use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey};
-use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, field_of_path, path_of_field};
+use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, field_of_path};
 
 /// Where a value is stored.
 pub(super) struct Place {
@@ -21,7 +21,9 @@ impl Place {
             ("", _) => vec![in_head(Part::Value)],
             (Component::TYPE_PATH, _) => Part::markers().map(in_head).collect(),
             (_, Some(name)) => {
-                with_values().map(|of| place(&redis::Place::element(key, of, &name), Part::Value.path())).collect()
+                let elements =
+                    with_values().filter_map(|of| Some(redis::Place::element(key, of, &of.element_named(&name)?)));
+                elements.map(|element| place(&element, Part::Value.path())).collect()
             }
             (_, None) => Vec::new(),
         }
@@ -52,8 +54,16 @@ fn with_values() -> impl Iterator<Item = CollectionType> {
 /// The path under which clients see a stored field.
 pub(super) fn logical_field(key: &RecordKey, field: &FieldPath) -> FieldPath {
     match key.keyspace().is_redis().then(|| redis::Place::parse(key.key())).flatten() {
-        Some(redis::Place { element: Some((_, name)), .. }) => path_of_field(name),
+        Some(redis::Place { element: Some((of, element)), .. }) => of.path_of(element),
         Some(_) if matches!(Part::of(field), Some(Part::Marker(_))) => Component::TYPE_PATH.into(),
         _ => field.clone(),
+    }
+}
+
+/// A stored value, with its timestamp, in the form in which clients see it.
+pub(super) fn logical_value(key: &RecordKey, (hlc, value): (Hlc, Bytes)) -> (Hlc, Bytes) {
+    match key.keyspace().is_redis().then(|| redis::Place::parse(key.key())).flatten() {
+        Some(redis::Place { element: Some((of, _)), .. }) => (hlc, of.shown_value(value)),
+        _ => (hlc, value),
     }
 }

@@ -50,6 +50,17 @@ impl<S: Storage> Replica<S> {
                 transactions.entry(keyspace).or_insert_with(|| self.redis_transaction(self.delete_bytes(false)));
             match transaction.run_typed(Staged::new(&mut self.storage, Some(keyspace), &mut usage), &command)? {
                 _ if transaction.is_incomplete() => return Err(Refusal::DeleteTooLarge),
+                Reply::Error(error) if let Some((key, name, value)) = as_field_edit(&command) => {
+                    // The key is not a hash, but other collections have named elements too.
+                    let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
+                    let edited = transaction.with(source, |database| database.edit_element(key, name, value))?;
+                    edited
+                        .ok_or(Refusal::Command(error))?
+                        .map_err(|edit| unsupported(&self.catalog.name_of(keyspace), edit))?;
+                    if transaction.is_incomplete() {
+                        return Err(Refusal::DeleteTooLarge);
+                    }
+                }
                 Reply::Error(error) => return Err(Refusal::Command(error)),
                 _ => {}
             }
@@ -75,7 +86,7 @@ impl<S: Storage> Replica<S> {
                 if let Summary { of: Some(KeyType::Collection(_)), is_conflicting: false, .. } =
                     self.summary(keyspace, &key)?
                 {
-                    return Err(unsupported(&name, "a put over a hash or a set (delete the key first)"));
+                    return Err(unsupported(&name, "a put over a hash or another collection (delete the key first)"));
                 }
                 let expiry = (!is_resolution).then_some(Expiry::Never);
                 vec![Operation::Set { value, expiry, if_exists: None, returns_old: false }]
@@ -100,7 +111,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Summary, Refusal> {
         match self.summary(keyspace, &condition.key)? {
             Summary { of: Some(KeyType::Collection(_)), .. } if condition.check != Check::Absent => {
-                Err(unsupported(&condition.keyspace, "this condition on a hash or a set"))
+                Err(unsupported(&condition.keyspace, "this condition on a hash or another collection"))
             }
             summary => Ok(summary),
         }
@@ -121,6 +132,17 @@ fn field_operation(FieldEdit { path, put }: FieldEdit) -> Option<Operation> {
         Some(value) => Operation::SetFields(vec![(field, value)]),
         None => Operation::RemoveFields(vec![field]),
     })
+}
+
+/// The key, the name and the new value of a [`field_operation`].
+fn as_field_edit(command: &Command) -> Option<(&Bytes, &Bytes, Option<Bytes>)> {
+    match command {
+        Command::Key(key, Operation::SetFields(fields)) => {
+            fields.first().map(|(name, value)| (key, name, Some(value.clone())))
+        }
+        Command::Key(key, Operation::RemoveFields(names)) => names.first().map(|name| (key, name, None)),
+        _ => None,
+    }
 }
 
 fn unsupported(keyspace: &str, feature: &str) -> Refusal {
