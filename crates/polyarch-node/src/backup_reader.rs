@@ -10,7 +10,7 @@ use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, split_element};
-use polyarch_redis::{Command, Reply, Source, SourcePage, Transaction};
+use polyarch_redis::{Invocation, Source, SourcePage, Transaction, Value};
 use polyarch_store::files::Directory;
 use polyarch_store::state::{ScanBudget, ScanRange, StateBackend, StateError};
 use polyarch_store::{
@@ -172,12 +172,12 @@ impl BackupReader {
     ///
     /// # Errors
     /// [`BackupReadError::UnknownKeyspace`] if there is no such keyspace of that kind, and [`BackupReadError::State`].
-    pub fn redis(&self, keyspace: &str, commands: Vec<Command>) -> Result<Vec<Reply>, BackupReadError> {
+    pub fn redis_call(&self, keyspace: &str, commands: Vec<Invocation>) -> Result<Vec<Value>, BackupReadError> {
         let found = self.catalog.keyspace(keyspace).filter(|(id, _)| id.is_redis());
         let (keyspace, _) = found.ok_or_else(|| self.unknown_keyspace(keyspace))?;
         let mut transaction = Transaction::read_only(now_ms());
         let source = || StoredRecords { store: &self.store, keyspace };
-        commands.into_iter().map(|command| Ok(transaction.run_typed(source(), &command)?)).collect()
+        commands.into_iter().map(|mut command| Ok(transaction.run(source(), &mut command)?)).collect()
     }
 
     fn unknown_keyspace(&self, name: &str) -> BackupReadError {

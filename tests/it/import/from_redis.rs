@@ -73,19 +73,20 @@ fn existing_values_stay_unless_they_are_replaced() {
 }
 
 #[test]
-fn other_types_and_oversized_keys_are_left_out_completely_and_reported() {
+fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let (long, value) = ("k".repeat(5_000), "v".repeat(1_100_000));
     source.script(&format!("SET {long} 1; SADD set a {long}; SET value {value}; HSET hash {} f {value}", words(8_000)));
-    source.script("SETRANGE huge 30000000 x; SET fits 1; RPUSH jobs 1; ZADD scores 1 a; SELECT 17; SET far 1");
+    source.script(&format!("RPUSH jobs {} {value}; XADD log 1 f v; XADD log 2 f {value}", words(3_000)));
+    source.script("SETRANGE huge 30000000 x; SET fits 1; SELECT 17; SET far 1");
     for options in ["--dry-run", "", "--replace"] {
         let summary = import(&cluster, &server.url(), options);
-        assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 5, 2, 1]);
-        let jobs = json!({"database": 0, "key": "jobs", "reason": "list"});
+        assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 7, 0, 1]);
+        let jobs = json!({"database": 0, "key": "jobs", "reason": "too_large"});
         assert!(summary["left_out"].as_array().unwrap().contains(&jobs));
     }
     assert_eq!(Redis::of(&cluster, 1).query::<Vec<String>>("KEYS *"), ["fits"]);
-    run(&cluster, &format!("import --from-redis {}", server.url())).ok().says("`scores` (`zset` in database 0)");
+    run(&cluster, &format!("import --from-redis {}", server.url())).ok().says("left out 7 keys");
 }
 
 #[test]
@@ -101,7 +102,9 @@ fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
     for index in 0..3 {
         source.script(&format!("HSET value{index} {many} f{index} {value}; SADD member{index} {many} {name}{index}"));
     }
-    source.script(&format!("HSET field {many} {name} 1; HSET small f {value}; SET text {value}; RPUSH list 1"));
+    source.script(&format!(
+        "HSET field {many} {name} 1; HSET small f {value}; SET text {value}; RPUSH list {many} {value}"
+    ));
     source.script(&format!("HSET default {many} f {}; SETRANGE huge 30000000 x", "v".repeat(1_100_000)));
     let keys: Vec<String> = source.query("KEYS *");
     keys.iter().for_each(|key| target.script(&format!("HSET {key} old 1")));
@@ -115,12 +118,12 @@ fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
 
     let replace = format!("import --from-redis {} --replace --json", server.url());
     let summary = run(&cluster, &replace).exits(3).says("cannot replace 13 keys").json();
-    assert_eq!(["put", "too_large", "unsupported", "not_replaced"].map(|name| &summary[name]), [1, 12, 1, 13]);
+    assert_eq!(["put", "too_large", "unsupported", "not_replaced"].map(|name| &summary[name]), [1, 13, 0, 13]);
     for key in keys {
         assert_eq!(target.query::<Vec<String>>(&format!("HGETALL {key}")), ["old", "1"], "{key}");
     }
     assert_eq!(["HLEN wide", "SCARD fits"].map(|line| target.query::<u64>(line)), [1_202, 6_000]);
-    run(&cluster, &format!("{replace} --dry-run")).exits(3).says("cannot replace 3 keys");
+    run(&cluster, &format!("{replace} --dry-run")).exits(3).says("cannot replace 2 keys");
 }
 
 #[test]

@@ -13,5 +13,6 @@ mod other_programs;
 mod redis_export;
 pub(crate) mod redis_fixture;
 mod redis_keyspaces;
+mod redis_types;
 mod signals;
 mod tables;

@@ -80,13 +80,19 @@ fn an_expired_truncated_or_oversized_key_replaces_nothing() {
     let line = |value: &str, more: &str| {
         format!(r#"{{"key":"k","redis_type":"hash","elements":[{{"name":"f","value":"{value}"}}]{more}}}"#)
     };
+    let stream = |item: &str| format!(r#"{{"key":"k","redis_type":"stream","items":[{item}]}}"#);
     let first = line("1", r#","more":true"#);
     for (file, status, words) in [
         (line("1", r#","deadline_ms":1000"#), 0, "deadline has passed"),
         (first.clone(), 2, "line 1: the last line of key `k` is missing"),
         (format!("{first}\n{{\"key\":\"other\",\"value\":1}}"), 2, "is missing"),
         (format!("{first}\n{}", line(&"v".repeat(1_100_000), "")), 3, "over the size limits"),
-        (first.replace("hash", "list"), 2, "not string, hash or set"),
+        (first.replace("hash", "tree"), 2, "not string, hash, set, list, zset or stream"),
+        (first.replace("hash", "list"), 2, "has no `name`"),
+        (line("nan", "").replace("hash", "zset").replace("value", "score"), 2, "score `nan` is not a number"),
+        (stream(r#"{"entry":{"id":"0-0","fields":["f","v"]}}"#), 2, "must ascend"),
+        (stream(r#"{"entry":{"id":"1-0","fields":["f"]}}"#), 2, "a value after each"),
+        (stream(r#"{"consumer":{"group":"g","name":"c"}}"#), 2, "group `g` must precede"),
     ] {
         import(&cluster, "redis-0 - --replace", file).exits(status).says(words);
         assert_eq!(dump(&mut redis, 0), before);

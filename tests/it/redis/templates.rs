@@ -23,6 +23,7 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     // Each sequence starts with it.
     "FLUSHALL",
     // They have tests of their own.
+    "POLYARCH.EXPORT",
     "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "PUBLISH", "SPUBLISH", "MEMORY",
 ];
 

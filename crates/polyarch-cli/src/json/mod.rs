@@ -17,6 +17,7 @@ mod maintenance;
 pub(crate) mod ranges;
 mod record;
 pub(crate) mod redis;
+pub(crate) mod redis_stream;
 pub(crate) mod scanner;
 pub(crate) mod users;
 

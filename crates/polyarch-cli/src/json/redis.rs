@@ -4,18 +4,50 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_client::RecordKey;
-use polyarch_client::redis::{DatabaseId, Type};
-use polyarch_redis::Place;
+use polyarch_client::redis::DatabaseId;
+use polyarch_redis::{Float, Place, parse_float};
 use serde::{Deserialize, Serialize};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::input::{List, from_base64};
 use super::record::Key;
+use super::redis_stream::StreamItem;
 use super::scanner::quoted;
 
-/// A name and a value. A string is one element without a name, and a set member has no value.
+/// A name and a value. A string and a list element have no name, a set member has no value, and the value of a member of a
+/// sorted set is its [`score`]. The elements of a stream are packed [`StreamItem`]s.
 pub(crate) type Element = (Bytes, Bytes);
 
-/// One line of the export of a Redis database: a string, or consecutive elements of a hash or set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Type {
+    String,
+    Hash,
+    Set,
+    List,
+    SortedSet,
+    Stream,
+}
+
+impl Type {
+    /// The name that `TYPE` returns.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::List => "list",
+            Self::SortedSet => "zset",
+            Self::Stream => "stream",
+        }
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let all = [Self::String, Self::Hash, Self::Set, Self::List, Self::SortedSet, Self::Stream];
+        all.into_iter().find(|of| of.as_str() == name)
+    }
+}
+
+/// One line of the export of a Redis database: a string, or consecutive elements of a collection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RedisPage {
     pub(crate) key: Bytes,
@@ -44,11 +76,13 @@ pub(crate) struct RedisLine {
     value_base64: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     elements: Option<List<ElementObject>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    items: Option<List<StreamItem>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     more: bool,
 }
 
-/// A hash field, or a set member, which has only a name.
+/// An element of a hash, set, list or sorted set.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ElementObject {
@@ -60,6 +94,9 @@ struct ElementObject {
     value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
+    /// A number, or a string, because JSON has no infinite numbers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    score: Option<Box<RawValue>>,
 }
 
 impl RedisLine {
@@ -72,6 +109,7 @@ impl RedisLine {
         (line.key, line.key_base64) = encoded(&page.key);
         match (page.of, &page.elements[..]) {
             (Type::String, [(_, value)]) => (line.value, line.value_base64) = encoded(value),
+            (Type::Stream, elements) => line.items = Some(List(elements.iter().map(StreamItem::unpack).collect())),
             (of, elements) => {
                 line.elements = Some(List(elements.iter().map(|element| ElementObject::of(of, element)).collect()));
             }
@@ -80,18 +118,21 @@ impl RedisLine {
     }
 
     pub(crate) fn into_page(self) -> Result<RedisPage, String> {
-        let of = [Type::String, Type::Hash, Type::Set].into_iter().find(|of| of.as_str() == self.redis_type);
-        let of = of.ok_or_else(|| format!("redis_type {} is not string, hash or set", quoted(&self.redis_type)))?;
+        let of = Type::named(&self.redis_type).ok_or_else(|| {
+            format!("redis_type {} is not string, hash, set, list, zset or stream", quoted(&self.redis_type))
+        })?;
         let has_value = self.value.is_some() || self.value_base64.is_some();
-        let elements = match (of, self.elements) {
-            (Type::String, None) if !self.more => {
+        let elements = match (of, self.elements, self.items) {
+            (Type::String, None, None) if !self.more => {
                 vec![(Bytes::new(), decoded("value", self.value, self.value_base64)?)]
             }
-            (Type::String, _) => return Err("a string has a `value`, and neither `elements` nor `more`".to_owned()),
-            (_, Some(List(elements))) if !has_value => {
+            (Type::String, ..) => return Err("a string has a `value`, and no `elements`, `items` or `more`".to_owned()),
+            (Type::Stream, None, Some(List(items))) if !has_value => items.iter().map(StreamItem::pack).collect(),
+            (Type::Stream, ..) => return Err("a stream has `items`, and no `value` or `elements`".to_owned()),
+            (_, Some(List(elements)), None) if !has_value => {
                 elements.into_iter().map(|element| element.into_element(of)).collect::<Result<_, _>>()?
             }
-            _ => return Err("a hash or set has `elements`, and no `value`".to_owned()),
+            _ => return Err(format!("a {} has `elements`, and no `value` or `items`", of.as_str())),
         };
         let key = decoded("key", self.key, self.key_base64)?;
         Ok(RedisPage { key, of, deadline_ms: self.deadline_ms, elements, has_more: self.more })
@@ -101,21 +142,43 @@ impl RedisLine {
 impl ElementObject {
     fn of(of: Type, (name, value): &Element) -> Self {
         let mut object = Self::default();
-        (object.name, object.name_base64) = encoded(name);
-        if of == Type::Hash {
+        if of != Type::List {
+            (object.name, object.name_base64) = encoded(name);
+        }
+        if of == Type::SortedSet {
+            let text = String::from_utf8_lossy(value);
+            object.score = RawValue::from_string(text.to_string()).or_else(|_| to_raw_value(&text)).ok();
+        } else if of != Type::Set {
             (object.value, object.value_base64) = encoded(value);
         }
         object
     }
 
     fn into_element(self, of: Type) -> Result<Element, String> {
-        let name = decoded("name", self.name, self.name_base64)?;
-        match (of, self.value, self.value_base64) {
-            (Type::Set, None, None) => Ok((name, Bytes::new())),
-            (Type::Set, ..) => Err("a member of a set has no `value`".to_owned()),
-            (_, text, base64) => Ok((name, decoded("value", text, base64)?)),
+        let has_name = self.name.is_some() || self.name_base64.is_some();
+        let has_value = self.value.is_some() || self.value_base64.is_some();
+        let name = || decoded("name", self.name, self.name_base64);
+        let value = || decoded("value", self.value, self.value_base64);
+        match (of, self.score) {
+            (Type::SortedSet, Some(json)) if !has_value => {
+                let text = serde_json::from_str::<String>(json.get()).unwrap_or_else(|_| json.get().to_owned());
+                Ok((name()?, score(text.as_bytes()).ok_or_else(|| format!("score {} is not a number", quoted(&text)))?))
+            }
+            (Type::SortedSet, _) => Err("a member of a zset has a `score`, and no `value`".to_owned()),
+            (_, Some(_)) => Err("only a member of a zset has a `score`".to_owned()),
+            (Type::Set, _) if has_value => Err("a member of a set has no `value`".to_owned()),
+            (Type::Set, _) => Ok((name()?, Bytes::new())),
+            (Type::List, _) if has_name => Err("an element of a list has no `name`".to_owned()),
+            (Type::List, _) => Ok((Bytes::new(), value()?)),
+            _ => Ok((name()?, value()?)),
         }
     }
+}
+
+/// A score as a node prints it, so that equal scores have equal texts.
+pub(crate) fn score(text: &[u8]) -> Option<Bytes> {
+    // The addition turns -0 into 0.
+    parse_float(text).map(|number| Float::from(number + 0.0).to_string().into())
 }
 
 /// The bytes as text if they are UTF-8, or else as Base64.

@@ -2,6 +2,7 @@
 
 mod bitmaps;
 pub(crate) mod expiry;
+mod export;
 mod floats;
 mod hashes;
 mod hyperloglogs;
@@ -25,6 +26,7 @@ use crate::Spec;
 static GROUPS: &[&[Spec]] = &[
     bitmaps::COMMANDS,
     expiry::COMMANDS,
+    export::COMMANDS,
     floats::COMMANDS,
     hashes::COMMANDS,
     hyperloglogs::COMMANDS,

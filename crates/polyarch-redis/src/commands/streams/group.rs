@@ -99,6 +99,12 @@ impl<'a> Group<'a> {
         Ok(self.undelivered(db.order(&self.stream.head, By::SortKey)?).values().map(Range::len).sum())
     }
 
+    pub(super) fn first_undelivered(&self, db: &mut Database<'_>) -> Result<Option<Id>, Aborted> {
+        let order = db.order(&self.stream.head, By::SortKey)?;
+        let firsts = self.undelivered(order).into_values().filter_map(|mut ranks| order.get(ranks.next()?));
+        Ok(firsts.map(|key| Id::at_end_of(&key)).min())
+    }
+
     /// For each origin that has entries, the ranks of the sort keys of the undelivered ones.
     fn undelivered(&self, order: &Order) -> BTreeMap<Origin, Range<usize>> {
         let mut undelivered = BTreeMap::new();

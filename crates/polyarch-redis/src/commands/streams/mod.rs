@@ -3,6 +3,7 @@
 mod budget;
 mod claims;
 mod entries;
+pub(super) mod export;
 mod group;
 mod info;
 mod pending;

@@ -42,6 +42,9 @@ A keyspace of kind redis has these lines, where \"more\" means that the next lin
   {\"key\", \"redis_type\": \"string\", \"deadline_ms\", \"value\"}
   {\"key\", \"redis_type\": \"hash\", \"deadline_ms\", \"elements\": [{\"name\", \"value\"}], \"more\"}
   {\"key\", \"redis_type\": \"set\", \"deadline_ms\", \"elements\": [{\"name\"}], \"more\"}
+  {\"key\", \"redis_type\": \"list\", \"deadline_ms\", \"elements\": [{\"value\"}], \"more\"}
+  {\"key\", \"redis_type\": \"zset\", \"deadline_ms\", \"elements\": [{\"name\", \"score\"}], \"more\"}
+  {\"key\", \"redis_type\": \"stream\", \"deadline_ms\", \"items\", \"more\"}
 
 A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
 
@@ -150,7 +153,7 @@ async fn export_database(client: &Client, view: &KeyspaceView, exporter: &mut Ex
         Failure::refused(format_args!("Redis commands do not reach keyspace {}, so a node cannot export it", view.id))
             .hint("make a backup, and export the keyspace with --from-backup")
     })?;
-    let run = async |commands| Ok(client.redis(database, commands).await?.replies);
+    let run = async |commands| Ok(database::calls::run(client, database, commands).await?);
     database::export::export(run, |page| exporter.write_redis(page)).await
 }
 
@@ -162,7 +165,7 @@ fn export_backup(
     check_running: impl Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     if reader.is_redis(keyspace) {
-        let run = async |commands| Ok(reader.redis(keyspace, commands)?);
+        let run = async |commands| Ok(reader.redis_call(keyspace, commands)?);
         let write = |page: &RedisPage| check_running().and_then(|()| exporter.write_redis(page));
         return Handle::current().block_on(database::export::export(run, write));
     }

@@ -75,7 +75,7 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   dropped           siblings that the keyspace cannot store
   expired           values whose deadline has passed
 
---from-redis copies the strings, hashes, sets and deadlines of database N to the keyspace redis-N. It reads the \
+--from-redis copies the keys and deadlines of database N to the keyspace redis-N. It reads the \
 database in the URL, or else all databases. Missing fields and members are added to existing keys, and --replace \
 replaces whole keys. A key that cannot be imported completely replaces nothing; if it exists, the exit status is 3. \
 The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $SSL_CERT_FILE.

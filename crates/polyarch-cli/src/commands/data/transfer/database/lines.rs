@@ -1,10 +1,11 @@
 //! Joins the lines of an export into Redis keys.
 
-use polyarch_client::redis::{DatabaseId, Type};
+use polyarch_client::redis::DatabaseId;
 
 use super::elements::Elements;
+use super::stream::OrderCheck;
 use super::{Deadline, Key};
-use crate::json::redis::RedisPage;
+use crate::json::redis::{RedisPage, Type};
 use crate::json::scanner::{InputError, quoted};
 
 /// A key with the content of all its lines.
@@ -19,6 +20,7 @@ pub(crate) struct JoinedKey {
 #[derive(Default)]
 pub(crate) struct Joiner {
     unfinished: Option<JoinedKey>,
+    order: OrderCheck,
 }
 
 impl Joiner {
@@ -34,10 +36,17 @@ impl Joiner {
             Some(joined) => joined,
             None => {
                 self.check_is_finished()?;
+                self.order = OrderCheck::default();
                 let key = Key { database, name, deadline: deadline_ms.map_or(Deadline::Never, Deadline::At) };
                 JoinedKey { key, of, elements: Elements::default(), first_line: line }
             }
         };
+        if of == Type::Stream {
+            elements
+                .iter()
+                .try_for_each(|item| self.order.check(item))
+                .map_err(|cause| InputError::new(line, cause))?;
+        }
         joined.elements.extend(elements).map_err(|error| {
             InputError::new(line, format_args!("cannot buffer a large collection in $TMPDIR: {error}"))
         })?;

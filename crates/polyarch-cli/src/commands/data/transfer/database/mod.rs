@@ -1,17 +1,22 @@
 //! Transfers of Redis keys to and from a keyspace of kind `redis`.
 //!
 //! An import collects all `elements` of a key, from a server or from the `lines` of a file, before the `target` writes
-//! any of them. `export` writes those lines.
+//! any of them. The elements of lists and streams have an order, which `sequence` keeps. `export` writes those lines.
 
+pub(super) mod calls;
 pub(super) mod elements;
 pub(super) mod export;
 pub(super) mod lines;
+mod sequence;
+mod stream;
 pub(super) mod target;
 
 use std::time::Instant;
 
 use bytes::Bytes;
-use polyarch_client::redis::{DatabaseId, Expiry};
+use polyarch_client::redis::{DatabaseId, Invocation};
+
+use calls::{invocation, text};
 
 /// Longer values are not imported, whatever the node's limits.
 pub(super) const VALUE_BYTES_MAX: usize = 4 << 20;
@@ -36,13 +41,25 @@ pub(crate) enum Deadline {
     At(u64),
 }
 
-impl Deadline {
-    fn expiry(self) -> Expiry {
-        match self {
-            Self::Never => Expiry::Never,
-            Self::After { ttl_ms, read } => Expiry::In(ttl_ms - read.elapsed().as_millis() as i64),
-            Self::At(deadline_ms) => Expiry::At(deadline_ms.try_into().unwrap_or(i64::MAX)),
+impl Key {
+    /// A command whose first argument is this key.
+    fn command(&self, name: &'static str, arguments: impl IntoIterator<Item = Bytes>) -> Invocation {
+        invocation(name, &self.name, arguments)
+    }
+
+    /// The command and the option of `SET` that set the deadline, and their argument.
+    fn expiry(&self) -> Option<(&'static str, &'static str, Bytes)> {
+        match self.deadline {
+            Deadline::Never => None,
+            Deadline::After { ttl_ms, read } => {
+                Some(("pexpire", "px", text((ttl_ms - read.elapsed().as_millis() as i64).max(1))))
+            }
+            Deadline::At(deadline_ms) => Some(("pexpireat", "pxat", text(deadline_ms.min(i64::MAX as u64)))),
         }
+    }
+
+    fn expire(&self) -> Option<Invocation> {
+        self.expiry().map(|(name, _, time)| self.command(name, [time]))
     }
 }
 

@@ -7,17 +7,17 @@
 //! value, so that a key which is too large is rejected before anything has changed.
 
 use bytes::Bytes;
-use polyarch_client::redis::{Command, ExpireIf, Expiry, Operation, Reply, Type};
+use polyarch_client::redis::{Invocation, Value};
 use polyarch_client::{Client, Error, Refusal};
 use polyarch_protocol::Limits;
 use polyarch_protocol::limits::wire::KEY_BYTES_MAX;
 
 use super::elements::Elements;
-use super::{Key, VALUE_BYTES_MAX, chunks};
+use super::{Key, VALUE_BYTES_MAX, calls, chunks, sequence};
 use crate::failure::Failure;
-use crate::json::redis::Element;
+use crate::json::redis::{Element, Type};
 
-const CHUNK_BYTES: usize = 512 << 10;
+pub(super) const CHUNK_BYTES: usize = 512 << 10;
 /// What an element counts in addition to its length. It limits a chunk to 2,048 elements.
 const ELEMENT_BYTES: usize = 256;
 
@@ -48,7 +48,10 @@ impl Target {
         if writer.exceeds_limits(&longest) {
             return Ok(Outcome::TooLarge);
         }
-        let bytes_of = |(name, value): &Element| ELEMENT_BYTES + key.name.len() + name.len() + value.len();
+        if matches!(of, Type::List | Type::Stream) {
+            return Box::pin(sequence::import(self, key, of, elements)).await;
+        }
+        let bytes_of = |element: &Element| element_bytes(key, element);
         if let Some(all) = elements.in_memory().filter(|all| chunks(all, CHUNK_BYTES, bytes_of).count() == 1) {
             match writer.import(all).await {
                 Err(error) if is_over_limits(&error) => {}
@@ -59,9 +62,8 @@ impl Target {
             Err(error) if is_over_limits(&error) => return Ok(Outcome::TooLarge),
             outcome => outcome?,
         };
-        let unreadable = |error| Failure::system("read a large collection from $TMPDIR", &error);
-        for page in elements.into_pages().map_err(unreadable)? {
-            let page = page.map_err(unreadable)?;
+        for page in pages(elements)? {
+            let page = page?;
             for chunk in chunks(&page, CHUNK_BYTES, bytes_of) {
                 outcome = outcome.max(writer.import_in_parts(chunk).await?);
             }
@@ -71,15 +73,29 @@ impl Target {
 
     /// Whether the cluster has the key.
     pub(crate) async fn exists(&self, key: &Key) -> Result<bool, Error> {
-        match self.client.redis(key.database, [Command::Exists(vec![key.name.clone()])]).await {
+        match self.run(key, vec![key.command("exists", [])]).await {
             Err(Error::Refused(Refusal::KeyTooLong { .. })) => Ok(false),
-            result => Ok(result?.replies == [Reply::Integer(1)]),
+            result => Ok(result? == [Value::Integer(1)]),
         }
+    }
+
+    pub(super) async fn run(&self, key: &Key, commands: Vec<Invocation>) -> Result<Vec<Value>, Error> {
+        calls::run(&self.client, key.database, commands).await
     }
 }
 
+/// What an element counts towards [`CHUNK_BYTES`].
+pub(super) fn element_bytes(key: &Key, (name, value): &Element) -> usize {
+    ELEMENT_BYTES + key.name.len() + name.len() + value.len()
+}
+
+pub(super) fn pages(elements: Elements) -> Result<impl Iterator<Item = Result<Vec<Element>, Failure>>, Failure> {
+    let unreadable = |error: std::io::Error| Failure::system("read a large collection from $TMPDIR", &error);
+    Ok(elements.into_pages().map_err(unreadable)?.map(move |page| page.map_err(unreadable)))
+}
+
 /// Whether the node rejected a write for its size, or for the size of an element.
-fn is_over_limits(error: &Error) -> bool {
+pub(super) fn is_over_limits(error: &Error) -> bool {
     use Refusal::{ElementTooLong, KeyTooLong, TooManyChanges, ValueTooLong, WriteTooLong};
     matches!(
         error,
@@ -93,6 +109,7 @@ fn is_over_limits(error: &Error) -> bool {
     )
 }
 
+/// Writes a string, or a collection whose elements have names.
 struct KeyWriter<'a> {
     target: &'a Target,
     key: &'a Key,
@@ -160,15 +177,15 @@ impl KeyWriter<'_> {
     /// Adds the missing elements to an existing key. Returns `None` if the key is absent.
     async fn merge(&self, chunk: &[Element]) -> Result<Option<Outcome>, Error> {
         let read = match self.of {
-            Type::String => Operation::Get,
-            Type::Hash => Operation::GetFields(names(chunk)),
-            Type::Set => Operation::HasMembers(names(chunk)),
+            Type::Hash => self.key.command("hmget", names(chunk)),
+            Type::Set => self.key.command("smismember", names(chunk)),
+            Type::SortedSet => self.key.command("zmscore", names(chunk)),
+            _ => self.key.command("get", []),
         };
-        let held = match &self.run(vec![self.on_key(Operation::Type), self.on_key(read)]).await?[..] {
-            [Reply::Type(None), _] => return Ok(None),
-            [_, Reply::Value(value)] => vec![value.clone()],
-            [_, Reply::Values(values)] => values.clone(),
-            [_, Reply::Flags(flags)] => flags.iter().map(|is_member| is_member.then(Bytes::new)).collect(),
+        let held = match &self.target.run(self.key, vec![self.key.command("exists", []), read]).await?[..] {
+            [Value::Integer(0), _] => return Ok(None),
+            [_, Value::Bulk(value)] => vec![Some(value.clone())],
+            [_, Value::Array(values)] => values.iter().map(held_value).collect(),
             _ => return Ok(Some(Outcome::Skipped)),
         };
         let compared = || chunk.iter().zip(&held);
@@ -183,42 +200,43 @@ impl KeyWriter<'_> {
     }
 
     /// Every chunk repeats the deadline, or else the next chunk would recreate an expired key without one.
-    fn put_with_deadline(&self, chunk: &[Element]) -> Vec<Command> {
-        let expiry =
-            Some(self.key.deadline.expiry()).filter(|expiry| self.of != Type::String && *expiry != Expiry::Never);
-        let expire = expiry.map(|expiry| self.on_key(Operation::Expire(expiry, ExpireIf::default())));
-        [self.put(chunk)].into_iter().chain(expire).collect()
+    fn put_with_deadline(&self, chunk: &[Element]) -> Vec<Invocation> {
+        [self.put(chunk)].into_iter().chain(self.key.expire().filter(|_| self.of != Type::String)).collect()
     }
 
-    fn put(&self, chunk: &[Element]) -> Command {
-        self.on_key(match self.of {
-            Type::String => Operation::Set {
-                value: chunk[0].1.clone(),
-                expiry: Some(self.key.deadline.expiry()),
-                if_exists: (!self.target.replaces).then_some(false),
-                returns_old: false,
-            },
-            Type::Hash => Operation::SetFields(chunk.to_vec()),
-            Type::Set => Operation::AddMembers(names(chunk)),
-        })
+    fn put(&self, chunk: &[Element]) -> Invocation {
+        let elements = chunk.iter().cloned();
+        match self.of {
+            Type::Hash => self.key.command("hset", elements.flat_map(|(name, value)| [name, value])),
+            Type::Set => self.key.command("sadd", names(chunk)),
+            Type::SortedSet => self.key.command("zadd", elements.flat_map(|(name, score)| [score, name])),
+            _ => {
+                let mut arguments = vec![chunk[0].1.clone()];
+                arguments.extend((!self.target.replaces).then(|| Bytes::from("nx")));
+                arguments.extend(self.key.expiry().into_iter().flat_map(|(_, option, time)| [option.into(), time]));
+                self.key.command("set", arguments)
+            }
+        }
     }
 
-    fn delete(&self) -> Command {
-        Command::Delete(vec![self.key.name.clone()])
-    }
-
-    fn on_key(&self, operation: Operation) -> Command {
-        Command::Key(self.key.name.clone(), operation)
+    fn delete(&self) -> Invocation {
+        self.key.command("del", [])
     }
 
     /// Returns false if a concurrent write of the key prevented this one.
-    async fn write(&self, commands: Vec<Command>) -> Result<bool, Error> {
-        let is_done = |reply: &Reply| matches!(reply, Reply::Done | Reply::Integer(_));
-        Ok(self.target.is_dry_run || self.run(commands).await?.iter().all(is_done))
+    async fn write(&self, commands: Vec<Invocation>) -> Result<bool, Error> {
+        let is_done = |reply: &Value| matches!(reply, Value::Status(_) | Value::Integer(_));
+        Ok(self.target.is_dry_run || self.target.run(self.key, commands).await?.iter().all(is_done))
     }
+}
 
-    async fn run(&self, commands: Vec<Command>) -> Result<Vec<Reply>, Error> {
-        Ok(self.target.client.redis(self.key.database, commands).await?.replies)
+/// The value of an element, from the reply to `HMGET`, `SMISMEMBER` or `ZMSCORE`.
+fn held_value(reply: &Value) -> Option<Bytes> {
+    match reply {
+        Value::Bulk(value) => Some(value.clone()),
+        Value::Integer(1) => Some(Bytes::new()),
+        Value::Double(score) => Some(calls::text(score)),
+        _ => None,
     }
 }
 

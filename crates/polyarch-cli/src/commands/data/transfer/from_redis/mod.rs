@@ -4,6 +4,7 @@
 mod reader;
 mod role;
 mod server;
+mod stream_reader;
 mod summary;
 
 use futures_util::{StreamExt, stream};

@@ -3,16 +3,17 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use polyarch_client::redis::{DatabaseId, Type};
+use polyarch_client::redis::DatabaseId;
 use redis::{Cmd, ErrorKind, FromRedisValue, RedisResult, Value, cmd, from_redis_value};
 use tokio::sync::mpsc::{self, Receiver, Sender};
 
 use super::server::{Address, Server, Survey};
+use super::stream_reader::StreamReader;
 use crate::commands::data::transfer::database::elements::Elements;
 use crate::commands::data::transfer::database::export::elements_of;
 use crate::commands::data::transfer::database::{Deadline, Key, VALUE_BYTES_MAX, chunks};
 use crate::failure::Failure;
-use crate::json::redis::Element;
+use crate::json::redis::{Element, Type};
 
 /// About how many keys or elements, and how many bytes, one round trip reads.
 const PAGE_ITEMS: usize = 1_000;
@@ -98,7 +99,7 @@ impl Reader<'_> {
         let mut typed = Vec::new();
         for (name, [reply]) in names.into_iter().zip(replies) {
             let found: String = parse(reply)?;
-            match [Type::String, Type::Hash, Type::Set].into_iter().find(|of| of.as_str() == found) {
+            match Type::named(&found) {
                 Some(of) => typed.push((name, of)),
                 None if found == "none" => {}
                 None => self.leave_out(name, Content::Unsupported(found))?,
@@ -112,6 +113,9 @@ impl Reader<'_> {
             Type::String => "STRLEN",
             Type::Hash => "HLEN",
             Type::Set => "SCARD",
+            Type::List => "LLEN",
+            Type::SortedSet => "ZCARD",
+            Type::Stream => "XLEN",
         };
         let commands = keys.iter().map(|(name, of)| [on_key(length_command(*of), name), on_key("MEMORY USAGE", name)]);
         let (replies, mut measured) = (self.server.pipeline(commands)?, Vec::new());
@@ -124,7 +128,7 @@ impl Reader<'_> {
                     continue;
                 }
                 Type::String => length,
-                Type::Hash | Type::Set => parse(memory).unwrap_or(length.saturating_mul(ELEMENT_BYTES_GUESS)),
+                _ => parse(memory).unwrap_or(length.saturating_mul(ELEMENT_BYTES_GUESS)),
             };
             let page_elements = (PAGE_BYTES.saturating_mul(length) / bytes.max(1)).clamp(1, PAGE_ITEMS);
             measured.push(Measured { name, of, bytes, page_elements });
@@ -141,8 +145,10 @@ impl Reader<'_> {
             let deadline = if ttl_ms >= 0 { Deadline::After { ttl_ms, read: now } } else { Deadline::Never };
             let key = Key { database: self.database, name: measured.name.clone(), deadline };
             let mut elements = Box::default();
-            match measured.add_page(page, &mut elements)? {
-                0 => batch.push(SourceKey { key, content: Content::Elements(measured.of, elements) }),
+            match measured.add_page(0, page, &mut elements)? {
+                0 if measured.of != Type::Stream => {
+                    batch.push(SourceKey { key, content: Content::Elements(measured.of, elements) })
+                }
                 cursor => unfinished.push((measured, key, cursor, elements)),
             }
         }
@@ -158,11 +164,23 @@ impl Reader<'_> {
 
     /// Returns false if the key was deleted meanwhile, since a part of a collection would pass for all of it.
     fn read_rest(&mut self, key: &Measured, mut cursor: u64, elements: &mut Elements) -> RedisResult<bool> {
+        if key.of == Type::Stream {
+            let read = StreamReader { server: self.server, key: &key.name, elements }.read(key.page_elements);
+            // The commands of streams fail for an absent key.
+            if read.is_err() && !self.still_exists(key)? {
+                return Ok(false);
+            }
+            read?;
+        }
         while cursor != 0 {
             let Some(page) = unless_deleted(self.server.call(&key.read_command(cursor)))? else { return Ok(false) };
-            cursor = key.add_page(page, elements)?;
+            cursor = key.add_page(cursor, page, elements)?;
         }
         // The scan of an absent key ends like a complete one.
+        self.still_exists(key)
+    }
+
+    fn still_exists(&mut self, key: &Measured) -> RedisResult<bool> {
         Ok(parse::<String>(self.server.call(&on_key("TYPE", &key.name)))? == key.of.as_str())
     }
 
@@ -178,31 +196,49 @@ impl Measured {
             Type::String => return on_key("GET", &self.name),
             Type::Hash => on_key("HSCAN", &self.name),
             Type::Set => on_key("SSCAN", &self.name),
+            Type::SortedSet => on_key("ZSCAN", &self.name),
+            Type::List => {
+                return on_key("LRANGE", &self.name).arg(cursor).arg(cursor + self.page_elements as u64).clone();
+            }
+            // A stream needs several commands, so this one only checks the type.
+            Type::Stream => return on_key("XLEN", &self.name),
         };
         scan.arg(cursor).arg("COUNT").arg(self.page_elements);
         scan
     }
 
     /// Adds the elements of a reply, and returns the next cursor.
-    fn add_page(&self, reply: Value, elements: &mut Elements) -> RedisResult<u64> {
-        let (cursor, page) = self.elements(reply)?;
-        let buffered = elements.extend(page);
-        buffered
-            .map_err(|error| (ErrorKind::Client, "cannot buffer a large collection in $TMPDIR", error.to_string()))?;
-        Ok(cursor)
+    fn add_page(&self, cursor: u64, reply: Value, elements: &mut Elements) -> RedisResult<u64> {
+        let (next, page) = self.elements(cursor, reply)?;
+        buffer(elements, page).map(|()| next)
     }
 
-    /// The next cursor and the elements in a reply to [`Measured::read_command`].
-    fn elements(&self, reply: Value) -> RedisResult<(u64, Vec<Element>)> {
-        if self.of == Type::String {
-            return Ok((0, vec![(Bytes::new(), from_redis_value::<Vec<u8>>(reply)?.into())]));
+    /// The next cursor and the elements in a reply to [`Measured::read_command`]. The cursor of a list is an index.
+    fn elements(&self, cursor: u64, reply: Value) -> RedisResult<(u64, Vec<Element>)> {
+        let unnamed = |value: Vec<u8>| (Bytes::new(), Bytes::from(value));
+        match self.of {
+            Type::String => Ok((0, vec![unnamed(from_redis_value(reply)?)])),
+            Type::Stream => Ok((0, Vec::new())),
+            Type::List => {
+                let values: Vec<Vec<u8>> = from_redis_value(reply)?;
+                let next = if values.len() > self.page_elements { cursor + values.len() as u64 } else { 0 };
+                Ok((next, values.into_iter().map(unnamed).collect()))
+            }
+            Type::Hash | Type::Set | Type::SortedSet => {
+                let (next, items) = scan_page(reply)?;
+                Ok((next, elements_of(self.of, items).ok_or((ErrorKind::Client, "a score is not a number"))?))
+            }
         }
-        let (cursor, items) = scan_page(reply)?;
-        Ok((cursor, elements_of(self.of, items)))
     }
 }
 
-fn on_key(words: &str, key: &[u8]) -> Cmd {
+pub(super) fn buffer(elements: &mut Elements, page: Vec<Element>) -> RedisResult<()> {
+    let buffered = elements.extend(page);
+    Ok(buffered
+        .map_err(|error| (ErrorKind::Client, "cannot buffer a large collection in $TMPDIR", error.to_string()))?)
+}
+
+pub(super) fn on_key(words: &str, key: &[u8]) -> Cmd {
     let mut command = Cmd::new();
     words.split(' ').fold(&mut command, Cmd::arg).arg(key);
     command

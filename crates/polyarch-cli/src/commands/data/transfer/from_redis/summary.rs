@@ -78,7 +78,7 @@ impl Summary {
 
     pub(super) fn report(&self, ended: Result<(), Failure>, json: bool) -> Result<(), Failure> {
         self.skipped.note("with another value in the cluster (--replace overwrites it)");
-        self.unsupported.note("of a type other than string, hash and set");
+        self.unsupported.note("of a type that Polyarch does not have");
         self.too_large.note("with a name, value or element over the size limits");
         if self.other_databases > 0 {
             note(&format!("left out {} in databases above 15", counted(self.other_databases, "key")));
