@@ -66,6 +66,13 @@ const COMMANDS: &[(Level, &str)] = &[
          bitop or k k other; pfmerge k other; sdiffstore k other; smove k other m; lmove k other left left; \
          bzmpop 0.01 2 k other min",
     ),
+    (Level::ReadKey, "xlen k; xrange k - +; xrevrange k + -; xread streams k 0; xpending k g; xinfo stream k"),
+    (
+        Level::WriteKey,
+        "xadd k * f v; xdel k 1; xtrim k maxlen 0; xsetid k 1; xgroup create k g 0; xack k g 1; xclaim k g c 0 1; \
+         xautoclaim k g c 0 -; xreadgroup group g c streams k >",
+    ),
+    (Level::WriteDatabase, "xgroup destroy other k; xreadgroup group streams k streams k other > >"),
     (Level::WriteDatabase, "flushdb; mset k v other v; rename k other; del k other; copy k other; copy other k"),
     (Level::List, "script flush"),
     (Level::ReadKey, "eval_ro return 1 k; evalsha_ro 0 1 k"),

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use redis::{Cmd, Connection, Value};
 
+use super::stream_templates;
 use super::templates::{BLOCKING, CHOICES, FINAL_READS, MIXES, NOT_COMPARED};
 use crate::import::redis_fixture::RedisServer;
 use crate::support::writers::{Rng, size};
@@ -21,7 +22,7 @@ fn random_commands_get_the_replies_of_redis() {
     let (_server, mut reference) = RedisServer::start();
     let cluster = super::cluster(1);
     let mut node = cluster.redis(1);
-    for (_, mix) in (0..size("POLYARCH_SEQUENCES", 130)).zip(MIXES.iter().cycle()) {
+    for (_, mix) in (0..size("POLYARCH_SEQUENCES", 180)).zip(MIXES.iter().cycle()) {
         let commands = sequence(&mix.concat(), &mut rng);
         let expected = replies(&mut reference.0, &commands);
         let actual = replies(&mut node.0, &commands);
@@ -109,7 +110,7 @@ fn expand(template: &'static str, rng: &mut Rng) -> Words {
 }
 
 fn choices(placeholder: &str) -> Option<&'static [&'static str]> {
-    CHOICES.iter().find(|(name, _)| *name == placeholder).map(|(_, choices)| *choices)
+    CHOICES.iter().chain(stream_templates::CHOICES).find(|(name, _)| *name == placeholder).map(|(_, choices)| *choices)
 }
 
 fn pick(choices: &[&'static str], rng: &mut Rng) -> &'static str {
@@ -151,6 +152,7 @@ fn normalized(command: &str, reply: &Value) -> String {
             sorted(items, 1)
         }
         ("SPOP" | "SRANDMEMBER" | "HRANDFIELD" | "ZRANDMEMBER", Value::Array(items)) => sorted(items, 1),
+        ("XINFO" | "XPENDING", _) => format!("{:?}", stream_templates::comparable(reply)),
         ("RANDOMKEY", Value::BulkString(_)) => "a key".to_owned(),
         ("HGETALL", Value::Array(items)) => sorted(items, 2),
         ("SCAN" | "SSCAN" | "HSCAN" | "ZSCAN", Value::Array(page)) => match &page[..] {

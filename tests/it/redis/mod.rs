@@ -11,6 +11,7 @@ mod pubsub;
 mod queues;
 mod scripts;
 mod sites;
+mod stream_templates;
 mod templates;
 
 use std::time::Duration;

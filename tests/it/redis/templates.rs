@@ -1,5 +1,7 @@
 //! The commands of the [differential test](super::differential).
 
+use super::stream_templates::{ENTRIES, GROUPS, LAST_IDS};
+
 /// A sequence takes its commands from one mix, because most commands fail on keys of other types.
 pub(super) const MIXES: &[&[&[&str]]] = &[
     &[BASICS, KEYS],
@@ -13,6 +15,10 @@ pub(super) const MIXES: &[&[&[&str]]] = &[
     &[FLOATS],
     &[BITMAPS],
     &[HYPERLOGLOGS],
+    &[ENTRIES, LAST_IDS],
+    &[GROUPS],
+    &[ENTRIES, GROUPS],
+    &[ENTRIES, GROUPS, KEYS, SETS],
 ];
 
 /// The data commands without a template.
@@ -200,4 +206,4 @@ pub(super) const CHOICES: &[(&str, &[&str])] = &[
 
 /// The reads that show the state of each key at the end of a sequence. The key follows their first word.
 pub(super) const FINAL_READS: &[&str] =
-    &["GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "ZRANGE 0 -1 WITHSCORES", "PEXPIRETIME"];
+    &["GET", "HGETALL", "SMEMBERS", "LRANGE 0 -1", "XRANGE - +", "XPENDING g", "ZRANGE 0 -1 WITHSCORES", "PEXPIRETIME"];
