@@ -75,7 +75,11 @@ impl Trim {
             return Ok(excess);
         }
         let excess = if self.limit == Some(0) { excess } else { excess.min(self.limit.unwrap_or(DEFAULT_LIMIT)) };
-        Ok(if excess == len { excess } else { excess - excess % BLOCK_ENTRIES })
+        if excess == 0 || excess == len {
+            return Ok(excess);
+        }
+        let removed_of_first_block = stream.metadata(db)?.removed as usize % BLOCK_ENTRIES;
+        Ok(excess.saturating_sub((removed_of_first_block + excess) % BLOCK_ENTRIES))
     }
 }
 

@@ -97,6 +97,7 @@ fn a_large_backlog_is_delivered_and_trimmed_in_bounded_steps() {
         assert!(site.reads < 12, "{line}");
     }
     assert_eq!([(); 3].map(|()| run(&mut site, "XTRIM k MAXLEN ~ 99")), ["1000", "900", "0"]);
+    assert_eq!(run(&mut site, "XTRIM k MAXLEN 120; XTRIM k MAXLEN ~ 10"), "70");
 }
 
 #[test]
