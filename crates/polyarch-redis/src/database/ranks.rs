@@ -45,7 +45,7 @@ impl Database<'_> {
         ranges: impl IntoIterator<Item = Range<usize>>,
         args: Arguments<'_>,
     ) -> Result<i64, Aborted> {
-        let started = head.draft.committed_writes().max().max(self.transaction.timestamp);
+        let started = self.start_of_removal(&head);
         let order = self.order(&head, by)?;
         let resumed: Option<Trim> =
             args.context.position.as_deref().and_then(|position| postcard::from_bytes(position).ok());
@@ -68,6 +68,11 @@ impl Database<'_> {
             self.finish_removal(head)?;
         }
         Ok(trim.removed as i64)
+    }
+
+    /// A time that is after a key's present elements, and before those that are written between batches.
+    pub(crate) fn start_of_removal(&self, head: &Head) -> Option<Hlc> {
+        head.draft.committed_writes().max().max(self.transaction.timestamp)
     }
 
     /// Removes the elements from `first` to `last`, or as many as fit in the batch. Returns their number.

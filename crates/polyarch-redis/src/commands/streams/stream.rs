@@ -68,7 +68,7 @@ impl Stream {
     }
 
     /// Removes the ids up to `last`, and returns their number. If the command runs in batches, the `last` of its first
-    /// batch applies, and the number includes all batches.
+    /// batch applies, later writes stay, and the number includes all batches.
     pub(super) fn remove_until(
         &self,
         db: &mut Database<'_>,
@@ -77,11 +77,12 @@ impl Stream {
         args: Arguments<'_>,
     ) -> Result<i64, Aborted> {
         let resumed = args.context.position.as_deref().and_then(|mut position| take_item(&mut position));
-        let (last, earlier) = resumed.unwrap_or((last, 0_i64));
-        let removed =
-            earlier.saturating_add_unsigned(db.remove_between(&self.head, ids.by, &ids.prefix, &ids.key(last))?);
+        let (last, earlier, kept_after) = resumed.unwrap_or((last, 0_i64, None));
+        let removed = db.remove_between(&self.head, ids.by, &ids.prefix, &ids.key(last), kept_after)?;
+        let removed = earlier.saturating_add_unsigned(removed);
         if db.transaction.is_incomplete() {
-            db.transaction.resume_after = Some(encode_item(&(last, removed)));
+            let kept_after = kept_after.or(db.start_of_removal(&self.head));
+            db.transaction.resume_after = Some(encode_item(&(last, removed, kept_after)));
         }
         Ok(removed)
     }

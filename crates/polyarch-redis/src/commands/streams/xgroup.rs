@@ -108,7 +108,7 @@ fn remove_consumers(db: &mut Database<'_>, stream: &Stream, group: &[u8]) -> Res
         let prefix = kind.key(&[group], b"");
         let order = db.order(&stream.head, By::Element)?;
         if let Some(last) = order.with_prefix(&prefix).next_back().and_then(|rank| order.get(rank)) {
-            db.remove_between(&stream.head, By::Element, &prefix, &last)?;
+            db.remove_between(&stream.head, By::Element, &prefix, &last, None)?;
         }
     }
     Ok(())

@@ -55,6 +55,19 @@ fn a_command_has_the_same_reply_and_effect_in_batches() {
 }
 
 #[test]
+fn a_trim_keeps_an_entry_that_is_added_between_its_batches() {
+    let mut site = backlog(30);
+    let mut trim = invocation("XTRIM k MAXLEN 1");
+    let mut batch = Transaction::new(site.next_dot(), NOW_MS, 500);
+    batch.run(&mut site, &mut trim).unwrap();
+    batch.keep_separable_deletes();
+    site.commit(&batch, NOW_MS);
+    run(&mut site, "DEL k; XADD k 1 f new");
+    site.invoke(NOW_MS, trim);
+    assert_eq!(run(&mut site, "XRANGE k - +"), "1-0 f new");
+}
+
+#[test]
 fn a_blocked_attempt_resolves_the_last_id_and_writes_nothing() {
     let mut site = backlog(2);
     run(&mut site, READ_NEW);
