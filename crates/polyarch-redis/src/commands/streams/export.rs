@@ -25,8 +25,9 @@ pub(crate) fn row(db: &mut Database<'_>, key: &[u8], element: &[u8], draft: &Dra
         return Ok(Some(row));
     }
     if Kind::Metadata.strip(element).is_some() {
-        let Metadata { last, added, deleted_max } = draft.state_items().fold(Metadata::default(), Metadata::merge);
-        return Ok(Some(vec![word(b"counters"), last.into(), Value::bulk(added), deleted_max.into()]));
+        let counters = Stream::open(db, key)?.counters(db)?;
+        let Metadata { last, deleted_max, .. } = counters.metadata;
+        return Ok(Some(vec![word(b"counters"), last.into(), Value::bulk(counters.added), deleted_max.into()]));
     }
     if let Some(name) = Kind::Group.strip(element) {
         return group_row(db, key, name);
