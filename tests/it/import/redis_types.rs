@@ -68,6 +68,17 @@ fn every_type_survives_an_import_from_redis_an_export_and_its_import() {
 }
 
 #[test]
+fn a_trimmed_stream_is_skipped_without_a_change() {
+    let cluster = cluster(1);
+    let mut redis = cluster.redis(1);
+    redis.run("XADD s 1-0 f a; XGROUP CREATE s g 0");
+    let file = run(&cluster, "export redis-0").ok().stdout;
+    redis.run("XTRIM s MAXLEN 0; XGROUP DESTROY s g");
+    assert_eq!(import(&cluster, "redis-0 -", &file), [0, 0, 1]);
+    redis.expect("XLEN s; XINFO GROUPS s", "0; []");
+}
+
+#[test]
 fn a_copy_of_a_group_delivers_an_entry_that_arrived_late() {
     let cluster = cluster(2);
     let mut redis = cluster.redis(1);

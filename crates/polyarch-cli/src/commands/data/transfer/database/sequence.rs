@@ -118,12 +118,20 @@ impl Held {
                 Some(value) if value == element.1 => {}
                 Some(_) => return Ok(None),
                 None if self.names.contains(&element.0) => {}
-                // The group has another position.
-                None if group_name(&element).is_some_and(|name| self.groups.contains(&name)) => return Ok(None),
+                None if writer.of == Type::Stream && self.excludes(&element) => return Ok(None),
                 None => missing.push(element),
             }
         }
         Ok(Some(missing))
+    }
+
+    /// Whether the stream has passed a missing entry, or has a group at another position.
+    fn excludes(&self, missing: &Element) -> bool {
+        match StreamItem::unpack(missing) {
+            StreamItem::Entry { id, .. } => id <= self.totals.counters.last_id,
+            StreamItem::Group { name, .. } => self.groups.contains(&name.0),
+            _ => false,
+        }
     }
 }
 
@@ -208,7 +216,8 @@ impl Writer<'_> {
         }
         let replies = self.target.run(self.key, self.commands(chunk)).await?;
         self.has_written = true;
-        if replies.iter().any(|reply| matches!(reply, Value::Error(_))) {
+        let is_list_gone = self.of == Type::List && replies == [Value::Integer(0)];
+        if is_list_gone || replies.iter().any(|reply| matches!(reply, Value::Error(_) | Value::Null)) {
             return Ok(Outcome::Skipped);
         }
         // `XCLAIM` returns nothing for a pending entry that is no longer in the stream.
@@ -223,7 +232,9 @@ impl Writer<'_> {
             commands.push(self.key.command("del", []));
         }
         if self.of == Type::List {
-            commands.push(self.key.command("rpush", chunk.iter().map(|(_, value)| value.clone())));
+            // If an existing key expires meanwhile, its tail must not return without a deadline.
+            let push = if self.is_new { "rpush" } else { "rpushx" };
+            commands.push(self.key.command(push, chunk.iter().map(|(_, value)| value.clone())));
         } else {
             if is_first {
                 commands.extend(stream::create(self.key));

@@ -89,9 +89,8 @@ pub(super) fn command(key: &Key, item: StreamItem) -> Invocation {
             "xsetid",
             [text(last_id), "entriesadded".into(), integer(entries_added), "maxdeletedid".into(), text(max_deleted_id)],
         ),
-        StreamItem::Entry { id, fields } => {
-            key.command("xadd", [text(id)].into_iter().chain(fields.into_iter().map(|word| word.0)))
-        }
+        StreamItem::Entry { id, fields } => key
+            .command("xadd", ["nomkstream".into(), text(id)].into_iter().chain(fields.into_iter().map(|word| word.0))),
         StreamItem::Group { name, last_delivered_id, entries_read } => {
             let read = entries_read.map_or(text(-1), integer);
             key.command("xgroup create", [name.0, text(last_delivered_id), "entriesread".into(), read])
