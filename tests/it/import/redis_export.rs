@@ -88,6 +88,7 @@ fn an_expired_truncated_or_oversized_key_replaces_nothing() {
         (format!("{first}\n{{\"key\":\"other\",\"value\":1}}"), 2, "is missing"),
         (format!("{first}\n{}", line(&"v".repeat(1_100_000), "")), 3, "over the size limits"),
         (first.replace("hash", "tree"), 2, "not string, hash, set, list, zset or stream"),
+        (line("1", ","), 2, "invalid JSON"),
         (first.replace("hash", "list"), 2, "has no `name`"),
         (line("nan", "").replace("hash", "zset").replace("value", "score"), 2, "score `nan` is not a number"),
         (stream(r#"{"entry":{"id":"0-0","fields":["f","v"]}}"#), 2, "must ascend"),

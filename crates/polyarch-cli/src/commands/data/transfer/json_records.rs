@@ -68,6 +68,8 @@ fn record(piece: &Piece) -> Result<Entry, InputError> {
             piece.parse::<RedisLine>()?.into_page().map(Entry::Redis).map_err(|cause| piece.error(cause))
         }
         Err(mut error) if error.cause.starts_with("unknown field") => {
+            // A later syntax error can be why the line was not recognized as a Redis key.
+            piece.parse::<&RawValue>()?;
             error.cause.truncate(error.cause.rfind(", expected one of").unwrap_or(error.cause.len()));
             let is_there = |name: &&str| member(piece, name).is_ok_and(|found| found.is_some());
             let field = ID_FIELDS.into_iter().chain(["key"]).find(is_there).unwrap_or("NAME");
