@@ -128,7 +128,7 @@ impl RequestClass {
     fn of_commands(commands: &Commands) -> Self {
         let class = if commands.writes() {
             Self::new(2, Verb::Write, Execution::Routed).write()
-        } else if commands.uses_watch() || commands.has(polyarch_redis::Flag::Script) {
+        } else if commands.uses_watch() {
             Self::new(2, Verb::Read, Execution::Routed).values()
         } else {
             Self::new(2, Verb::Read, Execution::Published).values()

@@ -17,6 +17,11 @@ impl<T: Transport> Pipeline<T> {
     }
 
     pub(super) async fn read_commands(&mut self, commands: Commands) -> Result<Response, Refusal> {
+        // The driver has the interpreter.
+        if commands.has(polyarch_redis::Flag::Script) {
+            let input = self.commands_input(commands);
+            return self.call_driver(input.into()).await;
+        }
         let mut attempt = self.service.clone().read_commands(commands, true).await?;
         if let Attempt::NeedsIndex(commands) = attempt {
             let input = self.commands_input(commands.clone());

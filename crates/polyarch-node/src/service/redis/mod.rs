@@ -13,7 +13,7 @@ use std::sync::Arc;
 use polyarch_protocol::client::{Refusal, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::Access;
-use polyarch_redis::{KeySpec, Transaction};
+use polyarch_redis::{Flag, KeySpec, Transaction};
 
 use super::access::permissions::Permissions;
 use super::{Service, blocking};
@@ -46,6 +46,9 @@ impl Service {
     /// Runs a read of a few single records on the calling thread. Returns `None` for any other read, or if a write
     /// interfered.
     pub(super) fn read_commands_now(&self, request: &mut Commands) -> Option<Result<Response, Refusal>> {
+        if request.has(Flag::Script) {
+            return None;
+        }
         match self.run_reads(request, &mut Usage::without_blocking(), true) {
             Ok(response) => response.map(Ok),
             Err(ReadError::WouldBlock | ReadError::NeedsIndex) => None,
