@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use adya::Valid;
 
-use crate::certified::group::{ALL_MEMBERS, FAST_ELECTIONS};
+use crate::certified::group::ALL_MEMBERS;
 use crate::coordination::ring::ALL;
 use crate::support::writers::size;
 use faults::Fault;
@@ -26,20 +26,21 @@ use trial::Trial;
 
 #[test]
 fn histories_in_a_mesh_are_strictly_serializable() {
-    run("mesh", FAST_ELECTIONS, &Fault::ALL);
+    run("mesh", "", &Fault::ALL);
 }
 
 #[test]
 fn histories_in_a_ring_are_strictly_serializable() {
-    run("ring", FAST_ELECTIONS, &Fault::ALL);
+    run("ring", "", &Fault::ALL);
 }
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
 fn with_all_members_histories_with_unnoticed_restores_are_strictly_serializable() {
-    run("mesh", &format!("{FAST_ELECTIONS}{ALL_MEMBERS}"), &[&Fault::ALL[..], &[Fault::UnnoticedRestore]].concat());
+    run("mesh", &format!("[cluster]\n{ALL_MEMBERS}"), &[&Fault::ALL[..], &[Fault::UnnoticedRestore]].concat());
 }
 
+/// The heartbeat keeps its default. It must exceed the round trip through the relay and two loaded nodes.
 fn run(topology: &str, settings: &str, faults: &[Fault]) {
     let has_disks = size("POLYARCH_CERTIFIED_DISKS", 0) > 0;
     let mut trial = Trial::start(topology, has_disks, settings, &[]);
