@@ -69,7 +69,7 @@ pub(super) fn run(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
         ("destroy", None) => Ok(Value::Integer(0)),
         (_, None) => Err(no_such_group(args).into()),
         ("destroy", Some(group)) => destroy(db, &group),
-        ("setid", Some(group)) => set_id(db, args, group, options.read),
+        ("setid", Some(mut group)) => set_id(db, args, &mut group, options.read),
         ("createconsumer", Some(group)) => create_consumer(db, group, &args.all[4]),
         (_, Some(group)) => delete_consumer(db, args, &group),
     }
@@ -88,7 +88,7 @@ fn create(db: &mut Database<'_>, args: Arguments<'_>, mut stream: Stream, read: 
     Ok(Value::OK)
 }
 
-fn set_id(db: &mut Database<'_>, args: Arguments<'_>, group: Group<'_>, read: Option<i64>) -> Outcome<Value> {
+fn set_id(db: &mut Database<'_>, args: Arguments<'_>, group: &mut Group<'_>, read: Option<i64>) -> Outcome<Value> {
     let floor = if args.all[4] == "$" { group.stream.metadata(db)?.last } else { Id::parse_bound(&args.all[4], 0)? };
     Group::start(db, group.stream, group.name, floor, read)?;
     Ok(Value::OK)

@@ -147,7 +147,7 @@ impl Reader<'_> {
             let mut elements = Box::default();
             match measured.add_page(0, page, &mut elements)? {
                 0 if measured.of != Type::Stream => {
-                    batch.push(SourceKey { key, content: Content::Elements(measured.of, elements) })
+                    batch.push(SourceKey { key, content: Content::Elements(measured.of, elements) });
                 }
                 cursor => unfinished.push((measured, key, cursor, elements)),
             }
