@@ -91,6 +91,7 @@ impl Bug {
             "late-writes-unswept" => 19,
             "sweep-by-own-clock" => 12,
             "sweep-without-grace" => 43,
+            "index-survives-snapshot" => 22,
             _ => 0,
         }
     }

@@ -70,7 +70,7 @@ fn commands_have_the_replies_of_redis() {
     redis.rejects("SETRANGE r 500000000 v", "ERR");
     redis.rejects("COPY s s", "are the same");
     redis.rejects("COPY s t DB 1", "only within a database");
-    redis.rejects("MULTI; SET x 1; LPUSH l 1; EXEC", "EXECABORT");
+    redis.rejects("MULTI; SET x 1; NOSUCH l 1; EXEC", "EXECABORT");
     redis.run("HELLO 3; HSET h f 1");
     redis.expect("SMEMBERS s; HGETALL h; GET x", "(m); {f 1}; nil");
 }

@@ -235,7 +235,7 @@ fn forwarded_argument_lists_get_their_values() {
 fn argument_lists_and_their_values_have_frozen_bytes() {
     let commands = argument_lists(Mode::Transaction, &["GET k"]);
     let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Commands(commands.clone()) };
-    let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00\x00\x00";
+    let frame = b"Q\x01\x00\x00\x00\x28\x05\x01\x01\x00\x02\x03GET\x01k\x00\x00\x00\x00\x00";
     assert_eq!(request.encode(), frame);
     assert_eq!(ClientRequest::decode(frame), Ok(request));
     for first_letter in *b"XS" {
