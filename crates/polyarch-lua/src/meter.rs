@@ -31,13 +31,14 @@ impl Stopwatch {
     }
 
     /// A paused process must not fail short scripts, so the limit is on CPU time. On an overloaded host that could take
-    /// long enough for an election, so a long script also ends after twice the limit in real time.
+    /// long enough for an election, so a long script also ends after 1.2 times the limit in real time. With the
+    /// default limit, that and the interval before a heartbeat fit in the 2.6 heartbeats of a leader's lease.
     fn has_expired(self) -> bool {
         let elapsed = self.elapsed();
         if elapsed < self.time_max {
             return false;
         }
-        let cpu_max = if elapsed < self.time_max * 2 { self.time_max } else { self.time_max / 5 };
+        let cpu_max = if elapsed < self.time_max * 6 / 5 { self.time_max } else { self.time_max / 5 };
         thread_cpu_time().saturating_sub(self.cpu_at_start) >= cpu_max
     }
 }
