@@ -163,7 +163,7 @@ pub(super) struct Sizes {
     pub(super) key_bytes: u32,
 }
 
-/// The loads and probes of the table in `docs/benchmarks.md`.
+/// The loads and probes of `polyarch bench suite`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Series {
     #[command(flatten)]
