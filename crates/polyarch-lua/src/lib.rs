@@ -36,7 +36,7 @@ pub struct Interpreter {
 }
 
 impl Interpreter {
-    /// An interpreter that gives each request `time_max` of CPU time, and removes invalid scripts from `cache`.
+    /// An interpreter that gives each request `time_max`, and removes invalid scripts from `cache`.
     pub fn new(time_max: Duration, cache: Arc<ScriptCache>) -> Self {
         Self { stopwatch: Stopwatch::start(time_max), cache }
     }

@@ -30,16 +30,10 @@ impl Stopwatch {
         self.started.elapsed()
     }
 
-    /// A paused process must not fail short scripts, so the limit is on CPU time. On an overloaded host that could take
-    /// long enough for an election, so a long script also ends after 1.2 times the limit in real time. With the
-    /// default limit, that and the interval before a heartbeat fit in the 2.6 heartbeats of a leader's lease.
+    /// The limit is on real time, because a leader's heartbeats wait for the script, however little CPU time the host
+    /// grants. A paused process must not fail short scripts, so a small share of the limit is guaranteed as CPU time.
     fn has_expired(self) -> bool {
-        let elapsed = self.elapsed();
-        if elapsed < self.time_max {
-            return false;
-        }
-        let cpu_max = if elapsed < self.time_max * 6 / 5 { self.time_max } else { self.time_max / 5 };
-        thread_cpu_time().saturating_sub(self.cpu_at_start) >= cpu_max
+        self.elapsed() >= self.time_max && thread_cpu_time().saturating_sub(self.cpu_at_start) >= self.time_max / 50
     }
 }
 

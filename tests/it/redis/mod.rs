@@ -16,13 +16,13 @@ mod templates;
 
 use std::time::Duration;
 
-use crate::support::Cluster;
+use crate::support::{Cluster, gateways};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// A cluster whose gateways need no credentials.
+/// A cluster whose gateways need no credentials, and whose scripts do not depend on the speed of the machine.
 fn cluster(nodes: u32) -> Cluster {
-    Cluster::start_with(nodes, &crate::support::redis::open_gateway())
+    Cluster::start_with(nodes, &gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 60000"))
 }
 
 /// The text for each number of a range, joined by `separator`.

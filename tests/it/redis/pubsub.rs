@@ -118,7 +118,8 @@ fn grants_apply_to_each_message_and_to_clients_that_already_wait() {
 
 #[test]
 fn a_script_publishes_within_its_grants_and_only_if_it_takes_effect() {
-    let cluster = Cluster::start_with(2, &gateways::settings("redis", "anonymous_role = 'read'"));
+    let cluster =
+        Cluster::start_with(2, &gateways::settings("redis", "anonymous_role = 'read'\nscript_ms_max = 60000"));
     let [mut redis, mut near, mut far] = [1, 1, 2].map(|id| cluster.redis(id));
     [&mut near, &mut far].into_iter().for_each(|subscriber| subscriber.expect("PSUBSCRIBE *", "[psubscribe * 1]"));
     redis.expect(&add_user(&cluster, "tenant", "--write redis-*:t"), "OK");

@@ -3,19 +3,14 @@
 use super::access::add_user;
 use super::{WITHIN, cluster, each};
 use crate::certified::group::{SLOW_ELECTIONS, VOTERS, certified};
-use crate::support::{Cluster, gateways};
+use crate::support::gateways;
 
 /// Runs its arguments as a command.
 const CALL: &str = "return(redis.call(unpack(ARGV)))";
 
-/// One node without a time limit that a loaded machine could reach.
-fn patient_node() -> Cluster {
-    Cluster::start_with(1, &gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 60000"))
-}
-
 #[test]
 fn a_script_is_cached_and_keeps_its_writes_unless_it_is_stopped() {
-    let cluster = patient_node();
+    let cluster = cluster(1);
     let mut redis = cluster.redis(1);
     let sha = redis.run(&format!("SCRIPT LOAD {CALL}"));
     redis
@@ -39,7 +34,7 @@ fn a_script_is_cached_and_keeps_its_writes_unless_it_is_stopped() {
 
 #[test]
 fn one_script_moves_seven_thousand_jobs() {
-    let cluster = patient_node();
+    let cluster = cluster(1);
     let mut redis = cluster.redis(1);
     redis.expect(&format!("EVAL {CALL} 0 ZADD failed {}", each(0..3_500, " ", |job| format!("1 a{job}"))), "3500");
     redis.expect(&format!("EVAL {CALL} 0 ZADD failed {}", each(0..3_500, " ", |job| format!("2 b{job}"))), "3500");
@@ -51,7 +46,7 @@ fn one_script_moves_seven_thousand_jobs() {
 
 #[test]
 fn a_script_has_the_grants_and_the_cache_of_its_user() {
-    let cluster = patient_node();
+    let cluster = cluster(1);
     let mut other = cluster.redis(1);
     other.expect("MSET own 1 read 2 secret 3", "OK");
     let sha = other.run(&format!("SCRIPT LOAD {CALL}"));

@@ -69,7 +69,7 @@ pub struct GatewayConfig {
     pub cache_databases: Vec<DatabaseId>,
     /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
     pub index_mib: u32,
-    /// `[redis]` only: the CPU time for the scripts of one request, in milliseconds. The default is 500, or
+    /// `[redis]` only: the time for the scripts of one request, in milliseconds. The default is 500, or
     /// `voter_heartbeat_ms` if that is less. It applies even without `listen`.
     pub script_ms_max: Option<NonZeroU16>,
 }
