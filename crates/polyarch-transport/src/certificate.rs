@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 use x509_parser::time::ASN1Time;
 
+use crate::host::Host;
 use crate::identity::{ClusterName, Identity, IdentityParseError};
 use crate::revocation::KeyFingerprint;
 use crate::{pem, tls};
@@ -118,6 +119,8 @@ pub struct CertificateDetails {
     pub fingerprint_sha256: String,
     /// The fingerprint of the public key.
     pub key: KeyFingerprint,
+    /// The host names and addresses, which only the clients of a gateway check.
+    pub hosts: Vec<Host>,
     /// The first of `clientAuth` and `serverAuth` that its extended key usage excludes.
     pub(crate) missing_usage: Option<&'static str>,
 }
@@ -134,6 +137,7 @@ impl CertificateDetails {
             not_after: system_time(certificate.validity().not_after)?,
             fingerprint_sha256: fingerprint_sha256(der),
             key: KeyFingerprint::of_certificate(der)?,
+            hosts: hosts_of(&certificate),
             missing_usage: match usage.map(|usage| (usage.value.client_auth, usage.value.server_auth)) {
                 Some((false, _)) => Some("clientAuth"),
                 Some((_, false)) => Some("serverAuth"),
@@ -141,6 +145,19 @@ impl CertificateDetails {
             },
         })
     }
+}
+
+fn hosts_of(certificate: &X509Certificate<'_>) -> Vec<Host> {
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => name.parse().ok(),
+        GeneralName::IPAddress(bytes) => match <[u8; 4]>::try_from(bytes) {
+            Ok(v4) => Some(Host::Address(v4.into())),
+            Err(_) => <[u8; 16]>::try_from(bytes).ok().map(|v6| Host::Address(v6.into())),
+        },
+        _ => None,
+    };
+    extension.value.general_names.iter().filter_map(host).collect()
 }
 
 fn fingerprint_sha256(der: &[u8]) -> String {

@@ -1,4 +1,4 @@
-//! Creation of certificates for a cluster's CA, nodes and clients.
+//! Creation of certificates for a cluster's CA, nodes, clients and gateways.
 //!
 //! The layout of a directory is fixed, so that every command and every document can name the files:
 //!
@@ -6,6 +6,7 @@
 //! ca.pem  ca.key                      the CA; ca.key is needed only to issue certificates
 //! node-<SERVER_ID>.pem  .key          one node
 //! client-<NAME>.pem  .key             one client
+//! gateway[-<NAME>].pem  .key          the Redis and HTTP gateways
 //! ```
 //!
 //! Keys are ECDSA P-256, created with mode 0600. Nothing is overwritten unless requested. A file appears atomically: it
@@ -25,7 +26,8 @@ use rustls::pki_types::CertificateDer;
 
 use crate::certificate::{self, CertificateName, CertificateNameError};
 use crate::credentials::{self, CredentialsError};
-use crate::identity::{ClusterName, Identity};
+use crate::host::Host;
+use crate::identity::{ClientName, ClusterName, Identity};
 
 /// The default validity of a CA, in days: ten years.
 pub const AUTHORITY_VALIDITY_DAYS: u32 = 3650;
@@ -82,6 +84,11 @@ impl CertificateFiles {
             Identity::Node { server_id, .. } => Self::named(directory.as_ref(), &format!("node-{server_id}")),
             Identity::Client { name, .. } => Self::named(directory.as_ref(), &format!("client-{name}")),
         }
+    }
+
+    /// The files of a gateway in a directory.
+    pub fn of_gateway(directory: impl AsRef<Path>, name: Option<&ClientName>) -> Self {
+        Self::named(directory.as_ref(), &name.map_or_else(|| "gateway".to_owned(), |name| format!("gateway-{name}")))
     }
 
     fn named(directory: &Path, stem: &str) -> Self {
@@ -144,22 +151,56 @@ pub fn issue(
         Identity::Client { name, .. } => name.to_string(),
     };
     let mut params = params_for(&CertificateName::Member(identity.clone()), &common_name)?;
-    params.is_ca = IsCa::ExplicitNoCa;
-    params.use_authority_key_identifier_extension = true;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = match identity {
         // A node accepts connections and opens them.
         Identity::Node { .. } => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         Identity::Client { .. } => vec![ExtendedKeyUsagePurpose::ClientAuth],
     };
-    set_validity(&mut params, options, MEMBER_VALIDITY_DAYS, Some(authority.not_after))?;
-
-    let key = new_key()?;
-    let issuer = Issuer::from_ca_cert_der(&authority.certificate, &authority.key)
-        .map_err(|cause| IssueError::Signing(cause.to_string()))?;
-    let certificate = params.signed_by(&key, &issuer).map_err(|cause| IssueError::Signing(cause.to_string()))?;
-    write_pair(&files, &certificate.pem(), &key.serialize_pem(), options)?;
+    authority.sign(params, &files, options)?;
     Ok(files)
+}
+
+/// Issues a server certificate for the Redis and HTTP gateways, from the CA in the directory. It has no Polyarch
+/// identity, so its key gives no access to the cluster. `name` distinguishes the files of several gateways.
+///
+/// # Errors
+///
+/// As [`issue`].
+pub fn issue_gateway(
+    directory: impl AsRef<Path>,
+    name: Option<&ClientName>,
+    hosts: &[Host],
+    options: &CertificateOptions,
+) -> Result<CertificateFiles, IssueError> {
+    let directory = directory.as_ref();
+    let authority = Authority::load(directory, options.now).map_err(IssueError::Authority)?;
+    let files = CertificateFiles::of_gateway(directory, name);
+    check_free(&files, options)?;
+
+    let mut params = params_for(&CertificateName::Authority(authority.cluster.clone()), "polyarch gateway")?;
+    let names = hosts.iter().map(|host| match host {
+        Host::Name(name) => name.as_str().try_into().map(SanType::DnsName),
+        Host::Address(address) => Ok(SanType::IpAddress(*address)),
+    });
+    // These replace the `polyarch://` name.
+    params.subject_alt_names =
+        names.collect::<Result<_, _>>().map_err(|cause| IssueError::Signing(cause.to_string()))?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    authority.sign(params, &files, options)?;
+    Ok(files)
+}
+
+/// Writes a new random password of 32 hexadecimal digits to a file that only its owner can read.
+///
+/// # Errors
+///
+/// [`IssueError::Exists`] if the file exists; all other errors are from the system.
+pub fn create_password(file: &Path) -> Result<(), IssueError> {
+    let mut bytes = [0; 16];
+    let filled = rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes);
+    let no_randomness = |_| io::Error::other("the system provides no random numbers");
+    filled.map_err(no_randomness).map_err(|cause| IssueError::Write { path: file.to_owned(), cause })?;
+    write_file(file, &format!("{:032x}", u128::from_le_bytes(bytes)), 0o600, false)
 }
 
 /// Why no certificate was created.
@@ -241,6 +282,25 @@ impl Authority {
             Err(problem) => problem,
         };
         Err(CredentialsError::certificate(&files.certificate, problem.into()))
+    }
+
+    /// Writes a new key, and a certificate for it that cannot issue others.
+    fn sign(
+        &self,
+        mut params: CertificateParams,
+        files: &CertificateFiles,
+        options: &CertificateOptions,
+    ) -> Result<(), IssueError> {
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        set_validity(&mut params, options, MEMBER_VALIDITY_DAYS, Some(self.not_after))?;
+
+        let key = new_key()?;
+        let issuer = Issuer::from_ca_cert_der(&self.certificate, &self.key)
+            .map_err(|cause| IssueError::Signing(cause.to_string()))?;
+        let certificate = params.signed_by(&key, &issuer).map_err(|cause| IssueError::Signing(cause.to_string()))?;
+        write_pair(files, &certificate.pem(), &key.serialize_pem(), options)
     }
 }
 

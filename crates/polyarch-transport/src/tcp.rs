@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+use crate::certificate::CertificateDetails;
 use crate::credentials::{CredentialsError, certified_key, check_validity, load_key, read_certificates};
 use crate::identity::ClientName;
 use crate::reloadable::{FilesVersion, ReloadableCredentials, file_version};
@@ -52,7 +53,14 @@ pub struct TlsAcceptor {
 pub struct ServerCertificate {
     certificate: PathBuf,
     key: PathBuf,
-    current: watch::Sender<(FilesVersion, Arc<CertifiedKey>)>,
+    current: watch::Sender<Loaded>,
+}
+
+#[derive(Debug)]
+struct Loaded {
+    version: FilesVersion,
+    details: CertificateDetails,
+    key: Arc<CertifiedKey>,
 }
 
 /// Disables Nagle's algorithm and enables keepalive probes.
@@ -71,7 +79,7 @@ impl TlsAcceptor {
     /// If the handshake fails, or the peer presents anything but a valid client certificate of this cluster.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<(Stream, Option<ClientCertificate>)> {
         let credentials = self.credentials.current();
-        let own = self.certificate.as_ref().map(|own| own.current.borrow().1.clone());
+        let own = self.certificate.as_ref().map(|own| own.current.borrow().key.clone());
         let own = own.unwrap_or_else(|| credentials.certified_key());
         let config = tls::gateway_config(&credentials, self.credentials.revoked(), own).map_err(io::Error::other)?;
         let stream = tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(socket).await?;
@@ -87,7 +95,7 @@ impl ServerCertificate {
     /// # Errors
     /// If a file is invalid, the certificate is not valid now, or the key does not match it.
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, CredentialsError> {
-        let current = watch::Sender::new((version(certificate, key), read(certificate, key)?));
+        let current = watch::Sender::new(read(certificate, key)?);
         Ok(Self { certificate: certificate.to_owned(), key: key.to_owned(), current })
     }
 
@@ -97,11 +105,21 @@ impl ServerCertificate {
     /// As [`ServerCertificate::load`]. The previous certificate stays in use.
     pub fn reload_if_changed(&self) -> Result<bool, CredentialsError> {
         let version = version(&self.certificate, &self.key);
-        let has_changed = self.current.borrow().0 != version;
+        let has_changed = self.current.borrow().version != version;
         if has_changed {
-            self.current.send_replace((version, read(&self.certificate, &self.key)?));
+            self.current.send_replace(read(&self.certificate, &self.key)?);
         }
         Ok(has_changed)
+    }
+
+    /// When the certificate that is in use expires.
+    pub fn not_after(&self) -> SystemTime {
+        self.current.borrow().details.not_after
+    }
+
+    /// Whether the certificate that is in use is valid for a host name or address, which has no port.
+    pub fn covers(&self, host: &str) -> bool {
+        host.parse().is_ok_and(|host| self.current.borrow().details.hosts.iter().any(|own| own.covers(&host)))
     }
 }
 
@@ -109,10 +127,12 @@ fn version(certificate: &Path, key: &Path) -> FilesVersion {
     FilesVersion([None, file_version(certificate), file_version(key)])
 }
 
-fn read(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, CredentialsError> {
+fn read(certificate: &Path, key: &Path) -> Result<Loaded, CredentialsError> {
+    let version = version(certificate, key);
     let chain = read_certificates(certificate.into())?;
     check_validity(certificate, &chain[0].0, SystemTime::now())?;
-    certified_key(&chain, load_key(key.into())?, certificate, key).map(Arc::new)
+    let key = Arc::new(certified_key(&chain, load_key(key.into())?, certificate, key)?);
+    Ok(Loaded { version, details: chain[0].0.clone(), key })
 }
 
 fn client_of(der: &[u8]) -> Option<ClientCertificate> {

@@ -466,6 +466,18 @@ pub enum Event {
         /// The most that it can get.
         limit_bytes: u64,
     },
+    /// Alarm: a gateway's own certificate expires soon.
+    GatewayCertificateExpiring {
+        /// `redis` or `http`.
+        gateway: String,
+        /// The remaining days, rounded up.
+        days: u64,
+    },
+    /// Alarm: a gateway's own certificate has expired.
+    GatewayCertificateExpired {
+        /// `redis` or `http`.
+        gateway: String,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -533,8 +545,8 @@ impl Event {
             Self::MemoryLow { .. } => "memory-low",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
-            Self::CertificateExpiring { .. } => "certificate-expiring",
-            Self::CertificateExpired { .. } => "certificate-expired",
+            Self::CertificateExpiring { .. } | Self::GatewayCertificateExpiring { .. } => "certificate-expiring",
+            Self::CertificateExpired { .. } | Self::GatewayCertificateExpired { .. } => "certificate-expired",
             Self::CertificateRevoked => "certificate-revoked",
             Self::KeyRevoked { .. } => "key-revoked",
             Self::UserChanged { .. } => "user-changed",

@@ -50,6 +50,16 @@ impl fmt::Display for Event {
             Self::CertificateExpired { is_authority } => {
                 write!(f, "{} has expired, so new connections fail; replace it", certificate(*is_authority))
             }
+            Self::GatewayCertificateExpiring { gateway, days } => {
+                write!(
+                    f,
+                    "the certificate of the {gateway} gateway expires within {}; replace it",
+                    plural(*days, "day")
+                )
+            }
+            Self::GatewayCertificateExpired { gateway } => {
+                write!(f, "the certificate of the {gateway} gateway has expired, so its clients reject it; replace it")
+            }
             Self::CertificateRevoked => f.write_str(
                 "this node's certificate is revoked, so other members reject it; install one with a new key",
             ),

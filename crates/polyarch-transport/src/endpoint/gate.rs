@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,7 @@ pub(super) struct Gate {
     pub(super) connections: Arc<Semaphore>,
     connections_of: Shares<Identity>,
     pub(super) counters: Counters,
+    pub(super) admits_clients: AtomicBool,
     log: LogLimiter,
     flaps: Flaps,
 }
@@ -56,6 +57,7 @@ impl Gate {
             connections: Arc::new(Semaphore::new(config.connections_max)),
             connections_of: Shares::new(config.connections_per_identity_max),
             counters: Counters::default(),
+            admits_clients: AtomicBool::new(true),
             log: LogLimiter::default(),
             flaps: Flaps::default(),
         }
@@ -114,6 +116,10 @@ impl Gate {
         if agreed.0 == Alpn::Peer && !identity.is_node() {
             let refusal = PeerRefusal::NotANode { found: identity };
             return Err(refuse(CloseCode::NOT_A_NODE, refusal.into()));
+        }
+        if agreed.0 == Alpn::Client && !self.admits_clients.load(Ordering::Relaxed) {
+            // With this code, clients of every release use another node.
+            return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::NotJoined));
         }
         let share = match agreed.0 {
             // A restarted member, or a duplicate server id, connects while its older connections still exist.
@@ -194,6 +200,8 @@ enum Refusal {
     TooManyConnections,
     #[error("{identity} has reached the limit of {max} connections per identity")]
     TooManyOfIdentity { identity: Identity, max: usize },
+    #[error("this node is waiting to join its cluster")]
+    NotJoined,
     #[error("the peer disconnected before it was admitted")]
     Gone,
 }

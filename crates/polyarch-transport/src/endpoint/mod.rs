@@ -205,6 +205,12 @@ impl Endpoint {
         })
     }
 
+    /// Admits only peers from now on, for a node that has no cluster yet. Clients are rejected before they can send a
+    /// request, so that no write has an unknown outcome.
+    pub fn turn_away_clients(&self) {
+        self.shared.gate.admits_clients.store(false, Ordering::Relaxed);
+    }
+
     /// The identity of this endpoint.
     pub fn identity(&self) -> &Identity {
         self.shared.credentials.identity()
