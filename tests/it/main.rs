@@ -29,6 +29,7 @@ mod pipeline;
 mod redis;
 mod rules;
 mod scans;
+mod start;
 mod storage;
 mod toml_files;
 mod users;

@@ -584,7 +584,12 @@ pub(crate) fn command() -> Command {
 
 fn command_of(binary: &Path) -> Command {
     let mut command = Command::new(binary);
-    command.env_remove("POLYARCH_PROFILE").env_remove("RUST_LOG").env_remove("NO_COLOR");
+    command.env_remove("RUST_LOG").env_remove("NO_COLOR");
+    // A node would report the variables of the tests as unknown settings.
+    let is_foreign = |name: &str| name.starts_with("POLYARCH_") && name != "POLYARCH_SEEDED_BUG";
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_foreign(&name.to_string_lossy())) {
+        command.env_remove(name);
+    }
     command
 }
 

@@ -35,20 +35,20 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "certificate-expired",
-        meaning: "The node's certificate, or a CA certificate that it depends on, has expired. Open connections \
-            continue, but new ones fail.",
+        meaning: "The node's certificate, a CA certificate that it depends on, or a gateway's certificate has expired. \
+            Open connections continue, but new ones fail.",
         risk: "The availability of the node. No data is lost.",
         action: "Check the node's clock. Then install a new certificate and key, and a new CA if that has expired. The \
             node reloads the files within seconds.",
     },
     AlarmGuide {
         name: "certificate-expiring",
-        meaning: "The node's certificate, or a CA certificate that it depends on, expires within `expiry_warning_days` \
-            (30 by default).",
+        meaning: "The node's certificate, a CA certificate that it depends on, or a gateway's certificate expires within \
+            `expiry_warning_days` (30 by default).",
         risk: "Nothing yet. After the expiry, new connections of clients and members fail.",
-        action: "Issue a certificate with `polyarch certs node --server-id ID --overwrite`, and install it with its key. \
-            The node reloads the files. To replace the CA, first add the new one to the `ca` file of every node and \
-            client. Renew client certificates of the same age too.",
+        action: "Issue a certificate with `polyarch certs node --server-id ID --overwrite` or `polyarch certs gateway \
+            --host HOSTS --overwrite`, and install it with its key. The node reloads the files. To replace the CA, first \
+            add the new one to the `ca` file of every node and client. Renew client certificates of the same age too.",
     },
     AlarmGuide {
         name: "certificate-revoked",

@@ -43,7 +43,8 @@ use crate::commands::maintenance::repair::Repair;
 use crate::commands::maintenance::restore::Restore;
 use crate::commands::maintenance::storage::Storage;
 use crate::commands::maintenance::verify::Verify;
-use crate::commands::serve::{Initialize, Serve};
+use crate::commands::probe::Probe;
+use crate::commands::serve::{Initialize, Run, Serve};
 use crate::commands::shell::{Completions, Man};
 use crate::commands::user::User;
 use crate::connection::ConnectionArguments;
@@ -74,6 +75,7 @@ Exit status:
   3         rejected by the node, or a condition does not hold
   4         unreachable, timed out, or outcome of a write unknown
   5         the write stands, but not enough members acknowledged it in time
+  78        invalid configuration for `start`
   130, 143  interrupted by Ctrl-C or SIGTERM")]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -105,6 +107,19 @@ enum Command {
     #[command(after_help = "Prints `listening on ADDRESS` when the node accepts connections. SIGTERM or SIGINT \
         stops the node gracefully; a second signal stops it immediately. SIGHUP reloads certificates and roles.\n\nExample:\n  polyarch serve --config certs/node-1.toml")]
     Serve(Serve),
+    /// Run a node, and first join or create its cluster if the data directory is empty
+    #[command(after_help = "\
+Every node of a cluster can run this command, in any order and any number of times. An empty node joins as soon as one of \
+its `peers` has the cluster. The node that `bootstrap.founder` names creates the cluster, with its first administrator and \
+voters, but only when every peer responds and is empty too.
+
+Each setting has an environment variable, such as POLYARCH_DATA_DIR or POLYARCH_HTTP_LISTEN. Values can contain \
+{hostname}, {ordinal} and {server_id}. Output and signals are those of `serve`. An invalid configuration has exit status 78.
+
+Example:
+  POLYARCH_BOOTSTRAP_FOUNDER=1 POLYARCH_BOOTSTRAP_VOTERS=1,2,3 polyarch start --config node.toml")]
+    Start(Run),
+    Probe(Probe),
     /// Create, list, change and remove keyspaces
     #[command(subcommand)]
     Keyspace(Keyspace),
@@ -185,7 +200,7 @@ enum Command {
 
 impl Arguments {
     pub(crate) fn run(self, program: &str, node: NodeBuilder) -> Result<(), Failure> {
-        if !matches!(self.command, Command::Serve(_)) {
+        if !matches!(self.command, Command::Serve(_) | Command::Start(_)) {
             logging::start_if_asked()?;
         }
         // Several commands open a state store.
@@ -200,6 +215,8 @@ impl Arguments {
             Command::Init(initialize) => initialize.init(),
             Command::Join(initialize) => initialize.join(),
             Command::Serve(serve) => serve.run(node),
+            Command::Start(run) => run.start(node),
+            Command::Probe(probe) => probe.run(),
             Command::Bench(_) if connection.has_write_concern() => {
                 Err(Failure::usage("benchmarks do not support --write-concern"))
             }
@@ -287,6 +304,10 @@ mod tests {
             "polyarch config check f --json",
             "polyarch config template --server-id 2 --address b:1 --peers a:1,b:1 --metrics 0.0.0.0:1",
             "polyarch serve --config f --join",
+            "polyarch start --log-format json",
+            "polyarch probe ready --config f",
+            "polyarch certs gateway --host a,10.0.0.1 --host *.b.c --name eu",
+            "polyarch certs cluster --cluster c --nodes 5 --first-server-id 101 --host a --client b --address a:1",
             "polyarch certs dev --cluster c --nodes 5 --base-port 9000",
             "polyarch dev --nodes 5 --dir d --base-port 9000",
             "polyarch init --config f",

@@ -41,6 +41,8 @@ pub(crate) enum Status {
     Refused = 3,
     Unreachable = 4,
     Unreplicated = 5,
+    /// `EX_CONFIG` of sysexits.h.
+    Misconfigured = 78,
     // As in shells: 128 plus the number of the signal.
     HungUp = 129,
     Interrupted = 130,
@@ -121,6 +123,14 @@ impl Failure {
                 Self::Reported { status, message, hint: Some(hint.to_string()), object }
             }
         }
+    }
+
+    /// Gives the failure the exit status after which a service manager does not restart the node.
+    pub(crate) fn misconfigured(mut self) -> Self {
+        if let Self::Reported { status, .. } = &mut self {
+            *status = Status::Misconfigured;
+        }
+        self
     }
 
     /// Adds the remedy for a fault of the host.
@@ -286,6 +296,7 @@ impl From<StartError> for Failure {
             | StartError::WrongIdentity { .. }
             | StartError::NotVacant { .. }
             | StartError::Identity { .. }
+            | StartError::AdminPassword { .. }
             | StartError::NoPeers => Self::usage(&error),
             StartError::NoMemberTrusted { tried } if tried.contains(&PeerRefusal::Revoked.to_string()) => {
                 Self::usage(&error).hint("this node's certificate is revoked; `polyarch certs node` issues a new one")

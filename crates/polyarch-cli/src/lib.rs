@@ -12,6 +12,8 @@
 //! - `demo`: a scripted tour of replication and conflicts.
 //! - `local_cluster`: files, ports and node processes of a cluster on this machine, for `dev`, `demo` and `bench`.
 //! - `connection`: creation of a client from the profile and the flags.
+//! - `node_config`: a node's settings, from a file and the environment.
+//! - `systemd`: notifications of the service manager.
 //! - `permission`: reports that need a role.
 //! - `fan_out`: a status request to every member of the cluster.
 //! - `waiting`: polling until nodes reach a state.
@@ -35,6 +37,7 @@
 //! | 3 | a node rejected the request or cannot run, a condition does not hold, or `verify` found a problem |
 //! | 4 | no node is reachable, the request timed out, or the outcome of a write is unknown |
 //! | 5 | the write stands, but its write concern was not met in time; or a change of owners stands, but a member has not confirmed it |
+//! | 78 | `start` only: the configuration is invalid, so a restart cannot help |
 //! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
 
 mod advice;
@@ -51,8 +54,10 @@ mod json;
 mod local_cluster;
 mod log_queue;
 mod logging;
+mod node_config;
 mod permission;
 mod signals;
+mod systemd;
 mod terminal;
 mod waiting;
 

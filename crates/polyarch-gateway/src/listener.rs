@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use polyarch_node::{Connector, Gateway, GatewayConfig};
 use polyarch_transport::CredentialsError;
+use polyarch_transport::tcp::ServerCertificate;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -81,6 +82,9 @@ impl Listener {
         settings.problem().map_or(Ok(()), |problem| Err(BindError::Settings(problem)))?;
         let handshake = Arc::new(Handshake::new(connector, settings)?);
         let (address, socket) = listen(address).map_err(|cause| BindError::Address { address, cause })?;
+        if let Some(certificate) = handshake.certificate() {
+            connector.monitor_certificate(gateway, certificate);
+        }
         let rejections_max = (connector.descriptors_max() / 8).clamp(1, REJECTIONS_MAX);
         let max = connector.descriptors_max().saturating_sub(rejections_max).clamp(1, settings.connections_max);
         info!(gateway = %name, %address, tls = settings.tls, "serving a gateway");
@@ -103,6 +107,11 @@ impl Listener {
     /// The gateway's settings.
     pub fn settings(&self) -> &GatewayConfig {
         self.gateway.config(self.connector.settings())
+    }
+
+    /// The gateway's own certificate, if it has one. The handle follows reloads.
+    pub fn certificate(&self) -> Option<ServerCertificate> {
+        self.handshake.certificate()
     }
 
     /// The bound address.

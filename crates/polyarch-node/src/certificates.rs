@@ -7,11 +7,13 @@ use parking_lot::Mutex;
 use polyarch_protocol::Event;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::certificates::CertificatesView;
+use polyarch_transport::tcp::ServerCertificate;
 use polyarch_transport::{CredentialFiles, Credentials, FilesVersion, KeyFingerprint, ReloadableCredentials};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::view::View;
 
@@ -26,6 +28,8 @@ pub(crate) struct Certificates {
     /// Locked while files are read, which can block.
     source: Mutex<Source>,
     health: Mutex<Health>,
+    /// The gateways' own certificates, which the gateways reload.
+    gateways: Mutex<Vec<(Gateway, ServerCertificate)>>,
 }
 
 struct Source {
@@ -57,12 +61,30 @@ impl Certificates {
     ) -> Self {
         let source = Source { files: settings.config.credential_files(), loaded: Some(version.clone()), seen: version };
         let health = Health { warning_days: settings.certificates.expiry_warning_days, ..Health::default() };
-        Self { credentials: credentials.into(), driver, source: Mutex::new(source), health: Mutex::new(health) }
+        Self {
+            credentials: credentials.into(),
+            driver,
+            source: Mutex::new(source),
+            health: Mutex::new(health),
+            gateways: Mutex::default(),
+        }
     }
 
     /// The handle for a listener.
     pub(crate) fn credentials(&self) -> ReloadableCredentials {
         self.credentials.clone()
+    }
+
+    /// Adds a gateway's certificate to the alarms and metrics.
+    pub(crate) fn monitor(&self, gateway: Gateway, certificate: ServerCertificate) {
+        let mut gateways = self.gateways.lock();
+        gateways.retain(|(other, _)| *other != gateway);
+        gateways.push((gateway, certificate));
+    }
+
+    /// When the certificates that the gateways use now expire.
+    pub(crate) fn gateway_expiries(&self) -> Vec<(Gateway, SystemTime)> {
+        self.gateways.lock().iter().map(|(gateway, certificate)| (*gateway, certificate.not_after())).collect()
     }
 
     /// Reloads changed files and logs new alarms, until the task is aborted.
@@ -150,7 +172,10 @@ impl Certificates {
         let revoked = self.credentials.is_current_revoked().then_some(Event::CertificateRevoked);
         let failures = [&health.config_failure, &health.files_failure].into_iter().flatten();
         let failures = failures.map(|reason| Event::ReloadFailed { reason: reason.clone() });
-        expiry_alarms(&current, health.warning_days).chain(revoked).chain(failures).collect()
+        let gateways = self.gateway_expiries().into_iter();
+        let gateways =
+            gateways.filter_map(|(gateway, until)| gateway_expiry_alarm(gateway, until, health.warning_days));
+        expiry_alarms(&current, health.warning_days).chain(gateways).chain(revoked).chain(failures).collect()
     }
 
     /// Why others reject this node's certificate, if they do.
@@ -175,13 +200,23 @@ impl Certificates {
 
 /// The alarms about the expiry of a node's certificate and of its CA.
 pub(crate) fn expiry_alarms(credentials: &Credentials, warning_days: u32) -> impl Iterator<Item = Event> {
-    let (now, dates) =
-        (SystemTime::now(), [(false, credentials.not_after()), (true, credentials.authority_not_after())]);
-    dates.into_iter().filter_map(move |(is_authority, not_after)| match not_after.duration_since(now) {
-        Ok(remaining) => {
-            let days = remaining.as_secs() / DAY_SECONDS + 1;
-            (days <= u64::from(warning_days)).then_some(Event::CertificateExpiring { is_authority, days })
-        }
-        Err(_) => Some(Event::CertificateExpired { is_authority }),
+    let dates = [(false, credentials.not_after()), (true, credentials.authority_not_after())];
+    dates.into_iter().filter_map(move |(is_authority, not_after)| match remaining_days(not_after) {
+        Some(days) => (days <= u64::from(warning_days)).then_some(Event::CertificateExpiring { is_authority, days }),
+        None => Some(Event::CertificateExpired { is_authority }),
     })
+}
+
+/// The alarm about the expiry of a gateway's own certificate.
+pub(crate) fn gateway_expiry_alarm(gateway: Gateway, not_after: SystemTime, warning_days: u32) -> Option<Event> {
+    let gateway = gateway.as_str().to_owned();
+    match remaining_days(not_after) {
+        Some(days) => (days <= u64::from(warning_days)).then_some(Event::GatewayCertificateExpiring { gateway, days }),
+        None => Some(Event::GatewayCertificateExpired { gateway }),
+    }
+}
+
+/// The days until a time, rounded up. `None` if it has passed.
+fn remaining_days(until: SystemTime) -> Option<u64> {
+    Some(until.duration_since(SystemTime::now()).ok()?.as_secs() / DAY_SECONDS + 1)
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::users::{ANONYMOUS, Access};
 use polyarch_transport::ReloadableCredentials;
-use polyarch_transport::tcp::ClientCertificate;
+use polyarch_transport::tcp::{ClientCertificate, ServerCertificate};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -177,6 +177,13 @@ impl Connector {
     /// The node's certificates and revoked keys, which follow reloads and revocations.
     pub fn credentials(&self) -> ReloadableCredentials {
         self.0.credentials.clone()
+    }
+
+    /// Reports the expiry of a gateway's own certificate in the node's alarms and metrics.
+    pub fn monitor_certificate(&self, gateway: Gateway, certificate: ServerCertificate) {
+        if let Some(service) = self.0.service.upgrade() {
+            service.certificates.monitor(gateway, certificate);
+        }
     }
 
     /// How many file descriptors each enabled gateway may use.

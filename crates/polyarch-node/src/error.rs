@@ -92,6 +92,12 @@ pub enum StartError {
         /// Each address with its error.
         tried: String,
     },
+    /// The password of the first administrator cannot be read, or is invalid.
+    #[error("cannot use the file that `bootstrap.admin_password_file` names: {problem}; the cluster cannot be created")]
+    AdminPassword {
+        /// What is wrong.
+        problem: String,
+    },
     /// The data cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),

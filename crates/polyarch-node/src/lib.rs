@@ -11,10 +11,10 @@
 //! - `certificates`: reload, revocation and expiry of certificates.
 //! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
-//! - `lifecycle`: init, join, restore, repair and conversion of the state store.
+//! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
 //! - `host`: file descriptors, disk space and memory.
 //! - `backup_reader`: offline reads of a backup.
-//! - `config`: the configuration file.
+//! - `config`: the configuration file and environment variables.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), Box<dyn std::error::Error>> {
@@ -52,8 +52,10 @@ mod view;
 pub use availability::Availability;
 pub use backup_reader::{BackupReadError, BackupReader};
 pub use blocking::KeyWaiter;
+pub use config::bootstrap::BootstrapConfig;
 pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
+pub use config::source::ConfigSource;
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,
     MetricsConfig, NodeConfig, Roles, RuntimeConfig, StorageConfig,
@@ -61,6 +63,7 @@ pub use config::{
 pub use connector::{Connector, Login};
 pub use error::StartError;
 pub use gateway_stats::{GatewayStats, Tally};
+pub use lifecycle::bootstrap::bootstrap;
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};

@@ -6,8 +6,9 @@ use std::sync::{Arc, Weak};
 use polyarch_protocol::Event;
 use tracing::warn;
 
-use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
+use crate::config::source::ConfigSource;
+use crate::config::{ConfigError, NodeConfig};
 use crate::service::Service;
 
 /// Reloads a running node's certificates and roles. From [`Node::reloader`](crate::Node::reloader).
@@ -31,9 +32,21 @@ impl Reloader {
     /// # Errors
     /// If the configuration or the certificates are invalid. The valid one of the two is still applied.
     pub fn reload(&self, config_file: &Path) -> Result<(), ReloadError> {
+        self.apply(&NodeSettings::load(config_file))
+    }
+
+    /// [`reload`](Self::reload) for a node whose settings come from a [`ConfigSource`].
+    ///
+    /// # Errors
+    /// As for that method.
+    pub fn reload_from(&self, source: &ConfigSource) -> Result<(), ReloadError> {
+        self.apply(&source.load())
+    }
+
+    fn apply(&self, settings: &Result<NodeSettings, ConfigError>) -> Result<(), ReloadError> {
         let service = self.service.upgrade().ok_or_else(|| ReloadError("the node has stopped".to_owned()))?;
-        let (settings, certificates) = (NodeSettings::load(config_file), &service.certificates);
-        if let Ok(settings) = &settings {
+        let certificates = &service.certificates;
+        if let Ok(settings) = settings {
             service.clients.set_roles(settings.config.roles.clone());
             certificates.log(Event::Reloaded { what: "the roles".to_owned() });
             if self.needs_restart(settings.clone()) {

@@ -204,6 +204,24 @@ fn a_directory_without_gateways_gets_those_whose_ports_are_free() {
 }
 
 #[test]
+fn the_gateways_move_to_another_address_for_one_run_and_nodes_inherit_no_settings() {
+    let project = Project::new();
+    let configured = project.ports.address(3);
+    let moved = std::net::SocketAddr::from(([127, 0, 0, 2], configured.port()));
+    let mut command = project.command("dev --nodes 1 --base-port PORT --listen 127.0.0.2");
+    let output = tempfile::NamedTempFile::new().unwrap();
+    command.env("POLYARCH_DATA_DIR", "elsewhere").stdin(Stdio::null()).stdout(output.reopen().unwrap());
+    let mut dev = Dev { child: command.spawn().unwrap(), output };
+    dev.wait_for(&format!("curl http://{moved}"));
+    assert!(TcpStream::connect(moved).is_ok() && TcpStream::connect(configured).is_err());
+    assert!(!project.path("elsewhere").exists());
+    dev.wait_for("The cluster is ready");
+    assert_eq!(dev.interrupt(), Some(0));
+    let _dev = project.start("dev");
+    assert!(TcpStream::connect(configured).is_ok() && TcpStream::connect(moved).is_err());
+}
+
+#[test]
 fn an_interrupted_first_run_is_completed_by_the_next() {
     let project = Project::new();
     for reached in ["dev.toml", "ca.pem", "data/node-1", "data/node-2"] {

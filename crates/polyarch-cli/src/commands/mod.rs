@@ -9,6 +9,7 @@ pub(crate) mod dev;
 mod gateways;
 pub(crate) mod maintenance;
 mod man_page;
+pub(crate) mod probe;
 pub(crate) mod serve;
 pub(crate) mod shell;
 pub(crate) mod user;

@@ -1,28 +1,31 @@
-//! `polyarch init`, `join` and `serve`: initialize a data directory and run a node.
+//! `polyarch init`, `join`, `serve` and `start`: initialize a data directory and run a node.
 
+use std::convert::Infallible;
 use std::future::Future;
 use std::io::{self, Write};
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
-use polyarch_node::{Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, Reloader, StartError};
-use polyarch_transport::nobody_listens;
+use polyarch_node::{ConfigSource, Node, NodeBuilder, NodeConfig, NodeIdentity, NodeSettings, Reloader, StartError};
+use polyarch_store::OpenError;
+use polyarch_store::state::StateError;
+use polyarch_transport::{CredentialsError, nobody_listens};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::Signal;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::commands::gateways;
+use crate::commands::{QUIET_WAIT, gateways};
 use crate::failure::Failure;
 use crate::json::IdentityObject;
-use crate::log_queue;
 use crate::logging::{self, LogFormat};
+use crate::node_config::ConfigArguments;
 use crate::signals::{StopSignals, reload_signal, stdin_closed};
 use crate::terminal::{Output, note};
+use crate::{log_queue, systemd};
 
 /// How long `init` waits for the peers' hosts to report closed ports.
 const PORT_CLOSED_MAX: Duration = Duration::from_secs(1);
@@ -36,9 +39,8 @@ const JOIN_RETRY: Duration = Duration::from_secs(1);
 /// The options of `init` and `join`.
 #[derive(Debug, Args)]
 pub(crate) struct Initialize {
-    /// The node's configuration file (TOML)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -49,12 +51,18 @@ pub(crate) struct Initialize {
 /// The options of `serve`.
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// The node's configuration file (TOML)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
     /// If the data directory is empty, first join the cluster of `peers`, waiting until a member responds
     #[arg(long)]
     join: bool,
+    #[command(flatten)]
+    run: Run,
+}
+
+/// The options of `start`, which `serve` has too.
+#[derive(Debug, Args)]
+pub(crate) struct Run {
+    #[command(flatten)]
+    config: ConfigArguments,
     /// Format of the log on standard error
     #[arg(long, value_enum, value_name = "FORMAT", default_value = "text")]
     log_format: LogFormat,
@@ -103,10 +111,12 @@ impl Initialize {
         done: &str,
         initialize: impl AsyncFnOnce(&NodeConfig) -> Result<NodeIdentity, E>,
     ) -> Result<(), Failure> {
-        let config = NodeConfig::load(&self.config)?;
+        let config = self.config.load()?;
         let identity = runtime(1)?.block_on(async {
             tokio::select! {
+                biased;
                 identity = initialize(&config) => identity.map_err(Into::into),
+                never = note_wait(&config) => match never {},
                 () = self.supervision.ended() => Err(Failure::refused("the supervising process has ended")),
             }
         })?;
@@ -123,6 +133,13 @@ impl Initialize {
         }
         output.flush()
     }
+}
+
+/// Peers that drop packets use their entire timeout.
+async fn note_wait(config: &NodeConfig) -> Infallible {
+    sleep(QUIET_WAIT).await;
+    note(&format!("waiting for a response from the peers ({})", config.other_peers().join(", ")));
+    std::future::pending().await
 }
 
 /// Peers that are not running are normal for a new cluster. Any other peer may be part of an existing one.
@@ -143,24 +160,44 @@ async fn peers_note(config: &NodeConfig, problems: &[String]) -> String {
     }
 }
 
+/// What a node does if its data directory is empty.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum IfEmpty {
+    Fail,
+    Join,
+    Bootstrap,
+}
+
 impl Serve {
     pub(crate) fn run(&self, node: NodeBuilder) -> Result<(), Failure> {
-        logging::start(self.log_format, self.log_level.as_deref())?;
+        logging::start(self.run.log_format, self.run.log_level.as_deref())?;
+        let settings = self.run.config.load_with(|warning| warn!("{warning}"))?;
+        self.run.until_stopped(node, settings, if self.join { IfEmpty::Join } else { IfEmpty::Fail })
+    }
+}
+
+impl Run {
+    pub(crate) fn start(&self, node: NodeBuilder) -> Result<(), Failure> {
+        logging::start(self.log_format, self.log_level.as_deref()).map_err(Failure::misconfigured)?;
+        let settings = self.config.load_strictly().map_err(Failure::misconfigured)?;
+        self.until_stopped(node, settings, IfEmpty::Bootstrap)
+    }
+
+    fn until_stopped(&self, node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> Result<(), Failure> {
         let node = node.dropped_log_lines(log_queue::dropped_lines);
-        let settings = NodeSettings::load(&self.config)?;
         let runtime = runtime(settings.config.runtime.worker_threads)?;
-        let ended = runtime.block_on(serve(node, settings, self));
+        let ended = runtime.block_on(serve(node, settings, self, if_empty));
         // An interrupted start continues on its thread until the process exits. The write-ahead log tolerates that.
         runtime.shutdown_background();
         ended
     }
 }
 
-async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Result<(), Failure> {
+async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empty: IfEmpty) -> Result<(), Failure> {
     let (mut stop_signals, hang_up) = (StopSignals::listen()?, reload_signal()?);
     let mut supervisor_ended = std::pin::pin!(options.supervision.ended());
     let node = tokio::select! {
-        node = start(node, settings, options.join) => node?,
+        node = start(node, settings, if_empty) => node?,
         _ = stop_signals.next() => return Ok(()),
         () = &mut supervisor_ended => return Ok(()),
     };
@@ -172,11 +209,13 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Re
         }
     };
     let mut stop = async |node: Node| {
+        systemd::stopping();
         node.stop().await;
         while gateways.join_next().await.is_some() {}
     };
-    tokio::spawn(reload(hang_up, node.reloader(), options.config.clone()));
+    tokio::spawn(reload(hang_up, node.reloader(), options.config.source()));
     let address = node.address();
+    systemd::started(&format!("listening on {address}"));
     // Standard output may be blocked too.
     spawn_blocking(move || announce(address));
     tokio::select! {
@@ -197,8 +236,11 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Serve) -> Re
     }
 }
 
-async fn start(node: NodeBuilder, settings: NodeSettings, may_join: bool) -> Result<Node, Failure> {
-    if may_join && polyarch_node::check(&settings)?.identity.is_none() {
+async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> Result<Node, Failure> {
+    if if_empty == IfEmpty::Bootstrap && polyarch_node::check(&settings).map_err(start_failure)?.identity.is_none() {
+        polyarch_node::bootstrap(&settings, systemd::started).await.map_err(start_failure)?;
+    }
+    if if_empty == IfEmpty::Join && polyarch_node::check(&settings)?.identity.is_none() {
         tokio::select! {
             // An address that is in use must fail the start before the directory is initialized.
             biased;
@@ -211,9 +253,32 @@ async fn start(node: NodeBuilder, settings: NodeSettings, may_join: bool) -> Res
     Ok(started.map_err(|error| Failure::refused(format_args!("the node failed to start: {error}")))??)
 }
 
+/// Separates the errors that only an operator can correct from those that can pass, such as a wrong clock, a full disk or
+/// an address that does not exist yet.
+fn start_failure(error: StartError) -> Failure {
+    match error {
+        StartError::Credentials(
+            CredentialsError::Expired { .. }
+            | CredentialsError::NotYetValid { .. }
+            | CredentialsError::IntermediateNotValid { .. },
+        ) => error.into(),
+        StartError::NoPeers => {
+            Failure::from(error).hint("a cluster of one node needs `bootstrap.founder`").misconfigured()
+        }
+        StartError::Credentials(_)
+        | StartError::NotANode { .. }
+        | StartError::WrongIdentity { .. }
+        | StartError::NotVacant { .. }
+        | StartError::AdminPassword { .. }
+        | StartError::Open(OpenError::State(StateError::OtherBackend { .. })) => Failure::from(error).misconfigured(),
+        _ => error.into(),
+    }
+}
+
 /// Never creates a cluster: a node whose peers are down would otherwise start a second one.
 async fn join(config: &NodeConfig) -> Result<(), Failure> {
     info!(peers = ?config.other_peers(), "the data directory is empty; joining the cluster");
+    systemd::started("waiting for a peer that has the cluster");
     loop {
         match polyarch_node::join(config).await {
             Ok(NodeIdentity { cluster, cluster_id, server_id, .. }) => {
@@ -232,13 +297,13 @@ async fn join(config: &NodeConfig) -> Result<(), Failure> {
     }
 }
 
-/// Reloads the configuration file on each SIGHUP.
-async fn reload(mut hang_up: Signal, reloader: Reloader, config: PathBuf) {
+/// Reloads the configuration on each SIGHUP.
+async fn reload(mut hang_up: Signal, reloader: Reloader, config: ConfigSource) {
     while hang_up.recv().await.is_some() {
         info!(signal = "SIGHUP", "reloading");
         let (reloader, config) = (reloader.clone(), config.clone());
         // The node logs the result, and raises an alarm for a failure.
-        let _ = spawn_blocking(move || reloader.reload(&config)).await;
+        let _ = spawn_blocking(move || reloader.reload_from(&config)).await;
     }
 }
 

@@ -346,6 +346,8 @@ pub(crate) struct CertificateObject {
     pub(crate) not_after: String,
     pub(crate) fingerprint_sha256: String,
     pub(crate) key_sha256: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) hosts: Vec<String>,
 }
 
 #[cfg(test)]

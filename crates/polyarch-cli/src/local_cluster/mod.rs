@@ -4,6 +4,7 @@ pub(crate) mod files;
 pub(crate) mod ports;
 pub(crate) mod process;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use crate::waiting::wait_until_equal;
 pub(crate) struct LocalCluster {
     files: ClusterFiles,
     lifetime: Lifetime,
+    /// The address on which the nodes listen instead of loopback.
+    listen: Option<IpAddr>,
     /// In order of server ids.
     nodes: Vec<LocalNode>,
     /// `None` if the user chose the ports.
@@ -31,7 +34,12 @@ pub(crate) struct LocalCluster {
 impl LocalCluster {
     /// A cluster whose files exist. No node is started.
     pub(crate) fn of(files: ClusterFiles) -> Self {
-        Self { files, lifetime: Lifetime::Supervised, nodes: Vec::new(), _ports: None }
+        Self { files, lifetime: Lifetime::Supervised, listen: None, nodes: Vec::new(), _ports: None }
+    }
+
+    /// Makes the nodes listen on another address than loopback, without changing their files.
+    pub(crate) fn listening_on(self, listen: Option<IpAddr>) -> Self {
+        Self { listen, ..self }
     }
 
     /// Creates and starts a cluster in an empty directory, on free ports.
@@ -65,7 +73,7 @@ impl LocalCluster {
 
     /// Starts a node whose data directory is initialized.
     pub(crate) async fn serve(&mut self, server_id: u32) -> Result<(), Failure> {
-        let node = LocalNode::start(&self.files, server_id, self.lifetime).await?;
+        let node = LocalNode::start(&self.files, server_id, self.lifetime, self.listen).await?;
         match self.nodes.binary_search_by_key(&server_id, |node| node.server_id) {
             Ok(index) => self.nodes[index] = node,
             Err(index) => self.nodes.insert(index, node),

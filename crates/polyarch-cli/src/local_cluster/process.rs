@@ -5,11 +5,13 @@
 
 use std::fs::{File, TryLockError};
 use std::io::{Seek, SeekFrom};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use polyarch_client::{NodeAddress, PROFILE_ENV};
+use polyarch_node::{ConfigSource, Gateway, NodeSettings};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
@@ -49,9 +51,17 @@ pub(crate) struct LocalNode {
 }
 
 impl LocalNode {
-    /// Starts a node and waits until it listens.
-    pub(crate) async fn start(files: &ClusterFiles, server_id: u32, lifetime: Lifetime) -> Result<Self, Failure> {
+    /// Starts a node and waits until it listens. `listen` replaces the configured IP addresses for this process.
+    pub(crate) async fn start(
+        files: &ClusterFiles,
+        server_id: u32,
+        lifetime: Lifetime,
+        listen: Option<IpAddr>,
+    ) -> Result<Self, Failure> {
         let mut command = command("serve", &files.config(server_id), lifetime)?;
+        if let Some(ip) = listen {
+            command.envs(listen_variables(&NodeSettings::load(&files.config(server_id))?, ip));
+        }
         let log = files.log(server_id);
         command.stdout(Stdio::piped()).stderr(lock_log(files, server_id).await?);
         let mut child = command.spawn().map_err(|error| Failure::system("start a node", &error))?;
@@ -137,6 +147,10 @@ fn command(verb: &str, config: &Path, lifetime: Lifetime) -> Result<Command, Fai
     let executable = std::env::current_exe().map_err(|error| Failure::system("find this executable", &error))?;
     let mut command = Command::new(executable);
     command.args([verb, "--config"]).arg(config).env_remove(PROFILE_ENV).kill_on_drop(true);
+    // These would give all nodes the same directory or port.
+    for (name, _) in std::env::vars_os().filter(|(name, _)| ConfigSource::is_setting(name)) {
+        command.env_remove(name);
+    }
     // Ctrl-C signals the whole foreground process group, but only this process should handle it.
     command.process_group(0);
     match lifetime {
@@ -144,6 +158,25 @@ fn command(verb: &str, config: &Path, lifetime: Lifetime) -> Result<Command, Fai
         Lifetime::Detachable => command.stdin(Stdio::null()),
     };
     Ok(command)
+}
+
+/// The settings that move a node's gateways to another address. The UDP port moves only to a wildcard address, because the
+/// members and the profile use loopback.
+fn listen_variables(settings: &NodeSettings, ip: IpAddr) -> Vec<(String, String)> {
+    let moved = |address: SocketAddr| SocketAddr::new(ip, address.port()).to_string();
+    let mut variables = Vec::new();
+    for gateway in Gateway::ALL {
+        let config = gateway.config(settings);
+        let Some(address) = config.listen else { continue };
+        let table = gateway.as_str().to_uppercase();
+        variables.push((format!("POLYARCH_{table}_LISTEN"), moved(address)));
+        variables.push((format!("POLYARCH_{table}_PLAINTEXT"), (!config.tls).to_string()));
+    }
+    if ip.is_unspecified() {
+        variables.push(("POLYARCH_LISTEN".to_owned(), moved(settings.config.listen)));
+        variables.push(("POLYARCH_ADVERTISE".to_owned(), settings.config.advertised().join(",")));
+    }
+    variables
 }
 
 /// The last lines of a log, joined into one.

@@ -52,6 +52,24 @@ pub enum ConfigError {
         /// Where the setting belongs, such as `under [storage]`.
         place: String,
     },
+    /// An environment variable is unknown, or has an invalid value.
+    #[error("{}: {problem}", name.escape_debug())]
+    Variable {
+        /// The variable.
+        name: String,
+        /// A description of the error.
+        problem: String,
+    },
+    /// A setting that neither the file nor a variable sets is required, or does not fit the others.
+    #[error("`{key}` {problem}; set {variable}, or `{key}` in a configuration file")]
+    Unset {
+        /// The key, prefixed with its table.
+        key: String,
+        /// Its environment variable.
+        variable: String,
+        /// A description of the error.
+        problem: String,
+    },
 }
 
 impl ConfigError {

@@ -66,6 +66,11 @@ impl Setting<'_> {
     }
 }
 
+/// The names of all settings that have a value, each prefixed with its table.
+pub(super) fn names() -> impl Iterator<Item = String> {
+    known().filter(|setting| setting.table.is_some() || !is_table(setting.key)).map(Setting::name)
+}
+
 fn known<'a>() -> impl Iterator<Item = Setting<'a>> {
     let in_tables =
         SECTIONS.iter().flat_map(|(table, keys)| keys.iter().map(|key| Setting { table: Some(table), key }));

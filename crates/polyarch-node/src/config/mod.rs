@@ -2,11 +2,15 @@
 //!
 //! Cluster-wide state (members, keyspaces, keys) is replicated, and is not configured here.
 
+pub(crate) mod bootstrap;
 pub(crate) mod derived;
+mod environment;
 mod error;
 pub(crate) mod gateway;
 mod keys;
+mod placeholders;
 pub(crate) mod settings;
+pub(crate) mod source;
 mod tables;
 mod validate;
 
@@ -96,6 +100,8 @@ const TOP_LEVEL: &[&str] = &[
     "watch",
     "redis",
     "http",
+    "bootstrap",
+    "replica",
 ];
 
 const SECTIONS: &[(&str, &[&str])] = &[
@@ -172,6 +178,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("metrics", &["listen"]),
     ("conflicts", &["rate_percent_max", "ledger_mib_max", "ledger_days_max"]),
     ("network", &["congestion_control"]),
+    ("bootstrap", &["founder", "voters", "admin_user", "admin_password_file"]),
+    ("replica", &["ordinal", "first_server_id"]),
 ];
 
 impl NodeConfig {

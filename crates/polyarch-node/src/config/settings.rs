@@ -10,11 +10,16 @@ use polyarch_transport::CongestionControl;
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer, ValueDeserializer};
 
+use crate::config::bootstrap::BootstrapConfig;
 use crate::config::gateway::{self, GatewayConfig};
+use crate::config::placeholders::ReplicaConfig;
 use crate::config::{ConfigError, NodeConfig};
 
 /// The maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The tables that [`NodeConfig`] has no field for.
+pub(super) const OWN_TABLES: &[&str] =
+    &["network", "cluster", "watch", "certificates", "redis", "http", "bootstrap", "replica"];
 
 /// All settings of a configuration file. Start a node with [`NodeBuilder::start_with`](crate::NodeBuilder::start_with).
 ///
@@ -42,6 +47,8 @@ pub struct NodeSettings {
     pub redis: GatewayConfig,
     /// `[http]`
     pub http: GatewayConfig,
+    /// `[bootstrap]`
+    pub bootstrap: BootstrapConfig,
 }
 
 /// `[certificates]`
@@ -127,35 +134,17 @@ impl NodeSettings {
 
     /// Reads and checks a file of at most 1 MiB, in UTF-8 or UTF-16. Relative paths in it start at the file's directory.
     /// If the file does not set `storage.state_backend`, the result has the backend that the data directory uses.
+    /// [`ConfigSource`](crate::ConfigSource) also reads environment variables and replaces placeholders.
     ///
     /// # Errors
     /// [`ConfigError`] if the file cannot be read, or contains an unknown setting or an invalid value.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        let text = polyarch_toml::read(path, FILE_BYTES_MAX);
-        let text = text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
+        let text = read(path)?;
         let mut settings = Self::parse(&text, path)?;
-        let (directory, config) = (path.parent().unwrap_or(Path::new("")), &mut settings.config);
-        let NodeConfig { data_dir, ca, cert, key, .. } = config;
-        let (redis, http) = (&mut settings.redis, &mut settings.http);
-        let optional = [
-            ("redis.cert", &mut redis.cert),
-            ("redis.key", &mut redis.key),
-            ("http.cert", &mut http.cert),
-            ("http.key", &mut http.key),
-        ];
-        let optional = optional.into_iter().filter_map(|(key, file)| Some((key, file.as_mut()?)));
-        for (key, file) in
-            [("data_dir", data_dir), ("ca", ca), ("cert", cert), ("key", key)].into_iter().chain(optional)
-        {
-            *file = directory.join(&*file);
-            if let Some(problem) = polyarch_toml::path_problem(file) {
-                return Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem: problem.to_owned() });
-            }
-        }
+        let resolved = settings.resolve_paths(|_| path.parent().unwrap_or(Path::new("")));
+        resolved.map_err(|(key, problem)| ConfigError::OutOfRange { path: path.to_owned(), key, problem })?;
         if !names_backend(&text) {
-            // If the directory cannot be read, opening it reports why.
-            let found = StateBackend::of_directory(&settings.config.data_dir).ok().flatten();
-            settings.config.storage.state_backend = found.unwrap_or_default();
+            settings.use_backend_of_directory();
         }
         Ok(settings)
     }
@@ -166,7 +155,7 @@ impl NodeSettings {
     /// As [`NodeSettings::load`].
     pub fn parse(text: &str, path: &Path) -> Result<Self, ConfigError> {
         let malformed = |error: toml::de::Error| ConfigError::malformed(path, text, &error);
-        ConfigError::check_keys(path, &text.parse().map_err(malformed)?)?;
+        parse_table(text, path)?;
         let mut table = DeTable::parse(text).map_err(malformed)?;
         let network = take_table(table.get_mut(), "network").map_err(malformed)?;
         let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
@@ -174,13 +163,51 @@ impl NodeSettings {
         let certificates = take_table(table.get_mut(), "certificates").map_err(malformed)?;
         let redis = take_table(table.get_mut(), "redis").map_err(malformed)?;
         let http = take_table(table.get_mut(), "http").map_err(malformed)?;
+        let bootstrap = take_table(table.get_mut(), "bootstrap").map_err(malformed)?;
+        take_table::<ReplicaConfig>(table.get_mut(), "replica").map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
-        config.warn_of_unusable_addresses();
-        let settings = Self { config, network, cluster, watch, certificates, redis, http };
-        match settings.config.problem().or_else(|| gateway::problem(&settings)) {
-            Some((key, problem)) => Err(ConfigError::OutOfRange { path: path.to_owned(), key, problem }),
-            None => Ok(settings),
+        let settings = Self { config, network, cluster, watch, certificates, redis, http, bootstrap };
+        settings.validate().map_err(|(key, problem)| ConfigError::OutOfRange {
+            path: path.to_owned(),
+            key,
+            problem,
+        })?;
+        Ok(settings)
+    }
+
+    /// The error has the first setting with an invalid value, and a description of the problem.
+    pub(super) fn validate(&self) -> Result<(), (&'static str, String)> {
+        self.config.warn_of_unusable_addresses();
+        let problem = self.config.problem().or_else(|| gateway::problem(self)).or_else(|| self.bootstrap.problem());
+        problem.map_or(Ok(()), Err)
+    }
+
+    /// Makes each relative path start at the directory that `base` returns for its setting.
+    pub(super) fn resolve_paths<'a>(&mut self, base: impl Fn(&str) -> &'a Path) -> Result<(), (&'static str, String)> {
+        let files = [
+            ("data_dir", Some(&mut self.config.data_dir)),
+            ("ca", Some(&mut self.config.ca)),
+            ("cert", Some(&mut self.config.cert)),
+            ("key", Some(&mut self.config.key)),
+            ("redis.cert", self.redis.cert.as_mut()),
+            ("redis.key", self.redis.key.as_mut()),
+            ("http.cert", self.http.cert.as_mut()),
+            ("http.key", self.http.key.as_mut()),
+            ("bootstrap.admin_password_file", self.bootstrap.admin_password_file.as_mut()),
+        ];
+        for (key, file) in files.into_iter().filter_map(|(key, file)| Some((key, file?))) {
+            *file = base(key).join(&*file);
+            if let Some(problem) = polyarch_toml::path_problem(file) {
+                return Err((key, problem.to_owned()));
+            }
         }
+        Ok(())
+    }
+
+    pub(super) fn use_backend_of_directory(&mut self) {
+        // If the directory cannot be read, opening it reports why.
+        let found = StateBackend::of_directory(&self.config.data_dir).ok().flatten();
+        self.config.storage.state_backend = found.unwrap_or_default();
     }
 }
 
@@ -195,8 +222,24 @@ impl From<NodeConfig> for NodeSettings {
             certificates: Default::default(),
             redis: Default::default(),
             http: Default::default(),
+            bootstrap: Default::default(),
         }
     }
+}
+
+/// Reads a file, and checks its syntax and its keys.
+pub(super) fn read_table(path: &Path) -> Result<toml::Table, ConfigError> {
+    parse_table(&read(path)?, path)
+}
+
+fn read(path: &Path) -> Result<String, ConfigError> {
+    polyarch_toml::read(path, FILE_BYTES_MAX).map_err(|source| ConfigError::Read { path: path.to_owned(), source })
+}
+
+fn parse_table(text: &str, path: &Path) -> Result<toml::Table, ConfigError> {
+    let table = text.parse().map_err(|error| ConfigError::malformed(path, text, &error))?;
+    ConfigError::check_keys(path, &table)?;
+    Ok(table)
 }
 
 fn names_backend(text: &str) -> bool {

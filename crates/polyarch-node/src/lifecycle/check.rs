@@ -5,7 +5,7 @@ use polyarch_store::state::{StateBackend, StateError};
 use polyarch_transport::Credentials;
 
 use super::init::{NodeIdentity, check_vacant, credentials, identified};
-use crate::certificates::expiry_alarms;
+use crate::certificates::{expiry_alarms, gateway_expiry_alarm};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
@@ -18,7 +18,8 @@ pub struct Checked {
     pub credentials: Credentials,
     /// The owner of the data directory; `None` if the directory is empty or missing.
     pub identity: Option<NodeIdentity>,
-    /// The messages of the alarms that the certificates would raise.
+    /// The messages of the alarms that the certificates would raise, and of what would keep a founder from creating its
+    /// cluster.
     pub warnings: Vec<String>,
 }
 
@@ -37,14 +38,22 @@ pub fn check(settings: &NodeSettings) -> Result<Checked, StartError> {
         }
         Err(error) => return Err(error),
     };
-    Gateway::ALL.iter().try_for_each(|gateway| gateway.config(settings).certificate().map(drop))?;
+    let warning_days = settings.certificates.expiry_warning_days;
+    let mut alarms: Vec<_> = expiry_alarms(&credentials, warning_days).collect();
+    for gateway in Gateway::ALL {
+        let certificate = gateway.config(settings).certificate()?;
+        alarms.extend(certificate.and_then(|own| gateway_expiry_alarm(*gateway, own.not_after(), warning_days)));
+    }
     let wanted = config.storage.state_backend;
     if let Ok(Some(found)) = StateBackend::of_directory(&config.data_dir)
         && found != wanted
     {
         return Err(OpenError::State(StateError::OtherBackend { found, wanted }).into());
     }
-    let alarms = expiry_alarms(&credentials, settings.certificates.expiry_warning_days);
-    let warnings = alarms.map(|alarm| alarm.to_string()).collect();
+    let mut warnings: Vec<_> = alarms.iter().map(ToString::to_string).collect();
+    // Not an error, because a founder with an empty directory may only have to join.
+    if identity.is_none() && settings.bootstrap.founder == credentials.identity().server_id() {
+        warnings.extend(settings.bootstrap.admin_password().err().map(|error| error.to_string()));
+    }
     Ok(Checked { credentials, identity, warnings })
 }

@@ -1,22 +1,20 @@
 //! Initializes a data directory as the first node of a cluster or as a new member.
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use polyarch_crdt::ClusterKey;
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::users::{PasswordHash, Role, UserChange, UserUpdate};
 use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, one_line};
 use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files, is_lost_and_found};
-use polyarch_transport::{
-    Alpn, CloseCode, Credentials, DialError, Endpoint, Expect, Obstacle, TransportConfig, nobody_listens,
-};
+use polyarch_transport::Credentials;
 use serde::{Deserialize, Serialize};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
+use super::discovery::{Wait, ask_any, no_answer};
+use super::first_voters;
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config};
 use crate::error::StartError;
@@ -25,16 +23,12 @@ use crate::{random_u64, random_u128};
 pub(crate) const IDENTITY_FILE: &str = "identity.toml";
 /// `identity.toml` of a directory that is not restored yet.
 pub(crate) const RESTORING_FILE: &str = "restoring.toml";
+/// `identity.toml` of a directory whose cluster is not created yet.
+const FOUNDING_FILE: &str = "founding.toml";
 /// The format of a directory that all releases can open.
 const FIRST_FORMAT: u32 = 1;
 /// The format of a directory whose cluster has finished its upgrade to this release.
 const NEWEST_FORMAT: u32 = Level::NEWEST.data_format();
-/// How long a peer may take to report its identity.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long `join` waits for a peer whose port is closed: the peer may be starting.
-const STARTING_MAX: Duration = Duration::from_secs(5);
-/// The pause between two dials of a peer.
-const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// `identity.toml`: the node that owns a data directory. Written by `init`, `join` or `restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,30 +117,73 @@ pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
         Ok((address, cluster_id)) => {
             return Err(StartError::AlreadyFounded { address, cluster_id: cluster_id.to_string() });
         }
-        Err(problems) => problems.into_iter().map(|problem| problem.text).collect(),
+        Err(problems) => problems.iter().map(ToString::to_string).collect(),
     };
+    let identity = found(config, cluster, server_id, Founding::default())?;
+    Ok(Founded { identity, unanswered })
+}
+
+/// What a new cluster has from its beginning.
+#[derive(Default)]
+pub(super) struct Founding {
+    /// The name and the password of an administrator.
+    pub(super) admin: Option<(String, PasswordHash)>,
+    /// Whether the node sets the voters once it runs.
+    pub(super) has_voters: bool,
+}
+
+/// Creates a cluster in a vacant directory. If this is interrupted, the directory stays vacant.
+pub(super) fn found(
+    config: &NodeConfig,
+    cluster: String,
+    server_id: u32,
+    founding: Founding,
+) -> Result<NodeIdentity, StartError> {
+    let directory = &config.data_dir;
     let cluster_id = ClusterId(random_u128());
-    create_directory(&config.data_dir)?;
-    let (store, frontier, _) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
+    let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
+    create_directory(directory)?;
+    identity.write_as(FOUNDING_FILE, directory)?;
+    let (store, frontier, _) = DiskStore::open_directory(directory, &store_config(config))?;
     let replica_config = replica_config(config, server_id, cluster_id);
     let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
+    write_first_records(&mut replica, founding.admin)?;
+    let committed = Directory::existing(directory).and_then(|files| {
+        if founding.has_voters {
+            files.write_atomically(first_voters::MARKER_FILE, b"")?;
+        }
+        // Last, so that a directory with an identity is completely initialized.
+        files.rename(FOUNDING_FILE, IDENTITY_FILE)?;
+        files.sync_directory()
+    });
+    committed.map_err(|error| unusable(directory, error))?;
+    Ok(identity)
+}
+
+fn write_first_records(
+    replica: &mut Replica<DiskStore>,
+    admin: Option<(String, PasswordHash)>,
+) -> Result<(), StartError> {
+    let failed = |refusal: Refusal| StartError::Storage(StorageError::Failed(refusal.to_string()));
+    let tag = |request| RequestTag { connection: 0, request };
     replica.handle(Input::Found(ClusterKey { id: 1, secret: random_secret() }), now());
     // A new cluster has no member of an older release.
-    replica.handle(Input::Administer(RequestTag { connection: 0, request: 0 }, Command::FinishUpgrade, 1), now());
+    replica.handle(Input::Administer(tag(0), Command::FinishUpgrade, 1), now());
+    if let Some((name, password)) = admin {
+        let add = UserUpdate::Change(UserChange::Add { role: Some(Role::Admin), grants: Vec::new() });
+        replica.handle(Input::UpdateUser(tag(1), name.clone(), add.into()), now());
+        replica.handle(Input::UpdateUser(tag(2), name, UserUpdate::Password(password).into()), now());
+    }
     let end = replica.storage_mut().sync()?;
     replica.handle(Input::Durable(end), now());
     while let Some(output) = replica.poll_output(end) {
-        if let Output::Event(event) = output {
-            tracing::info!("{event}");
+        match output {
+            Output::Event(event) => tracing::info!("{event}"),
+            Output::Answer(_, Err(refusal)) => return Err(failed(refusal)),
+            _ => {}
         }
     }
-    if let Some(refusal) = replica.writes_refused() {
-        return Err(StartError::Storage(StorageError::Failed(refusal.to_string())));
-    }
-    // Written last, so that a directory with an identity is completely initialized.
-    let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
-    identity.write(&config.data_dir)?;
-    Ok(Founded { identity, unanswered })
+    replica.writes_refused().map_or(Ok(()), |refusal| Err(failed(refusal)))
 }
 
 /// Initializes an empty data directory as a new member, with the cluster id of a configured peer. The node accepts
@@ -164,8 +201,12 @@ pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
     // This waits for a member that is still starting.
     let asked = ask_any(&credentials, &peers, Wait::Full).await;
     let (_, cluster_id) = asked.map_err(|problems| no_answer(&problems))?;
+    adopt(config, identity(cluster, cluster_id, server_id))
+}
+
+/// Makes a vacant directory that of a new member.
+pub(super) fn adopt(config: &NodeConfig, identity: NodeIdentity) -> Result<NodeIdentity, StartError> {
     create_directory(&config.data_dir)?;
-    let identity = identity(cluster, cluster_id, server_id);
     identity.write(&config.data_dir)?;
     Ok(identity)
 }
@@ -192,8 +233,8 @@ pub(crate) fn identified(config: &NodeConfig) -> Result<(Credentials, NodeIdenti
     let Some(identity) = NodeIdentity::read(&directory)? else {
         return Err(match directory.join("log").exists() {
             _ if restore_is_unfinished(&directory)? => StartError::RestoreUnfinished { directory },
-            true => StartError::IdentityMissing { directory },
-            false => StartError::NotFounded { directory },
+            true if !founding_is_unfinished(&directory) => StartError::IdentityMissing { directory },
+            _ => StartError::NotFounded { directory },
         });
     };
     match (&identity.cluster, identity.server_id) == (&cluster, server_id) {
@@ -218,9 +259,13 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
     if restore_is_unfinished(directory)? {
         return Err(StartError::RestoreUnfinished { directory: directory.to_owned() });
     }
-    // An interrupted `init` or `join` leaves the temporary file, which the next one replaces.
+    if founding_is_unfinished(directory) {
+        return Ok(());
+    }
+    // An interrupted `init` or `join` can leave these files, which the next one reuses.
+    let remains = [format!("{IDENTITY_FILE}.tmp"), format!("{FOUNDING_FILE}.tmp"), "LOCK".to_owned()];
     let is_ignored = |entry: std::fs::DirEntry| {
-        is_lost_and_found(&entry) || entry.file_name() == format!("{IDENTITY_FILE}.tmp").as_str()
+        is_lost_and_found(&entry) || remains.iter().any(|name| entry.file_name() == name.as_str())
     };
     let is_empty = match std::fs::read_dir(directory) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_ignored)),
@@ -244,117 +289,31 @@ pub fn restore_is_unfinished(directory: &Path) -> Result<bool, StartError> {
     Ok(is_begun && NodeIdentity::read(directory)?.is_none())
 }
 
+/// Whether the creation of a cluster was interrupted in a directory without an identity. Its node has never run.
+fn founding_is_unfinished(directory: &Path) -> bool {
+    directory.join(FOUNDING_FILE).exists()
+}
+
+/// Creates a vacant directory, or removes the remains of an interrupted `init` from it.
 pub(crate) fn create_directory(directory: &Path) -> Result<(), StartError> {
-    let failed = |path: PathBuf| move |error: std::io::Error| StartError::Identity { path, problem: error.to_string() };
+    if founding_is_unfinished(directory) && NodeIdentity::read(directory)?.is_none() {
+        super::restore::clear(directory, FOUNDING_FILE).map_err(|error| unusable(directory, error))?;
+        let removed = Directory::existing(directory).and_then(|files| {
+            files.sync_directory()?;
+            std::fs::remove_file(directory.join(FOUNDING_FILE))?;
+            files.sync_directory()
+        });
+        return removed.map_err(|error| unusable(directory, error));
+    }
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-    builder.create(directory).map_err(failed(directory.to_owned()))
+    builder.create(directory).map_err(|error| unusable(directory, error))
 }
 
-/// Why a peer did not report its cluster.
-#[derive(Debug)]
-struct Problem {
-    /// The message, which contains the peer's address.
-    text: String,
-    obstacle: Obstacle,
-}
-
-/// How long to wait for a peer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wait {
-    /// [`RESPONSE_TIMEOUT`], or [`STARTING_MAX`] if its port is closed.
-    Full,
-    /// [`RESPONSE_TIMEOUT`], but only until its host reports that the port is closed.
-    UntilPortClosed,
-}
-
-fn no_answer(problems: &[Problem]) -> StartError {
-    let tried = problems.iter().map(|problem| problem.text.as_str()).collect::<Vec<_>>().join("; ");
-    match problems.iter().all(|problem| problem.obstacle != Obstacle::NoAnswer) {
-        true => StartError::NoMemberTrusted { tried },
-        false => StartError::NoMemberAnswers { tried },
-    }
-}
-
-/// The first peer that reports its cluster, or the error of each peer. All are queried concurrently, because an absent
-/// peer uses its entire timeout.
-async fn ask_any(credentials: &Credentials, peers: &[String], wait: Wait) -> Result<(String, ClusterId), Vec<Problem>> {
-    let mut asking = JoinSet::new();
-    for address in peers {
-        let (credentials, address) = (credentials.clone(), address.clone());
-        asking.spawn(async move {
-            match ask_cluster_id(credentials, &address, wait).await {
-                Ok(cluster_id) => Ok((address, cluster_id)),
-                Err((text, obstacle)) if text.contains(&address) => Err(Problem { text, obstacle }),
-                Err((text, obstacle)) => Err(Problem { text: format!("{address}: {text}"), obstacle }),
-            }
-        });
-    }
-    let mut problems = Vec::new();
-    while let Some(answer) = asking.join_next().await {
-        match answer.expect("asking neither panics nor is aborted") {
-            Ok(founded) => return Ok(founded),
-            Err(problem) => problems.push(problem),
-        }
-    }
-    problems.sort_unstable_by(|a, b| a.text.cmp(&b.text));
-    Err(problems)
-}
-
-/// Queries a member's cluster. The response to a hello without a cluster id is a hello with one.
-async fn ask_cluster_id(credentials: Credentials, address: &str, wait: Wait) -> Result<ClusterId, (String, Obstacle)> {
-    let endpoint = Endpoint::client(credentials, TransportConfig::default()).map_err(unanswered)?;
-    let closed = async {
-        if wait == Wait::Full {
-            sleep(STARTING_MAX).await;
-        }
-        nobody_listens(address).await;
-    };
-    let answer = tokio::select! {
-        answer = timeout(RESPONSE_TIMEOUT, ask(&endpoint, address)) => {
-            answer.unwrap_or_else(|_| Err(unanswered("no response")))
-        }
-        () = closed => Err(unanswered("nothing is listening at this address")),
-    };
-    endpoint.close(CloseCode::NONE, "asked").await;
-    answer
-}
-
-async fn ask(endpoint: &Endpoint, address: &str) -> Result<ClusterId, (String, Obstacle)> {
-    let connection = loop {
-        match endpoint.connect_host(address, Expect::AnyNode, Alpn::Peer).await {
-            Ok(connection) => break connection,
-            // An outage may have ended the handshake.
-            Err(error @ DialError::Failed(_)) if error.obstacle() == Obstacle::NoAnswer && !error.is_lasting() => {
-                sleep(REDIAL_PAUSE).await;
-            }
-            Err(error) => return Err((error.to_string(), error.obstacle())),
-        }
-    };
-    let own_id = endpoint.identity().server_id().unwrap_or_default();
-    if connection.identity().server_id() == Some(own_id) {
-        return Err(unanswered(format_args!(
-            "it has the same server id as this node, {own_id}; server ids must be unique"
-        )));
-    }
-    let (mut writer, mut reader) = connection.open_bi().await.map_err(unanswered)?;
-    let hello = Hello { cluster_id: None, server_id: own_id, boot_id: random_u128() };
-    writer.queue(&PeerMessage::Hello(hello).encode());
-    writer.flush().await.map_err(unanswered)?;
-    let mut answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(unanswered)?;
-    if answer.as_ref().is_some_and(|frame| matches!(PeerMessage::decode(frame), Ok(PeerMessage::Base(_)))) {
-        answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(unanswered)?;
-    }
-    match answer.map(|frame| PeerMessage::decode(&frame)) {
-        Some(Ok(PeerMessage::Hello(Hello { cluster_id: Some(cluster_id), .. }))) => Ok(cluster_id),
-        _ => Err(unanswered("it did not report its cluster")),
-    }
-}
-
-fn unanswered(problem: impl std::fmt::Display) -> (String, Obstacle) {
-    (problem.to_string(), Obstacle::NoAnswer)
+fn unusable(directory: &Path, error: impl std::fmt::Display) -> StartError {
+    StartError::Identity { path: directory.to_owned(), problem: error.to_string() }
 }
 
 fn random_secret() -> [u8; 32] {

@@ -144,7 +144,7 @@ pub fn restore(
     // Backups and directories raise their formats together.
     let identity = NodeIdentity { format: manifest.format, ..identity(cluster, cluster_id, server_id) };
     match is_begun {
-        true => clear(directory)?,
+        true => clear(directory, RESTORING_FILE)?,
         false => create_directory(directory)?,
     }
     identity.write_as(RESTORING_FILE, directory)?;
@@ -185,8 +185,8 @@ fn check_authority(backup: &Path, manifest: &BackupManifest, credentials: &Crede
     }
 }
 
-/// Removes the files of an earlier restore, except its marker file and the lock.
-fn clear(directory: &Path) -> Result<(), RestoreError> {
+/// Removes the files of an interrupted restore or `init`, except its marker file and the lock.
+pub(super) fn clear(directory: &Path, marker: &str) -> Result<(), RestoreError> {
     let _lock = DirectoryLock::acquire(directory)?;
     let io = |path: &Path| {
         let path = path.to_owned();
@@ -195,7 +195,7 @@ fn clear(directory: &Path) -> Result<(), RestoreError> {
     for entry in fs::read_dir(directory).map_err(io(directory))? {
         let entry = entry.map_err(io(directory))?;
         let path = entry.path();
-        if entry.file_name() == RESTORING_FILE || entry.file_name() == "LOCK" || is_lost_and_found(&entry) {
+        if entry.file_name() == marker || entry.file_name() == "LOCK" || is_lost_and_found(&entry) {
             continue;
         }
         let removed = match entry.file_type().map_err(io(&path))?.is_dir() {

@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
+use crate::lifecycle::first_voters::FirstVoters;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
@@ -35,6 +36,7 @@ pub(crate) struct Collector {
     cluster: String,
     /// How many were told.
     alarms: Arc<AtomicU64>,
+    pub(super) first_voters: Arc<FirstVoters>,
     latest: Mutex<Latest>,
 }
 
@@ -55,11 +57,16 @@ struct Latest {
 }
 
 impl Collector {
-    pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
+    pub(crate) fn new(
+        service: Arc<Service>,
+        cluster: String,
+        alarms: Arc<AtomicU64>,
+        first_voters: Arc<FirstVoters>,
+    ) -> Self {
         // The collector is no client of `[roles]`, and shares no limit with one.
         let client = Principal::trusted(Arc::new(Client::new("metrics", Some(Verb::Read))), &service);
         let connections = [(); 6].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
-        Self { service, connections, cluster, alarms, latest: Mutex::default() }
+        Self { service, connections, cluster, alarms, first_voters, latest: Mutex::default() }
     }
 
     /// How the node is, or was a moment ago; `None` when the driver does not answer.
@@ -95,6 +102,7 @@ impl Collector {
             alarms: &answers.alarms,
             coordination: &answers.coordination,
             certificates: &self.service.certificates.view(&self.service.view.published().catalog),
+            gateway_expiries: &self.service.certificates.gateway_expiries(),
             disk: &answers.disk,
             dropped_log_lines: self.service.host.dropped_log_lines(),
             dropped_messages: self.service.broker.dropped.load(Ordering::Relaxed),

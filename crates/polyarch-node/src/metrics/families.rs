@@ -1,6 +1,7 @@
 //! Which metrics there are. What to watch of them is in `docs/operations/metrics.md`, which has to name each.
 
 use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::admin::CoordinationView;
 use polyarch_protocol::catalog::MemberStatus;
@@ -13,6 +14,7 @@ use polyarch_protocol::disk::DiskView;
 use polyarch_protocol::voter::VoterRole;
 
 use super::text::Exposition;
+use crate::config::gateway::Gateway;
 use crate::gateway_stats::AllGatewayStats;
 use crate::latency::Latencies;
 
@@ -27,6 +29,7 @@ pub(super) struct Measured<'a> {
     pub(super) alarms: &'a [AlarmView],
     pub(super) coordination: &'a CoordinationView,
     pub(super) certificates: &'a CertificatesView,
+    pub(super) gateway_expiries: &'a [(Gateway, SystemTime)],
     pub(super) disk: &'a DiskView,
     pub(super) dropped_log_lines: u64,
     pub(super) dropped_messages: u64,
@@ -88,8 +91,11 @@ impl Measured<'_> {
 
     fn certificates(&self, text: &mut Exposition) {
         let CertificatesView { not_after_ms, authority_not_after_ms, revoked, .. } = self.certificates;
+        let own = [("node", not_after_ms / 1_000), ("ca", authority_not_after_ms / 1_000)];
+        let seconds = |time: &SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let gateways = self.gateway_expiries.iter().map(|(gateway, not_after)| (gateway.as_str(), seconds(not_after)));
         text.gauge("polyarch_certificate_expiry_timestamp_seconds", "Unix time at which the certificate expires.")
-            .by("certificate", [("node", not_after_ms / 1_000), ("ca", authority_not_after_ms / 1_000)]);
+            .by("certificate", own.into_iter().chain(gateways));
         text.gauge("polyarch_revoked_keys", "Revocations that this node has applied.").value(revoked.len());
     }
 
@@ -331,6 +337,7 @@ mod tests {
             cause: ConflictCause::Unclear,
         };
         let measured = Measured {
+            gateway_expiries: &[],
             cluster: "shop",
             status: &status,
             condition: &condition,

@@ -159,6 +159,10 @@ async fn answer(page: Result<Page, StatusCode>, collector: Option<&Collector>) -
             response
         }
         (Page::Health, _) => response(StatusCode::OK, "ok\n".to_owned()),
+        (Page::Readiness, None) if collector.first_voters.is_pending() => {
+            let reason = "this node is waiting to set the voters of its new cluster; its log has the reason\n";
+            response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+        }
         (Page::Readiness, None) if !collector.is_voter_ready() => {
             let reason = "this voter has not caught up since its start; see `polyarch certify status`\n";
             response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())

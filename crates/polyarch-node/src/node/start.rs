@@ -23,6 +23,7 @@ use crate::error::StartError;
 use crate::events::EventLog;
 use crate::host::{Host, descriptors};
 use crate::latency::Latencies;
+use crate::lifecycle::first_voters::FirstVoters;
 use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::metrics::{self, Collector};
 use crate::peers::links::{DialConfig, Links};
@@ -121,8 +122,9 @@ impl Node {
             waiting_watches: AtomicUsize::new(0),
             read_barrier: Default::default(),
         });
+        let first_voters = Arc::new(FirstVoters::new(settings));
         let monitoring = listener.map(|listener| {
-            let collector = Collector::new(service.clone(), cluster.clone(), alarms);
+            let collector = Collector::new(service.clone(), cluster.clone(), alarms, first_voters.clone());
             tokio::spawn(metrics::serve(listener, Some(collector)))
         });
         let dialling = tokio::spawn(links.clone().dial());
@@ -130,7 +132,11 @@ impl Node {
         let revoking = tokio::spawn(certificates.clone().watch_revocations(service.view.clone()));
         let reloading = tokio::spawn(certificates.watch_files());
         let delivering = tokio::spawn(broker.deliver_held());
-        let tasks = [dialling, accepting, revoking, reloading, delivering].into_iter().chain(monitoring).collect();
+        let bootstrapping = tokio::spawn(first_voters.set(service.clone()));
+        let tasks = [dialling, accepting, revoking, reloading, delivering, bootstrapping]
+            .into_iter()
+            .chain(monitoring)
+            .collect();
         info!(%address, server_id, %cluster, "serving");
         Ok(Self {
             endpoint,

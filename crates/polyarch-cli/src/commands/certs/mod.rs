@@ -1,5 +1,6 @@
 //! `polyarch certs`: create, inspect and revoke certificates.
 
+mod cluster;
 mod dev;
 mod revoke;
 
@@ -7,8 +8,10 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue};
-use polyarch_transport::{CertificateDetails, CertificateName, ClientName, ClusterName, Identity, describe_all};
+use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue, issue_gateway};
+use polyarch_transport::{
+    CertificateDetails, CertificateName, CertificateNameError, ClientName, ClusterName, Host, Identity, describe_all,
+};
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
@@ -20,6 +23,7 @@ pub(crate) use dev::Dev;
 /// Create, inspect and revoke certificates
 #[derive(Debug, Subcommand)]
 pub(crate) enum Certs {
+    Cluster(cluster::Cluster),
     /// Create the certificate authority (CA) of a new cluster: ca.pem and ca.key
     #[command(after_help = "ca.key is needed only to issue certificates. Do not copy it to the nodes.\n\n\
         Example:\n  polyarch certs ca --cluster orders")]
@@ -49,9 +53,25 @@ pub(crate) enum Certs {
         #[command(flatten)]
         making: Making,
     },
+    /// Issue a certificate for the Redis and HTTP gateways: gateway.pem and gateway.key
+    #[command(
+        after_help = "Set `cert` and `key` under [redis] and [http] to these files. Clients need ca.pem. All nodes can \
+        share the certificate, which gives no access to the cluster.\n\n\
+        Example:\n  polyarch certs gateway --host db.example.com,'*.db.example.com',10.0.0.1"
+    )]
+    Gateway {
+        /// Host names, wildcards and IP addresses by which clients reach the gateways, separated by commas
+        #[arg(long = "host", value_name = "HOST", required = true, value_delimiter = ',')]
+        hosts: Vec<Host>,
+        /// Write gateway-NAME.pem and gateway-NAME.key instead
+        #[arg(long)]
+        name: Option<ClientName>,
+        #[command(flatten)]
+        making: Making,
+    },
     /// Show the identity, validity period and fingerprints of each certificate in a file
     #[command(after_help = "With --json, one line per certificate:\n  \
-        {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\", \"key_sha256\"}\n\n\
+        {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\", \"key_sha256\", \"hosts\" (if it has any)}\n\n\
         Example:\n  polyarch certs show certs/node-1.pem")]
     Show {
         /// Certificate file (PEM)
@@ -101,6 +121,10 @@ impl Certs {
                 let identity = Identity::Client { cluster: cluster_of(&making.dir)?, name };
                 written(&issue(&making.dir, &identity, &making.options())?)
             }
+            Self::Gateway { hosts, name, making } => {
+                written(&issue_gateway(&making.dir, name.as_ref(), &hosts, &making.options())?)
+            }
+            Self::Cluster(cluster) => cluster.run(),
             Self::Show { file, json } => show(&describe_all(file)?, json),
             Self::Revoke(revoke) => revoke.run(connection),
             Self::Revoked(revoked) => revoked.run(connection),
@@ -140,10 +164,12 @@ fn show(certificates: &[CertificateDetails], json: bool) -> Result<(), Failure> 
             not_after: date_time(certificate.not_after),
             fingerprint_sha256: certificate.fingerprint_sha256.clone(),
             key_sha256: certificate.key.to_string(),
+            hosts: certificate.hosts.iter().map(Host::to_string).collect(),
         };
         let kind = match &certificate.name {
             Ok(CertificateName::Member(Identity::Node { .. })) => "node",
             Ok(CertificateName::Member(Identity::Client { .. })) => "client",
+            Err(CertificateNameError::NotAUri) if !certificate.is_authority && !object.hosts.is_empty() => "gateway",
             Err(problem) if !certificate.is_authority => {
                 output.flush()?;
                 return Err(Failure::usage(format_args!("the certificate of {} {problem}", object.name)));
@@ -156,6 +182,9 @@ fn show(certificates: &[CertificateDetails], json: bool) -> Result<(), Failure> 
         }
         let separator = if index > 0 { "\n" } else { "" };
         output.line(format_args!("{separator}{kind:10} {}", printable_line(&object.name)))?;
+        if !object.hosts.is_empty() {
+            output.line(format_args!("hosts      {}", object.hosts.join(", ")))?;
+        }
         output.line(format_args!("valid      {} to {}", object.not_before, object.not_after))?;
         output.line(format_args!("sha256     {}", object.fingerprint_sha256))?;
         output.line(format_args!("key sha256 {}", object.key_sha256))?;

@@ -9,9 +9,10 @@ use polyarch_node::{Checked, Gateway, NodeSettings, Roles};
 
 use crate::failure::Failure;
 use crate::json::certificates::CheckedObject;
+use crate::node_config::ConfigArguments;
 use crate::terminal::Output;
 
-/// Check a configuration file, its certificates and the identity of its data directory
+/// Check a node's configuration, its certificates and the identity of its data directory
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Changes nothing, contacts no member, and works while the node runs. Run it as the node's user, so that it finds files \
@@ -22,8 +23,8 @@ With --json: {\"cluster\", \"server_id\", \"initialized\", \"warnings\": [TEXT..
 Example:
   sudo -u polyarch polyarch config check /etc/polyarch/node.toml")]
 pub(crate) struct Check {
-    /// The node's configuration file (TOML)
-    file: PathBuf,
+    /// The node's configuration file (TOML). POLYARCH_ environment variables override it, and can replace it
+    file: Option<PathBuf>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -31,8 +32,11 @@ pub(crate) struct Check {
 
 impl Check {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let settings = NodeSettings::load(&self.file)?;
+        let config = ConfigArguments { file: self.file.clone() };
+        let mut unknown = Vec::new();
+        let settings = config.load_with(|warning| unknown.push(warning))?;
         let Checked { credentials, identity, mut warnings, .. } = polyarch_node::check(&settings)?;
+        warnings.extend(unknown);
         warnings.extend(address_warnings(&settings));
         warnings.extend(anonymous_warnings(&settings));
         warnings.extend(role_warnings(&settings.config.roles));
@@ -44,7 +48,7 @@ impl Check {
         }
         warnings.iter().try_for_each(|warning| output.line(format_args!("warning: {warning}")))?;
         let state = if initialized { "initialized" } else { "not initialized yet" };
-        let (file, directory) = (self.file.display(), settings.config.data_dir.display());
+        let (file, directory) = (config.name(), settings.config.data_dir.display());
         output.line(format_args!("{file} is valid for {holder}; {directory} is {state}"))?;
         output.flush()
     }

@@ -1,7 +1,7 @@
 //! The Redis and HTTP gateways of a `polyarch dev` cluster.
 
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use polyarch_node::{Gateway, NodeSettings};
 
@@ -47,13 +47,16 @@ pub(super) struct Urls {
 }
 
 impl Urls {
-    pub(super) fn of(files: &ClusterFiles) -> Result<Self, Failure> {
+    pub(super) fn of(files: &ClusterFiles, listen: Option<IpAddr>) -> Result<Self, Failure> {
+        // A wildcard address includes the configured one.
+        let ip = listen.filter(|ip| !ip.is_unspecified());
+        let moved = |address: SocketAddr| SocketAddr::new(ip.unwrap_or(address.ip()), address.port());
         let nodes: Vec<_> =
             (1..=files.nodes).map(|id| NodeSettings::load(&files.config(id))).collect::<Result<_, _>>()?;
         let urls = |gateway: Gateway| {
             let configs = nodes.iter().map(|node| gateway.config(node));
             let scheme = |tls| format!("{}{}", gateway.as_str(), if tls { "s" } else { "" });
-            configs.filter_map(|config| Some(format!("{}://{}", scheme(config.tls), config.listen?))).collect()
+            configs.filter_map(|config| Some(format!("{}://{}", scheme(config.tls), moved(config.listen?)))).collect()
         };
         Ok(Self { redis: urls(Gateway::Redis), http: urls(Gateway::Http) })
     }

@@ -4,6 +4,7 @@ mod directory;
 mod gateways;
 mod setup;
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
@@ -52,6 +53,9 @@ pub(crate) struct Dev {
     /// [default: 7401, or as in the first run]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(BASE_PORTS))]
     base_port: Option<u16>,
+    /// Listen on this address in this run, such as 0.0.0.0 in a container. Every host that reaches it can read and write
+    #[arg(long, value_name = "IP")]
+    listen: Option<IpAddr>,
 }
 
 impl Dev {
@@ -66,7 +70,10 @@ impl Dev {
         let mut stop_signals = StopSignals::listen()?;
         let mut directory = self.open_directory()?;
         let files = self.files(directory.manifest());
-        let mut cluster = LocalCluster::of(files.clone());
+        let mut cluster = LocalCluster::of(files.clone()).listening_on(self.listen);
+        if let Some(ip) = self.listen.filter(|ip| !ip.is_loopback()) {
+            note(&format!("the gateways listen on {ip} without TLS; every host that reaches them can read and write"));
+        }
         let served = async {
             tokio::select! {
                 started = self.start(&mut directory, &files, &mut cluster, program) => started?,
@@ -138,7 +145,7 @@ impl Dev {
         let mut keyspaces: Vec<String> = client.keyspaces().await?.into_iter().map(|keyspace| keyspace.name).collect();
         keyspaces.sort_unstable();
         output.line(format_args!("  keyspaces  {}", keyspaces.join(", ")))?;
-        let urls = Urls::of(files)?;
+        let urls = Urls::of(files, self.listen)?;
         urls.summary().try_for_each(|line| output.line(line))?;
         output.line(self.next_steps(&cluster.profile_path(), program, &urls.examples(program)))?;
         output.flush()

@@ -21,8 +21,9 @@ use crate::commands::cluster::quarantine::parse_origin;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{ForkObject, KeptObject};
+use crate::node_config::ConfigArguments;
 use crate::signals::stoppable;
-use crate::terminal::{Output, shell_word};
+use crate::terminal::Output;
 
 /// Show where an origin's history diverged, and choose the branch to keep.
 #[derive(Debug, Subcommand)]
@@ -83,9 +84,8 @@ pub(crate) struct Keep {
     /// The origin, as `quarantine list` prints it
     #[arg(value_parser = parse_origin)]
     origin: Origin,
-    /// The stopped node's configuration file (TOML)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArguments,
     /// The file to create for the discarded write sets; it must not exist
     #[arg(long, value_name = "FILE")]
     left_out: PathBuf,
@@ -225,7 +225,7 @@ impl Keep {
         if !connection.is_picked {
             return Err(Failure::usage("use --node to choose a member that has the branch to keep"));
         }
-        let config = NodeConfig::load(&self.config)?;
+        let config = self.config.load()?;
         if resume_repair(&config)?.is_some() {
             let mut output = Output::stdout();
             output.line("completed an interrupted run, whose --left-out file is complete; start the node")?;
@@ -303,9 +303,9 @@ impl Keep {
             ))?;
             set_aside.iter().try_for_each(|path| output.line(format_args!("set aside {path}")))?;
             output.line(format_args!(
-                "now run `polyarch serve --config {}`, and on the members that have the kept branch\n`polyarch \
+                "now run `{}`, and on the members that have the kept branch\n`polyarch \
                  quarantine retry {}`",
-                shell_word(&self.config),
+                self.config.serve_command(),
                 self.origin
             ))?;
         }

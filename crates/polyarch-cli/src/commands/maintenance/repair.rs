@@ -13,8 +13,9 @@ use tokio::runtime::Builder;
 use crate::commands::maintenance::dropped_writes::DroppedWritesFile;
 use crate::failure::Failure;
 use crate::json::{AbandonedObject, RepairedObject};
+use crate::node_config::ConfigArguments;
 use crate::signals::{StopSignal, stoppable};
-use crate::terminal::{Output, note, shell_word};
+use crate::terminal::{Output, note};
 
 /// Rebuild a stopped node's corrupt data directory, keeping all intact data
 #[derive(Debug, Args)]
@@ -41,9 +42,8 @@ Examples:
   polyarch repair --config certs/node-1.toml && polyarch serve --config certs/node-1.toml
   polyarch repair --config certs/node-1.toml --abandon left-out.jsonl")]
 pub(crate) struct Repair {
-    /// The node's configuration file (TOML)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArguments,
     /// Repair without verifying first, even if the directory is intact
     #[arg(long)]
     force: bool,
@@ -58,7 +58,7 @@ pub(crate) struct Repair {
 
 impl Repair {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let config = NodeConfig::load(&self.config)?;
+        let config = self.config.load()?;
         match &self.abandon {
             Some(file) => self.discard_salvage(&config, file),
             None => self.repair(config),
@@ -102,7 +102,7 @@ impl Repair {
                 .push(format!("waiting  {}, to be applied after the node starts", plural(report.waiting, "write set")));
         }
         lines.extend(report.set_aside.iter().map(|path| format!("moved    {}", path.display())));
-        lines.push(format!("now run `polyarch serve --config {}`", shell_word(&self.config)));
+        lines.push(format!("now run `{}`", self.config.serve_command()));
         lines
     }
 

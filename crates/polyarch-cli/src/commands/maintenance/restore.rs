@@ -11,8 +11,9 @@ use tokio::runtime::Builder;
 
 use crate::failure::Failure;
 use crate::json::RestoredObject;
+use crate::node_config::ConfigArguments;
 use crate::signals::stoppable;
-use crate::terminal::{Output, note, shell_word};
+use crate::terminal::{Output, note};
 
 /// Restore a backup into an empty data directory
 #[derive(Debug, Args)]
@@ -37,9 +38,8 @@ Example:
 pub(crate) struct Restore {
     /// The backup directory
     backup: PathBuf,
-    /// The node's configuration file (TOML)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArguments,
     /// Accept a backup that was taken under a different CA from the configured `ca`
     #[arg(long)]
     other_ca: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let config = NodeConfig::load(&self.config)?;
+        let config = self.config.load()?;
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
         let progress = progress_bar();
@@ -94,7 +94,7 @@ impl Restore {
                 manifest.time,
                 plural(manifest.records, "record")
             ))?;
-            output.line(format_args!("now run `polyarch serve --config {}`", shell_word(&self.config)))?;
+            output.line(format_args!("now run `{}`", self.config.serve_command()))?;
             note("if all members are restored, sequence ids can repeat; see `polyarch id skip --help`");
         }
         output.flush()

@@ -1,7 +1,7 @@
 //! `polyarch storage`: maintenance of a stopped node's state store.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -14,6 +14,7 @@ use tokio::runtime::Builder;
 use crate::commands::maintenance::repair::nothing_changed;
 use crate::failure::Failure;
 use crate::json::disk::ConvertedObject;
+use crate::node_config::ConfigArguments;
 use crate::signals::stoppable;
 use crate::terminal::{Output, counted, note};
 
@@ -39,9 +40,8 @@ With --json: {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"
 Example:
   polyarch storage convert --config certs/node-1.toml --to fjall")]
 pub(crate) struct Convert {
-    /// The node's configuration file (TOML)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    #[command(flatten)]
+    config: ConfigArguments,
     /// The new backend
     #[arg(long, value_enum, value_name = "BACKEND")]
     to: Backend,
@@ -68,7 +68,7 @@ impl Storage {
 
 impl Convert {
     fn run(&self) -> Result<(), Failure> {
-        let config = NodeConfig::load(&self.config)?;
+        let config = self.config.load()?;
         check_owner(&config.data_dir)?;
         let to = match self.to {
             Backend::Fjall => StateBackend::Fjall,
@@ -83,8 +83,8 @@ impl Convert {
             false => output.line(summary(&converted, to))?,
         }
         output.flush()?;
-        if NodeConfig::load(&self.config).is_ok_and(|config| config.storage.state_backend != to) {
-            let file = self.config.display();
+        if self.config.source().load().is_ok_and(|settings| settings.config.storage.state_backend != to) {
+            let file = self.config.name();
             note(&format!("before you start the node, remove `state_backend` from {file} or set it to \"{to}\""));
         }
         Ok(())

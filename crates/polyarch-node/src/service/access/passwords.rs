@@ -79,16 +79,11 @@ impl Passwords {
     }
 
     pub(super) async fn hash(&self, password: Secret) -> Result<PasswordHash, Refusal> {
-        if !PASSWORD_BYTES.contains(&password.expose().len()) {
-            let (min, max) = PASSWORD_BYTES.into_inner();
-            return Err(Refusal::InvalidUserChange(format!("a password must have {min} to {max} bytes")));
-        }
-        if tokens::hash(password.expose().as_bytes()).is_some() {
-            return Err(Refusal::InvalidUserChange("a password must not have the form of a token".to_owned()));
+        if let Some(problem) = problem(&password) {
+            return Err(Refusal::InvalidUserChange(problem));
         }
         let _turn = self.hashing.lock().await;
-        let salt = random_bytes();
-        blocking(move || Ok(PasswordHash { salt, hash: argon2id(password.expose().as_bytes(), &salt)?.into() })).await
+        blocking(move || hash_now(&password)).await
     }
 
     pub(crate) async fn verify(
@@ -168,6 +163,21 @@ impl State {
         }
         AuthError::Rejected
     }
+}
+
+/// Why a text cannot be a password, if it cannot.
+pub(crate) fn problem(password: &Secret) -> Option<String> {
+    if !PASSWORD_BYTES.contains(&password.expose().len()) {
+        let (min, max) = PASSWORD_BYTES.into_inner();
+        return Some(format!("a password must have {min} to {max} bytes"));
+    }
+    tokens::hash(password.expose().as_bytes()).map(|_| "a password must not have the form of a token".to_owned())
+}
+
+/// Hashes a password with a new salt. Blocks.
+pub(crate) fn hash_now(password: &Secret) -> Result<PasswordHash, Refusal> {
+    let salt = random_bytes();
+    Ok(PasswordHash { salt, hash: argon2id(password.expose().as_bytes(), &salt)?.into() })
 }
 
 /// The result is a [`blake3::Hash`] only because that type compares in constant time.

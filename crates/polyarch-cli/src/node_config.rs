@@ -1,0 +1,72 @@
+//! A node's settings for the commands that act on its files: from `--config` and from the environment.
+
+use std::ffi::CStr;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use polyarch_node::{ConfigSource, NodeConfig, NodeSettings};
+
+use crate::failure::Failure;
+use crate::terminal::{note, shell_word};
+
+/// The option `--config`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ConfigArguments {
+    /// The node's configuration file (TOML). POLYARCH_ environment variables override it, and can replace it
+    #[arg(long = "config", value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl ConfigArguments {
+    pub(crate) fn source(&self) -> ConfigSource {
+        ConfigSource::new(self.file.as_deref(), std::env::vars_os(), &hostname())
+    }
+
+    /// The settings, for a command that has no log.
+    pub(crate) fn load(&self) -> Result<NodeConfig, Failure> {
+        Ok(self.load_with(|warning| note(&warning))?.config)
+    }
+
+    /// With a file, an unknown variable is only a warning, because earlier releases ignored the environment.
+    pub(crate) fn load_with(&self, warn: impl FnMut(String)) -> Result<NodeSettings, Failure> {
+        if self.file.is_none() {
+            return self.load_strictly();
+        }
+        let source = self.source();
+        source.unknown_variables().iter().map(ToString::to_string).for_each(warn);
+        Ok(source.load()?)
+    }
+
+    /// Fails for an unknown variable.
+    pub(crate) fn load_strictly(&self) -> Result<NodeSettings, Failure> {
+        let source = self.source();
+        let mut unknown: Vec<String> = source.unknown_variables().iter().map(ToString::to_string).collect();
+        if unknown.is_empty() {
+            return Ok(source.load()?);
+        }
+        unknown.sort_unstable();
+        Err(Failure::usage(unknown.join("; ")).hint("correct the environment variable, or remove it"))
+    }
+
+    /// The command that runs the node.
+    pub(crate) fn serve_command(&self) -> String {
+        match &self.file {
+            Some(file) => format!("polyarch serve --config {}", shell_word(file)),
+            None => "polyarch serve".to_owned(),
+        }
+    }
+
+    /// The name of the configuration in messages.
+    pub(crate) fn name(&self) -> String {
+        self.file.as_deref().map(Path::display).map_or_else(|| "the environment".to_owned(), |file| file.to_string())
+    }
+}
+
+/// Empty if the system does not report one.
+#[expect(unsafe_code, reason = "the standard library cannot query the host name")]
+fn hostname() -> String {
+    let mut buffer = [0_u8; 256];
+    // SAFETY: the buffer is valid for the given length.
+    unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len()) };
+    CStr::from_bytes_until_nul(&buffer).unwrap_or_default().to_string_lossy().into_owned()
+}

@@ -1,0 +1,260 @@
+//! Initializes an empty data directory without an operator: the node joins its cluster, or creates it.
+//!
+//! **Architecture Invariant.** Silence is never a reason to create a cluster. A founder that has lost its disk cannot
+//! distinguish peers that do not exist yet from members that are down, so every peer must report that it is empty.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use polyarch_protocol::peer::ClusterId;
+use polyarch_transport::{CloseCode, Credentials, Endpoint, Obstacle, TransportConfig};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, sleep};
+use tracing::info;
+
+use super::discovery::{Problem, Report, Wait, ask, no_answer, report_empty};
+use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity};
+use crate::config::bootstrap::BootstrapConfig;
+use crate::config::derived::transport_config;
+use crate::config::settings::NodeSettings;
+use crate::error::StartError;
+use crate::metrics::serve_probes_while_joining;
+use crate::service::access::passwords;
+
+/// The pause between two queries of a peer.
+const QUERY_PAUSE: Duration = Duration::from_millis(500);
+/// How often a change of what the node waits for is reported, and how often the same is reported again.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+/// How long closed connections may keep the node's port.
+const PORT_RELEASE_MAX: Duration = Duration::from_secs(30);
+const PORT_POLL: Duration = Duration::from_millis(20);
+
+/// Initializes an empty data directory, and returns when the node can start. All nodes of a cluster can call this, in
+/// any order and with the same [`BootstrapConfig`].
+///
+/// The node joins as soon as one of its `peers` reports a cluster. The founder creates the cluster when every peer reports
+/// an empty directory. There is no timeout. Meanwhile the node answers health checks, and it logs what it waits for and
+/// passes the same text to `progress`. A founder sets the voters after its [start](crate::NodeBuilder::start_with).
+///
+/// # Errors
+/// If the directory is not empty, an address cannot be bound, the node and all peers reject each other's certificates, or
+/// the administrator's password is unusable. No cluster was created.
+pub async fn bootstrap(settings: &NodeSettings, progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
+    let config = &settings.config;
+    let (credentials, cluster, server_id) = credentials(config)?;
+    check_vacant(&config.data_dir)?;
+    let peers = Peers::new(config.other_peers(), server_id, &settings.bootstrap);
+    if peers.reports.is_empty() && !peers.is_founder {
+        return Err(StartError::NoPeers);
+    }
+    let is_founder = peers.is_founder;
+    let listener = Endpoint::bind(credentials.clone(), config.listen, transport_config(config))?;
+    listener.turn_away_clients();
+    let decision = tokio::select! {
+        biased;
+        Err(error) = serve_probes_while_joining(config) => Err(error),
+        decision = async {
+            tokio::select! {
+                decision = decide(credentials, peers, progress) => decision,
+                never = respond(&listener, server_id, is_founder) => match never {},
+            }
+        } => decision,
+    };
+    release(listener, config.listen).await;
+    let (verb, identity) = match decision? {
+        Decision::Join(cluster_id) => ("joined", adopt(config, identity(cluster, cluster_id, server_id))?),
+        Decision::Found => ("created", found(config, cluster, server_id, founding(&settings.bootstrap)?)?),
+    };
+    info!(cluster = %identity.cluster, cluster_id = %identity.cluster_id, server_id, "{verb} the cluster");
+    Ok(identity)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Decision {
+    Join(ClusterId),
+    Found,
+}
+
+/// The latest report of each peer, and what follows from them.
+#[derive(Clone)]
+struct Peers {
+    reports: BTreeMap<String, Result<Report, Problem>>,
+    server_id: u32,
+    is_founder: bool,
+    voters: Vec<u32>,
+}
+
+impl Peers {
+    fn new(addresses: Vec<String>, server_id: u32, config: &BootstrapConfig) -> Self {
+        let silent = |address: String| (address.clone(), Err(Problem::new(&address, "no response")));
+        let reports = addresses.into_iter().map(silent).collect();
+        Self { reports, server_id, is_founder: config.founder == Some(server_id), voters: config.voters.clone() }
+    }
+
+    fn decision(&self) -> Option<Decision> {
+        for report in self.reports.values() {
+            if let Ok(Report::Member(cluster_id)) = report {
+                return Some(Decision::Join(*cluster_id));
+            }
+        }
+        (self.is_founder && self.obstacles().is_empty()).then_some(Decision::Found)
+    }
+
+    /// Why a founder cannot rule out an existing cluster.
+    fn obstacles(&self) -> Vec<String> {
+        let mut obstacles = Vec::new();
+        let mut empty = BTreeSet::from([self.server_id]);
+        for (address, report) in &self.reports {
+            match report {
+                // A name can still resolve to an address that another node has taken over.
+                Ok(Report::Empty(id)) if !empty.insert(*id) => {
+                    obstacles.push(format!("{address}: server {id} also responds at another address in `peers`"));
+                }
+                Ok(_) => {}
+                Err(problem) => obstacles.push(problem.to_string()),
+            }
+        }
+        if obstacles.is_empty() {
+            let absent = self.voters.iter().filter(|voter| !empty.contains(voter));
+            obstacles.extend(absent.map(|voter| format!("voter {voter} has no address in `peers`")));
+        }
+        obstacles
+    }
+
+    /// The error if waiting cannot help, because of the certificates.
+    fn distrust(&self) -> Option<StartError> {
+        let distrusted =
+            |report: &Result<_, Problem>| report.clone().err().filter(|it| it.obstacle != Obstacle::NoAnswer);
+        let problems: Vec<Problem> = self.reports.values().map(distrusted).collect::<Option<_>>()?;
+        (!problems.is_empty()).then(|| no_answer(&problems))
+    }
+
+    fn progress(&self) -> String {
+        if self.is_founder {
+            let obstacles = self.obstacles().join("; ");
+            return format!("waiting for a peer that has the cluster, or for all peers to create it ({obstacles})");
+        }
+        let states = self.reports.iter().map(|(address, report)| match report {
+            Ok(_) => format!("{address}: it is waiting too"),
+            Err(problem) => problem.to_string(),
+        });
+        format!("waiting for a peer that has the cluster ({})", states.collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// Queries each peer repeatedly and on its own, so that a silent peer delays no other.
+async fn decide(
+    credentials: Credentials,
+    mut peers: Peers,
+    mut progress: impl FnMut(&str),
+) -> Result<Decision, StartError> {
+    let endpoint = Endpoint::client(credentials, TransportConfig::default())?;
+    let mut queries = query_all(&endpoint, &peers);
+    let mut ticks = interval(PROGRESS_INTERVAL);
+    let mut reported = (String::new(), Instant::now());
+    loop {
+        if peers.decision() == Some(Decision::Found) {
+            // Reports of different ages could miss a cluster that has moved from one peer to another.
+            peers.reports.extend(query_all(&endpoint, &peers).join_all().await);
+        }
+        if let Some(decision) = peers.decision() {
+            return Ok(decision);
+        }
+        if let Some(error) = peers.distrust() {
+            return Err(error);
+        }
+        tokio::select! {
+            Some(Ok((address, report))) = queries.join_next() => {
+                queries.spawn(query(endpoint.clone(), address.clone(), QUERY_PAUSE));
+                peers.reports.insert(address, report);
+            }
+            _ = ticks.tick() => {
+                let text = peers.progress();
+                if text != reported.0 || reported.1.elapsed() >= REMINDER_INTERVAL {
+                    info!("{text}");
+                    progress(&text);
+                    reported = (text, Instant::now());
+                }
+            }
+        }
+    }
+}
+
+fn query_all(endpoint: &Endpoint, peers: &Peers) -> JoinSet<(String, Result<Report, Problem>)> {
+    peers.reports.keys().map(|address| query(endpoint.clone(), address.clone(), Duration::ZERO)).collect()
+}
+
+async fn query(endpoint: Endpoint, address: String, pause: Duration) -> (String, Result<Report, Problem>) {
+    sleep(pause).await;
+    let report = ask(&endpoint, &address, Wait::UntilPortClosed).await;
+    (address, report)
+}
+
+/// Responds to the queries of other nodes, until it is dropped.
+async fn respond(listener: &Endpoint, server_id: u32, is_founder: bool) -> std::convert::Infallible {
+    let mut responses = JoinSet::new();
+    while let Some(connection) = listener.accept().await {
+        while responses.try_join_next().is_some() {}
+        if is_founder {
+            // Two nodes that each take themselves for the founder must not both create a cluster.
+            connection.close(CloseCode::NONE, "this node is the founder, and has not created the cluster yet");
+        } else {
+            responses.spawn(report_empty(connection, server_id));
+        }
+    }
+    std::future::pending().await
+}
+
+/// Closes the endpoint, and waits until the node can bind its address. If it cannot, its start reports that.
+async fn release(listener: Endpoint, address: SocketAddr) {
+    listener.close(CloseCode::NONE, "the node is starting").await;
+    drop(listener);
+    let begun = Instant::now();
+    while UdpSocket::bind(address).is_err() && begun.elapsed() < PORT_RELEASE_MAX {
+        sleep(PORT_POLL).await;
+    }
+}
+
+/// Only a node that creates the cluster needs the password, so the secret can be deleted afterwards.
+fn founding(config: &BootstrapConfig) -> Result<Founding, StartError> {
+    let hash = config.admin_password()?.as_ref().map(passwords::hash_now).transpose();
+    let hash = hash.map_err(|refusal| StartError::AdminPassword { problem: refusal.to_string() })?;
+    Ok(Founding { admin: hash.map(|hash| (config.admin_user.clone(), hash)), has_voters: !config.voters.is_empty() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The decision of server 1, with one peer for each report. `None` is a silent peer.
+    fn decision(founder: u32, voters: &[u32], reports: &[Option<Report>]) -> Option<Decision> {
+        let config = BootstrapConfig { founder: Some(founder), voters: voters.to_vec(), ..BootstrapConfig::default() };
+        let addresses: Vec<String> = (0..reports.len()).map(|index| format!("peer-{index}:7400")).collect();
+        let mut peers = Peers::new(addresses.clone(), 1, &config);
+        let answered =
+            addresses.into_iter().zip(reports).filter_map(|(address, report)| Some((address, Ok((*report)?))));
+        peers.reports.extend(answered);
+        peers.decision()
+    }
+
+    #[test]
+    fn only_the_founder_creates_a_cluster_and_only_if_every_peer_is_another_empty_node() {
+        let empty = |id| Some(Report::Empty(id));
+        assert_eq!(decision(1, &[1, 2, 3], &[empty(2), empty(3)]), Some(Decision::Found));
+        assert_eq!(decision(1, &[], &[]), Some(Decision::Found));
+        assert_eq!(decision(2, &[], &[empty(2), empty(3)]), None);
+        assert_eq!(decision(1, &[], &[None, None]), None);
+        assert_eq!(decision(1, &[], &[None, empty(3), empty(4), empty(5)]), None);
+        assert_eq!(decision(1, &[], &[empty(3), empty(3)]), None);
+        assert_eq!(decision(1, &[1, 2, 3], &[empty(2)]), None);
+    }
+
+    #[test]
+    fn one_member_is_enough_to_join() {
+        let reports = [Some(Report::Empty(2)), None, Some(Report::Member(ClusterId(7)))];
+        assert_eq!(decision(1, &[], &reports), Some(Decision::Join(ClusterId(7))));
+        assert_eq!(decision(2, &[], &reports), Some(Decision::Join(ClusterId(7))));
+    }
+}

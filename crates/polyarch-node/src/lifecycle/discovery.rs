@@ -1,0 +1,175 @@
+//! The query for a peer's cluster, and the response of a node that has none.
+//!
+//! The query is a hello without a cluster id. A member responds with a hello that has one, and a node that is waiting for
+//! its cluster with a hello that has none.
+
+use std::fmt;
+use std::time::Duration;
+
+use polyarch_protocol::limits::wire;
+use polyarch_protocol::peer::{ClusterId, Hello, PeerMessage};
+use polyarch_transport::{
+    Alpn, CloseCode, Connection, Credentials, DialError, Endpoint, Expect, Obstacle, StreamError, TransportConfig,
+    nobody_listens,
+};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::error::StartError;
+use crate::random_u128;
+
+/// How long a peer may take to report its identity.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long `join` waits for a peer whose port is closed: the peer may be starting.
+const STARTING_MAX: Duration = Duration::from_secs(5);
+/// The pause between two dials of a peer.
+const REDIAL_PAUSE: Duration = Duration::from_millis(200);
+
+/// A peer's response.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Report {
+    /// It belongs to this cluster.
+    Member(ClusterId),
+    /// The node with this server id has an empty data directory.
+    Empty(u32),
+}
+
+/// Why a peer did not respond.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Problem {
+    pub(super) address: String,
+    pub(super) text: String,
+    pub(super) obstacle: Obstacle,
+}
+
+/// How long to wait for a peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// [`RESPONSE_TIMEOUT`], or [`STARTING_MAX`] if its port is closed.
+    Full,
+    /// [`RESPONSE_TIMEOUT`], but only until its host reports that the port is closed.
+    UntilPortClosed,
+}
+
+impl Problem {
+    pub(super) fn new(address: &str, text: impl fmt::Display) -> Self {
+        Self { address: address.to_owned(), text: text.to_string(), obstacle: Obstacle::NoAnswer }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.text.contains(&self.address) {
+            return f.write_str(&self.text);
+        }
+        write!(f, "{}: {}", self.address, self.text)
+    }
+}
+
+pub(super) fn no_answer(problems: &[Problem]) -> StartError {
+    let tried = problems.iter().map(Problem::to_string).collect::<Vec<_>>().join("; ");
+    match problems.iter().all(|problem| problem.obstacle != Obstacle::NoAnswer) {
+        true => StartError::NoMemberTrusted { tried },
+        false => StartError::NoMemberAnswers { tried },
+    }
+}
+
+/// The first peer that reports its cluster, or the error of each peer. All are queried concurrently, because an absent
+/// peer uses its entire timeout.
+pub(super) async fn ask_any(
+    credentials: &Credentials,
+    peers: &[String],
+    wait: Wait,
+) -> Result<(String, ClusterId), Vec<Problem>> {
+    let mut asking = JoinSet::new();
+    for address in peers {
+        let (credentials, address) = (credentials.clone(), address.clone());
+        asking.spawn(async move {
+            let endpoint = Endpoint::client(credentials, TransportConfig::default());
+            let endpoint = endpoint.map_err(|error| Problem::new(&address, error))?;
+            let report = ask(&endpoint, &address, wait).await;
+            endpoint.close(CloseCode::NONE, "asked").await;
+            match report? {
+                Report::Member(cluster_id) => Ok((address, cluster_id)),
+                Report::Empty(_) => Err(Problem::new(&address, "it has no cluster yet")),
+            }
+        });
+    }
+    let mut problems = Vec::new();
+    while let Some(answer) = asking.join_next().await {
+        match answer.expect("asking neither panics nor is aborted") {
+            Ok(founded) => return Ok(founded),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    problems.sort_by_cached_key(Problem::to_string);
+    Err(problems)
+}
+
+/// Queries one peer.
+pub(super) async fn ask(endpoint: &Endpoint, address: &str, wait: Wait) -> Result<Report, Problem> {
+    let closed = async {
+        if wait == Wait::Full {
+            sleep(STARTING_MAX).await;
+        }
+        nobody_listens(address).await;
+    };
+    tokio::select! {
+        report = timeout(RESPONSE_TIMEOUT, exchange(endpoint, address)) => {
+            report.unwrap_or_else(|_| Err(Problem::new(address, "no response")))
+        }
+        () = closed => Err(Problem::new(address, "nothing is listening at this address")),
+    }
+}
+
+/// Reports to a peer that this node has no cluster.
+pub(super) async fn report_empty(connection: Connection, own_id: u32) {
+    let reported = async {
+        let (mut writer, _reader) = connection.accept_bi().await.ok()?;
+        writer.queue(&hello(own_id));
+        writer.flush().await.ok()?;
+        // Closing first could discard the response.
+        Some(connection.closed().await)
+    };
+    // The peer repeats a query that fails.
+    let _ = timeout(RESPONSE_TIMEOUT, reported).await;
+}
+
+async fn exchange(endpoint: &Endpoint, address: &str) -> Result<Report, Problem> {
+    let connection = connect(endpoint, address).await?;
+    let own_id = endpoint.identity().server_id().unwrap_or_default();
+    let peer_id = connection.identity().server_id().unwrap_or_default();
+    if peer_id == own_id {
+        let text = format!("it has the same server id as this node, {own_id}; server ids must be unique");
+        return Err(Problem::new(address, text));
+    }
+    let failed = |error: StreamError| Problem::new(address, error);
+    let (mut writer, mut reader) = connection.open_bi().await.map_err(|error| Problem::new(address, error))?;
+    writer.queue(&hello(own_id));
+    writer.flush().await.map_err(failed)?;
+    let mut answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(failed)?;
+    if answer.as_ref().is_some_and(|frame| matches!(PeerMessage::decode(frame), Ok(PeerMessage::Base(_)))) {
+        answer = reader.next(wire::FRAME_BYTES_MAX).await.map_err(failed)?;
+    }
+    match answer.map(|frame| PeerMessage::decode(&frame)) {
+        Some(Ok(PeerMessage::Hello(hello))) => Ok(hello.cluster_id.map_or(Report::Empty(peer_id), Report::Member)),
+        _ => Err(Problem::new(address, "it did not report its cluster")),
+    }
+}
+
+async fn connect(endpoint: &Endpoint, address: &str) -> Result<Connection, Problem> {
+    loop {
+        match endpoint.connect_host(address, Expect::AnyNode, Alpn::Peer).await {
+            Ok(connection) => return Ok(connection),
+            // An outage may have ended the handshake.
+            Err(error @ DialError::Failed(_)) if error.obstacle() == Obstacle::NoAnswer && !error.is_lasting() => {
+                sleep(REDIAL_PAUSE).await;
+            }
+            Err(error) => return Err(Problem { obstacle: error.obstacle(), ..Problem::new(address, error) }),
+        }
+    }
+}
+
+fn hello(server_id: u32) -> Vec<u8> {
+    PeerMessage::Hello(Hello { cluster_id: None, server_id, boot_id: random_u128() }).encode()
+}

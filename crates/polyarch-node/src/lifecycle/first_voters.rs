@@ -1,0 +1,73 @@
+//! The last step of a bootstrap: the node that created the cluster sets its voters.
+//!
+//! A file in that node's data directory records the step until it is done. The replicated state alone is not enough,
+//! because a node that joins with an empty disk may not have received the voters yet.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::client::{Request, Verb};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::config::settings::NodeSettings;
+use crate::service::Service;
+use crate::service::access::principal::Principal;
+use crate::service::admission::Client;
+use crate::service::local::LocalConnection;
+
+/// Exists while the voters remain to be set.
+pub(super) const MARKER_FILE: &str = "voters-pending";
+const ATTEMPT_MS_MAX: u32 = 15_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often the same obstacle is logged.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The voters that this node has yet to set, if any.
+pub(crate) struct FirstVoters {
+    marker: PathBuf,
+    voters: Vec<u32>,
+    is_pending: AtomicBool,
+}
+
+impl FirstVoters {
+    pub(crate) fn new(settings: &NodeSettings) -> Self {
+        let marker = settings.config.data_dir.join(MARKER_FILE);
+        Self { is_pending: AtomicBool::new(marker.exists()), marker, voters: settings.bootstrap.voters.clone() }
+    }
+
+    pub(crate) fn is_pending(&self) -> bool {
+        self.is_pending.load(Ordering::Relaxed)
+    }
+
+    /// Tries until the cluster has voters, which an operator may also have set.
+    pub(crate) async fn set(self: Arc<Self>, service: Arc<Service>) {
+        if !self.is_pending() {
+            return;
+        }
+        let client = Principal::trusted(Arc::new(Client::new("bootstrap", Some(Verb::Administer))), &service);
+        let connection = LocalConnection::open(service.clone(), client, &Handle::current());
+        let mut logged = (String::new(), Instant::now());
+        while !self.voters.is_empty() && service.view.published().catalog.certification().leader().is_none() {
+            let command = Command::SetVoters { voters: self.voters.clone(), is_new_group: false };
+            let Err(refusal) = connection.call(Request::Administer { command, timeout_ms: ATTEMPT_MS_MAX }).await
+            else {
+                break;
+            };
+            let reason = refusal.to_string();
+            if reason != logged.0 || logged.1.elapsed() >= REMINDER_INTERVAL {
+                info!(voters = ?self.voters, "waiting to set the voters: {reason}");
+                logged = (reason, Instant::now());
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        if let Err(error) = std::fs::remove_file(&self.marker) {
+            warn!(%error, file = %self.marker.display(), "cannot remove a file; the next start tries again");
+        }
+        self.is_pending.store(false, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,69 @@
+//! `certs cluster`, and the certificates of gateways.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use polyarch_transport::tcp::ServerCertificate;
+use serde_json::json;
+
+use super::Replicas;
+use crate::support::{EQUAL_MAX, eventually, finish};
+
+#[test]
+fn a_repeat_of_certs_cluster_adds_only_what_is_missing() {
+    let replicas = Replicas::new(1);
+    assert_eq!(fs::metadata(replicas.path("certs/admin-password")).unwrap().permissions().mode() & 0o777, 0o600);
+    assert_eq!(replicas.run("certs cluster --cluster shop --nodes 1").ok().text(), "");
+    let added = replicas.run("certs cluster --cluster shop --nodes 1 --first-server-id 101 --host eu.shop.test").ok();
+    assert_eq!(added.text(), "certs/node-101.pem\ncerts/node-101.key\n");
+
+    replicas.run("certs cluster --cluster other").exits(2).says("is the CA of cluster shop");
+    replicas.run("certs cluster --cluster shop --host new.test").exits(2).says("not valid for new.test");
+    replicas.run("certs gateway --host db:443").exits(2).says("without a scheme or port");
+    fs::remove_file(replicas.path("certs/ca.pem")).unwrap();
+    replicas.run("certs cluster --cluster shop").exits(2).says("there is no CA certificate");
+    assert!(!replicas.path("certs/node-2.pem").exists());
+}
+
+#[test]
+fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_across_a_reload() {
+    let mut replicas = Replicas::new(1);
+    replicas.run("certs gateway --host *.shop.test,127.0.0.1 --days 5 --overwrite").ok();
+    assert_eq!(
+        replicas.run("certs show certs/gateway.pem --json").ok().json()["hosts"],
+        json!(["*.shop.test", "127.0.0.1"])
+    );
+    let warning = "the certificate of the http gateway expires within 5 days";
+    assert!(replicas.run_on(1, "config check").ok().text().contains(warning));
+    replicas.start_all(&[1]);
+
+    let port = replicas.http(1).port();
+    let curl_status = |host: &str| {
+        let mut curl = replicas.curl();
+        curl.args(["--connect-to", &format!("::127.0.0.1:{port}"), &format!("https://{host}:{port}/")]);
+        finish(curl, b"").code.unwrap()
+    };
+    // 60 is a certificate that fails the verification.
+    assert_eq!(["eu.shop.test", "127.0.0.1", "shop.test"].map(curl_status), [0, 0, 60]);
+    let own =
+        ServerCertificate::load(&replicas.path("certs/gateway.pem"), &replicas.path("certs/gateway.key")).unwrap();
+    assert_eq!(["EU.shop.test", "127.0.0.1", "shop.test"].map(|host| own.covers(host)), [true, true, false]);
+
+    let await_metric = || {
+        own.reload_if_changed().unwrap();
+        let seconds = own.not_after().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
+        let sample = format!("polyarch_certificate_expiry_timestamp_seconds{{certificate=\"http\"}} {seconds}\n");
+        eventually(&sample, EQUAL_MAX, || {
+            let mut curl = replicas.curl();
+            curl.arg(format!("http://{}/metrics", replicas.ports.address(1)));
+            finish(curl, b"").ok().text().contains(&sample).then_some(())
+        });
+    };
+    await_metric();
+    let alarms = replicas.run("alarms").exits(1).text();
+    assert!(alarms.contains("certificate-expiring") && alarms.contains(warning), "{alarms}");
+    replicas.run("certs gateway --host shop.test --overwrite").ok();
+    await_metric();
+    replicas.run("alarms").ok();
+    assert_eq!(curl_status("shop.test"), 0);
+}
