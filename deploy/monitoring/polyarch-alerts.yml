@@ -79,7 +79,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.instance }} or of its CA expires soon; run `polyarch alarms`"
+          summary: "A certificate of {{ $labels.instance }} expires soon; run `polyarch alarms`"
 
       # Lower the threshold if your certificates are valid for only a few days.
       - alert: PolyarchCertificateExpiresToday
