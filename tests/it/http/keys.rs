@@ -101,6 +101,15 @@ fn pages_list_each_key_prefix_and_element_once() {
         assert_eq!(list("&separator=/", "items"), ["a", "a b", "a0", "c"]);
         assert_eq!(list("&separator=/", "prefixes"), ["a/", "b\0\u{1}/"]);
         assert_eq!(list("&separator=/&prefix=a/", "prefixes"), ["a/3/"]);
+        assert_eq!(list("&end=a/2", "items"), ["a", "a b", "a/1"]);
+        assert_eq!(list("&start=a/2&end=c", "items"), keys[3..8]);
+        assert_eq!(list("&start=a%00&end=a0&values", "items").first().unwrap(), "a b");
+        assert_eq!(list("&start=a0&end=", "items"), keys[5..]);
+        assert_eq!(list("&prefix=a/&start=a&end=a/3", "items"), ["a/1", "a/2"]);
+        assert_eq!(list("&separator=/&start=a/2&end=b", "prefixes"), ["a/"]);
+        assert!(list("&start=c&end=a", "items").is_empty());
+        let last_page = api.get(&format!("/keyspaces/{keyspace}/keys?limit={limit}&end=a")).ok();
+        assert_eq!(last_page, json!({"items": [], "prefixes": [], "next": null}));
         let elements = format!("/keyspaces/set/keys/a/elements?limit={limit}");
         assert_eq!(all_pages(&api, &elements, "items", "value"), ["x", "y", "z"]);
     }

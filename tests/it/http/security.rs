@@ -103,6 +103,28 @@ fn other_hosts_and_origins_are_rejected() {
 }
 
 #[test]
+fn pages_of_allowed_origins_use_tokens_and_not_the_cookie() {
+    const PAGE: &str = "https://app.example";
+    let sites = Sites::start(1, &format!("allowed_origins = ['{PAGE}', 'http://[::1]:5173']"));
+    let (page, path) = (sites.guest(1).with("Origin", PAGE), "/keyspaces/lww/keys/k");
+    let preflight = |api: &Api| api.with("Access-Control-Request-Method", "PUT").call("OPTIONS", path, "");
+    assert!(preflight(&page).is(204).header("access-control-allow-headers").contains("Authorization"));
+    let with_token = page.bearer(&sites.admin_token);
+    for reply in [preflight(&page), with_token.put(path, "v").is(200), page.get(path).is(401)] {
+        assert_eq!(reply.header("access-control-allow-origin"), PAGE);
+    }
+    for origin in ["http://app.example", "https://app.example:8443", "https://app.example.other", "null"] {
+        preflight(&sites.guest(1).with("Origin", origin)).fails(403, "foreign-origin");
+        sites.admin(1).with("Origin", origin).put(path, "v").fails(403, "foreign-origin");
+    }
+    with_token.with("Host", "other.example").get(path).fails(403, "foreign-host");
+    let login = sites.guest(1).post("/login", json!({"name": "chief", "password": sites.admin_token})).is(200);
+    let (cookie, _) = login.header("set-cookie").split_once(';').unwrap();
+    sites.guest(1).with("Cookie", cookie).get("/me").ok();
+    page.with("Cookie", cookie).get("/me").fails(401, "unauthenticated");
+}
+
+#[test]
 fn only_the_console_is_served_as_html() {
     let sites = Sites::start(1, "");
     let (api, path, script) = (sites.admin(1), "/keyspaces/lww/keys/%3Cscript%3E.html", "<script>alert(1)</script>");

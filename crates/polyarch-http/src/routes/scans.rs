@@ -83,11 +83,23 @@ impl Listing {
         }
     }
 
+    /// The position of the first record that a key can have.
+    fn position_of(&self, key: &[u8]) -> Bytes {
+        if self.is_set { element_key(key, b"") } else { Bytes::copy_from_slice(key) }
+    }
+
+    /// A position shortly before a key; `None` for the empty key.
+    fn position_before(&self, key: &[u8]) -> Option<Bytes> {
+        match key.split_last()? {
+            (0, rest) => Some(self.position_of(rest)),
+            (last, rest) => Some(self.position_of(&[rest, &[last - 1], &LAST_SUFFIX].concat())),
+        }
+    }
+
     /// The position after the records that would add nothing to the entry of this key.
     fn end_of_entry(&self, key: &[u8]) -> Option<Bytes> {
         match self.common_prefix(key).map(|prefix| [prefix, &LAST_SUFFIX].concat()) {
-            Some(last_key) if self.is_set => Some(element_key(&last_key, b"")),
-            Some(last_key) => Some(last_key.into()),
+            Some(last_key) => Some(self.position_of(&last_key)),
             None => (self.is_set && !self.has_values).then(|| element_key(key, &LAST_SUFFIX)),
         }
     }
@@ -98,6 +110,8 @@ impl Listing {
     get, path = "/v1/keyspaces/{keyspace}/keys", tag = "keys",
     params(
         ("prefix" = Option<String>, Query, description = "Only keys that begin with these bytes."),
+        ("start" = Option<String>, Query, description = "Only keys from this one on."),
+        ("end" = Option<String>, Query, description = "Only keys before this one. Empty means no limit."),
         ("separator" = Option<String>, Query, description = "Group the keys that contain this after the prefix."),
         ("after" = Option<String>, Query, description = "`next` of the previous page."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Default: 100."),
@@ -116,11 +130,16 @@ async fn list_keys(call: Call) -> Reply {
         is_set: is_set(&call).await?,
         page: KeyPage::default(),
     };
+    let start = call.query_bytes("start").unwrap_or_default();
+    let end = call.query_bytes("end").filter(|end| !end.is_empty());
+    request.after = request.after.max(listing.position_before(&start));
     for _ in 0..SCANS_MAX {
-        let (records, next) = scan(&call, request.clone(), is_stale).await?;
+        let (mut records, next) = scan(&call, request.clone(), is_stale).await?;
+        records.retain(|(key, _)| *key >= start && end.as_ref().is_none_or(|end| key < end));
         records.iter().for_each(|(key, view)| listing.add(key, view));
-        let end = records.last().and_then(|(key, _)| listing.end_of_entry(key));
-        request.after = next.map(|next| next.max(end.unwrap_or_default()));
+        let end_of_entry = records.last().and_then(|(key, _)| listing.end_of_entry(key));
+        let next = next.map(|next| next.max(end_of_entry.unwrap_or_default()));
+        request.after = next.filter(|next| end.as_ref().is_none_or(|end| *next < listing.position_of(end)));
         request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.prefixes.len()) as u32);
         if request.after.is_none() || request.limit == 0 || listing.has_values {
             break;

@@ -8,8 +8,8 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 
 use crate::problem::Problem;
 
-/// Rejects a foreign `Host`, which DNS rebinding would produce, and any `Origin` but the node's own.
-pub(super) fn check_site(request: &HeaderMap, allowed_hosts: &[String]) -> Result<(), Problem> {
+/// Rejects a foreign `Host`, which DNS rebinding would produce.
+pub(super) fn check_host(request: &HeaderMap, allowed_hosts: &[String]) -> Result<Authority, Problem> {
     let authority = request.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let authority = authority.ok_or_else(|| Problem::malformed("the request needs a valid `Host` header"))?;
     let host = authority.host();
@@ -18,7 +18,12 @@ pub(super) fn check_site(request: &HeaderMap, allowed_hosts: &[String]) -> Resul
         let detail = format!("this node does not serve the host `{host}`; add it to [http] allowed_hosts");
         return Err(Problem::new(StatusCode::FORBIDDEN, "foreign-host", detail));
     }
-    request.get_all(ORIGIN).iter().try_for_each(|origin| check_origin(origin, &authority, request))
+    Ok(authority)
+}
+
+/// Rejects any `Origin` but the node's own.
+pub(super) fn check_origins(request: &HeaderMap, host: &Authority) -> Result<(), Problem> {
+    request.get_all(ORIGIN).iter().try_for_each(|origin| check_origin(origin, host, request))
 }
 
 fn check_origin(origin: &HeaderValue, host: &Authority, request: &HeaderMap) -> Result<(), Problem> {
@@ -38,8 +43,8 @@ fn check_origin(origin: &HeaderValue, host: &Authority, request: &HeaderMap) -> 
     let cause =
         if is_port_missing { "`Origin` has a port and `Host` has none" } else { "`Origin` differs from `Host`" };
     let detail = format!(
-        "{cause}, and pages of other sites cannot use this API. A reverse proxy must pass `Host` unchanged, with its \
-         port; in nginx, use `proxy_set_header Host $http_host`"
+        "{cause}, and pages of other sites can use this API only if they are in [http] allowed_origins. A reverse \
+         proxy must pass `Host` unchanged, with its port; in nginx, use `proxy_set_header Host $http_host`"
     );
     Err(Problem::new(StatusCode::FORBIDDEN, "foreign-origin", detail))
 }

@@ -2,6 +2,7 @@
 
 mod bodies;
 mod browser;
+mod cors;
 mod stream;
 
 use std::convert::Infallible;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::body::Body;
-use axum::http::header::{ALLOW, CONNECTION};
+use axum::http::header::{ALLOW, CONNECTION, COOKIE};
 use axum::http::{HeaderValue, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
@@ -41,6 +42,7 @@ struct Server {
     gateway: Arc<Gateway>,
     router: TowerToHyperService<Router>,
     allowed_hosts: Vec<String>,
+    allowed_origins: Vec<String>,
     bodies: Bodies,
 }
 
@@ -57,6 +59,7 @@ pub async fn serve(listener: Listener) {
         gateway: Arc::new(gateway),
         router: TowerToHyperService::new(router),
         allowed_hosts: listener.settings().allowed_hosts.clone(),
+        allowed_origins: listener.settings().allowed_origins.clone(),
         bodies: Bodies::new(),
     });
     listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
@@ -94,7 +97,8 @@ impl Server {
         let started = Instant::now();
         let stats = self.gateway.connector.stats(polyarch_node::Gateway::Http);
         stats.command(METHODS.into_iter().find(|name| request.method().as_str() == *name).unwrap_or("other")).add(1);
-        let routed = self.route(client.clone(), request).await;
+        let origin = cors::allowed_origin(request.headers(), &self.allowed_origins);
+        let routed = self.route(client.clone(), request, origin.is_some()).await;
         let mut response = routed.unwrap_or_else(|problem| ([(CONNECTION, "close")], problem).into_response());
         if let Some(NoQuorum(problem)) = response.extensions_mut().remove()
             && let Some(advice) = client.quorum_advice().await
@@ -105,6 +109,9 @@ impl Server {
             response.headers_mut().insert(TOKEN, HeaderValue::try_from(BASE64.encode(token)).expect("base64 is ASCII"));
         }
         browser::protect(response.headers_mut());
+        if let Some(origin) = origin {
+            cors::share(response.headers_mut(), origin);
+        }
         stats.note_latency(started.elapsed());
         if response.status() >= StatusCode::BAD_REQUEST {
             stats.note_error(response.status().as_str());
@@ -113,9 +120,24 @@ impl Server {
     }
 
     /// An error leaves the body unread, so the connection cannot continue.
-    async fn route(&self, client: Arc<Client>, request: Request<Incoming>) -> Result<Response, Problem> {
+    async fn route(
+        &self,
+        client: Arc<Client>,
+        request: Request<Incoming>,
+        is_origin_allowed: bool,
+    ) -> Result<Response, Problem> {
         let (mut head, body) = request.into_parts();
-        browser::check_site(&head.headers, &self.allowed_hosts)?;
+        let host = browser::check_host(&head.headers, &self.allowed_hosts)?;
+        if let Err(foreign) = browser::check_origins(&head.headers, &host) {
+            if !is_origin_allowed {
+                return Err(foreign);
+            }
+            if let Some(response) = cors::preflight(&head) {
+                return Ok(response);
+            }
+            // A browser sends the console's cookie for pages of the same domain too.
+            head.headers.remove(COOKIE);
+        }
         let caller = client.authenticate(&head.headers).await;
         let (body, _reservation) = match &caller {
             Ok(_) => self.bodies.read(body, bodies::BYTES_MAX).await?,

@@ -65,6 +65,8 @@ pub struct GatewayConfig {
     pub connections_max: usize,
     /// `[http]` only: additional host names, without ports, that requests may be addressed to.
     pub allowed_hosts: Vec<String>,
+    /// `[http]` only: the origins, such as `https://app.example.com`, whose pages may call the API.
+    pub allowed_origins: Vec<String>,
     /// `[redis]` only: databases that never raise the conflict-rate alarm. It applies even without `listen`.
     pub cache_databases: Vec<DatabaseId>,
     /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
@@ -86,6 +88,7 @@ impl Default for GatewayConfig {
             plaintext: false,
             connections_max: 3_000,
             allowed_hosts,
+            allowed_origins: Vec::new(),
             cache_databases,
             index_mib: (INDEX_BYTES_DEFAULT >> 20) as u32,
             script_ms_max: None,
@@ -115,6 +118,12 @@ impl GatewayConfig {
                 "has {host:?} in `allowed_hosts`; write a host name without a scheme, port or wildcard"
             ));
         }
+        if let Some(origin) = self.allowed_origins.iter().find(|origin| !is_origin(origin)) {
+            return Some(format!(
+                "has {origin:?} in `allowed_origins`; write an origin as browsers send it, such as \
+                 \"https://app.example.com\": without a path, a final slash, a wildcard or the scheme's default port"
+            ));
+        }
         let problem = match self {
             Self { tls: true, plaintext: true, .. } => "sets both `tls` and `plaintext`; remove one of them",
             Self { cert, key, .. } if cert.is_some() != key.is_some() => "needs both `cert` and `key`, or neither",
@@ -142,6 +151,16 @@ pub(super) fn problem(settings: &NodeSettings) -> Option<(&'static str, String)>
         taken.push((gateway.as_str(), fixed));
         Some((gateway.as_str(), config.problem().or(clash)?))
     })
+}
+
+fn is_origin(text: &str) -> bool {
+    let Some((scheme, site)) = text.split_once("://") else { return false };
+    let (host, port) = match site.rsplit_once(':') {
+        Some((host, port)) if !site.ends_with(']') => (host, Some(port)),
+        _ => (site, None),
+    };
+    let is_default_port = matches!((scheme, port), ("http", Some("80")) | ("https", Some("443")));
+    is_host(scheme) && is_host(host) && !is_default_port && port.is_none_or(|port| port.parse::<NonZeroU16>().is_ok())
 }
 
 fn is_host(text: &str) -> bool {

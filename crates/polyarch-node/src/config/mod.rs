@@ -141,7 +141,20 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "script_ms_max",
         ],
     ),
-    ("http", &["listen", "anonymous_role", "tls", "cert", "key", "plaintext", "connections_max", "allowed_hosts"]),
+    (
+        "http",
+        &[
+            "listen",
+            "anonymous_role",
+            "tls",
+            "cert",
+            "key",
+            "plaintext",
+            "connections_max",
+            "allowed_hosts",
+            "allowed_origins",
+        ],
+    ),
     (
         "limits",
         &[
