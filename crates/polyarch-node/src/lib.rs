@@ -68,7 +68,7 @@ pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
-pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, restore};
+pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, check_restore_target, restore};
 pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};

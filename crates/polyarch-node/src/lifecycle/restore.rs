@@ -153,6 +153,16 @@ pub fn restore(
     Ok(Restored { identity, manifest })
 }
 
+/// Checks the certificate and the data directory as [`restore`] does, so that a caller can fail before it fetches a
+/// large backup. Changes nothing.
+///
+/// # Errors
+/// If the certificate cannot be used, or the directory has other contents than an unfinished restore.
+pub fn check_restore_target(config: &NodeConfig) -> Result<(), StartError> {
+    credentials(config)?;
+    if restore_is_unfinished(&config.data_dir)? { Ok(()) } else { check_vacant(&config.data_dir) }
+}
+
 /// Verifies the backup, and that it belongs to the cluster.
 fn verified(backup: &Path, cluster: &str) -> Result<(BackupManifest, ClusterId), RestoreError> {
     let BackupReport { manifest, survey, problems, .. } = verify_backup(backup)?;

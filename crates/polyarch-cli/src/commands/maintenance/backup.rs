@@ -1,5 +1,6 @@
-//! `polyarch backup`: back up a running node to a directory.
+//! `polyarch backup`: back up a running node to a directory or to standard output.
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
+use super::archive;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::BackupObject;
@@ -22,8 +24,9 @@ use crate::terminal::{Output, note, shell_word};
 
 /// The number of received frames that can wait for the disk.
 const FRAMES_AHEAD: usize = 8;
+const KEY_WARNING: &str = "the backup contains the cluster key; protect it like a node's data directory";
 
-/// Back up a running node into a new directory
+/// Back up a running node into a new directory, or to standard output
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Backs up the responding node: a snapshot of its records, plus the write sets that it applied while the records were \
@@ -31,6 +34,9 @@ read. Writes are not blocked. Requires the admin role.
 
 The command creates the directory, and writes manifest.toml when the backup is complete. Run the same command again \
 to resume an interrupted backup. The backup starts over if the node has restarted or more than 10 minutes have passed.
+
+With `-`, the backup goes to standard output as a tar archive, which `restore` and `verify` read. It is first \
+completed and verified in a temporary directory under $TMPDIR, so a failed transfer prints nothing. It cannot be resumed.
 
 The backup contains the cluster key, which can be used to forge contexts. Its files are readable only by their \
 owner. Protect it like a node's data directory.
@@ -42,9 +48,10 @@ With --json:
 
 Examples:
   polyarch backup monday --node 127.0.0.1:7401
-  polyarch verify monday && polyarch restore monday --config certs/node-1.toml")]
+  polyarch verify monday && polyarch restore monday --config certs/node-1.toml
+  polyarch backup - | zstd > monday.tar.zst")]
 pub(crate) struct Backup {
-    /// The directory to create
+    /// The directory to create, or - for standard output
     directory: PathBuf,
     /// Print one JSON object
     #[arg(long)]
@@ -56,6 +63,9 @@ type Incoming = SnapshotReceiver<Directory>;
 
 impl Backup {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if self.directory.as_os_str() == "-" {
+            return self.run_to_stdout(connection);
+        }
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let directory = BackupDirectory::open(&self.directory)?;
@@ -69,6 +79,48 @@ impl Backup {
             print(&self.directory, &manifest, self.json)
         })
     }
+
+    fn run_to_stdout(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if self.json {
+            return Err(Failure::usage("--json cannot be used with `-`, because the backup is the output")
+                .hint("`polyarch verify - --json` describes the archive"));
+        }
+        if io::stdout().is_terminal() {
+            return Err(Failure::usage("standard output is a terminal, and a backup is binary")
+                .hint("redirect it to a file, or pipe it to another program"));
+        }
+        connection.run(async |connection| {
+            let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
+            let directory = archive::temporary_directory()?;
+            let progress = progress_bar();
+            let ended = tokio::select! {
+                ended = back_up_to_stdout(connection, directory.path(), &progress) => ended,
+                signal = stop_signals.next() => Err(Failure::stopped(signal, signal.name())),
+            };
+            progress.finish_and_clear();
+            let manifest = ended.map_err(|failure| failure.after("the backup is incomplete"))?;
+            note(&summary("to standard output", &manifest));
+            note(KEY_WARNING);
+            Ok(())
+        })
+    }
+}
+
+async fn back_up_to_stdout(
+    connection: &Connection,
+    directory: &Path,
+    progress: &ProgressBar,
+) -> Result<BackupManifest, Failure> {
+    let manifest = back_up(connection, BackupDirectory::open(directory)?, progress).await?;
+    progress.set_message("writing the archive");
+    progress.set_position(0);
+    let (directory, output) = (directory.to_owned(), progress.wrap_write(io::stdout()));
+    let packed = spawn_blocking(move || archive::pack(&directory, output)).await;
+    // Unlike for other commands, a closed pipe is an error: the reader does not have the backup.
+    packed
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(|error| Failure::system("write to standard output", &error))?;
+    Ok(manifest)
 }
 
 /// Keeps the received data for another attempt. If nothing was received, the directory is removed.
@@ -208,14 +260,17 @@ fn print(directory: &Path, manifest: &BackupManifest, json: bool) -> Result<(), 
     if json {
         output.json(&BackupObject::of(directory, manifest))?;
     } else {
-        let BackupManifest { donor, cluster, records, write_sets, bytes, .. } = manifest;
-        output.line(format_args!(
-            "backed up server {donor} of cluster {cluster} into {}: {records} and {write_sets}, {bytes} bytes",
-            directory.display(),
-            records = plural(records, "record"),
-            write_sets = plural(write_sets, "write set")
-        ))?;
-        note("the backup contains the cluster key; protect it like a node's data directory");
+        output.line(summary(&format!("into {}", directory.display()), manifest))?;
+        note(KEY_WARNING);
     }
     output.flush()
+}
+
+fn summary(destination: &str, manifest: &BackupManifest) -> String {
+    let BackupManifest { donor, cluster, records, write_sets, bytes, .. } = manifest;
+    format!(
+        "backed up server {donor} of cluster {cluster} {destination}: {records} and {write_sets}, {bytes} bytes",
+        records = plural(records, "record"),
+        write_sets = plural(write_sets, "write set")
+    )
 }

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use polyarch_node::{NodeConfig, RestoreSource, Restored, restore};
+use polyarch_node::{NodeConfig, RestoreError, RestoreSource, Restored, check_restore_target, restore};
 use polyarch_protocol::plural;
 use tokio::runtime::Builder;
 
+use super::archive;
 use crate::failure::Failure;
 use crate::json::RestoredObject;
 use crate::node_config::ConfigArguments;
@@ -29,6 +30,8 @@ run `polyarch id skip`.
 A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
 the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.
 
+An archive from `polyarch backup -` is first unpacked into a temporary directory under $TMPDIR.
+
 If a restore is interrupted, run the same command again. Until then, the node does not start with the directory.
 
 With --json: {\"cluster\", \"cluster_id\", \"server_id\", \"backup\": {as `polyarch backup --json`}}
@@ -36,7 +39,7 @@ With --json: {\"cluster\", \"cluster_id\", \"server_id\", \"backup\": {as `polya
 Example:
   polyarch restore monday --config certs/node-1.toml && polyarch serve --config certs/node-1.toml")]
 pub(crate) struct Restore {
-    /// The backup directory
+    /// The backup: a directory, a tar archive, or - for an archive on standard input
     backup: PathBuf,
     #[command(flatten)]
     config: ConfigArguments,
@@ -56,13 +59,22 @@ impl Restore {
         let progress = progress_bar();
         let restored = runtime.block_on(self.restore(config, &progress));
         progress.finish_and_clear();
+        // After a signal, a thread can still be waiting for standard input.
+        runtime.shutdown_background();
         self.print(&restored?)
     }
 
     /// Runs the restore until it is done or a signal stops it. After a signal it waits for the restore, which leaves
     /// the directory consistent.
     async fn restore(&self, config: NodeConfig, progress: &ProgressBar) -> Result<Restored, Failure> {
-        let source = RestoreSource { backup: self.backup.clone(), of_any_authority: self.other_ca };
+        let archive = archive::named_by(&self.backup);
+        let mut unpacked = None;
+        if let Some(archive) = &archive {
+            check_restore_target(&config)?;
+            unpacked = Some(archive::unpack(archive.clone(), |_| Ok(())).await?.0);
+        }
+        let backup = unpacked.as_ref().map_or(self.backup.as_path(), |directory| directory.path()).to_owned();
+        let source = RestoreSource { backup, of_any_authority: self.other_ca };
         let shown = progress.clone();
         let (ended, signal) = stoppable("restore", move |is_stopped| {
             restore(&config, &source, |so_far| {
@@ -76,6 +88,7 @@ impl Restore {
                 Err(Failure::stopped(signal, format_args!("the restore is incomplete: {}", signal.name()))
                     .hint("run the same command again; until then, the node does not start with this data directory"))
             }
+            (Err(error), _) if let Some(archive) = archive => Err(with_backup_name(error, archive.name()).into()),
             (ended, _) => Ok(ended?),
         }
     }
@@ -99,6 +112,17 @@ impl Restore {
         }
         output.flush()
     }
+}
+
+/// Names the archive instead of its temporary directory.
+fn with_backup_name(mut error: RestoreError, name: String) -> RestoreError {
+    if let RestoreError::Backup { backup, .. }
+    | RestoreError::OtherCluster { backup, .. }
+    | RestoreError::OtherAuthority { backup, .. } = &mut error
+    {
+        *backup = name.into();
+    }
+    error
 }
 
 /// Shown on stderr, and only on a terminal.

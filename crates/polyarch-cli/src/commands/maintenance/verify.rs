@@ -10,10 +10,12 @@ use polyarch_protocol::{ChainHeads, plural};
 use polyarch_store::{
     BackupManifest, BackupReport, BackupSurvey, Problem, VerifyConfig, VerifyReport, verify, verify_backup,
 };
+use tokio::runtime::Builder;
 
+use super::archive;
 use crate::failure::Failure;
 use crate::json::{BackupReportObject, VerifyObject};
-use crate::terminal::{Output, shell_word};
+use crate::terminal::{Output, PathOrStdio, shell_word};
 
 const IDENTITY: &str = "identity.toml";
 
@@ -28,7 +30,7 @@ the state store. The directory can be read-only. With --json:
    \"problems_unlisted\"}
 
 For a backup, checks the checksum, all records and write sets, and that manifest.toml matches them. A backup \
-without a manifest is reported as incomplete. With --json:
+without a manifest is reported as incomplete. An archive is first unpacked under $TMPDIR. With --json:
   {\"clean\", \"backup\": {as `polyarch backup --json`}, \"chain_heads\": [{\"gtid\", \"hash\"}],
    \"problems\": [{\"place\", \"what\"}]}
 
@@ -39,7 +41,7 @@ Examples:
   polyarch verify certs/data/node-1
   polyarch verify monday")]
 pub(crate) struct Verify {
-    /// A node's data directory, or a backup directory
+    /// A node's data directory, or a backup: a directory, a tar archive, or - for an archive on standard input
     dir: PathBuf,
     /// Print one JSON object
     #[arg(long)]
@@ -48,18 +50,20 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) fn run(&self) -> Result<(), Failure> {
+        if let Some(archive) = archive::named_by(&self.dir) {
+            return self.report_backup(&verify_archive(archive)?);
+        }
         match BackupManifest::is_in(&self.dir) {
-            true => self.verify_backup(),
+            true => self.report_backup(&verify_backup(&self.dir)?),
             false => self.verify_data(),
         }
     }
 
-    fn verify_backup(&self) -> Result<(), Failure> {
-        let report = verify_backup(&self.dir)?;
+    fn report_backup(&self, report: &BackupReport) -> Result<(), Failure> {
         let mut output = Output::stdout();
         match self.json {
-            true => output.json(&BackupReportObject::of(&self.dir, &report))?,
-            false => print_backup(&report, &mut output)?,
+            true => output.json(&BackupReportObject::of(&self.dir, report))?,
+            false => print_backup(report, &mut output)?,
         }
         output.flush()?;
         if report.is_unfinished {
@@ -87,10 +91,19 @@ impl Verify {
             0 => Ok(()),
             _ => Err(Failure::refused(format_args!(
                 "{} failed verification; problems found: {problems}",
-                self.dir.display()
+                PathOrStdio::from(self.dir.as_os_str()).name()
             ))),
         }
     }
+}
+
+fn verify_archive(archive: PathOrStdio) -> Result<BackupReport, Failure> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
+    let verified = runtime.block_on(archive::unpack(archive, |directory| Ok(verify_backup(directory)?)));
+    // After a signal, a thread can still be waiting for standard input.
+    runtime.shutdown_background();
+    Ok(verified?.1)
 }
 
 /// Checks that a directory which contains data also has an identity.
