@@ -1,0 +1,30 @@
+# The polyarch binary on Debian, for a user without privileges. In the root of the repository:
+#
+#   docker build -f deploy/Dockerfile -t polyarch .
+
+FROM docker.io/library/rust:1.95-bookworm AS build
+WORKDIR /source
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
+    cargo build --locked --profile dist && cp target/dist/polyarch /polyarch
+
+# The Compose file and the chart need a shell and coreutils.
+FROM docker.io/library/debian:bookworm-slim
+LABEL org.opencontainers.image.title="Polyarch" org.opencontainers.image.licenses="Apache-2.0"
+# A new Docker volume gets the owner of its mount point.
+RUN groupadd --gid 10001 polyarch && \
+    useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/polyarch --shell /usr/sbin/nologin polyarch && \
+    install -d /etc/polyarch && \
+    install -d -m 700 -o polyarch -g polyarch /var/lib/polyarch /etc/polyarch/certs
+COPY LICENSE /usr/share/doc/polyarch/
+COPY --from=build /polyarch /usr/local/bin/polyarch
+
+# Numeric, so that Kubernetes can check `runAsNonRoot`.
+USER 10001:10001
+ENV POLYARCH_DATA_DIR=/var/lib/polyarch \
+    POLYARCH_LISTEN=0.0.0.0:7400 \
+    POLYARCH_METRICS_LISTEN=0.0.0.0:7400
+# Members and native clients; metrics and probes; Redis; HTTP.
+EXPOSE 7400/udp 7400/tcp 6379/tcp 7480/tcp
+ENTRYPOINT ["polyarch"]
+CMD ["start"]
