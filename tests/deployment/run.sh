@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the commands of docs/deployment.md as typed, on four machines. Needs root.
+# Runs the commands of docs/deployment/debian.md as typed, on four machines. Needs root.
 #
 #   tests/deployment/run.sh PACKAGE.deb PROMETHEUS_BIN_DIR
 #
@@ -13,7 +13,7 @@ fi
 
 here=$(dirname "$(realpath "$0")")
 package=$(realpath "$1")
-page=$here/../../docs/deployment.md
+page=$here/../../docs/deployment/debian.md
 workstation=10
 nodes=(1 2 3)
 
@@ -72,7 +72,6 @@ run_page() {
         case $(head -n 1 "$block") in
             '# On every machine') machines=("${nodes[@]}" "$workstation") ;;
             '# On each node') machines=("${nodes[@]}") ;;
-            '# On node 1') machines=(1) ;;
             '# On the workstation') machines=("$workstation") ;;
             *) echo "unknown machine in: $(cat "$block")"; exit 1 ;;
         esac
