@@ -1,0 +1,263 @@
+"""What the tests of both platforms share: a terminal, the manual's commands, and clients."""
+
+import json
+import re
+import shlex
+import socket
+import ssl
+import subprocess
+import tempfile
+import threading
+import time
+import tomllib
+import unittest
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from http.client import HTTPException
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+from urllib.request import Request, urlopen
+
+import redis
+import sandbox
+from sandbox import eventually
+
+CLONE = Path("/run/clone")
+# The origin that the manual allows, and another one.
+ALLOWED_PORT, FOREIGN_PORT = 5173, 5174
+PAGE = """<body><script>
+const headers = {Authorization: 'Bearer %s'};
+const url = '%s/v1/keyspaces/accounts/keys/browser';
+fetch(url, {method: 'PUT', body: 'hello', headers})
+    .then(() => fetch(url, {headers}))
+    .then(async (r) => `read ${(await r.json()).siblings[0].value} ${r.headers.has('Polyarch-Token')}`, () => 'blocked')
+    .then((text) => document.body.replaceChildren(text));
+</script>"""
+
+
+class Scenario(unittest.TestCase):
+    # The page of the manual, and the file of the CA that its commands create.
+    page: str
+    ca: Path
+
+    def setUp(self) -> None:
+        sandbox.create_bridge()
+        self.state = Path(tempfile.mkstemp(dir="/run")[1])
+        self.state.write_text(f"cd {CLONE}")
+        self.token = ""
+        self.acknowledged: list[str] = []
+
+    @contextmanager
+    def logs_on_failure(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            for log in sorted(sandbox.LOGS.iterdir()):
+                print(f"--- {log.name}", *log.read_text().splitlines()[-25:], sep="\n")
+            raise
+
+    def shell(self, script: str) -> str:
+        """Runs commands as in one terminal: the directory and the variables persist."""
+        save = f"{{ export -p; echo cd $PWD; }} > {self.state}"
+        lines = f". {self.state}\nset -a\n{script}\n{save}"
+        command = ["timeout", "600", "bash", "-euo", "pipefail", "-c", lines]
+        ended = subprocess.run(
+            command, input="", capture_output=True, text=True, check=False
+        )
+        self.assertEqual(ended.returncode, 0, f"{script}\n{ended.stdout}{ended.stderr}")
+        return ended.stdout
+
+    def commands(self, heading: str) -> str:
+        text = (CLONE / "docs/deployment" / self.page).read_text()
+        section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+        (block,) = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+        return block
+
+    def follow(self, heading: str, variables: str = "") -> str:
+        """Runs the commands of a section of the manual."""
+        started = time.monotonic()
+        output = self.shell(f"{variables}\n{self.commands(heading)}")
+        print(f"{self.page}: {heading} {variables}: {time.monotonic() - started:.0f} s")
+        return output
+
+    def http(self, method: str, url: str, body: bytes | None = None) -> Any:
+        request = Request(
+            url, body, {"Authorization": f"Bearer {self.token}"}, method=method
+        )
+        tls = ssl.create_default_context(cafile=self.ca)
+        with urlopen(request, context=tls, timeout=10) as response:
+            return json.load(response)
+
+    @contextmanager
+    def certified_writes(self, urls: list[str]) -> Iterator[None]:
+        """Writes to each node in turn meanwhile. Afterwards, every node must have every acknowledged write."""
+        is_done, times = threading.Event(), [time.monotonic()]
+
+        def write() -> None:
+            for attempt in range(100_000):
+                if is_done.wait(0.05):
+                    return
+                key, url = str(time.time_ns()), urls[attempt % len(urls)]
+                with suppress(OSError, HTTPException):
+                    self.http("PUT", f"{url}/v1/keyspaces/accounts/keys/{key}", b"1")
+                    self.acknowledged.append(key)
+                    times.append(time.monotonic())
+
+        writer = threading.Thread(target=write)
+        writer.start()
+        try:
+            eventually("the first write", lambda: len(times) > 1)
+            yield
+            count = len(times)
+            eventually("further writes", lambda: len(times) > count + len(urls))
+        finally:
+            is_done.set()
+            writer.join()
+        pause = max(later - earlier for earlier, later in pairwise(times))
+        print(f"  {len(times) - 1} certified writes, longest pause {pause:.1f} s")
+        self.check_acknowledged(urls)
+
+    def check_acknowledged(self, urls: list[str]) -> None:
+        for url in urls:
+            keys = eventually(f"a listing of {url}", partial(self.keys, url))
+            self.assertEqual(set(self.acknowledged) - keys, set(), url)
+
+    def keys(self, url: str) -> set[str] | None:
+        """A linearizable listing; `None` while the node has no leader."""
+        keys, after = set(), ""
+        with suppress(OSError):
+            while after is not None:
+                page = self.http(
+                    "GET", f"{url}/v1/keyspaces/accounts/keys?limit=1000&after={after}"
+                )
+                keys |= {item["key"] for item in page["items"]}
+                after = page["next"]
+            return keys
+        return None
+
+    def check_cluster(
+        self, prefixes: list[str], members: list[int], voters: list[int]
+    ) -> str:
+        """Returns the id of the one cluster. Each prefix runs a command in a node's container."""
+        ids = set()
+        for prefix in prefixes:
+            identity = self.shell(f"{prefix} cat /var/lib/polyarch/identity.toml")
+            ids.add(tomllib.loads(identity)["cluster_id"])
+        self.assertEqual(len(ids), 1, ids)
+        status = json.loads(self.shell(f"{prefixes[-1]} polyarch status --json"))
+        self.assertEqual([it["server_id"] for it in status["members"]], members)
+        status = json.loads(self.shell(f"{prefixes[0]} polyarch certify status --json"))
+        self.assertEqual(status["voters"], voters)
+        return ids.pop()
+
+    def check_confinement(self, prefix: str) -> None:
+        status = self.shell(f"{prefix} cat /proc/1/status /proc/1/mounts")
+        for line in (
+            "Name:\tpolyarch",
+            "Uid:\t10001",
+            "CapEff:\t0000000000000000",
+            "overlay / overlay ro",
+        ):
+            self.assertIn(line, status)
+        self.assertNotIn("ca.key", self.shell(f"{prefix} ls /etc/polyarch/certs"))
+
+    def check_secrets(self, prefix: str) -> None:
+        """No log and no `config check` shows the password, the token or a private key."""
+        password = self.shell(
+            f"{prefix} cat /etc/polyarch/certs/admin-password"
+        ).strip()
+        key = self.shell(f"{prefix} cat /etc/polyarch/certs/gateway.key").splitlines()[
+            1
+        ]
+        texts = [log.read_text() for log in sandbox.LOGS.iterdir()]
+        texts.append(self.shell(f"{prefix} polyarch config check 2>&1"))
+        for secret in (password, key, self.token):
+            self.assertFalse(any(secret in text for text in texts))
+        self.assertFalse(any("panicked" in text for text in texts))
+
+    def check_clients(
+        self, host: str, redis_port: int, http_port: int, password: str
+    ) -> None:
+        """Each client accepts the gateway under its name, and rejects it under another."""
+        sandbox.set_names("other", {"other.test": socket.gethostbyname(host)})
+        connect = partial(
+            redis.Redis,
+            port=redis_port,
+            ssl=True,
+            ssl_ca_certs=str(self.ca),
+            ssl_check_hostname=True,
+            retry=None,
+        )
+        for login in (
+            {"password": self.token},
+            {"username": "admin", "password": password},
+        ):
+            with connect(host, **login) as client:
+                self.assertEqual(
+                    client.pipeline().set("k", "v").get("k").execute(), [True, b"v"]
+                )
+        with (
+            connect("other.test") as client,
+            self.assertRaisesRegex(redis.ConnectionError, "Hostname mismatch"),
+        ):
+            client.ping()
+
+        url, other_url = (
+            f"https://{name}:{http_port}" for name in (host, "other.test")
+        )
+        curl = f"curl -sS --cacert {self.ca} -H 'Authorization: Bearer {self.token}'"
+        self.assertEqual(json.loads(self.shell(f"{curl} {url}/v1/me"))["name"], "shop")
+        self.assertEqual(self.shell(f"{curl} {other_url}/v1/me || echo $?"), "60\n")
+
+        with tempfile.TemporaryDirectory(dir="/run") as home:
+            database = f"{home}/.pki/nssdb"
+            self.shell(f"""mkdir -p {database}
+                certutil -d sql:{database} -N --empty-password
+                certutil -d sql:{database} -A -t C,, -n cluster -i {self.ca}""")
+            self.assertIn("Log in to Polyarch", self.browse(home, url))
+            self.assertIn("ERR_CERT_COMMON_NAME_INVALID", self.browse(home, other_url))
+            Path(home, "index.html").write_text(PAGE % (self.token, url))
+            for port, expected in (
+                (ALLOWED_PORT, "read hello true"),
+                (FOREIGN_PORT, "blocked"),
+            ):
+                with web_server(home, port):
+                    self.assertIn(
+                        f"<body>{expected}",
+                        self.browse(home, f"http://localhost:{port}/"),
+                    )
+
+    def browse(self, home: str, url: str) -> str:
+        # The test runs as root, for which Chromium has no sandbox.
+        return self.shell(f"""HOME={home} timeout 120 chromium --headless --no-sandbox --disable-gpu --disable-quic \
+            --no-first-run --disable-background-networking --disable-component-update --disable-sync \
+            --user-data-dir=$(mktemp -d -p {home}) --virtual-time-budget=10000 --dump-dom {shlex.quote(url)}""")
+
+    def served_certificate(self, host: str, port: int) -> bytes:
+        tls = ssl.create_default_context(cafile=self.ca)
+        with (
+            socket.create_connection((host, port), 10) as plain,
+            tls.wrap_socket(plain, server_hostname=host) as stream,
+        ):
+            return stream.getpeercert(binary_form=True)
+
+    def renew_certificates(self, host: str, port: int) -> None:
+        before = self.served_certificate(host, port)
+        self.follow("Renew certificates")
+        eventually(
+            "the new certificate", lambda: self.served_certificate(host, port) != before
+        )
+
+
+@contextmanager
+def web_server(directory: str, port: int) -> Iterator[None]:
+    handler = partial(SimpleHTTPRequestHandler, directory=directory)
+    with ThreadingHTTPServer(("127.0.0.1", port), handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield
+        finally:
+            server.shutdown()

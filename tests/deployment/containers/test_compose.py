@@ -1,0 +1,118 @@
+"""Follows docs/deployment/compose.md."""
+
+import json
+from itertools import permutations
+
+from sandbox import BRIDGE_ADDRESS, Container, eventually, set_names
+from scenario import CLONE, Scenario
+
+THREE, FIVE = [1, 2, 3], [1, 2, 3, 4, 5]
+
+
+def prefixes(ids: list[int]) -> list[str]:
+    return [f"docker compose exec -T node-{id}" for id in ids]
+
+
+def urls(ids: list[int]) -> list[str]:
+    return [f"https://localhost:748{id}" for id in ids]
+
+
+class Compose(Scenario):
+    page = "compose.md"
+    ca = CLONE / "deploy/compose/ca.pem"
+
+    def tearDown(self) -> None:
+        self.shell(f"""cd {CLONE}/deploy/compose
+            docker compose down --volumes
+            rm -f .env polyarch.env compose.override.yaml""")
+
+    def test_the_manual_leads_from_a_clone_to_five_nodes(self) -> None:
+        with self.logs_on_failure():
+            self.assertEqual(len(self.commands("Start").splitlines()), 5)
+            self.assertEqual(json.loads(self.follow("Start"))["role"], "admin")
+            cluster = self.check_cluster(prefixes(THREE), THREE, THREE)
+            (first,) = prefixes([1])
+            self.check_confinement(first)
+            self.follow("Add users")
+            self.token = self.shell("echo $TOKEN").strip()
+
+            pids = {Container(f"node-{id}").pid() for id in THREE}
+            with self.certified_writes(urls(THREE)):
+                self.follow("Change settings")
+            self.assertFalse(pids & {Container(f"node-{id}").pid() for id in THREE})
+            self.renew_certificates("localhost", 7481)
+            password = self.shell(f"{first} cat /etc/polyarch/certs/admin-password")
+            self.check_clients("localhost", 6382, 7483, password)
+            self.assertEqual(
+                self.http("GET", "https://node-2:7480/v1/me")["server_id"], 2
+            )
+
+            for id in THREE:
+                with self.certified_writes(urls(THREE)):
+                    self.follow("Replace a disk", f"NODE=node-{id}")
+            self.follow("Back up")
+            self.follow("Restore all nodes")
+            self.check_acknowledged(urls(THREE))
+            with self.certified_writes(urls(FIVE)):
+                self.follow("Grow to five nodes")
+            self.assertEqual(self.check_cluster(prefixes(FIVE), FIVE, FIVE), cluster)
+            self.check_secrets(first)
+
+    def test_the_nodes_start_in_any_order(self) -> None:
+        self.shell("cd deploy/compose")
+        for order in permutations(THREE):
+            with self.logs_on_failure():
+                for id in order[:2]:
+                    self.start_and_see_it_wait(f"node-{id}")
+                self.shell("docker compose up --wait")
+                self.check_cluster(prefixes(THREE), THREE, THREE)
+                self.shell("docker compose down --volumes")
+
+    def test_the_first_node_with_an_empty_disk_waits_for_the_stopped_ones(self) -> None:
+        with self.logs_on_failure():
+            self.shell("cd deploy/compose; docker compose up --wait")
+            cluster = self.check_cluster(prefixes(THREE), THREE, THREE)
+            self.shell(
+                "docker compose down; docker volume rm polyarch_node-1 polyarch_node-2"
+            )
+            self.start_and_see_it_wait("node-1")
+            self.start_and_see_it_wait("node-2")
+            self.shell("docker compose up --wait")
+            ids = self.shell(
+                "grep -h cluster_id /run/volumes/polyarch_node-?/identity.toml"
+            )
+            self.assertEqual(ids.count(cluster), 3, ids)
+
+    def test_a_misspelled_setting_is_named(self) -> None:
+        self.shell(
+            "cd deploy/compose; echo POLYARCH_HTTP_ALOWED_ORIGINS=x > polyarch.env"
+        )
+        output = self.shell("docker compose run --rm node-1 2>&1 || echo status $?")
+        self.assertIn("POLYARCH_HTTP_ALOWED_ORIGINS", output)
+        self.assertIn("status 78", output)
+
+    def test_other_machines_use_the_names_in_the_env_file(self) -> None:
+        with self.logs_on_failure():
+            self.shell(
+                f"printf 'PUBLISH_IP=0.0.0.0\\nGATEWAY_HOSTS=db.example.com,{BRIDGE_ADDRESS}\\n' > deploy/compose/.env"
+            )
+            self.follow("Start")
+            self.token = self.shell("echo $TOKEN").strip()
+            set_names("public", {"db.example.com": BRIDGE_ADDRESS})
+            for host in ("db.example.com", BRIDGE_ADDRESS):
+                self.assertEqual(
+                    self.http("GET", f"https://{host}:7482/v1/me")["server_id"], 2
+                )
+
+    def start_and_see_it_wait(self, name: str) -> None:
+        log = Container(name).log
+        log.write_text("")
+        self.shell(f"docker compose up --detach {name}")
+        eventually(f"{name} to wait", lambda: "waiting" in log.read_text())
+        self.shell(f"docker compose exec {name} polyarch probe live")
+        self.assertIn(
+            "status 1",
+            self.shell(
+                f"docker compose exec {name} polyarch probe ready || echo status $?"
+            ),
+        )
