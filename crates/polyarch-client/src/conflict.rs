@@ -73,7 +73,8 @@ impl Client {
     /// is the GTID of the original write.
     ///
     /// In a document, only the fields in which that write conflicted are changed. `field`, a JSON Pointer, selects one
-    /// of them. The same holds for the fields of a Redis hash. The type of a Redis key cannot be restored.
+    /// of them. The same holds for the elements of a Redis collection. The key must not have another type by now, and the
+    /// type itself cannot be restored.
     ///
     /// # Errors
     /// As [`Client::get`] and [`Client::review`]. [`Error::ValueNotKnown`] if the write is in no conflict of the key,

@@ -34,6 +34,7 @@ pub use commands::expiry::{ExpireIf, Expiry};
 pub use commands::publish::{Audience, CHANNELS, ChannelMessage};
 pub use commands::sets::SetOperator;
 pub use commands::{command_named, commands};
+pub use database::edit::EditError;
 pub use database::inspect::{Component, Summary};
 pub use database::source::{Aborted, Source, SourcePage};
 pub use database::{Database, Transaction};
@@ -53,5 +54,7 @@ pub use spec::{Flag, KeySpec, Spec, check_arity};
 pub use typed::command::{Command, KeyFilter, Operation, Page, Type};
 pub use typed::reply::Reply;
 pub use typed::to_typed::{ReplyShape, to_typed};
-pub use types::{COLLECTIONS, Collection, CollectionType, HASH, KeyType, LIST, SET, SORTED_SET, STREAM};
+pub use types::{
+    COLLECTIONS, Collection, CollectionType, HASH, KeyType, LIST, SET, SORTED_SET, STREAM, element_of_path,
+};
 pub use value::{Value, encode_resp};

@@ -95,9 +95,9 @@ fn conflicts_of_scores_list_elements_and_stream_entries_are_shown_resolved_and_r
     Redis::of(&cluster, 2).script("LSET l 0 two; XADD s 5-0 f two");
     cluster.mend(1, 2);
     cluster.wait_until_linked(EQUAL_MAX);
-    assert_eq!(conflicts(&cluster, "list")[1..], ["s /5-0 merged", "z /m merged"]);
-    run(&cluster, "conflicts resolve redis-0/z --field /m --value high").exits(3).says("not a number");
-    run(&cluster, "conflicts resolve redis-0/s --field /5-0 --value []").exits(3).says("FIELD");
+    assert_eq!(conflicts(&cluster, "list")[1..], ["s /stream/5-0 merged", "z /zset/m merged"]);
+    run(&cluster, "conflicts resolve redis-0/z --field /zset/m --value high").exits(3).says("not a number");
+    run(&cluster, "conflicts resolve redis-0/s --field /stream/5-0 --value []").exits(3).says("FIELD");
     for (verb, values, expected) in [
         ("resolve", ["1", "one", r#"["f",{"hex":"ff"}]"#], r"[m 1]; [one y]; [[5-0 [f \xff]]]"),
         ("restore", ["2", "two", r#"["f","two"]"#], "[m 2]; [two y]; [[5-0 [f two]]]"),

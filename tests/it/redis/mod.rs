@@ -9,6 +9,7 @@ mod limits;
 mod monitoring;
 mod pubsub;
 mod queues;
+mod restores;
 mod scripts;
 mod sites;
 mod stream_templates;

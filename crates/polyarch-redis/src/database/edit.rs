@@ -1,38 +1,51 @@
-//! Edits of single elements by the names and values that native reads show. They resolve conflicts.
+//! Edits of single elements by the values that native reads show. They resolve conflicts.
 
 use bytes::Bytes;
 
 use crate::database::Database;
-use crate::{Aborted, KeyType};
+use crate::{Aborted, CollectionType, KeyType};
+
+/// Why an element cannot be edited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EditError {
+    /// The key has another type.
+    WrongType,
+    /// The type does not allow the write that this text describes.
+    Unsupported(&'static str),
+}
 
 impl Database<'_> {
-    /// Sets an element of an existing collection, or removes it if `shown` is `None`. The inner error describes an edit
-    /// that is not possible. Returns `None` if the key has no elements with values.
+    /// Sets an element, or removes it if `shown` is `None`. An absent key is created, if its type allows a new element.
     ///
     /// # Errors
     /// If the source fails.
     pub fn edit_element(
         &mut self,
         key: &[u8],
-        name: &[u8],
+        of: CollectionType,
+        element: &[u8],
         shown: Option<Bytes>,
-    ) -> Result<Option<Result<(), &'static str>>, Aborted> {
+    ) -> Result<Result<(), EditError>, Aborted> {
         let mut head = self.head(key)?;
-        let Some(of) = head.of.and_then(KeyType::collection).filter(|of| of.has_values()) else { return Ok(None) };
-        let Some(element) = of.element_named(name) else {
-            return Ok(Some(Err("a field that is not a position of the list or an id of the stream")));
-        };
-        if let Some(shown) = shown {
-            let value = match of.stored_value(shown, self.element_of(&head, &element)?.as_deref()) {
-                Ok(value) => value,
-                Err(edit) => return Ok(Some(Err(edit))),
-            };
-            self.put_element(&head, of, &element, value)?;
-            head.mark_as(of);
-            self.store_head(head);
-        } else if self.remove_element(&head, &element)?.is_some() {
-            self.finish_removal(head)?;
+        if head.of.is_some_and(|held| held != KeyType::Collection(of)) {
+            return Ok(Err(EditError::WrongType));
         }
-        Ok(Some(Ok(())))
+        let Some(shown) = shown else {
+            if self.remove_element(&head, element)?.is_some() {
+                self.finish_removal(head)?;
+            }
+            return Ok(Ok(()));
+        };
+        let value = match of.stored_value(shown, self.element_of(&head, element)?.as_deref()) {
+            Ok(value) => value,
+            Err(edit) => return Ok(Err(EditError::Unsupported(edit))),
+        };
+        if head.of.is_none() {
+            self.clear(&mut head)?;
+        }
+        self.put_element(&head, of, element, value)?;
+        head.mark_as(of);
+        self.store_head(head);
+        Ok(Ok(()))
     }
 }

@@ -1,6 +1,6 @@
 //! Transactions: commands that run on a private copy of the records that they touch.
 
-mod edit;
+pub(crate) mod edit;
 pub(crate) mod elements;
 mod indexed;
 pub(crate) mod inspect;

@@ -1,6 +1,9 @@
 //! The hash: fields whose values are cells.
 
+use polyarch_crdt::FieldPath;
+
 use super::Collection;
+use crate::path_of_field;
 
 #[derive(Debug)]
 pub(super) struct Hash;
@@ -24,6 +27,11 @@ impl Collection for Hash {
 
     fn has_values(&self) -> bool {
         true
+    }
+
+    /// Without the type, as in release 0.3.
+    fn path_of(&self, field: &[u8]) -> FieldPath {
+        path_of_field(field)
     }
 
     fn to_json(&self, elements: Vec<(String, String)>) -> (&'static str, serde_json::Value) {

@@ -11,7 +11,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
 
-use crate::{Draft, Part, path_of_field};
+use crate::{Draft, Part, field_of_path, path_of_field};
 
 /// The hash.
 pub const HASH: CollectionType = &hash::Hash;
@@ -83,9 +83,10 @@ pub trait Collection: Debug + Sync {
         value
     }
 
-    /// The [path](path_of_field) of an element's [name](Collection::shown_name).
+    /// The type's name, followed by the [path](path_of_field) of an element's [name](Collection::shown_name). A value that
+    /// is restored from the ledger thus has its type, even if the key is gone.
     fn path_of(&self, element: &[u8]) -> FieldPath {
-        path_of_field(&self.shown_name(element))
+        format!("/{}{}", self.name(), path_of_field(&self.shown_name(element)).as_str()).as_str().into()
     }
 
     /// The name and the content of the JSON member under which a native read shows these elements with their values.
@@ -133,6 +134,17 @@ impl KeyType {
     pub(crate) fn part(self) -> Part {
         self.collection().map_or(Part::Value, Part::Marker)
     }
+}
+
+/// The inverse of [`Collection::path_of`], for the types whose elements have values.
+pub fn element_of_path(path: &FieldPath) -> Option<(CollectionType, Bytes)> {
+    if let Some(field) = field_of_path(path) {
+        return Some((HASH, field));
+    }
+    let (type_name, name) = path.as_str().strip_prefix('/')?.split_once('/')?;
+    let of = KeyType::named(type_name)?.collection().filter(|of| of.has_values() && *of != HASH)?;
+    let name = field_of_path(&format!("/{name}").as_str().into())?;
+    Some((of, of.element_named(&name)?.into()))
 }
 
 /// Escapes the bytes unless they are UTF-8.

@@ -20,7 +20,7 @@ The ledger records who resolved the conflict. The command supersedes only the va
 write is kept and reopens the conflict; in an lww keyspace, reads return the later value and the ledger has the other.
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
-otherwise a string. For a Redis collection, --value needs --field /NAME, and has the form that `conflicts show` \
+otherwise a string. For a Redis collection, --value needs --field, and both have the form that `conflicts show` \
 prints.
 
 Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.

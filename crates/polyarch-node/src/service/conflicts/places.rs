@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Hlc};
 use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey};
-use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, field_of_path};
+use polyarch_redis::{self as redis, COLLECTIONS, CollectionType, Component, Part, element_of_path};
 
 /// Where a value is stored.
 pub(super) struct Place {
@@ -16,15 +16,11 @@ impl Place {
     pub(super) fn all_of(keyspace: KeyspaceId, key: &[u8], field: &FieldPath) -> Vec<Self> {
         let place = |key: &[u8], field: &str| Self { key: RecordKey::new(keyspace, key), field: field.into() };
         let in_head = |part: Part| place(&redis::Place::head(key), part.path());
-        match (field.as_str(), field_of_path(field)) {
+        match (field.as_str(), element_of_path(field)) {
             (field, _) if !keyspace.is_redis() => vec![place(key, field)],
             ("", _) => vec![in_head(Part::Value)],
             (Component::TYPE_PATH, _) => Part::markers().map(in_head).collect(),
-            (_, Some(name)) => {
-                let elements =
-                    with_values().filter_map(|of| Some(redis::Place::element(key, of, &of.element_named(&name)?)));
-                elements.map(|element| place(&element, Part::Value.path())).collect()
-            }
+            (_, Some((of, element))) => vec![place(&redis::Place::element(key, of, &element), Part::Value.path())],
             (_, None) => Vec::new(),
         }
     }

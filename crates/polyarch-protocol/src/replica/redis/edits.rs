@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_redis::{Command, ExpireIf, Expiry, KeyType, Operation, Reply, Summary, Transaction, field_of_path};
+use polyarch_redis::{
+    CollectionType, Command, CommandError, EditError, ExpireIf, Expiry, KeyType, Operation, Reply, Source, Summary,
+    Transaction, element_of_path,
+};
 
 use super::source::{Staged, Usage};
 use crate::api::commit::{Check, Condition, KeyExpiry};
@@ -41,36 +44,26 @@ impl<S: Storage> Replica<S> {
             let expiry = ttl_ms.map_or(Expiry::Never, |ms| Expiry::In(ms.try_into().unwrap_or(i64::MAX)));
             commands.push((
                 self.keyspace_id(keyspace)?,
-                Command::Key(key.clone(), Operation::Expire(expiry, ExpireIf::default())),
+                Step::Command(Command::Key(key.clone(), Operation::Expire(expiry, ExpireIf::default()))),
             ));
         }
         let (mut transactions, mut usage) = (BTreeMap::new(), Usage::default());
-        for (keyspace, command) in commands {
+        for (keyspace, step) in commands {
             let transaction =
                 transactions.entry(keyspace).or_insert_with(|| self.redis_transaction(self.delete_bytes(false)));
-            match transaction.run_typed(Staged::new(&mut self.storage, Some(keyspace), &mut usage), &command)? {
-                _ if transaction.is_incomplete() => return Err(Refusal::DeleteTooLarge),
-                Reply::Error(error) if let Some((key, name, value)) = as_field_edit(&command) => {
-                    // The key is not a hash, but other collections have named elements too.
-                    let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
-                    let edited = transaction.with(source, |database| database.edit_element(key, name, value))?;
-                    edited
-                        .ok_or(Refusal::Command(error))?
-                        .map_err(|edit| unsupported(&self.catalog.name_of(keyspace), edit))?;
-                    if transaction.is_incomplete() {
-                        return Err(Refusal::DeleteTooLarge);
-                    }
-                }
-                Reply::Error(error) => return Err(Refusal::Command(error)),
-                _ => {}
+            let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
+            let result = step.run(transaction, source, || self.catalog.name_of(keyspace));
+            if transaction.is_incomplete() {
+                return Err(Refusal::DeleteTooLarge);
             }
+            result?;
         }
         transactions
             .iter()
             .try_for_each(|(keyspace, transaction)| self.append_changes(*keyspace, transaction, false, changes))
     }
 
-    fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Command>, Refusal> {
+    fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Step>, Refusal> {
         let Edit { keyspace: name, key, action, supersede } = edit;
         // A command replaces all values, so a resolution must have seen them all.
         if let (true, Supersede::Shown(context)) = (is_resolution, supersede) {
@@ -79,8 +72,8 @@ impl<S: Storage> Replica<S> {
                 return Err(Refusal::Changed { keyspace: name, key, dots: current.iter().collect() });
             }
         }
-        let operations = match action {
-            Action::Delete => return Ok(vec![Command::Delete(vec![key])]),
+        let operation = match action {
+            Action::Delete => return Ok(vec![Step::Command(Command::Delete(vec![key]))]),
             Action::Put(value) => {
                 // A read returns a collection as JSON. Writing that text back must not replace the collection.
                 if let Summary { of: Some(KeyType::Collection(_)), is_conflicting: false, .. } =
@@ -89,18 +82,19 @@ impl<S: Storage> Replica<S> {
                     return Err(unsupported(&name, "a put over a hash or another collection (delete the key first)"));
                 }
                 let expiry = (!is_resolution).then_some(Expiry::Never);
-                vec![Operation::Set { value, expiry, if_exists: None, returns_old: false }]
+                Operation::Set { value, expiry, if_exists: None, returns_old: false }
             }
             Action::SetFields(fields) => {
-                let operations = fields.into_iter().map(field_operation).collect::<Option<_>>();
-                operations.ok_or_else(|| unsupported(&name, "a field path other than /FIELD"))?
+                let steps: Option<_> = fields.into_iter().map(|field| Step::of_field(&key, field)).collect();
+                let feature = "a field path other than /FIELD, /zset/MEMBER, /list/POSITION or /stream/ID";
+                return steps.ok_or_else(|| unsupported(&name, feature));
             }
-            Action::Add(members) => vec![Operation::AddMembers(members)],
-            Action::Remove(members) => vec![Operation::RemoveMembers(members)],
-            Action::Increment(amount) => vec![Operation::Increment(amount)],
+            Action::Add(members) => Operation::AddMembers(members),
+            Action::Remove(members) => Operation::RemoveMembers(members),
+            Action::Increment(amount) => Operation::Increment(amount),
             Action::Patch(_) => return Err(unsupported(&name, "a patch")),
         };
-        Ok(operations.into_iter().map(|operation| Command::Key(key.clone(), operation)).collect())
+        Ok(vec![Step::Command(Command::Key(key, operation))])
     }
 
     /// The key that a condition is checked against.
@@ -125,23 +119,43 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-/// The value is the field's raw bytes, not JSON.
-fn field_operation(FieldEdit { path, put }: FieldEdit) -> Option<Operation> {
-    let field = field_of_path(&path)?;
-    Some(match put {
-        Some(value) => Operation::SetFields(vec![(field, value)]),
-        None => Operation::RemoveFields(vec![field]),
-    })
+/// One part of a native edit.
+enum Step {
+    Command(Command),
+    /// Sets an element to raw bytes, not JSON, or removes it.
+    Element {
+        key: Bytes,
+        of: CollectionType,
+        element: Bytes,
+        put: Option<Bytes>,
+    },
 }
 
-/// The key, the name and the new value of a [`field_operation`].
-fn as_field_edit(command: &Command) -> Option<(&Bytes, &Bytes, Option<Bytes>)> {
-    match command {
-        Command::Key(key, Operation::SetFields(fields)) => {
-            fields.first().map(|(name, value)| (key, name, Some(value.clone())))
+impl Step {
+    fn of_field(key: &Bytes, FieldEdit { path, put }: FieldEdit) -> Option<Self> {
+        let (of, element) = element_of_path(&path)?;
+        Some(Self::Element { key: key.clone(), of, element, put })
+    }
+
+    fn run(
+        self,
+        transaction: &mut Transaction,
+        source: impl Source<Error = Refusal>,
+        keyspace: impl FnOnce() -> String,
+    ) -> Result<(), Refusal> {
+        match self {
+            Self::Command(command) => match transaction.run_typed(source, &command)? {
+                Reply::Error(error) => Err(Refusal::Command(error)),
+                _ => Ok(()),
+            },
+            Self::Element { key, of, element, put } => {
+                match transaction.with(source, |database| database.edit_element(&key, of, &element, put))? {
+                    Ok(()) => Ok(()),
+                    Err(EditError::WrongType) => Err(Refusal::Command(CommandError::WrongType)),
+                    Err(EditError::Unsupported(edit)) => Err(unsupported(&keyspace(), edit)),
+                }
+            }
         }
-        Command::Key(key, Operation::RemoveFields(names)) => names.first().map(|name| (key, name, None)),
-        _ => None,
     }
 }
 

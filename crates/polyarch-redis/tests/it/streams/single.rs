@@ -137,13 +137,13 @@ fn native_views_show_entries_and_positions_as_text() {
         (
             "k",
             json!({ "type": "stream", "entries": [{ "id": "1-0", "fields": ["f", "v"] }], "truncated": false }),
-            "/1-0",
+            "/stream/1-0",
             r#"["f","v"]"#,
         ),
         (
             "list",
             json!({ "type": "list", "elements": ["a"], "truncated": false }),
-            "/8000003d0900000000000001000000010000000000000004",
+            "/list/8000003d0900000000000001000000010000000000000004",
             "a",
         ),
     ] {
