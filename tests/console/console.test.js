@@ -99,6 +99,40 @@ describe('the console', () => {
         await see(page, 'No keys yet');
     });
 
+    for (const [name, kind] of [['accounts', 'lww'], ['orders', 'doc'], ['redis-3', 'redis']]) {
+        scenario(`creates a certified keyspace of kind ${kind}, and marks it for all users`, async (open) => {
+            const page = await open(1, 'data', 'admin');
+            await button(page, 'New keyspace').click();
+            await field(page, 'Name').fill(name);
+            await page.getByRole('combobox').selectOption(kind);
+            await page.getByRole('checkbox', { name: 'Certified' }).check();
+            await confirm(page, 'Create');
+            await see(page.locator('[aria-current]'), name);
+            const { id } = await cluster.api(1, 'GET', `/keyspaces/${name}`);
+            assert.ok((await cluster.api(1, 'GET', '/status')).raft.keyspaces.includes(id));
+            const list = region(await open(1, 'data', 'writer'), 'Keyspaces');
+            const badges = () => list.getByRole('link').filter({ hasText: name }).locator('.badge').allTextContents();
+            await eventually(badges, ['certified', kind]);
+        });
+    }
+
+    scenario('creates a Redis database that is not certified, and explains a wrong name', async (open) => {
+        const page = await open(1, 'data', 'admin');
+        const certified = page.getByRole('checkbox', { name: 'Certified' });
+        await button(page, 'New keyspace').click();
+        await certified.check();
+        await page.getByRole('combobox').selectOption('mv');
+        assert.deepEqual([await certified.isChecked(), await certified.isDisabled()], [false, true]);
+        await page.getByRole('combobox').selectOption('redis');
+        await field(page, 'Name').fill('cache');
+        await confirm(page, 'Create');
+        await see(page.getByRole('alert'), 'redis-0 to redis-15');
+        await field(page, 'Name').fill('redis-4');
+        await confirm(page, 'Create');
+        await see(page.locator('[aria-current]'), 'redis-4');
+        assert.deepEqual(await page.locator('[aria-current] .badge').allTextContents(), ['redis']);
+    });
+
     scenario('pages through keys and filters them', async (open) => {
         const edit = (_, index) => ({ keyspace: 'counter', key: `a &+${100 + index}`, increment: index + 1 });
         await cluster.write(1, ...Array.from({ length: 150 }, edit));

@@ -38,7 +38,7 @@
  */
 
 /**
- * @typedef {{ name: string, id: string, kind: string, by_name: boolean }} Keyspace
+ * @typedef {{ name: string, id: string, kind: string, by_name: boolean, certified: boolean }} Keyspace
  * @typedef {{ key?: string, key_base64?: string }} Key
  * @typedef {{ value?: string, value_base64?: string }} Value Has neither member if the value is unknown.
  * @typedef {{ gtid: string, hlc: string | null, server_id: number }} Write

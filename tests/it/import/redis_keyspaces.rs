@@ -163,7 +163,8 @@ fn a_cache_database_raises_no_conflict_alarm() {
 fn a_database_can_be_created_and_listed() {
     let cluster = cluster(1);
     run(&cluster, "keyspace create cache --kind redis").exits(2).says("redis-0 to redis-15");
-    run(&cluster, "keyspace create redis-0 --kind redis --certified").exits(2);
+    run(&cluster, "keyspace create redis-0 --kind redis --id-span 9").exits(2);
+    run(&cluster, "keyspace create redis-0 --kind redis --certified").exits(3).says("voters");
     run(&cluster, "keyspace create redis-0 --kind redis").ok();
     run(&cluster, "keyspace create redis-0 --kind redis --if-not-exists").ok();
     run(&cluster, "keyspace create redis-0 --kind lww --if-not-exists").exits(3).says("kind redis, not lww");

@@ -17,7 +17,9 @@ const KINDS = [
     ['doc', 'doc: JSON, merged field by field'],
     ['set', 'set: added elements are all kept'],
     ['counter', 'counter: increments are summed'],
+    ['redis', 'redis: a database named redis-0 to redis-15'],
 ];
+const CERTIFIABLE_KINDS = ['lww', 'doc', 'redis'];
 
 /** @type {OpenView} */
 export async function dataView(session, params, signal) {
@@ -57,9 +59,10 @@ export async function dataView(session, params, signal) {
 
 /** @type {(keyspaces: Keyspace[], current?: Keyspace) => HTMLElement} */
 function keyspaceList(keyspaces, current) {
-    return card('Keyspaces', null, h('div', { class: 'menu' }, keyspaces.map(({ name, kind }) =>
+    return card('Keyspaces', null, h('div', { class: 'menu' }, keyspaces.map(({ name, kind, certified }) =>
         h('a', { href: withQuery('#/data', { keyspace: name }), 'aria-current': name === current?.name && 'true' },
-            h('span', {}, visible(name)), badge(kind)))));
+            h('span', {}, visible(name)),
+            h('span', { class: 'badges' }, certified && badge('certified', 'info'), badge(kind))))));
 }
 
 /**
@@ -126,10 +129,18 @@ function newKey(keyspace) {
 function newKeyspace() {
     const name = input({ required: true });
     const kind = select(KINDS, 'lww');
+    const certified = input({ type: 'checkbox' });
+    kind.onchange = () => {
+        certified.disabled = !CERTIFIABLE_KINDS.includes(kind.value);
+        if (certified.disabled) certified.checked = false;
+    };
     async function create() {
-        await send('PUT', `/keyspaces/${encodeURIComponent(name.value)}`, { kind: kind.value });
+        const settings = { kind: kind.value, certified: certified.checked };
+        await send('PUT', `/keyspaces/${encodeURIComponent(name.value)}`, settings);
         location.assign(withQuery('#/data', { keyspace: name.value }));
     }
     dialog('New keyspace', 'Create', create, labelled('Name', name), labelled('Kind', kind),
-        hint('The kind determines how concurrent writes merge. It cannot be changed later.'));
+        hint('The kind determines how concurrent writes merge. It cannot be changed later.'),
+        h('label', { class: 'row' }, certified, 'Certified'),
+        hint('A certified keyspace has no conflicts, and needs a majority of the voters. Only for lww, doc and redis.'));
 }

@@ -4,6 +4,7 @@ use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{KeyspaceView, Refusal, Request, Response};
 use polyarch_protocol::ranges::IdRequest;
+use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::sequence::Sequence;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -33,11 +34,15 @@ struct Keyspace {
     name: String,
     /// If false, an older keyspace has the same name, and this one is addressed by its id.
     by_name: bool,
+    /// Whether writes are serializable transactions through Raft.
+    certified: bool,
 }
 
-impl From<KeyspaceView> for Keyspace {
-    fn from(view: KeyspaceView) -> Self {
-        Self { id: view.id.to_string(), kind: view.kind_name(), name: view.name, by_name: view.by_name }
+impl Keyspace {
+    fn of(call: &Call, view: KeyspaceView) -> Self {
+        let id = view.id.to_string();
+        let certified = call.client.gateway.connector.is_certified(&id);
+        Self { id, kind: view.kind_name(), name: view.name, by_name: view.by_name, certified }
     }
 }
 
@@ -46,14 +51,14 @@ impl From<KeyspaceView> for Keyspace {
 async fn list_keyspaces(call: Call) -> Reply {
     let mut views = fetch!(call, Request::ListKeyspaces, Keyspaces);
     views.sort_by(|one, other| one.name.cmp(&other.name));
-    list(views.into_iter().map(Keyspace::from))
+    list(views.into_iter().map(|view| Keyspace::of(&call, view)))
 }
 
 /// Get a keyspace
 #[utoipa::path(get, path = "/v1/keyspaces/{keyspace}", tag = "keyspaces", responses((status = 200, body = Keyspace)))]
 async fn get_keyspace(call: Call) -> Reply {
     let name = call.keyspace()?;
-    json(&Keyspace::from(find(&call, &name).await?.ok_or(Refusal::UnknownKeyspace(name))?))
+    json(&Keyspace::of(&call, find(&call, &name).await?.ok_or(Refusal::UnknownKeyspace(name))?))
 }
 
 pub(super) async fn has_kind(call: &Call, name: &str, kind: KeyspaceKind) -> Result<bool, Problem> {
@@ -70,7 +75,7 @@ async fn find(call: &Call, name: &str) -> Result<Option<KeyspaceView>, Problem> 
 #[serde(deny_unknown_fields)]
 struct KeyspaceInput {
     kind: Kind,
-    /// Whether writes are serializable transactions through Raft. Only for `lww` and `doc`.
+    /// Whether writes are serializable transactions through Raft. Only for `lww`, `doc` and `redis`.
     #[serde(default)]
     certified: bool,
     /// The difference between consecutive sequence ids of one server. Default: 16.
@@ -87,6 +92,7 @@ enum Kind {
     Doc,
     Set,
     Counter,
+    Redis,
 }
 
 /// Create a keyspace
@@ -102,6 +108,7 @@ async fn create_keyspace(call: Call) -> Reply {
         Kind::Doc => KeyspaceKind::Doc,
         Kind::Set => KeyspaceKind::Set,
         Kind::Counter => KeyspaceKind::Counter,
+        Kind::Redis => return created(administer(&call, database_creation(name, &input)?).await),
     };
     let increment = input.id_increment.unwrap_or(default.increment);
     let sequence = Sequence { increment, span: input.id_span.unwrap_or(default.span) };
@@ -109,6 +116,20 @@ async fn create_keyspace(call: Call) -> Reply {
         true => administer(&call, Command::CreateCertified { name, kind, sequence }).await,
         false => administer(&call, Command::Create { name, kind, sequence }).await,
     })
+}
+
+fn database_creation(name: String, input: &KeyspaceInput) -> Result<Command, Problem> {
+    let Some(database) = DatabaseId::named(&name) else {
+        return Err(Problem::malformed("a keyspace of kind `redis` must be named redis-0 to redis-15"));
+    };
+    if input.id_increment.is_some() || input.id_span.is_some() {
+        return Err(Problem::malformed("a keyspace of kind `redis` has no `id_increment` or `id_span`"));
+    }
+    if input.certified {
+        // The definition of a database has this kind. The node recognizes it by its name.
+        return Ok(Command::CreateCertified { name, kind: KeyspaceKind::Lww, sequence: Sequence::default() });
+    }
+    Ok(Command::CreateDatabase(database))
 }
 
 /// Drop a keyspace and its data

@@ -22,6 +22,7 @@ pub(crate) enum Keyspace {
         found the keyspace.\n\n\
         Examples:\n  polyarch keyspace create carts --kind mv\n  \
         polyarch keyspace create accounts --kind lww --certified\n  \
+        polyarch keyspace create redis-3 --kind redis --certified\n  \
         polyarch keyspace create tickets --kind lww --id-increment 3\n  \
         polyarch keyspace create orders --kind doc --id-span 1000000"
     )]
@@ -31,8 +32,8 @@ pub(crate) enum Keyspace {
         /// The data type, which determines how concurrent writes are merged
         #[arg(long, value_enum)]
         kind: Kind,
-        /// Make all writes serializable transactions, and reads linearizable. Needs the kind lww or doc, and a majority of
-        /// the voters (`polyarch certify`)
+        /// Make all writes serializable transactions, and reads linearizable. Needs the kind lww, doc or redis, and a
+        /// majority of the voters (`polyarch certify`)
         #[arg(long)]
         certified: bool,
         #[command(flatten)]
@@ -250,7 +251,8 @@ impl Keyspace {
                 connection.run(async |connection| {
                     let (client, ids) = (&connection.client, sequence.sequence());
                     let created = match (kind.plain(), ids) {
-                        (None, _) => client.create_database(database(&name, certified || ids.is_some())?).await,
+                        (None, _) if certified => client.create_certified_database(database(&name, ids)?).await,
+                        (None, _) => client.create_database(database(&name, ids)?).await,
                         (Some(kind), _) if certified => {
                             client.create_certified_keyspace_with(&name, kind, ids.unwrap_or_default()).await
                         }
@@ -315,9 +317,9 @@ impl Keyspace {
     }
 }
 
-fn database(name: &str, has_settings: bool) -> Result<DatabaseId, Failure> {
-    if has_settings {
-        return Err(Failure::usage("--kind redis cannot be combined with --certified, --id-increment or --id-span"));
+fn database(name: &str, ids: Option<Sequence>) -> Result<DatabaseId, Failure> {
+    if ids.is_some() {
+        return Err(Failure::usage("--kind redis cannot be combined with --id-increment or --id-span"));
     }
     DatabaseId::named(name).ok_or_else(|| Failure::usage("a keyspace of kind redis must be named redis-0 to redis-15"))
 }
