@@ -106,6 +106,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Move those writes with `polyarch export` and `polyarch import`, or use the new name.",
     },
     AlarmGuide {
+        name: "database-over-limit",
+        meaning: "A Redis database was above its size limit in every measurement for at least a minute. Clients \
+            write faster than the node evicts, or the database is quiesced.",
+        risk: "The disk can fill, which stops the writes to every keyspace.",
+        action: "Write less to the database, end its quiesce, or raise the limit with `polyarch keyspace limit` if \
+            the disks have space.",
+    },
+    AlarmGuide {
         name: "digest-mismatch",
         meaning: "This node and another member have applied the same write sets but store different records. The cause \
             is a corrupt disk or a bug.",

@@ -95,6 +95,7 @@ mod routes;
 mod scan;
 mod schema;
 mod session;
+mod size_limit;
 mod snapshot;
 mod transaction;
 mod typed;
@@ -130,7 +131,9 @@ pub use uuid::Uuid;
 pub use polyarch_crdt::document::FieldEdit;
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
 pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
-pub use polyarch_protocol::admin::{CoordinationCounters, CoordinationView, KeyspaceStats, QuiesceView, Release};
+pub use polyarch_protocol::admin::{
+    CoordinationCounters, CoordinationView, EvictionView, KeyspaceStats, QuiesceView, Release,
+};
 pub use polyarch_protocol::call::MemberReport;
 pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 pub use polyarch_protocol::certificates::{CertificatesView, Revocation};

@@ -164,6 +164,12 @@ impl Connector {
         catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.certification().certifies(id))
     }
 
+    /// The size limit of the Redis database with this keyspace name, in bytes.
+    pub fn size_limit(&self, keyspace: &str) -> Option<u64> {
+        let catalog = self.0.catalog.borrow();
+        catalog.size_limit(catalog.keyspace(keyspace)?.0)
+    }
+
     /// The node's server id.
     pub fn server_id(&self) -> u32 {
         self.0.server_id

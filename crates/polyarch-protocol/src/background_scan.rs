@@ -9,6 +9,7 @@ use polyarch_redis::{Source, SourcePage, Transaction};
 use crate::model::digest::record_hash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::scan::{ScanBudget, ScanPage};
+use crate::size_scan::{Recency, sizes};
 
 /// One page of the sweeper. Unless it is behind, it examines at most ten pages a second.
 const SWEEP_BUDGET: ScanBudget = ScanBudget::new(2_048, 4 << 20);
@@ -34,6 +35,10 @@ pub(crate) enum Goal {
     Expired(u64),
     /// The digest of the whole range.
     Digest,
+    /// In one page of a Redis database, the [`sizes`] of the keys.
+    Sizes,
+    /// In one page of heads, those that are at most this recent.
+    Evictable(Recency),
 }
 
 /// The result of [`BackgroundScan::run`], for [`Input::Scanned`](crate::Input::Scanned).
@@ -49,21 +54,32 @@ pub(crate) enum Found {
     /// The matching keys, and the last key examined unless the range has ended.
     Keys(Vec<RecordKey>, Option<RecordKey>),
     Digest(u128),
+    /// With the last key examined, as for `Keys`.
+    Sizes(Vec<(Recency, u64)>, Option<RecordKey>),
 }
 
 impl BackgroundScan {
     /// Runs the scan. `read` returns a page of the records after a key, in key order, or `None` if it fails. The page may
-    /// continue into the next keyspace.
-    pub fn run(&self, mut read: impl FnMut(&RecordKey, ScanBudget) -> Option<ScanPage<Arc<Record>>>) -> Scanned {
+    /// continue into the next keyspace. `get` returns one record, or `None` if it fails.
+    pub fn run(
+        &self,
+        mut read: impl FnMut(&RecordKey, ScanBudget) -> Option<ScanPage<Arc<Record>>>,
+        get: impl FnMut(&RecordKey) -> Option<Arc<Record>>,
+    ) -> Scanned {
         let mut page = |after: Option<RecordKey>| self.page(after.as_ref(), &mut read);
         let found = match self.goal {
-            Goal::Live => page(self.after.clone()).map(|page| keys(page, |record| !record.is_deleted())),
+            Goal::Live => page(self.after.clone()).map(|page| keys(page, |_, record| !record.is_deleted())),
             Goal::Expired(now_ms) if self.keyspace.is_redis() => page(self.after.clone())
                 .and_then(|page| redis_garbage(page, Elements(self.keyspace, &mut read), now_ms)),
             Goal::Expired(now_ms) => {
-                page(self.after.clone()).map(|page| keys(page, |record| !expiry::garbage(record, now_ms).is_empty()))
+                page(self.after.clone()).map(|page| keys(page, |_, record| !expiry::garbage(record, now_ms).is_empty()))
             }
             Goal::Digest => digest(page).map(Found::Digest),
+            Goal::Sizes => {
+                page(self.after.clone()).and_then(|(records, next)| Some(Found::Sizes(sizes(&records, get)?, next)))
+            }
+            Goal::Evictable(cutoff) => page(self.after.clone())
+                .map(|page| keys(page, |key, head| Recency::of(key, head).is_some_and(|recency| recency <= cutoff))),
         };
         Scanned { id: self.id, found }
     }
@@ -91,8 +107,8 @@ impl BackgroundScan {
 /// Records, and the key after which the next page begins.
 type Page = (Vec<(RecordKey, Arc<Record>)>, Option<RecordKey>);
 
-fn keys((records, next): Page, matches: impl Fn(&Record) -> bool) -> Found {
-    Found::Keys(records.into_iter().filter(|(_, record)| matches(record)).map(|(key, _)| key).collect(), next)
+fn keys((records, next): Page, matches: impl Fn(&RecordKey, &Record) -> bool) -> Found {
+    Found::Keys(records.into_iter().filter(|(key, record)| matches(key, record)).map(|(key, _)| key).collect(), next)
 }
 
 fn redis_garbage((records, next): Page, elements: impl Source, now_ms: u64) -> Option<Found> {

@@ -21,6 +21,7 @@ mod model;
 mod replica;
 mod replication;
 mod scan;
+mod size_scan;
 mod text;
 mod watch;
 

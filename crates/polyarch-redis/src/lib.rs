@@ -35,6 +35,7 @@ pub use commands::publish::{Audience, CHANNELS, ChannelMessage};
 pub use commands::sets::SetOperator;
 pub use commands::{command_named, commands};
 pub use database::edit::EditError;
+pub use database::evict::last_write;
 pub use database::inspect::{Component, Summary};
 pub use database::source::{Aborted, Source, SourcePage};
 pub use database::{Database, Transaction};

@@ -229,7 +229,10 @@ impl Process {
 
     /// Runs a background scan on the published records.
     pub fn scan(&self, scan: &polyarch_protocol::BackgroundScan) -> polyarch_protocol::Scanned {
-        scan.run(|after, budget| self.reader.scan(&ScanRange::everything().after(after.clone()), budget).ok())
+        scan.run(
+            |after, budget| self.reader.scan(&ScanRange::everything().after(after.clone()), budget).ok(),
+            |key| self.reader.get(key).ok(),
+        )
     }
 
     /// Whether all input is handled and synced.

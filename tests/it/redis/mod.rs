@@ -5,6 +5,7 @@ mod blocking;
 mod commands;
 mod deadlines;
 mod differential;
+mod eviction;
 mod limits;
 mod monitoring;
 mod pubsub;

@@ -1,4 +1,4 @@
-//! The thread that runs the scans of the sweeper and of quiesce proofs, one at a time.
+//! The thread that runs the scans of the sweeper, of eviction and of quiesce proofs, one at a time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -29,7 +29,7 @@ impl BackgroundScans {
             None => Some(scan),
         };
         if let Some(scan) = unsent {
-            committer.handle(Input::Scanned(scan.run(|_, _| None)));
+            committer.handle(Input::Scanned(scan.run(|_, _| None, |_| None)));
         }
     }
 
@@ -38,11 +38,16 @@ impl BackgroundScans {
         let (sender, scans) = mpsc::channel::<BackgroundScan>();
         let work = move || {
             for scan in scans {
-                let scanned = scan.run(|after: &RecordKey, budget| {
+                let read = |after: &RecordKey, budget| {
                     let range = ScanRange::prefix(scan.keyspace(), b"").after(after.clone());
                     let page = (!is_stopping.load(Ordering::Relaxed)).then(|| view.records.scan(&range, budget))?;
                     page.inspect_err(|error| warn!(%error, keyspace = %scan.keyspace(), "cannot scan a keyspace")).ok()
-                });
+                };
+                let get = |key: &RecordKey| {
+                    let record = view.records.get(key);
+                    record.inspect_err(|error| warn!(%error, keyspace = %scan.keyspace(), "cannot read a record")).ok()
+                };
+                let scanned = scan.run(read, get);
                 // The driver may have stopped.
                 let _ = inbox.send(Input::Scanned(scanned).into());
             }

@@ -58,6 +58,7 @@ impl Measured<'_> {
         self.feeds(&mut text);
         self.coordination(&mut text);
         self.certification(&mut text);
+        self.eviction(&mut text);
         super::gateways::register(self.gateways, &mut text);
         text.into_text()
     }
@@ -184,6 +185,19 @@ impl Measured<'_> {
         text.gauge("polyarch_watchers", "Watchers that are waiting for a change.").value(self.waiting_watches);
         text.counter("polyarch_pubsub_dropped_total", "Pub/sub packets that were dropped between members.")
             .value(self.dropped_messages);
+    }
+
+    fn eviction(&self, text: &mut Exposition) {
+        let view = &self.coordination.eviction;
+        text.gauge("polyarch_database_limit_bytes", "The size limit of a Redis database.")
+            .by("keyspace", view.limits.iter().cloned());
+        text.gauge(
+            "polyarch_database_bytes",
+            "On the member that evicts: the last measured size of a database with a limit.",
+        )
+        .by("keyspace", view.sizes.iter().cloned());
+        text.counter("polyarch_evicted_keys_total", "Keys that this node evicted from Redis databases.")
+            .value(view.evicted_keys);
     }
 
     fn storage(&self, text: &mut Exposition) {

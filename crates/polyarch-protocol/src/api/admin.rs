@@ -136,6 +136,18 @@ pub enum Command {
     Revoke(Revocation),
     /// Creates the keyspace of a Redis database ahead of its first write.
     CreateDatabase(DatabaseId),
+    /// Sets the size above which a Redis database evicts keys. It creates a database that does not exist yet.
+    SetSizeLimit {
+        /// The keyspace.
+        keyspace: String,
+        /// The limit, or `None` to remove it.
+        bytes: Option<u64>,
+    },
+    /// Reads the size limit of a Redis database. The response is a [`KeyspaceStats`] whose `bytes` are the limit, or 0.
+    GetSizeLimit {
+        /// The keyspace.
+        keyspace: String,
+    },
 }
 
 impl Command {
@@ -143,7 +155,7 @@ impl Command {
     pub fn is_idempotent(&self) -> bool {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
-            Self::Revoke(_) => true,
+            Self::Revoke(_) | Self::GetSizeLimit { .. } => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,
@@ -192,6 +204,21 @@ pub struct CoordinationView {
     pub counters: CoordinationCounters,
     /// The Raft group and the certified keyspaces.
     pub certification: CertificationView,
+    /// The size limits. The released wire format has no room for them, so only an in-process connection fills this.
+    #[serde(skip)]
+    pub eviction: EvictionView,
+}
+
+/// The size limits of Redis databases, and this node's evictions.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EvictionView {
+    /// The limit of each database that has one, in bytes, by the name of its keyspace.
+    pub limits: Vec<(String, u64)>,
+    /// The last measured size of each. Only the member that evicts has them.
+    pub sizes: Vec<(String, u64)>,
+    /// Keys that this node has evicted since the process started.
+    pub evicted_keys: u64,
 }
 
 /// A quiesce that is in force.

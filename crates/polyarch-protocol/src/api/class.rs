@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::api::Request;
+use crate::api::admin::Command;
 use crate::api::redis::Commands;
 use crate::model::grant::Access;
 
@@ -187,6 +188,7 @@ impl Request {
             Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin { .. } => {
                 class(1, Administer, Direct).operation()
             }
+            Self::Administer { command: Command::GetSizeLimit { .. }, .. } => class(2, Read, Direct).operation(),
             Self::Administer { command, .. } => {
                 class(2, Administer, Direct).write_if(!command.is_idempotent()).without_data()
             }

@@ -478,6 +478,15 @@ pub enum Event {
         /// `redis` or `http`.
         gateway: String,
     },
+    /// Alarm: a Redis database stays above its size limit.
+    DatabaseOverLimit {
+        /// The keyspace.
+        keyspace: String,
+        /// Its size at the last measurement.
+        bytes: u64,
+        /// Its limit.
+        limit_bytes: u64,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -543,6 +552,7 @@ impl Event {
             Self::StorageFailed { .. } => "storage-failed",
             Self::StateFailed { .. } => "state-failed",
             Self::MemoryLow { .. } => "memory-low",
+            Self::DatabaseOverLimit { .. } => "database-over-limit",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
             Self::CertificateExpiring { .. } | Self::GatewayCertificateExpiring { .. } => "certificate-expiring",

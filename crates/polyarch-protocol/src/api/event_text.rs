@@ -352,6 +352,11 @@ impl fmt::Display for Event {
                 used_bytes >> 20,
                 limit_bytes >> 20
             ),
+            Self::DatabaseOverLimit { keyspace, bytes, limit_bytes } => write!(
+                f,
+                "the Redis database `{keyspace}` has been above its size limit of {limit_bytes} bytes for a minute or \
+                 more, and has {bytes} bytes. Write less, raise the limit, or end a quiesce"
+            ),
             Self::DiskFull { reason } => {
                 write!(f, "the disk is full, and this node rejects writes until space is freed: {reason}")
             }

@@ -89,6 +89,8 @@ pub enum Feature {
     RestartEvidence,
     /// Lists, sorted sets, streams and float increments, whose records an older member would not delete.
     RedisTypes,
+    /// Size limits of Redis databases.
+    SizeLimits,
 }
 
 impl Feature {
@@ -124,6 +126,7 @@ impl Feature {
             Self::RedisWrites => (Level::V3, "a Redis write"),
             Self::RedisInvocations => (Level::V4, "forwarding this Redis command to the owner of its keys"),
             Self::RedisTypes => (Level::V4, "this Redis data type"),
+            Self::SizeLimits => (Level::V4, "a size limit"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -32,6 +32,7 @@ impl<S: Storage> Replica<S> {
             super::write::schema::shared_name_alarms(&self.catalog),
             super::write::ranges::lost_range_alarms(&self.catalog),
             self.coordination_alarms(),
+            self.coordination.eviction.alarms(&self.catalog),
         ];
         own.into_iter().flatten().chain(several.into_iter().flatten()).collect()
     }

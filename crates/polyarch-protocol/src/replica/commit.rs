@@ -51,6 +51,7 @@ impl<S: Storage> Replica<S> {
                 &summary.contested,
             );
         }
+        self.coordination.eviction.note_changes(&write_set.changes);
         self.conflicts.note_settled(&write_set.changes, &self.catalog);
         if let Some(key) = summary.many_siblings.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());

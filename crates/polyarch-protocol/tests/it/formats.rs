@@ -222,7 +222,7 @@ fn calls_since_peer_protocol_3() {
 fn system_records_since_peer_protocol_4() {
     // The user has one grant, and the GTID 1-00000002:3 has withdrawn everything, the role and that grant.
     let history = "5301 14 02 03 00 01 0161 00 01 03 010203 00 010203 01 010203 02 0161 00 01";
-    for frozen in [history.replace(' ', ""), format!("530115{}", "07".repeat(16))] {
+    for frozen in [history.replace(' ', ""), format!("530115{}", "07".repeat(16)), "5301168008".to_owned()] {
         let record = SystemRecord::decode(&unhex(&frozen)).expect("it reads");
         assert_eq!(hex(&record.encode()), frozen);
     }

@@ -19,6 +19,7 @@ mod coordination;
 mod coordinator;
 mod differences;
 mod disk_full;
+mod eviction;
 mod feeds;
 mod formats;
 mod forwarding;

@@ -147,11 +147,14 @@ impl Node {
                 Output::Voter(_) => {}
                 Output::Scan(scan) => {
                     let storage = self.replica.storage();
-                    let scanned = scan.run(|after, budget| {
-                        polyarch_protocol::SnapshotRecords::records(storage, Some(after), budget)
-                            .ok()
-                            .filter(|_| self.scans)
-                    });
+                    let scanned = scan.run(
+                        |after, budget| {
+                            polyarch_protocol::SnapshotRecords::records(storage, Some(after), budget)
+                                .ok()
+                                .filter(|_| self.scans)
+                        },
+                        |key| Some(storage.all_records().get(key).cloned().unwrap_or_default().into()),
+                    );
                     self.handle(Input::Scanned(scanned));
                 }
                 Output::GroupTaken(link) => *self.taken.entry(link).or_default() += 1,

@@ -2,6 +2,7 @@
 
 pub(crate) mod edit;
 pub(crate) mod elements;
+pub(crate) mod evict;
 mod indexed;
 pub(crate) mod inspect;
 pub(crate) mod ranks;

@@ -27,6 +27,7 @@ pub(crate) struct Overview {
     pub(crate) memory_bytes: u64,
     pub(crate) reachable_members: usize,
     pub(crate) expired_records: u64,
+    pub(crate) evicted_keys: u64,
     pub(crate) databases: BTreeMap<DatabaseId, KeyspaceStats>,
 }
 
@@ -65,7 +66,9 @@ impl OverviewCache {
             self.overview.lock().reachable_members = status.peers.iter().filter(|peer| peer.reachable).count();
         }
         if let Ok(Response::Coordination(coordination)) = node.call(Request::Coordination).await {
-            self.overview.lock().expired_records = coordination.counters.swept_expired;
+            let mut overview = self.overview.lock();
+            overview.expired_records = coordination.counters.swept_expired;
+            overview.evicted_keys = coordination.eviction.evicted_keys;
         }
         let Ok(Response::Keyspaces(keyspaces)) = node.call(Request::ListKeyspaces).await else { return };
         let databases: Vec<_> = keyspaces.iter().filter_map(|keyspace| DatabaseId::named(&keyspace.name)).collect();

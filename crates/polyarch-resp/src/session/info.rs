@@ -63,11 +63,22 @@ fn clients(Client { gateway, .. }: &Client) -> String {
 
 fn memory(client: &Client) -> String {
     let bytes = client.gateway.monitoring.overview.get().memory_bytes;
+    let (limit, policy) = client.size_limit();
     format!(
-        "used_memory:{bytes} used_memory_human:{:.2}M used_memory_rss:{bytes} maxmemory:0 maxmemory_human:0B \
-         maxmemory_policy:noeviction",
-        bytes as f64 / f64::from(1_u32 << 20),
+        "used_memory:{bytes} used_memory_human:{} used_memory_rss:{bytes} maxmemory:{limit} maxmemory_human:{} \
+         maxmemory_policy:{policy}",
+        human(bytes),
+        human(limit),
     )
+}
+
+/// A size as Redis prints it.
+fn human(bytes: u64) -> String {
+    let units = [('T', 1_u64 << 40), ('G', 1 << 30), ('M', 1 << 20), ('K', 1 << 10)];
+    match units.into_iter().find(|(_, size)| bytes >= *size) {
+        Some((unit, size)) => format!("{:.2}{unit}", bytes as f64 / size as f64),
+        None => format!("{bytes}B"),
+    }
 }
 
 fn persistence(client: &Client) -> String {
@@ -83,7 +94,7 @@ fn stats(Client { gateway, .. }: &Client) -> String {
         ("total_net_output_bytes", monitoring.output_bytes.get()),
         ("rejected_connections", gateway.stats().rejected.get()),
         ("expired_keys", monitoring.overview.get().expired_records),
-        ("evicted_keys", 0),
+        ("evicted_keys", monitoring.overview.get().evicted_keys),
         ("keyspace_hits", monitoring.hits.get()),
         ("keyspace_misses", monitoring.misses.get()),
         ("total_error_replies", gateway.stats().errors().values().sum()),

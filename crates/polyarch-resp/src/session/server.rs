@@ -51,6 +51,13 @@ impl Client {
         self.gateway.connector.availability() == Availability::ReadWrite
     }
 
+    /// `maxmemory` and `maxmemory-policy` of the selected database. `allkeys-lru` is the nearest name that Redis has, and
+    /// makes queue libraries warn.
+    pub(super) fn size_limit(&self) -> (u64, &'static str) {
+        let limit = self.gateway.connector.size_limit(self.database.keyspace());
+        limit.map_or((0, "noeviction"), |bytes| (bytes, "allkeys-lru"))
+    }
+
     /// Empty until the client has logged in.
     pub(crate) fn user(&self) -> &str {
         self.principal.as_ref().map_or("", Principal::name)
@@ -126,12 +133,13 @@ pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
         ("get", patterns) => patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect(),
         _ => return Err(unknown_subcommand(arguments, "GET")),
     };
+    let (limit, policy) = client.size_limit();
     let settings = [
         ("appendonly", Value::bulk("yes")),
         ("databases", Value::bulk(DatabaseId::all().count())),
         ("maxclients", Value::bulk(client.gateway.connections.max())),
-        ("maxmemory", Value::bulk(0)),
-        ("maxmemory-policy", Value::bulk("noeviction")),
+        ("maxmemory", Value::bulk(limit)),
+        ("maxmemory-policy", Value::bulk(policy)),
         ("save", Value::bulk("")),
         ("slowlog-log-slower-than", Value::bulk(slowlog::THRESHOLD.as_micros())),
         ("slowlog-max-len", Value::bulk(slowlog::ENTRIES_MAX)),

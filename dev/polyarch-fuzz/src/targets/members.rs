@@ -189,8 +189,10 @@ impl Node {
             Output::Voter(_) => {}
             Output::Scan(scan) => {
                 let reader = self.replica.storage().reader();
-                let scanned =
-                    scan.run(|after, budget| reader.scan(&ScanRange::everything().after(after.clone()), budget).ok());
+                let scanned = scan.run(
+                    |after, budget| reader.scan(&ScanRange::everything().after(after.clone()), budget).ok(),
+                    |key| reader.get(key).ok(),
+                );
                 self.handle(Input::Scanned(scanned));
             }
             Output::FetchSnapshot(_) => self.handle(Input::SnapshotFailed("there is none".to_owned())),

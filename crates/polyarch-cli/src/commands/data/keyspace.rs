@@ -4,6 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Sequence, Written};
 
+use super::size_limit::Limit;
 use super::text::kind_of;
 use crate::commands::{announce, confirm_deletion, print_written, spinner};
 use crate::connection::{Connection, ConnectionArguments};
@@ -176,6 +177,7 @@ Example:
         #[arg(long)]
         json: bool,
     },
+    Limit(Limit),
     /// Count the keys and bytes of a keyspace
     #[command(after_help = "\
 Reads the whole keyspace on one node. Bytes are those of keys and values, not the space on disk. Expired keys are \
@@ -310,6 +312,7 @@ impl Keyspace {
                 let session = connection.client.session();
                 announce(&session, &session.unpin_keyspace(&name).await?, json).await
             }),
+            Self::Limit(limit) => connection.run(async |connection| limit.run(&connection.client).await),
             Self::Stats { name, json } => {
                 connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)
             }

@@ -16,6 +16,7 @@ pub(crate) mod ranges;
 pub(crate) mod record;
 mod rejected_change;
 pub(crate) mod scan;
+mod size_limit;
 pub(crate) mod text;
 pub(crate) mod transfer;
 pub(crate) mod watch;

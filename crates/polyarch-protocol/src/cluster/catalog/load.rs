@@ -79,6 +79,12 @@ impl Catalog {
                 Ok(SystemRecord::Sequence(sequence)) if let Some(id) = named_by(key, "sequence/") => {
                     catalog.sequences.insert(id, sequence);
                 }
+                // `keyspace/` sorts before it.
+                Ok(SystemRecord::SizeLimit(bytes)) if let Some(id) = named_by(key, "size-limit/") => {
+                    if catalog.kind(id).is_some() && id.is_redis() && !catalog.certification.certifies(id) {
+                        catalog.size_limits.insert(id, bytes);
+                    }
+                }
                 Ok(SystemRecord::Revocation(revocation)) if key.key() == revocation.record_key() => {
                     catalog.schema.revoked.insert(revocation.key_sha256, revocation);
                 }

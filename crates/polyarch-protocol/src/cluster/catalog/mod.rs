@@ -28,7 +28,7 @@ pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
 pub use member::{Member, MemberChange, MemberStatus};
 pub use record::{
     BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, keyspace_key, member_key,
-    member_rules_key, stored_level, topology_key,
+    member_rules_key, size_limit_key, stored_level, topology_key,
 };
 pub use rules::{FieldRule, FieldRules, MemberRules};
 
@@ -48,6 +48,7 @@ pub struct Catalog {
     certification: Certification,
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
+    size_limits: BTreeMap<KeyspaceId, u64>,
     /// With the write set that set them.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// The write sets of rules that were set concurrently with those in force, and differ.
@@ -116,6 +117,16 @@ impl Catalog {
     /// The sequence settings of a keyspace.
     pub fn sequence(&self, id: KeyspaceId) -> Sequence {
         self.sequences.get(&id).copied().unwrap_or_default()
+    }
+
+    /// The size limit of a Redis database, in bytes.
+    pub fn size_limit(&self, id: KeyspaceId) -> Option<u64> {
+        self.size_limits.get(&id).copied()
+    }
+
+    /// All size limits.
+    pub fn size_limits(&self) -> &BTreeMap<KeyspaceId, u64> {
+        &self.size_limits
     }
 
     pub(crate) fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {

@@ -65,6 +65,8 @@ pub enum SystemRecord {
     User(UserRecord),
     /// A hash of all assignments of a keyspace's owners. Different siblings show that changes were concurrent.
     Assignment([u8; 16]),
+    /// The size limit of a Redis database, in bytes.
+    SizeLimit(u64),
 }
 
 /// A published base, as the difference from its parent.
@@ -110,6 +112,11 @@ pub fn cluster_key_key(key_id: u32) -> Bytes {
 /// The key of a keyspace's merge rules.
 pub fn field_rules_key(id: KeyspaceId) -> Bytes {
     format!("field-rules/{id}").into()
+}
+
+/// The key of a Redis database's size limit.
+pub fn size_limit_key(id: KeyspaceId) -> Bytes {
+    format!("size-limit/{id}").into()
 }
 
 /// The key of the rules that a member has.

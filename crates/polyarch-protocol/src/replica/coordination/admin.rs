@@ -20,7 +20,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Returns `None` if the command waits for other members and responds later.
+    /// Returns `None` if the command responds by itself, usually after waiting for other members.
     fn start_command(
         &mut self,
         tag: RequestTag,
@@ -74,6 +74,11 @@ impl<S: Storage> Replica<S> {
             Command::SetPolicy { keyspace, policy } => self.set_policy(&keyspace, policy, now).map(Some),
             Command::Pin { keyspace, to } => self.pin(&keyspace, to, now).map(Some),
             Command::SkipIds { keyspace, count } => self.skip_ids(&keyspace, count, now).map(Some),
+            Command::SetSizeLimit { keyspace, bytes } => self.set_size_limit(&keyspace, bytes, now).map(Some),
+            Command::GetSizeLimit { keyspace } => {
+                self.answer(tag, self.size_limit_response(&keyspace));
+                Ok(None)
+            }
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),

@@ -9,6 +9,7 @@ mod calls;
 mod certification;
 mod concern;
 mod confirmation;
+mod eviction;
 mod quiesce;
 mod redefinition;
 mod responder;
@@ -32,6 +33,7 @@ use barrier::Barriers;
 use certification::Certifier;
 use concern::Concerns;
 use confirmation::Confirmation;
+use eviction::Eviction;
 use redefinition::Redefinitions;
 use responder::Responder;
 use routing::Routing;
@@ -52,6 +54,7 @@ pub(super) struct Coordination {
     concerns: Concerns,
     confirmation: Confirmation,
     pub(super) sweep: Sweep,
+    pub(super) eviction: Eviction,
     pub(super) routing: Routing,
     certifier: Certifier,
     pub(super) counters: CoordinationCounters,
@@ -73,6 +76,7 @@ impl Coordination {
             concerns: Concerns::default(),
             confirmation: Confirmation::new(config, catalog),
             sweep: Sweep::new(catalog),
+            eviction: Eviction::default(),
             routing: Routing::default(),
             certifier: Certifier::default(),
             counters: CoordinationCounters::default(),
@@ -90,6 +94,7 @@ impl Coordination {
         }
         self.routing.validate()?;
         self.certifier.validate()?;
+        self.eviction.validate()?;
         self.sweep.validate()
     }
 }
@@ -163,6 +168,7 @@ impl<S: Storage> Replica<S> {
         }
         self.tick_confirmation(now);
         self.tick_sweeper(now);
+        self.tick_eviction(now);
         self.tick_certifier(now);
     }
 
@@ -184,6 +190,8 @@ impl<S: Storage> Replica<S> {
     pub(super) fn take_scan_result(&mut self, scanned: Scanned, now: Now) {
         if self.coordination.sweep.awaits(scanned.id) {
             self.sweep_scanned(scanned.found, now);
+        } else if self.coordination.eviction.awaits(scanned.id) {
+            self.eviction_scanned(scanned.found, now);
         } else {
             self.report_scanned(&scanned);
         }
@@ -215,6 +223,7 @@ impl<S: Storage> Replica<S> {
             quiesces: self.quiesce_views(),
             counters: self.coordination.counters.clone(),
             certification: self.certification_view(),
+            eviction: self.coordination.eviction.view(&self.catalog),
         }
     }
 

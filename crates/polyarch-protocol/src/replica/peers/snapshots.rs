@@ -221,6 +221,7 @@ impl<S: Storage> Replica<S> {
         self.take_waiting(now);
         self.replan(now);
         self.coordination.sweep.note_snapshot(&self.catalog);
+        self.coordination.eviction.note_snapshot();
         // Any key may have changed.
         self.watches = Default::default();
         if !polyarch_crdt::seeded_bug("index-survives-snapshot") {

@@ -1,6 +1,7 @@
 //! Redis commands on the staged state. They run in the replica because their replies depend on that state.
 
 mod edits;
+mod evict;
 mod index_cache;
 mod scripts;
 mod source;
@@ -21,6 +22,7 @@ use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
+pub(super) use evict::{Evicted, Victims};
 pub use index_cache::INDEX_BYTES_DEFAULT;
 pub(super) use index_cache::IndexCache;
 pub(super) use scripts::{Scripting, check_script_delay};

@@ -127,7 +127,9 @@ impl<S: Storage> Replica<S> {
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
         let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
         let ranges = self.ownership_records(id, id).into_iter().map(|record| record.key);
-        let mut changes = self.system_deletes(settings.into_iter().chain(ranges).chain([assignment_key(id)]))?;
+        let mut changes = self.system_deletes(
+            settings.into_iter().chain(ranges).chain([assignment_key(id), catalog::size_limit_key(id)]),
+        )?;
         changes.push(dropped);
         Ok(changes)
     }
@@ -149,6 +151,8 @@ impl<S: Storage> Replica<S> {
         // With the old timestamp it keeps its rank among keyspaces of the same name.
         changes.extend(creation(new, definition, sequence, is_certified));
         changes.extend(self.ownership_records(old, new));
+        changes
+            .extend(self.catalog.size_limit(old).map(|bytes| super::size_limit::limit_change(new, Vec::new(), bytes)));
         let rules = self.catalog.field_rules(old).to_vec();
         if !rules.is_empty() {
             let rules = SystemRecord::FieldRules(FieldRules { rules });

@@ -1,0 +1,33 @@
+//! The size limits of Redis databases.
+
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::client::{Response, Written};
+
+use crate::batch::written;
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    /// Sets the size in bytes above which a Redis database evicts its least recently written keys, or with `None` removes
+    /// the limit. It creates a database that does not exist yet, and needs the `admin` role.
+    ///
+    /// # Errors
+    /// As for [`Client::put`]. The keyspace must be a Redis database that is not certified, and the upgrade to 0.4 must be
+    /// finished.
+    pub async fn set_size_limit(&self, keyspace: &str, bytes: Option<u64>) -> Result<Written, Error> {
+        self.administer(Command::SetSizeLimit { keyspace: keyspace.to_owned(), bytes }, written).await
+    }
+
+    /// Returns the size limit of a Redis database in bytes, if it has one.
+    ///
+    /// # Errors
+    /// As for [`Client::get`]. The keyspace must be a Redis database.
+    pub async fn size_limit(&self, keyspace: &str) -> Result<Option<u64>, Error> {
+        let limit = |response| match response {
+            Response::KeyspaceStats { stats, .. } => Some(stats.bytes),
+            _ => None,
+        };
+        let bytes = self.administer(Command::GetSizeLimit { keyspace: keyspace.to_owned() }, limit).await?;
+        Ok((bytes > 0).then_some(bytes))
+    }
+}

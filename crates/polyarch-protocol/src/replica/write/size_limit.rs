@@ -1,0 +1,84 @@
+//! Setting, removing and showing the size limit of a Redis database.
+
+use polyarch_crdt::Dot;
+
+use super::coordinator::system_change;
+use super::schema::redis_creation;
+use crate::api::admin::KeyspaceStats;
+use crate::api::redis::DatabaseId;
+use crate::api::{Refusal, Response, Written};
+use crate::cluster::catalog::{SystemRecord, size_limit_key};
+use crate::cluster::level::Feature;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+use crate::replica::{Now, Replica};
+use crate::storage::Storage;
+
+const FEATURE: &str = Feature::SizeLimits.name();
+
+/// The database that a command names.
+enum Target {
+    Existing(KeyspaceId),
+    /// It has had no write yet.
+    Unused(DatabaseId),
+}
+
+impl<S: Storage> Replica<S> {
+    pub(in crate::replica) fn set_size_limit(
+        &mut self,
+        name: &str,
+        bytes: Option<u64>,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        self.check_feature(Feature::SizeLimits)?;
+        self.check_writable()?;
+        self.check_not_certified(name, FEATURE)?;
+        match (self.limit_target(name)?, bytes) {
+            (_, Some(0)) => Err(Refusal::InvalidRange("a size limit of 0 would evict every key".to_owned())),
+            (Target::Existing(id), Some(bytes)) => {
+                let held =
+                    self.held(&size_limit_key(id)).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
+                self.write_changes(now, |_, _| vec![limit_change(id, held, bytes)])
+            }
+            (Target::Unused(database), Some(bytes)) => {
+                let id = self.derive_redis_id(name)?;
+                self.write_changes(now, |_, created| {
+                    let mut changes = redis_creation(id, database, created);
+                    changes.push(limit_change(id, Vec::new(), bytes));
+                    changes
+                })
+            }
+            (Target::Existing(id), None) if self.catalog.size_limit(id).is_some() => {
+                let deletes = self.system_deletes([size_limit_key(id)])?;
+                self.write_changes(now, |_, _| deletes)
+            }
+            (_, None) => Ok(self.nothing_written()),
+        }
+    }
+
+    /// The response to [`Command::GetSizeLimit`](crate::admin::Command::GetSizeLimit).
+    pub(in crate::replica) fn size_limit_response(&self, name: &str) -> Result<Response, Refusal> {
+        let bytes = match self.limit_target(name)? {
+            Target::Existing(id) => self.catalog.size_limit(id).unwrap_or(0),
+            Target::Unused(_) => 0,
+        };
+        Ok(Response::KeyspaceStats { stats: KeyspaceStats { bytes, ..KeyspaceStats::default() }, next: None })
+    }
+
+    fn limit_target(&self, name: &str) -> Result<Target, Refusal> {
+        match self.catalog.keyspace(name) {
+            Some((id, _)) if id.is_redis() => Ok(Target::Existing(id)),
+            Some((_, definition)) => Err(Refusal::InvalidRange(format!(
+                "only a Redis database can have {FEATURE}, and keyspace `{name}` has the kind `{}`",
+                definition.kind.as_str()
+            ))),
+            None => {
+                DatabaseId::named(name).map(Target::Unused).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))
+            }
+        }
+    }
+}
+
+pub(super) fn limit_change(id: KeyspaceId, supersedes: Vec<Dot>, bytes: u64) -> Change {
+    system_change(size_limit_key(id), supersedes, &SystemRecord::SizeLimit(bytes))
+}

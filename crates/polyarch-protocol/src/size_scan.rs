@@ -1,0 +1,46 @@
+//! What the background scans of a database with a size limit compute from a page of its records.
+
+use std::sync::Arc;
+
+use polyarch_crdt::{Hlc, Record};
+use polyarch_redis::{Place, last_write};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::model::keyspace::RecordKey;
+
+/// A key's place in the order of eviction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Recency {
+    pub(crate) written: Hlc,
+    /// Orders the keys of one write set, which can be a large part of a small database.
+    pub(crate) key_hash: u64,
+}
+
+impl Recency {
+    /// `None` if the key is deleted.
+    pub(crate) fn of(head_key: &RecordKey, head: &Record) -> Option<Self> {
+        Some(Self { written: last_write(head)?, key_hash: xxh3_64(head_key.key()) })
+    }
+}
+
+/// The bytes of a page, for each key that has records in it. `get` reads the heads of collections, and returns `None` if it
+/// fails.
+pub(crate) fn sizes(
+    records: &[(RecordKey, Arc<Record>)],
+    mut get: impl FnMut(&RecordKey) -> Option<Arc<Record>>,
+) -> Option<Vec<(Recency, u64)>> {
+    let mut keys: Vec<(RecordKey, Option<Recency>, u64)> = Vec::new();
+    for (key, record) in records.iter().filter(|(_, record)| !record.is_deleted()) {
+        let Some(place) = Place::parse(key.key()) else { continue };
+        let head_key = RecordKey::new(key.keyspace(), &Place::head(&place.key));
+        let bytes = (key.key().len() + record.encoded_bytes()) as u64;
+        if let Some((_, _, sum)) = keys.last_mut().filter(|(last, ..)| *last == head_key) {
+            *sum += bytes;
+            continue;
+        }
+        let head = if place.element.is_some() { get(&head_key)? } else { record.clone() };
+        let recency = Recency::of(&head_key, &head);
+        keys.push((head_key, recency, bytes));
+    }
+    Some(keys.into_iter().filter_map(|(_, recency, bytes)| Some((recency?, bytes))).collect())
+}

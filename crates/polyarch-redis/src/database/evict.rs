@@ -1,0 +1,59 @@
+//! The removal of keys from a database that exceeds its size limit.
+
+use std::ops::ControlFlow::Continue;
+
+use polyarch_crdt::{Hlc, Record, Sibling};
+
+use crate::database::{Database, PAGE_RECORDS};
+use crate::records::draft::Part;
+use crate::{Aborted, Place};
+
+/// The time of the last write of a key's value, elements or deadline. `None` if its head has only what a delete leaves.
+pub fn last_write(head: &Record) -> Option<Hlc> {
+    let mut parts =
+        head.fields().iter().filter(|field| !field.siblings().is_empty()).map(|field| Part::of(field.path()));
+    if !parts.any(|part| part.is_some_and(|part| part.is_content() || matches!(part, Part::Marker(_)))) {
+        return None;
+    }
+    values(head).map(|value| value.hlc).max()
+}
+
+impl Database<'_> {
+    /// Deletes a key as `DEL` does, if all values of its head are old. Returns whether they are.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn evict(&mut self, key: &[u8], is_old: impl Fn(&Sibling) -> bool) -> Result<bool, Aborted> {
+        let record_key = Place::head(key);
+        let draft = self.draft(&record_key)?;
+        if last_write(&draft.record).is_none() || !values(&draft.record).all(is_old) {
+            return Ok(false);
+        }
+        let head = self.interpret(record_key, draft)?;
+        self.delete(head)?;
+        Ok(true)
+    }
+
+    /// Finishes the eviction of a collection that was written between two of its batches. Only the elements that were
+    /// written remain, as after a concurrent `DEL`. Otherwise an arbitrary part of the old ones would.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn evict_elements(&mut self, key: &[u8], is_old: impl Fn(&Sibling) -> bool) -> Result<(), Aborted> {
+        let head = self.head(key)?;
+        for of in head.draft.collections() {
+            self.visit_records(head.elements(of), None, PAGE_RECORDS, |this, record_key, mut draft| {
+                if !values(&draft.record).all(&is_old) {
+                    return Ok(Continue(()));
+                }
+                draft.reset();
+                Ok(this.store_separable(record_key, draft))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn values(record: &Record) -> impl Iterator<Item = &Sibling> {
+    record.fields().iter().flat_map(|field| field.siblings())
+}
