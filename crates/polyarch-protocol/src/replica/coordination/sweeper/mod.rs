@@ -37,6 +37,10 @@ use pace::Pace;
 
 /// How long the sweeper waits for the barrier, and for linked members to apply its previous deletes.
 const WAIT_MS_MAX: u64 = 10_000;
+/// How long a pass uses the result of a complete barrier, plus a multiple of the barrier's duration. With one barrier for a
+/// whole pass, the sweeper would crawl over keys that have expired since, and delete none.
+const HORIZON_MS: u64 = 2_000;
+const HORIZON_PER_BARRIER_MS: u64 = 10;
 
 /// What is left to sweep, and the current step.
 #[derive(Debug, Default)]
@@ -52,10 +56,12 @@ pub(in crate::replica) struct Sweep {
     next_pass_ms: u64,
     /// Whether there may be receipts.
     has_receipts: bool,
-    /// The result of the current pass's barrier.
+    /// The result of the current pass's last barrier.
     horizon: Option<Horizon>,
     /// What this node had applied when that barrier started.
     reached: AppliedSet,
+    /// When it started, by the wall clock.
+    barrier_started_ms: u64,
     job: Option<Job>,
     pace: Pace,
     /// The last write set of deletes, and until when the next step waits for linked members to apply it.
@@ -68,6 +74,8 @@ struct Horizon {
     clock_ms: u64,
     /// The time by which a value must have expired.
     expired_by_ms: u64,
+    /// When further garbage needs another barrier, by the wall clock.
+    until_ms: u64,
 }
 
 /// The sweep of one key range.
@@ -270,6 +278,7 @@ impl Sweeper<'_> {
     fn scan_next_page(&mut self) -> Option<BackgroundScan> {
         let job = self.state.job.as_mut()?;
         let id = self.ids.next();
+        self.state.horizon.take_if(|horizon| self.wall_ms >= horizon.until_ms);
         let expired_by_ms = self.state.horizon.map_or(self.wall_ms, |horizon| horizon.expired_by_ms);
         job.wait = Some(Wait::Scan(id));
         let (keyspace, prefix, goal) = match job.range {
@@ -311,6 +320,7 @@ impl Sweeper<'_> {
         if job.range.is_timed() && !keys.is_empty() && state.horizon.is_none() {
             state.job = Some(Job { wait: Some(Wait::Barrier), ..job });
             state.reached = self.applied.clone();
+            state.barrier_started_ms = self.wall_ms;
             return Next::Barrier;
         }
         Next::Delete(Page { job, keys, next })
@@ -360,7 +370,11 @@ impl Sweeper<'_> {
         };
         let is_safe = is_complete || seeded_bug("sweep-without-grace");
         let grace_ms = if is_safe { 0 } else { self.config.expiry_grace_ms };
-        self.state.horizon = Some(Horizon { clock_ms, expired_by_ms: clock_ms.saturating_sub(grace_ms) });
+        let duration_ms = self.wall_ms.saturating_sub(self.state.barrier_started_ms);
+        // Another barrier would wait for the missing member again.
+        let until_ms =
+            if is_complete { self.wall_ms + HORIZON_MS + HORIZON_PER_BARRIER_MS * duration_ms } else { u64::MAX };
+        self.state.horizon = Some(Horizon { clock_ms, expired_by_ms: clock_ms.saturating_sub(grace_ms), until_ms });
         if let Some(job) = &mut self.state.job {
             job.wait = None;
         }

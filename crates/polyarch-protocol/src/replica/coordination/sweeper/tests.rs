@@ -19,12 +19,13 @@ struct Node {
     fixture: Fixture,
     state: Sweep,
     ids: Ids,
+    wall_ms: u64,
 }
 
 impl Node {
     fn new(records: impl IntoIterator<Item = (Bytes, SystemRecord)>) -> Self {
         let fixture = Fixture::new(records);
-        Self { state: Sweep::new(&fixture.catalog), fixture, ids: Ids::default() }
+        Self { state: Sweep::new(&fixture.catalog), fixture, ids: Ids::default(), wall_ms: WALL_MS }
     }
 
     fn sweeper(&mut self) -> Sweeper<'_> {
@@ -39,7 +40,7 @@ impl Node {
             catalog,
             peers,
             applied,
-            wall_ms: WALL_MS,
+            wall_ms: self.wall_ms,
         }
     }
 
@@ -127,6 +128,22 @@ fn values_expire_by_the_earliest_clock_and_get_a_grace_period_if_a_member_is_mis
         node.pass_barrier(&[key("cache")], &[WALL_MS, WALL_MS - 7], is_complete);
         let grace_ms = if is_complete { 0 } else { node.fixture.config.coordination.expiry_grace_ms };
         assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(WALL_MS - 7 - grace_ms));
+    }
+}
+
+#[test]
+fn a_long_pass_finds_what_has_expired_since_its_barrier_unless_a_member_is_missing() {
+    for is_complete in [true, false] {
+        let mut node = Node::new(expiring("cache"));
+        node.tick(0).unwrap();
+        node.pass_barrier(&[key("cache")], &[WALL_MS], is_complete);
+        let first = node.tick(0).unwrap().goal;
+        let page = node.page(&[key("cache")], Some(key("cache")));
+        node.sweeper().finish_page(page, true, at(0));
+        node.wall_ms += 5_000;
+        assert_eq!(node.tick(5_000).unwrap().goal, if is_complete { Goal::Expired(node.wall_ms) } else { first });
+        let next = node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None)));
+        assert_eq!(matches!(next, Next::Barrier), is_complete);
     }
 }
 
