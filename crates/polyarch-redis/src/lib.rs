@@ -34,6 +34,7 @@ pub use commands::expiry::{ExpireIf, Expiry};
 pub use commands::publish::{Audience, CHANNELS, ChannelMessage};
 pub use commands::sets::SetOperator;
 pub use commands::{command_named, commands};
+pub use database::copy::{CopyPage, CopyPosition};
 pub use database::edit::EditError;
 pub use database::evict::last_write;
 pub use database::inspect::{Component, Summary};

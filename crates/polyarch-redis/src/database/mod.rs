@@ -1,5 +1,7 @@
 //! Transactions: commands that run on a private copy of the records that they touch.
 
+mod certified;
+pub(crate) mod copy;
 pub(crate) mod edit;
 pub(crate) mod elements;
 pub(crate) mod evict;
@@ -10,7 +12,7 @@ pub(crate) mod source;
 mod sweep;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
@@ -52,6 +54,10 @@ pub struct Transaction {
     temporary_indexes: Indexes,
     /// The key after which the running command continues in its next batch.
     pub(crate) resume_after: Option<Bytes>,
+    /// See [`Transaction::certified`].
+    is_certified: bool,
+    /// See [`Transaction::expired_heads`].
+    expired: BTreeSet<Bytes>,
 }
 
 impl Transaction {
@@ -72,6 +78,8 @@ impl Transaction {
             has_replaced_index: false,
             temporary_indexes: Indexes::default(),
             resume_after: None,
+            is_certified: false,
+            expired: BTreeSet::new(),
         }
     }
 
@@ -176,7 +184,8 @@ impl Database<'_> {
             "`{}` is a read but wrote",
             invocation.spec().name
         );
-        if let Some(position) = self.transaction.resume_after.take() {
+        // A command in a certified database never runs in batches.
+        if let Some(position) = self.transaction.resume_after.take().filter(|_| !self.transaction.is_certified) {
             invocation.set_position(position);
         }
         match outcome {
@@ -266,7 +275,9 @@ impl Database<'_> {
     pub(crate) fn head(&mut self, key: &[u8]) -> Result<Head, Aborted> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
-        self.interpret(record_key, draft)
+        let head = self.interpret(record_key, draft)?;
+        self.note_if_expired(&head);
+        Ok(head)
     }
 
     /// The head of a key that must be absent or of the given type.
@@ -306,7 +317,9 @@ impl Database<'_> {
         let horizon = timeline.horizon();
         let is_marked = draft.get(Part::Marker(of)).iter().any(|marker| Some(marker.hlc) > horizon);
         let of = is_marked.then_some(KeyType::Collection(of));
-        Ok(Head::new(record_key, draft, timeline, of, self.transaction.clock()))
+        let head = Head::new(record_key, draft, timeline, of, self.transaction.clock());
+        self.note_if_expired(&head);
+        Ok(head)
     }
 
     /// Visits the records with a prefix in key order. `expected` is about how many will be visited.

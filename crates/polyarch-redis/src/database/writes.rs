@@ -61,6 +61,10 @@ impl Database<'_> {
         if head.of.is_some() {
             self.note_modified(&head);
         }
+        if self.is_deleted_later(&head)? {
+            self.end_lifetime(head);
+            return Ok(());
+        }
         self.delete_elements(&head, 1)?;
         head.delete();
         self.store(head.record_key, head.draft);

@@ -37,13 +37,15 @@ pub(crate) struct Head {
     pub(crate) of: Option<KeyType>,
     /// [`NEVER`] if the key is absent or has no deadline.
     pub(crate) deadline_ms: u64,
+    /// The deadline of a key that has expired.
+    pub(crate) expired_at_ms: Option<u64>,
     pub(crate) timeline: Timeline,
     clock: Clock,
 }
 
 impl Head {
     pub(crate) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<KeyType>, clock: Clock) -> Self {
-        let mut head = Self { record_key, draft, of, deadline_ms: NEVER, timeline, clock };
+        let mut head = Self { record_key, draft, of, deadline_ms: NEVER, expired_at_ms: None, timeline, clock };
         if of.is_none() {
             return head;
         }
@@ -54,6 +56,7 @@ impl Head {
             return head;
         }
         head.of = None;
+        head.expired_at_ms = Some(deadline_ms);
         if stated_ms.is_none() {
             head.timeline.assume(deadline_ms, &head.draft);
         }

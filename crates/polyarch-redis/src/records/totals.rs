@@ -73,15 +73,15 @@ impl Draft {
 
     pub(super) fn add_to_total<A: Amount>(&mut self, amount: &A) {
         let Dot { origin, seq } = self.own;
-        let own = self.decoded(A::TOTALS).find(|(one, _)| one.dot.origin == origin);
+        let own = self.decoded(A::TOTALS).find(|(one, _)| is_same_writer(one.dot.origin, origin));
         let Total { start, sum } = own.map_or(Total { start: seq, sum: A::default() }, |(_, total)| total);
-        self.remove_if(A::TOTALS, |one| one.dot.origin == origin);
+        self.remove_if(A::TOTALS, |one| is_same_writer(one.dot.origin, origin));
         self.put_encoded(A::TOTALS, &Total { start, sum: sum.plus(amount) });
     }
 
     pub(super) fn reset_totals<A: Amount>(&mut self, is_reset: &impl Fn(&Sibling) -> bool) {
         let totals = self.decoded::<Total<A>>(A::TOTALS).filter(|(one, _)| is_reset(one));
-        let of_others = totals.filter(|(one, _)| one.dot.origin != self.own.origin);
+        let of_others = totals.filter(|(one, _)| !is_same_writer(one.dot.origin, self.own.origin));
         let new: Vec<Mark<A>> = of_others.map(|(one, total)| Mark { dot: one.dot, sum: total.sum }).collect();
         if !new.is_empty() && !seeded_bug("reset-without-marks") {
             let mut marks = self.marks();
@@ -107,4 +107,9 @@ impl Draft {
         newest.extend(marks.into_iter().map(|mark| (mark.dot.origin, mark)));
         newest
     }
+}
+
+/// Each leadership has an origin of server 0. Their writes are never concurrent, so they share one total and need no marks.
+fn is_same_writer(one: Origin, other: Origin) -> bool {
+    one == other || (one.server_id == 0 && other.server_id == 0)
 }
