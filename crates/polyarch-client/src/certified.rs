@@ -9,7 +9,6 @@ use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{Refusal, Request, Response, Written};
-use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::sequence::Sequence;
 use polyarch_protocol::voter::CertificationView;
 
@@ -45,15 +44,6 @@ impl Client {
         sequence: Sequence,
     ) -> Result<Written, Error> {
         self.administer(Command::CreateCertified { name: name.to_owned(), kind, sequence }, written).await
-    }
-
-    /// Creates a certified Redis database. The cluster must have [voters](Client::set_voters).
-    ///
-    /// # Errors
-    /// As [`Client::create_certified_keyspace`].
-    pub async fn create_certified_database(&self, database: DatabaseId) -> Result<Written, Error> {
-        // The definition of a database has this kind. The node recognizes it by its name.
-        self.create_certified_keyspace(database.keyspace(), KeyspaceKind::Lww).await
     }
 
     /// Makes these members the voters. The first call starts the Raft group, which needs every member. A later call needs

@@ -100,6 +100,11 @@ impl View {
         self.routes_writes.load(Ordering::Relaxed)
     }
 
+    /// Whether any keyspace has ranges, so that commands for an active-active Redis database may be forwarded.
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.routes_writes() && self.published.read().catalog.has_ranges()
+    }
+
     /// Wakes the tasks that wait on [`View::advanced`].
     pub(crate) fn wake(&self) {
         self.advanced.send_modify(|times| *times += 1);

@@ -79,6 +79,9 @@ impl Connection<'_> {
             }
             let next = self.execute_input().await;
             self.session.collect_replies().await;
+            if self.session.is_undecided() {
+                return self.close().await;
+            }
             let next = next.and_then(|next| self.session.receive_messages(MESSAGE_OUTPUT_BYTES).map(|()| next));
             match next.and_then(|next| self.account().map(|()| next)) {
                 Ok(Next::Continue) if self.is_input_closed && (self.session.is_blocked() || !self.is_output_full()) => {
@@ -127,7 +130,7 @@ impl Connection<'_> {
 
     /// Starts the commands that have arrived. An error ends the connection.
     async fn execute_input(&mut self) -> Result<Next, ErrorReply> {
-        while !self.is_output_full() && !self.session.is_blocked() {
+        while !self.is_output_full() && !self.session.is_blocked() && !self.session.is_undecided() {
             let request = self.parser.parse(&mut self.input, self.session.limits());
             let code = if self.session.has_logged_in() { "ERR" } else { "NOAUTH Authentication required." };
             let Some(request) =

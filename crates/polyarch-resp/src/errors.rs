@@ -11,10 +11,12 @@ pub(crate) fn unavailable(refusal: Refusal) -> ErrorReply {
     ErrorReply::with_code(if refusal == Refusal::NotJoined { "LOADING" } else { "MASTERDOWN" }, refusal)
 }
 
-/// Clients repeat a command after `LOADING` and `READONLY`, so these codes are only for commands that had no effect.
+/// Clients repeat a command after `CLUSTERDOWN`, `LOADING` and `READONLY`, so these codes are only for commands that had
+/// no effect.
 pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
     let code = match refusal.kind() {
         _ if refusal == Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
+        _ if matches!(refusal, Refusal::NoQuorum { .. }) => "CLUSTERDOWN",
         RefusalKind::Unauthenticated => "NOAUTH",
         RefusalKind::Forbidden => "NOPERM",
         RefusalKind::Loading => "LOADING",

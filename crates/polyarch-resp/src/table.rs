@@ -29,7 +29,7 @@ pub(crate) enum Handler {
 }
 
 /// The databases in which a data command runs.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Databases {
     Selected,
     All,

@@ -108,7 +108,7 @@ async fn create_keyspace(call: Call) -> Reply {
         Kind::Doc => KeyspaceKind::Doc,
         Kind::Set => KeyspaceKind::Set,
         Kind::Counter => KeyspaceKind::Counter,
-        Kind::Redis => return created(administer(&call, database_creation(name, &input)?).await),
+        Kind::Redis => return created(administer(&call, database_creation(&call, name, &input).await?).await),
     };
     let increment = input.id_increment.unwrap_or(default.increment);
     let sequence = Sequence { increment, span: input.id_span.unwrap_or(default.span) };
@@ -118,18 +118,16 @@ async fn create_keyspace(call: Call) -> Reply {
     })
 }
 
-fn database_creation(name: String, input: &KeyspaceInput) -> Result<Command, Problem> {
+async fn database_creation(call: &Call, name: String, input: &KeyspaceInput) -> Result<Command, Problem> {
     let Some(database) = DatabaseId::named(&name) else {
         return Err(Problem::malformed("a keyspace of kind `redis` must be named redis-0 to redis-15"));
     };
     if input.id_increment.is_some() || input.id_span.is_some() {
         return Err(Problem::malformed("a keyspace of kind `redis` has no `id_increment` or `id_span`"));
     }
-    if input.certified {
-        // The definition of a database has this kind. The node recognizes it by its name.
-        return Ok(Command::CreateCertified { name, kind: KeyspaceKind::Lww, sequence: Sequence::default() });
-    }
-    Ok(Command::CreateDatabase(database))
+    // The creation of an existing database is rejected, whereas its conversion would succeed.
+    let exists = fetch!(call, Request::ListKeyspaces, Keyspaces).iter().any(|keyspace| keyspace.name == name);
+    Ok(if input.certified && !exists { Command::CertifyDatabase(database) } else { Command::CreateDatabase(database) })
 }
 
 /// Drop a keyspace and its data

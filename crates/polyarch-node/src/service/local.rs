@@ -119,7 +119,7 @@ impl LocalConnection {
         let is_read = request.class().execution == Execution::Published;
         let (service, permissions) = self.direct.as_ref().filter(|_| is_read && !self.requests.is_closed())?;
         // Only the pipeline knows which forwarded writes a read must wait for.
-        let service = service.upgrade().filter(|service| !service.view.routes_writes())?;
+        let service = service.upgrade().filter(|service| !service.view.has_ranges())?;
         service.authorize(permissions.lock().current(), request).ok()?;
         let (Request::Commands(commands), since) = (request, Instant::now()) else { return None };
         service.read_commands_now(commands).inspect(|_| service.latencies.reads.note(since.elapsed()))

@@ -148,6 +148,10 @@ pub enum Command {
         /// The keyspace.
         keyspace: String,
     },
+    /// Makes a Redis database certified, with the data that it has. The leader continues after the command's timeout.
+    CertifyDatabase(DatabaseId),
+    /// Ends an unfinished [`Command::CertifyDatabase`], so that the database is active-active again.
+    CancelConversion(DatabaseId),
 }
 
 impl Command {
@@ -156,6 +160,7 @@ impl Command {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
             Self::Revoke(_) | Self::GetSizeLimit { .. } => true,
+            Self::CertifyDatabase(_) | Self::CancelConversion(_) => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,

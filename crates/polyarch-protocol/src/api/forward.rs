@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::api::admin::Command;
+use crate::api::batch::Batch;
 use crate::api::commit::{Commit, WriteConcern};
 use crate::api::conflict::ReviewRequest;
 use crate::api::ranges::IdRequest;
@@ -68,6 +69,8 @@ pub enum Work {
     },
     /// Redis commands.
     Commands(Commands),
+    /// Redis commands for certified databases, which the client's node has sent to the leader.
+    Batch(Batch),
 }
 
 impl Work {
@@ -79,7 +82,8 @@ impl Work {
             | Self::Move { .. }
             | Self::ReadBarrier { .. }
             | Self::Certified { .. }
-            | Self::Commands(_) => None,
+            | Self::Commands(_)
+            | Self::Batch(_) => None,
         }
     }
 
@@ -89,7 +93,7 @@ impl Work {
             Self::Move { timeout_ms, .. } | Self::ReadBarrier { timeout_ms } | Self::Certified { timeout_ms, .. } => {
                 *timeout_ms
             }
-            Self::Review(_) | Self::Commands(_) => 0,
+            Self::Review(_) | Self::Commands(_) | Self::Batch(_) => 0,
         }
     }
 
@@ -102,6 +106,7 @@ impl Work {
     pub(crate) fn is_repeatable(&self) -> bool {
         match self {
             Self::ReadBarrier { .. } | Self::Certified { command: Command::SetVoters { .. }, .. } => true,
+            Self::Certified { command, .. } => command.is_idempotent(),
             Self::Commit(commit) => commit.edits.is_empty(),
             _ => false,
         }
@@ -126,7 +131,7 @@ pub(crate) struct ForwardedResults {
     pub(crate) results: Vec<Result<Written, Refusal>>,
     /// With [`Refusal::NotOwner`]: the recipient's applied-set, which includes its newer boundaries.
     pub(crate) applied: Option<AppliedSet>,
-    /// One list for each [`Work::Commands`] that succeeded, in order.
+    /// One list for each [`Work::Commands`] or [`Work::Batch`] that succeeded, in order.
     #[serde(deserialize_with = "codec::link_states")]
     pub(crate) replies: Vec<ForwardedReplies>,
 }

@@ -1,6 +1,7 @@
 //! The client API: requests, responses, errors and events.
 
 pub mod admin;
+pub(crate) mod batch;
 pub mod certificates;
 mod class;
 pub mod commit;

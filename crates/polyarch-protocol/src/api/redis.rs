@@ -66,6 +66,16 @@ impl DatabaseId {
             found => Ok(found.map(|(id, _)| id)),
         }
     }
+
+    /// Whether the leader runs the database's commands.
+    pub fn is_certified(self, catalog: &Catalog) -> bool {
+        catalog.keyspace(self.keyspace()).is_some_and(|(id, _)| catalog.certification().certifies_database(id))
+    }
+
+    /// Whether every node runs the database's commands itself: it is neither certified nor being converted.
+    pub fn is_active_active(self, catalog: &Catalog) -> bool {
+        !catalog.certification().is_reserved(self.keyspace()) && !self.is_certified(catalog)
+    }
 }
 
 impl TryFrom<u8> for DatabaseId {
@@ -285,6 +295,11 @@ impl Commands {
             Mode::Single | Mode::Transaction => false,
             Mode::Watched | Mode::Watch | Mode::WatchMore | Mode::Unwatch => true,
         }
+    }
+
+    /// Whether every node can run the commands itself: none of their databases is certified or being converted.
+    pub fn is_active_active(&self, catalog: &Catalog) -> bool {
+        !catalog.routes_writes() || self.invocations.iter().all(|(database, _)| database.is_active_active(catalog))
     }
 
     /// The keys that the commands name.

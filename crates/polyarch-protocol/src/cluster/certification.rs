@@ -51,6 +51,10 @@ pub struct Certification {
     pub(super) group: Option<Dot>,
     leader: Option<(Dot, Leader)>,
     pub(super) keyspaces: BTreeSet<KeyspaceId>,
+    /// The names that only a certified Redis database may have.
+    pub(super) reserved: BTreeSet<String>,
+    /// The active-active databases that still have such a name.
+    pub(super) converting: BTreeSet<KeyspaceId>,
 }
 
 impl Certification {
@@ -80,6 +84,27 @@ impl Certification {
         self.keyspaces.contains(&keyspace)
     }
 
+    /// Whether a keyspace is a certified Redis database.
+    #[inline]
+    pub fn certifies_database(&self, keyspace: KeyspaceId) -> bool {
+        keyspace.is_redis() && self.certifies(keyspace)
+    }
+
+    /// The certified Redis databases.
+    pub fn databases(&self) -> impl Iterator<Item = KeyspaceId> {
+        self.keyspaces.iter().copied().filter(|keyspace| keyspace.is_redis())
+    }
+
+    /// Whether only a certified Redis database may have this name. That begins with its conversion, and outlasts a drop.
+    pub fn is_reserved(&self, name: &str) -> bool {
+        self.reserved.contains(name)
+    }
+
+    /// Whether a keyspace is being replaced with a certified copy.
+    pub fn is_converting(&self, keyspace: KeyspaceId) -> bool {
+        self.converting.contains(&keyspace)
+    }
+
     /// The record of an earlier group can return as a sibling. `certifier` sorts before `leader`.
     pub(super) fn read_leader(&mut self, siblings: &[Sibling]) {
         let leaders = siblings.iter().filter_map(|sibling| match SystemRecord::decode(&sibling.value) {
@@ -99,4 +124,9 @@ pub fn certifier_key() -> Bytes {
 /// The key of the leader's record.
 pub fn leader_key() -> Bytes {
     Bytes::from_static(b"leader")
+}
+
+/// The key of the record that reserves a name for a certified Redis database.
+pub fn reservation_key(name: &str) -> Bytes {
+    format!("certified-database/{name}").into()
 }

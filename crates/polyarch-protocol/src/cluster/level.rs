@@ -91,6 +91,8 @@ pub enum Feature {
     RedisTypes,
     /// Size limits of Redis databases.
     SizeLimits,
+    /// Certified Redis databases, which an older member would write by itself.
+    CertifiedDatabases,
 }
 
 impl Feature {
@@ -127,6 +129,7 @@ impl Feature {
             Self::RedisInvocations => (Level::V4, "forwarding this Redis command to the owner of its keys"),
             Self::RedisTypes => (Level::V4, "this Redis data type"),
             Self::SizeLimits => (Level::V4, "a size limit"),
+            Self::CertifiedDatabases => (Level::V4, "a certified Redis database"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -56,6 +56,10 @@ impl KeyspaceId {
         Self { index: 1, ..Self::derived(name, "redis", generation) }
     }
 
+    pub(crate) fn derived_certified_redis(name: &str, generation: u64) -> Self {
+        Self { index: 1, ..Self::derived(name, "certified,redis", generation) }
+    }
+
     /// Whether the keyspace is of the kind `redis`. That kind is part of the id, because the ledger is written without
     /// the catalog.
     pub fn is_redis(self) -> bool {

@@ -36,8 +36,9 @@ impl<S: Storage> Replica<S> {
         let end = self.storage.append(bytes, &self.frontier.heads)?;
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;
-        if !seeded_bug("index-ignores-peers") {
-            self.indexes.note_changes(&write_set.changes, &mut self.storage);
+        // The indexes have followed this node's proposals already.
+        if self.leading_origin() != Some(write_set.dot.origin) && !seeded_bug("index-ignores-peers") {
+            self.refresh_indexes(&write_set.changes);
         }
         self.durable.staged.push_back((end, write_set.dot));
         self.durable.digest = None;
@@ -67,6 +68,7 @@ impl<S: Storage> Replica<S> {
             self.catalog = Arc::new(self.catalog.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
             self.note_quiesces();
             self.watches.note_catalog(&before, &self.catalog);
+            self.coordination.leader_watches().into_iter().for_each(|held| held.note_catalog(&before, &self.catalog));
         }
         self.watches.note_changes(&write_set.changes, &self.catalog);
         Ok(summary)

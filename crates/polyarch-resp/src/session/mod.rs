@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use polyarch_node::{LocalConnection, Principal, Subscriber};
-use polyarch_protocol::client::Request;
+use polyarch_protocol::client::{Refusal, Request};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
 
@@ -65,6 +65,12 @@ impl<'a> Session<'a> {
 
     pub(crate) fn has_logged_in(&self) -> bool {
         self.login.is_some()
+    }
+
+    /// Whether the connection must close because the outcome of a command is unknown. An error would claim that nothing
+    /// happened.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.replies.is_undecided
     }
 
     pub(crate) fn limits(&self) -> RequestLimits {
@@ -170,6 +176,9 @@ impl<'a> Session<'a> {
                 if invocation.has(Flag::Blocks) {
                     return Box::pin(self.block(invocation, request_bytes)).await.map(|()| Next::Continue);
                 }
+                if databases == Databases::All {
+                    return Box::pin(self.run_in_all_databases(invocation)).await.map(|()| Next::Continue);
+                }
                 let mut invocations = Vec::with_capacity(1);
                 self.append_to(&mut invocations, invocation, databases)?;
                 self.send(Commands::of(Mode::Single, invocations), Layout::Single).await?;
@@ -182,6 +191,28 @@ impl<'a> Session<'a> {
             Handler::Control(control) => return Box::pin(self.control(control, arguments)).await,
         }
         Ok(Next::Continue)
+    }
+
+    /// Runs `FLUSHALL` as one request, or in each database in turn if a certified one prevents that.
+    async fn run_in_all_databases(&mut self, invocation: Invocation) -> Result<(), ErrorReply> {
+        self.collect_replies().await;
+        let request = |databases: &[DatabaseId]| {
+            let invocations = databases.iter().map(|database| (*database, invocation.clone()));
+            Request::Commands(Commands::of(Mode::Single, invocations.collect()))
+        };
+        let all: Vec<DatabaseId> = DatabaseId::all().collect();
+        let result = self.node()?.call(request(&all)).await;
+        let is_divided = matches!(result, Err(Refusal::MixedTransaction { .. } | Refusal::CertifiedDeleteTooLarge));
+        let mut value = self.replies.value_of(result, Layout::Single);
+        for database in all.chunks(1).filter(|_| is_divided) {
+            let result = self.node()?.call(request(database)).await;
+            value = self.replies.value_of(result, Layout::Single);
+            if matches!(value, Value::Error(_)) {
+                break;
+            }
+        }
+        self.reply(Ok(value));
+        Ok(())
     }
 
     /// Appends a data command to a request. Its reply is that of the last invocation that was appended.

@@ -46,6 +46,8 @@ pub(super) struct ReplyQueue {
     /// The write sets of this connection.
     pub(super) written: AppliedSet,
     pub(super) last_write: Option<Dot>,
+    /// Whether the outcome of a certified command is unknown. It and all later commands get no reply.
+    pub(super) is_undecided: bool,
     pending: VecDeque<Slot>,
     pending_values: usize,
 }
@@ -57,6 +59,7 @@ impl ReplyQueue {
             output: BytesMut::new(),
             written: AppliedSet::new(),
             last_write: None,
+            is_undecided: false,
             pending: VecDeque::new(),
             pending_values: 0,
         }
@@ -115,14 +118,19 @@ impl ReplyQueue {
     }
 
     fn encode(&mut self, value: &Value, is_resp3: bool, cursors: &Cursors) {
-        encode_resp(value, is_resp3, &|position| cursors.issue(position), &mut self.output);
+        if !self.is_undecided {
+            encode_resp(value, is_resp3, &|position| cursors.issue(position), &mut self.output);
+        }
     }
 
     pub(super) fn value_of(&mut self, result: Result<Response, Refusal>, layout: Layout) -> Value {
         let mut result = match result {
             Ok(Response::Replies(result)) => result,
             Ok(_) => return Value::Error(UNEXPECTED),
-            Err(refusal) => return Value::Error(refused(refusal)),
+            Err(refusal) => {
+                self.is_undecided |= refusal == Refusal::Undecided;
+                return Value::Error(refused(refusal));
+            }
         };
         result.written.dot.into_iter().for_each(|dot| self.written.reach(dot));
         self.last_write = result.written.dot.or(self.last_write);

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Sequence, Written};
 
+use super::conversion::{Certify, create_certified};
 use super::size_limit::Limit;
 use super::text::kind_of;
 use crate::commands::{announce, confirm_deletion, print_written, spinner};
@@ -177,6 +178,7 @@ Example:
         #[arg(long)]
         json: bool,
     },
+    Certify(Certify),
     Limit(Limit),
     /// Count the keys and bytes of a keyspace
     #[command(after_help = "\
@@ -253,7 +255,7 @@ impl Keyspace {
                 connection.run(async |connection| {
                     let (client, ids) = (&connection.client, sequence.sequence());
                     let created = match (kind.plain(), ids) {
-                        (None, _) if certified => client.create_certified_database(database(&name, ids)?).await,
+                        (None, _) if certified => create_certified(client, database(&name, ids)?).await,
                         (None, _) => client.create_database(database(&name, ids)?).await,
                         (Some(kind), _) if certified => {
                             client.create_certified_keyspace_with(&name, kind, ids.unwrap_or_default()).await
@@ -312,6 +314,7 @@ impl Keyspace {
                 let session = connection.client.session();
                 announce(&session, &session.unpin_keyspace(&name).await?, json).await
             }),
+            Self::Certify(certify) => connection.run(async |connection| certify.run(&connection.client).await),
             Self::Limit(limit) => connection.run(async |connection| limit.run(&connection.client).await),
             Self::Stats { name, json } => {
                 connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)

@@ -4,6 +4,7 @@ pub(crate) mod batch;
 mod code_page;
 mod conditions;
 mod context;
+mod conversion;
 mod decoder;
 pub(crate) mod delete;
 pub(crate) mod document;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use polyarch_node::{Gateway, NodeSettings};
 
+use super::databases::Databases;
 use crate::failure::Failure;
 use crate::local_cluster::files::ClusterFiles;
 use crate::terminal::note;
@@ -66,6 +67,13 @@ impl Urls {
         let enabled =
             [("redis", &self.redis), ("console", &self.http)].into_iter().filter(|(_, urls)| !urls.is_empty());
         enabled.map(|(name, urls)| format!("  {name:9}  {}", urls.join("  ")))
+    }
+
+    /// One line for each certified database.
+    pub(super) fn of_certified(&self, databases: &Databases) -> impl Iterator<Item = String> {
+        let urls =
+            databases.0.iter().filter_map(|database| Some(format!("{}/{}", self.redis.first()?, database.index())));
+        urls.map(|url| format!("  certified  {url}  (for locks and queues, at any node)"))
     }
 
     /// Commands to try, and how to log in to the console.

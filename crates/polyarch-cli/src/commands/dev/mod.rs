@@ -1,5 +1,6 @@
 //! `polyarch dev`: a persistent cluster on this machine, for development.
 
+mod databases;
 mod directory;
 mod gateways;
 mod setup;
@@ -18,6 +19,7 @@ use crate::local_cluster::LocalCluster;
 use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{Output, counted, note, shell_word};
+use databases::Databases;
 use directory::{DevDirectory, Manifest, Stage};
 use gateways::Urls;
 
@@ -31,7 +33,8 @@ const BASE_PORT_DEFAULT: u16 = 7401;
 #[command(after_help = "\
 Starts one process per node on 127.0.0.1. The first run creates the directory with certificates, node configurations \
 and the client profile client.toml. It also creates one keyspace of each kind: lww, mv, doc, set and counter. \
-The first three nodes become voters, so that `polyarch keyspace create --certified` works.
+The first three nodes become voters, so that `polyarch keyspace create --certified` works. \
+Redis database 15 is certified, for locks and queues.
 
 Each node also serves Redis and HTTP on loopback, where any local process can read and write without credentials.
 
@@ -41,6 +44,7 @@ Client commands use ./polyarch-dev/client.toml unless --profile or $POLYARCH_PRO
 
 Examples:
   polyarch dev
+  polyarch dev --certify 0
   polyarch dev --nodes 5 --dir /tmp/five --base-port 7501")]
 pub(crate) struct Dev {
     /// Number of nodes [default: 3, or as in the first run]
@@ -56,6 +60,9 @@ pub(crate) struct Dev {
     /// Listen on this address in this run, such as 0.0.0.0 in a container. Every host that reaches it can read and write
     #[arg(long, value_name = "IP")]
     listen: Option<IpAddr>,
+    /// Certify these Redis databases, such as 0,1 or none. They stay certified [default: 15 in the first run]
+    #[arg(long, value_name = "N,...", value_parser = Databases::parse)]
+    certify: Option<Databases>,
 }
 
 impl Dev {
@@ -136,7 +143,7 @@ impl Dev {
         let nodes = counted(files.nodes.into(), "node");
         output.line(format_args!("{verb} cluster of {nodes} in {}", self.dir.display()))?;
         output.flush()?;
-        let client = setup::start(directory, files, cluster).await?;
+        let client = setup::start(directory, files, cluster, self.certify.as_ref()).await?;
         for node in cluster.nodes() {
             let (server_id, pid) = (node.server_id, node.pid().unwrap_or_default());
             let log = files.log(server_id);
@@ -147,6 +154,8 @@ impl Dev {
         output.line(format_args!("  keyspaces  {}", keyspaces.join(", ")))?;
         let urls = Urls::of(files, self.listen)?;
         urls.summary().try_for_each(|line| output.line(line))?;
+        let certified = Databases::certified(&client).await?;
+        urls.of_certified(&certified).try_for_each(|line| output.line(line))?;
         output.line(self.next_steps(&cluster.profile_path(), program, &urls.examples(program)))?;
         output.flush()
     }

@@ -10,6 +10,7 @@ use polyarch_client::{Client, Error, KeyspaceKind, MemberStatus, Refusal, Status
 use polyarch_node::NodeIdentity;
 use polyarch_transport::certs::CertificateOptions;
 
+use super::databases::Databases;
 use super::directory::{DevDirectory, Stage};
 use super::gateways;
 use crate::failure::Failure;
@@ -50,6 +51,7 @@ pub(super) async fn start(
     directory: &mut DevDirectory,
     files: &ClusterFiles,
     cluster: &mut LocalCluster,
+    certified: Option<&Databases>,
 ) -> Result<Client, Failure> {
     // The nodes of a run that was killed need a moment to stop and release their ports.
     for server_id in 1..=files.nodes {
@@ -66,12 +68,22 @@ pub(super) async fn start(
     let client = cluster.client()?;
     if directory.manifest().stage == Stage::Configured {
         populate(cluster, &client).await?;
+        start_voters(cluster, &client).await?;
+        certified.unwrap_or(&Databases::initial()).certify(&client).await?;
+        // Every node then has the certified databases.
+        converged(cluster, &client, RESTARTED_CONVERGED_MAX).await?;
         directory.record(Stage::Ready)?;
-    } else if !converged(cluster, &client, RESTARTED_CONVERGED_MAX).await? {
-        note("the nodes have not converged yet; `polyarch status --all` shows their progress");
         return Ok(client);
     }
-    start_voters(cluster, &client).await?;
+    if converged(cluster, &client, RESTARTED_CONVERGED_MAX).await? {
+        start_voters(cluster, &client).await?;
+    } else {
+        note("the nodes have not converged yet; `polyarch status --all` shows their progress");
+    }
+    if let Some(databases) = certified {
+        databases.certify(&client).await?;
+        converged(cluster, &client, RESTARTED_CONVERGED_MAX).await?;
+    }
     Ok(client)
 }
 

@@ -1,9 +1,10 @@
 //! What a pipeline does only for Redis commands.
 
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::client::{Execution, Refusal, Request, RequestClass, Response};
 use polyarch_protocol::redis::Commands;
 use polyarch_protocol::{Input, Work};
 
+use super::order::Start;
 use super::{Pipeline, Transport};
 use crate::service::redis::{self, Attempt};
 
@@ -14,6 +15,16 @@ impl<T: Transport> Pipeline<T> {
         self.service.prepare_scripts(commands, self.permissions.current());
         self.has_watched_keys |= commands.uses_watch();
         Ok(())
+    }
+
+    /// Decides how a request with these commands starts, in a cluster that forwards some writes.
+    pub(super) fn order_commands(&mut self, request: &Request, commands: &Commands, mut class: RequestClass) -> Start {
+        let catalog = self.service.view.published().catalog;
+        // The leader runs the reads of a certified database too.
+        if !commands.is_active_active(&catalog) {
+            class.execution = Execution::Routed;
+        }
+        self.order.start(request, class, catalog.has_ranges())
     }
 
     pub(super) async fn read_commands(&mut self, commands: Commands) -> Result<Response, Refusal> {

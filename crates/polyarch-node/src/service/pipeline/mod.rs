@@ -182,7 +182,11 @@ impl<T: Transport> Pipeline<T> {
             return self.reject(id, refusal);
         }
         let routes_writes = self.service.view.routes_writes();
-        match self.order.start(&request.request, class, routes_writes) {
+        let start = match &request.request {
+            Request::Commands(commands) if routes_writes => self.order_commands(&request.request, commands, class),
+            other => self.order.start(other, class, routes_writes),
+        };
+        match start {
             Start::Defer => {
                 let wait = wait_of(&request);
                 let since = Instant::now();

@@ -1,6 +1,7 @@
 //! Conversion of the requests that go to the driver immediately into inputs of the replica.
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
+use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
@@ -39,8 +40,11 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, route
 
 /// The write sets that the result of a write names. If it was forwarded, this node may not have them yet.
 pub(super) fn named_write_sets(result: &Result<Response, Refusal>) -> &[Dot] {
+    let is_certified = |dot: Dot| dot.origin.server_id == CERTIFIED_SERVER_ID;
     match result {
         Ok(Response::Written(written)) => written.dot.as_slice(),
+        // The leader runs the later reads of a certified database, so they need not wait.
+        Ok(Response::Replies(replies)) if replies.written.dot.is_some_and(is_certified) => &[],
         Ok(Response::Replies(replies)) => replies.written.dot.as_slice(),
         Err(Refusal::Unreplicated { gtid, .. }) => gtid.as_slice(),
         Err(Refusal::Changed { dots, .. }) => dots,

@@ -25,7 +25,7 @@ const ATOMIC_RECORDS_MAX: usize = 10_000;
 /// The outcome of [`Service::read_commands`].
 pub(super) enum Attempt {
     Done(Response),
-    /// A write interfered, so the driver must run the request.
+    /// A write interfered or a database became certified, so the driver must run the request.
     Interrupted(Commands),
     /// The request is much cheaper in the driver.
     NeedsIndex(Commands),
@@ -82,6 +82,9 @@ impl Service {
     ) -> Result<Option<Response>, ReadError> {
         usage.prefers_index = prefers_index && !lists_keys(request);
         let before = self.view.published();
+        if !request.is_active_active(&before.catalog) {
+            return Ok(None);
+        }
         let now_ms = self.view.expiry_clock();
         let values = request.run_each(|database, invocation| {
             let mut transaction = Transaction::read_only(now_ms);
@@ -91,6 +94,7 @@ impl Service {
         let is_valid = usage.records <= 1
             || Arc::ptr_eq(&before.applied, &after.applied)
             || (request.mode == Mode::Single && (usage.records > ATOMIC_RECORDS_MAX || lists_keys(request)));
+        let is_valid = is_valid && request.is_active_active(&after.catalog);
         let written = Written { dot: None, hlc: None, token: after.token };
         Ok(is_valid.then(|| Response::Replies(request.replies(values, written))))
     }

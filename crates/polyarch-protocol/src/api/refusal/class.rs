@@ -220,6 +220,10 @@ impl Refusal {
             Self::DeleteTooLarge => class("delete-too-large", Kind::TooLarge),
             Self::Watch(_) => class("watch", Kind::Invalid),
             Self::ScriptStopped(_) => class("script-stopped", Kind::TooLarge),
+            Self::Converting(_) => class("converting", Kind::Loading).retry(Retry::Later),
+            Self::ConversionRunning { .. } => class("conversion-running", Kind::Timeout).outcome(Outcome::Partial),
+            Self::ConversionCancelled(_) => class("conversion-cancelled", Kind::Conflict),
+            Self::CertifiedDeleteTooLarge => class("certified-delete-too-large", Kind::TooLarge),
         }
     }
 }
@@ -241,7 +245,8 @@ mod tests {
         idempotency-unavailable idempotency-mismatch retry-too-late no-quorum leader-changed undecided
         no-voters mixed-transaction not-for-certified invalid-voters voter-change unauthenticated no-such-user
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
-        transaction-too-large delete-too-large watch script-stopped";
+        transaction-too-large delete-too-large watch script-stopped converting conversion-running
+        conversion-cancelled certified-delete-too-large";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {
@@ -262,10 +267,10 @@ mod tests {
     }
 
     #[test]
-    fn only_five_errors_can_follow_an_effect() {
+    fn only_six_errors_can_follow_an_effect() {
         let with = |outcome| codes_where(|refusal| refusal.outcome() == outcome);
         assert_eq!(with(RefusalOutcome::Unknown), ["storage-failed", "outcome-unknown", "undecided"]);
-        assert_eq!(with(RefusalOutcome::Partial), ["voter-change"]);
+        assert_eq!(with(RefusalOutcome::Partial), ["voter-change", "conversion-running"]);
         assert_eq!(with(RefusalOutcome::Applied), ["unreplicated"]);
     }
 

@@ -543,6 +543,31 @@ pub enum Refusal {
     /// A Redis script has reached a limit.
     #[error("the script was stopped because {0}; nothing was written. Do less work in one script or transaction")]
     ScriptStopped(String),
+    /// A Redis database is being certified. Retryable.
+    #[error(
+        "`{0}` is being converted to a certified database, so the request did not run. If this lasts, repeat `polyarch keyspace certify {0}`, or end the conversion with `--cancel`"
+    )]
+    Converting(String),
+    /// The conversion of a Redis database did not end within the command's timeout. **It continues.**
+    #[error(
+        "the conversion of `{keyspace}` has not finished, and the database rejects commands until then. Repeat the command to wait for it"
+    )]
+    ConversionRunning {
+        /// The database's keyspace.
+        keyspace: String,
+        /// The number of keys that are copied.
+        copied_keys: u64,
+        /// The members that the conversion waits for.
+        awaited: Vec<u32>,
+    },
+    /// Another command has ended the conversion of a Redis database.
+    #[error("the conversion of `{0}` was cancelled, so the database is not certified")]
+    ConversionCancelled(String),
+    /// A request removes more elements from a certified Redis database than one write set can hold.
+    #[error(
+        "the request removes too many elements for one certified write; nothing was written. Remove smaller ranges, or send DEL or FLUSHDB as a command of its own"
+    )]
+    CertifiedDeleteTooLarge,
 }
 
 impl Refusal {

@@ -101,6 +101,9 @@ impl Catalog {
                 Ok(SystemRecord::Certifier) if key.key() == certifier_key() => {
                     catalog.certification.group = Some(winner.dot);
                 }
+                Ok(SystemRecord::CertifiedDatabase) if let Some(name) = named_by(key, "certified-database/") => {
+                    catalog.certification.reserved.insert(name);
+                }
                 Ok(SystemRecord::Leader(_)) if key.key() == leader_key() => catalog.certification.read_leader(siblings),
                 Ok(SystemRecord::CertifiedKeyspace(definition))
                     if is_keyspace_name(&definition.name)
@@ -127,6 +130,8 @@ impl Catalog {
                 _ => catalog.unreadable.push(key.key_bytes()),
             }
         }
+        let reserved = catalog.certification.reserved.iter().filter_map(|name| catalog.names.get(name).copied());
+        catalog.certification.converting = reserved.filter(|id| !catalog.certification.certifies(*id)).collect();
         let (bases, unreadable) = bases.finish();
         catalog.bases = bases;
         catalog.unreadable.extend(unreadable);

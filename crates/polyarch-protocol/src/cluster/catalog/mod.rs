@@ -101,7 +101,7 @@ impl Catalog {
 
     /// Whether a write may have to run on another member: at an owner, or at the leader.
     pub fn routes_writes(&self) -> bool {
-        self.has_ranges() || !self.certification.keyspaces.is_empty()
+        self.has_ranges() || !self.certification.keyspaces.is_empty() || !self.certification.reserved.is_empty()
     }
 
     /// The ranges and the routing policy of a keyspace, if it has either.

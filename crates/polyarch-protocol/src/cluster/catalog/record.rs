@@ -67,6 +67,8 @@ pub enum SystemRecord {
     Assignment([u8; 16]),
     /// The size limit of a Redis database, in bytes.
     SizeLimit(u64),
+    /// Only a certified Redis database may have the name in the record's key.
+    CertifiedDatabase,
 }
 
 /// A published base, as the difference from its parent.

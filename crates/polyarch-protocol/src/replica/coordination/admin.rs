@@ -52,6 +52,11 @@ impl<S: Storage> Replica<S> {
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
             }
+            Command::CertifyDatabase(_) | Command::CancelConversion(_) => {
+                self.check_feature(Feature::CertifiedDatabases)?;
+                self.send_to_leader(tag, command, deadline_ms, now);
+                Ok(None)
+            }
             Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now).map(Some),
             Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now).map(Some),
             Command::Rename { keyspace, name } => self.start_rename(tag, &keyspace, name, deadline_ms, now),

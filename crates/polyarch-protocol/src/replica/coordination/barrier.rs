@@ -10,6 +10,7 @@ use polyarch_crdt::{AppliedSet, SessionToken, seeded_bug};
 
 use super::RESEND_MS;
 use crate::api::admin::BarrierView;
+use crate::api::redis::DatabaseId;
 use crate::api::{Refusal, Response};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::{CallBody, MemberReport, Report};
@@ -27,6 +28,8 @@ pub(super) enum Purpose {
     StartGroup(RequestTag),
     /// A rename or a change of kind continues.
     Redefine(RequestTag),
+    /// The conversion of a database continues.
+    Convert(DatabaseId),
     Confirmation,
     Sweep,
 }
@@ -161,6 +164,7 @@ impl<S: Storage> Replica<S> {
             }
             Purpose::StartGroup(tag) => self.continue_start(tag, missing, now),
             Purpose::Redefine(tag) => self.continue_redefinition(tag, missing, now),
+            Purpose::Convert(database) => self.continue_conversion(database, missing, now),
             Purpose::Confirmation => self.confirm_process(now),
             Purpose::Sweep => self.sweep_after_barrier(&reports, missing.is_empty()),
         }
@@ -176,7 +180,7 @@ impl<S: Storage> Replica<S> {
                     let missing = barrier.missing(self.frontier.heads.applied());
                     self.abandon_redefinition(tag, missing, refusal);
                 }
-                Purpose::Confirmation | Purpose::Sweep => {}
+                Purpose::Convert(_) | Purpose::Confirmation | Purpose::Sweep => {}
             }
         }
     }

@@ -27,10 +27,12 @@ use crate::api::event::Event;
 use crate::background_scan::Scanned;
 use crate::cluster::catalog::{Catalog, MemberStatus};
 use crate::cluster::ownership::Tenure;
+use crate::replica::redis::Watches;
 use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 use barrier::Barriers;
 use certification::Certifier;
+pub(super) use certification::Proposals;
 use concern::Concerns;
 use confirmation::Confirmation;
 use eviction::Eviction;
@@ -64,6 +66,17 @@ impl Coordination {
     /// Whether this node may check conditions on the keys of a range that it owns.
     pub(super) fn has_confirmed(&self, tenure: Tenure) -> bool {
         self.confirmation.covers(&[tenure].into())
+    }
+
+    /// The write sets that this node has proposed as the leader.
+    #[inline]
+    pub(super) fn proposals(&self) -> Option<&Proposals> {
+        self.certifier.proposals()
+    }
+
+    /// The watches of keys in certified databases, if this node leads.
+    pub(super) fn leader_watches(&mut self) -> Option<&mut Watches> {
+        self.certifier.databases_mut().map(|databases| &mut databases.watches)
     }
 
     pub(super) fn new(config: &ReplicaConfig, catalog: &Catalog) -> Self {
@@ -192,6 +205,8 @@ impl<S: Storage> Replica<S> {
             self.sweep_scanned(scanned.found, now);
         } else if self.coordination.eviction.awaits(scanned.id) {
             self.eviction_scanned(scanned.found, now);
+        } else if self.coordination.certifier.databases_mut().is_some_and(|held| held.sweep.awaits(scanned.id)) {
+            self.sweep_database_page(scanned.found, now);
         } else {
             self.report_scanned(&scanned);
         }

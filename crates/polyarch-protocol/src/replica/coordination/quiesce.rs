@@ -18,9 +18,10 @@ use crate::storage::Storage;
 const QUIESCES_MAX: usize = 256;
 
 impl<S: Storage> Replica<S> {
-    /// Rejects a client's write to a quiesced keyspace.
+    /// Rejects a client's write to a quiesced keyspace, or to a database that is being converted.
     #[inline]
     pub(in crate::replica) fn check_not_quiesced(&self, keyspace: KeyspaceId) -> Result<(), Refusal> {
+        self.check_not_converting(keyspace)?;
         let schema = self.catalog.schema();
         if schema.quiesces().is_empty() || seeded_bug("quiesced-takes-writes") {
             return Ok(());

@@ -94,6 +94,14 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
     (i128::from(clock_ms) - i128::from(now.wall_ms)).clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
+impl super::Peers {
+    /// A linked member's clock minus this node's: the least and the greatest possible offset.
+    pub(in crate::replica) fn clock_offset(&self, server_id: u32) -> Option<(i64, i64)> {
+        let (_, session) = self.established().find(|(_, session)| session.server_id == server_id)?;
+        session.clock.estimate.map(|estimate| (estimate.min_ms, estimate.max_ms))
+    }
+}
+
 impl<S: Storage> Replica<S> {
     /// Handles the clock reading in a peer's heartbeat.
     pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {

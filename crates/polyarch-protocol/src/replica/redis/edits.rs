@@ -10,7 +10,7 @@ use polyarch_redis::{
     Transaction, element_of_path,
 };
 
-use super::source::{Staged, Usage};
+use super::source::Usage;
 use crate::api::commit::{Check, Condition, KeyExpiry};
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
@@ -49,10 +49,11 @@ impl<S: Storage> Replica<S> {
         }
         let (mut transactions, mut usage) = (BTreeMap::new(), Usage::default());
         for (keyspace, step) in commands {
-            let transaction =
-                transactions.entry(keyspace).or_insert_with(|| self.redis_transaction(self.delete_bytes(false)));
-            let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
-            let result = step.run(transaction, source, || self.catalog.name_of(keyspace));
+            let transaction = transactions
+                .entry(keyspace)
+                .or_insert_with(|| self.redis_transaction(Some(keyspace), self.delete_bytes(false)));
+            let name = self.catalog.name_of(keyspace);
+            let result = step.run(transaction, self.records_of(keyspace, &mut usage), || name);
             if transaction.is_incomplete() {
                 return Err(Refusal::DeleteTooLarge);
             }
@@ -112,10 +113,8 @@ impl<S: Storage> Replica<S> {
     }
 
     fn summary(&mut self, keyspace: KeyspaceId, key: &Bytes) -> Result<Summary, Refusal> {
-        let mut transaction = Transaction::read_only(self.writes.wall_ms());
-        transaction.with(Staged::new(&mut self.storage, Some(keyspace), &mut Usage::default()), |database| {
-            database.summary(key)
-        })
+        let mut transaction = self.redis_transaction(Some(keyspace), 0);
+        transaction.with(self.records_of(keyspace, &mut Usage::default()), |database| database.summary(key))
     }
 }
 

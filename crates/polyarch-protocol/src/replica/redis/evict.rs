@@ -44,7 +44,7 @@ impl<S: Storage> Replica<S> {
             && let Some(head) = victims.heads.front()
         {
             let result = self.evict_key(head, victims);
-            self.indexes.refresh(&mut self.storage);
+            self.refresh_indexes(&[]);
             let (transaction, is_evicted) = result?;
             for (key, write) in transaction.writes() {
                 let change = Change::of_field(keyspace, key.clone(), write);
@@ -65,7 +65,7 @@ impl<S: Storage> Replica<S> {
     /// Also returns whether the key had no new write.
     fn evict_key(&mut self, head: &RecordKey, victims: &Victims) -> Result<(Transaction, bool), Refusal> {
         // A transaction for each key, because an incomplete one keeps only the deletes of elements.
-        let mut transaction = self.redis_transaction(self.delete_bytes(true));
+        let mut transaction = self.redis_transaction(Some(head.keyspace()), self.delete_bytes(true));
         let mut usage = Usage::default();
         let source = Staged::new(&mut self.storage, Some(head.keyspace()), &mut usage).with_indexes(&mut self.indexes);
         let key = head.logical_key();

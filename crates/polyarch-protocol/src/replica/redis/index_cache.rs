@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use polyarch_crdt::seeded_bug;
 use polyarch_redis::Indexes;
 
-use super::source::{Staged, Usage};
+use super::source::{Staged, Usage, read};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
 use crate::replica::Replica;
+use crate::replica::coordination::Proposals;
 use crate::storage::Storage;
 
 /// The default memory limit of the indexes of Redis collections.
@@ -42,20 +44,19 @@ impl IndexCache {
         self.records_left = self.records_left.saturating_sub(records);
     }
 
-    /// Follows a write set that was applied to `storage`.
-    pub(in crate::replica) fn note_changes(&mut self, changes: &[Change], storage: &mut impl Storage) {
+    /// Follows a write set that was applied or proposed. [`IndexCache::refresh`] must follow.
+    fn note_changes(&mut self, changes: &[Change]) {
         for change in changes {
             if let Some(indexes) = self.by_keyspace.get_mut(&change.keyspace) {
                 indexes.note_change(&change.key);
             }
         }
-        self.refresh(storage);
     }
 
-    /// Undoes the changes of a transaction that are not in `storage`.
-    pub(super) fn refresh(&mut self, storage: &mut impl Storage) {
+    /// Undoes the changes of a transaction that are neither stored nor proposed.
+    pub(super) fn refresh(&mut self, storage: &mut impl Storage, proposals: Option<&Proposals>) {
         for (keyspace, indexes) in &mut self.by_keyspace {
-            indexes.refresh(|key| storage.record(&RecordKey::new(*keyspace, key)).ok());
+            indexes.refresh(|key| read(storage, proposals, &RecordKey::new(*keyspace, key)).ok());
         }
     }
 
@@ -86,6 +87,20 @@ impl IndexCache {
 }
 
 impl<S: Storage> Replica<S> {
+    /// Updates the indexes after a transaction, or after the write set with these changes was applied or proposed.
+    #[inline]
+    pub(in crate::replica) fn refresh_indexes(&mut self, changes: &[Change]) {
+        self.indexes.note_changes(changes);
+        self.indexes.refresh(&mut self.storage, self.coordination.proposals());
+    }
+
+    /// Drops the indexes that include the proposals of a leadership that has ended.
+    pub(in crate::replica) fn drop_certified_indexes(&mut self) {
+        if !seeded_bug("index-survives-leadership") {
+            self.indexes.by_keyspace.retain(|keyspace, _| !self.catalog.certification().certifies(*keyspace));
+        }
+    }
+
     /// Sets the memory limit of the indexes of Redis collections, and drops them.
     pub fn limit_indexes(&mut self, bytes_max: usize) {
         self.indexes = IndexCache { bytes_max, ..IndexCache::default() };
@@ -102,7 +117,8 @@ impl<S: Storage> Replica<S> {
         let mut usage = Usage::default();
         self.has_failed()
             || self.indexes.by_keyspace.iter().all(|(keyspace, indexes)| {
-                indexes.agree_with(Staged::new(&mut self.storage, Some(*keyspace), &mut usage)) != Ok(false)
+                let source = Staged::new(&mut self.storage, Some(*keyspace), &mut usage);
+                indexes.agree_with(source.with_proposals(self.coordination.proposals())) != Ok(false)
             })
     }
 }

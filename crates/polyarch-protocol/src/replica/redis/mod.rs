@@ -1,5 +1,6 @@
 //! Redis commands on the staged state. They run in the replica because their replies depend on that state.
 
+mod certified;
 mod edits;
 mod evict;
 mod index_cache;
@@ -9,7 +10,7 @@ mod sweep;
 mod watches;
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_redis::{Flag, Invocation, KeySpec, Part, Place, Transaction};
+use polyarch_redis::{Flag, Invocation, KeySpec, Part, Place, Transaction, Value};
 use smallvec::SmallVec;
 
 use super::write::schema::redis_creation;
@@ -22,6 +23,7 @@ use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
+pub(super) use certified::{Decision, Effects};
 pub(super) use evict::{Evicted, Victims};
 pub use index_cache::INDEX_BYTES_DEFAULT;
 pub(super) use index_cache::IndexCache;
@@ -39,6 +41,8 @@ struct Open {
     keyspace: Option<KeyspaceId>,
     transaction: Transaction,
 }
+
+type Opened = SmallVec<[Open; 1]>;
 
 impl<S: Storage> Replica<S> {
     /// Runs new commands without routing if no key has an owner. Returns false if the request must be queued instead.
@@ -65,24 +69,26 @@ impl<S: Storage> Replica<S> {
                 Err(Refusal::Watch("the request was forwarded".to_owned()))
             }
             (Mode::Watch | Mode::WatchMore, Requester::Client(tag)) => {
-                self.watch_keys(tag.connection, request).map(|()| Some(self.no_replies()))
+                let now_ms = self.writes.wall_ms();
+                self.with_watches(|this, watches| this.watch_keys(watches, tag.connection.into(), request, now_ms))
+                    .map(|()| Some(self.no_replies()))
             }
             (Mode::Unwatch, Requester::Client(tag)) => {
-                self.watches.remove(tag.connection);
+                self.watches.remove(tag.connection.into());
                 Ok(Some(self.no_replies()))
             }
-            (Mode::Watched, Requester::Client(tag)) if !self.is_watch_intact(tag.connection) => {
+            (Mode::Watched, Requester::Client(tag)) if !self.is_connection_watch_intact(tag.connection) => {
                 Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
             }
             (Mode::Single | Mode::Transaction | Mode::Watched, _) => self.run_commands(request, now),
         };
-        self.indexes.refresh(&mut self.storage);
+        self.refresh_indexes(&[]);
         if has_scripts {
             self.scripting.end_request();
         }
         let Some(result) = result.transpose() else { return false };
         if let (Mode::Watched, Requester::Client(tag)) = (request.mode, tag) {
-            self.watches.remove(tag.connection);
+            self.watches.remove(tag.connection.into());
         }
         // An owner's decision must not be undone by a power failure.
         if self.catalog.has_ranges() && (request.mode == Mode::Watched || request.is_conditional()) {
@@ -91,6 +97,18 @@ impl<S: Storage> Replica<S> {
             self.answer(tag, result.map(Response::Replies));
         }
         true
+    }
+
+    /// Calls `use_watches` with the watches of this node's connections, which see no change meanwhile.
+    fn with_watches<T>(&mut self, use_watches: impl FnOnce(&mut Self, &mut Watches) -> T) -> T {
+        let mut watches = std::mem::take(&mut self.watches);
+        let result = use_watches(self, &mut watches);
+        self.watches = watches;
+        result
+    }
+
+    fn is_connection_watch_intact(&mut self, connection: u64) -> bool {
+        self.with_watches(|this, watches| this.is_watch_intact(watches, connection.into(), this.writes.wall_ms()))
     }
 
     fn no_replies(&self) -> Replies {
@@ -114,33 +132,8 @@ impl<S: Storage> Replica<S> {
         } else {
             self.delete_bytes(is_batched) / if is_batched { request.invocations().len().clamp(1, 16) } else { 1 }
         };
-        let mut usage = Usage::default();
-        // A flush stores its position as it runs, so it cannot be repeated.
-        usage.can_postpone = !request.invocations().iter().any(is_flush);
-        let mut opened = SmallVec::<[Open; 1]>::new();
-        let values = request.run_each(|database, invocation| {
-            let at = opened.iter().position(|open| open.database == database).unwrap_or(opened.len());
-            if at == opened.len() {
-                let keyspace = database.resolve(&self.catalog)?;
-                opened.push(Open { database, keyspace, transaction: self.redis_transaction(delete_bytes) });
-            }
-            let Open { keyspace, transaction, .. } = &mut opened[at];
-            usage.limits_reads = !is_batched || !invocation.writes();
-            let source = Staged::new(&mut self.storage, *keyspace, &mut usage).with_indexes(&mut self.indexes);
-            self.scripting.run(transaction, source, invocation, &|call| {
-                let ownership = keyspace.and_then(|id| self.catalog.ownership(id));
-                scripts::check_owner(
-                    ownership,
-                    self.config.server_id,
-                    |tenure| self.coordination.has_confirmed(tenure),
-                    call,
-                )
-            })
-        });
-        if usage.is_postponed {
-            return Ok(None);
-        }
-        let values = values?;
+        let mut opened = Opened::new();
+        let Some(values) = self.execute(request, delete_bytes, &mut opened)? else { return Ok(None) };
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
         // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
         let mut changes = self.redis_changes(&opened, has_scripts, now)?;
@@ -156,12 +149,59 @@ impl<S: Storage> Replica<S> {
         Ok(is_complete.then(|| request.replies(values, written)))
     }
 
+    /// Runs the commands of a request in one transaction for each database. Returns `None` if an index is not ready yet.
+    fn execute(
+        &mut self,
+        request: &mut Commands,
+        delete_bytes: usize,
+        opened: &mut Opened,
+    ) -> Result<Option<Vec<Value>>, Refusal> {
+        let is_batched = is_batched(request);
+        let mut usage = Usage::default();
+        // A flush stores its position as it runs, so it cannot be repeated.
+        usage.can_postpone = !request.invocations().iter().any(is_flush);
+        let values = request.run_each(|database, invocation| {
+            let at = opened.iter().position(|open| open.database == database).unwrap_or(opened.len());
+            if at == opened.len() {
+                let keyspace = database.resolve(&self.catalog)?;
+                opened.push(Open { database, keyspace, transaction: self.redis_transaction(keyspace, delete_bytes) });
+            }
+            let Open { keyspace, transaction, .. } = &mut opened[at];
+            usage.limits_reads = !is_batched || !invocation.writes();
+            let source = Staged::new(&mut self.storage, *keyspace, &mut usage)
+                .with_proposals(self.coordination.proposals())
+                .with_indexes(&mut self.indexes);
+            self.scripting.run(transaction, source, invocation, &|call| {
+                let ownership = keyspace.and_then(|id| self.catalog.ownership(id));
+                scripts::check_owner(
+                    ownership,
+                    self.config.server_id,
+                    |tenure| self.coordination.has_confirmed(tenure),
+                    call,
+                )
+            })
+        });
+        if usage.is_postponed {
+            return Ok(None);
+        }
+        values.map(Some)
+    }
+
+    /// The records of a keyspace, without indexes.
+    fn records_of<'a>(&'a mut self, keyspace: KeyspaceId, usage: &'a mut Usage) -> Staged<'a, S> {
+        Staged::new(&mut self.storage, Some(keyspace), usage).with_proposals(self.coordination.proposals())
+    }
+
     fn delete_bytes(&self, is_batched: bool) -> usize {
         let max = self.config.limits.write_set_bytes_max;
         if is_batched { BATCH_BYTES.min(max / 4) } else { max / 2 }
     }
 
-    fn redis_transaction(&self, delete_bytes: usize) -> Transaction {
+    fn redis_transaction(&self, keyspace: Option<KeyspaceId>, delete_bytes: usize) -> Transaction {
+        if keyspace.is_some_and(|keyspace| self.catalog.certification().certifies(keyspace)) {
+            return Transaction::certified(self.next_certified_dot(), self.leader_time_ms(), delete_bytes.max(1))
+                .with_audience(self.audience.clone());
+        }
         let transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
             .with_audience(self.audience.clone());
         if self.catalog.schema().supports(Feature::DeadlineHistories) {
@@ -251,10 +291,7 @@ impl<S: Storage> Replica<S> {
         if changes.is_empty() {
             return Ok(self.nothing_written());
         }
-        let watches = std::mem::take(&mut self.watches);
-        let written = self.write_changes(now, |_, _| changes);
-        self.watches = watches;
-        written
+        self.with_watches(|this, _| this.write_changes(now, |_, _| changes))
     }
 }
 

@@ -1,12 +1,16 @@
 //! The staged records as the source of a Redis transaction.
 
-use polyarch_crdt::Record;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_crdt::{Record, seeded_bug};
 use polyarch_redis::{Indexes, Source, SourcePage};
 
 use super::IndexCache;
 use crate::api::Refusal;
 use crate::api::redis::ReplyBytes;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::replica::coordination::Proposals;
 use crate::scan::ScanBudget;
 use crate::storage::{Storage, StorageError};
 
@@ -34,6 +38,7 @@ pub(super) struct Usage {
 
 pub(super) struct Staged<'a, S> {
     storage: &'a mut S,
+    proposals: Option<&'a Proposals>,
     /// `None` for a database that does not exist yet.
     keyspace: Option<KeyspaceId>,
     usage: &'a mut Usage,
@@ -42,7 +47,12 @@ pub(super) struct Staged<'a, S> {
 
 impl<'a, S> Staged<'a, S> {
     pub(super) fn new(storage: &'a mut S, keyspace: Option<KeyspaceId>, usage: &'a mut Usage) -> Self {
-        Self { storage, keyspace, usage, indexes: None }
+        Self { storage, proposals: None, keyspace, usage, indexes: None }
+    }
+
+    /// Puts the leader's proposals on top of the staged records.
+    pub(super) fn with_proposals(self, proposals: Option<&'a Proposals>) -> Self {
+        Self { proposals, ..self }
     }
 
     /// After a transaction that writes, the caller must [refresh](IndexCache::refresh) the indexes.
@@ -62,12 +72,29 @@ impl<'a, S> Staged<'a, S> {
     }
 }
 
+impl<S: Storage> Staged<'_, S> {
+    fn page(
+        &mut self,
+        keyspace: KeyspaceId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<SourcePage, Refusal> {
+        let page = self.storage.page(keyspace, prefix, after, ScanBudget::new(limit, PAGE_BYTES));
+        let stored = page.map_err(unreadable)?.into();
+        match self.proposals.filter(|_| !seeded_bug("scan-ignores-proposals")) {
+            Some(proposals) => Ok(overlay(stored, proposals.records(keyspace, prefix, after), limit)),
+            None => Ok(stored),
+        }
+    }
+}
+
 impl<S: Storage> Source for Staged<'_, S> {
     type Error = Refusal;
 
     fn get(&mut self, key: &[u8]) -> Result<Record, Refusal> {
         let record = match self.keyspace {
-            Some(keyspace) => self.storage.record(&RecordKey::new(keyspace, key)).map_err(unreadable)?,
+            Some(keyspace) => read(self.storage, self.proposals, &RecordKey::new(keyspace, key)).map_err(unreadable)?,
             None => Record::default(),
         };
         self.count(|| key.len() + record.encoded_bytes()).map(|()| record)
@@ -75,10 +102,9 @@ impl<S: Storage> Source for Staged<'_, S> {
 
     fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Refusal> {
         let Some(keyspace) = self.keyspace else { return Ok(SourcePage::default()) };
-        let page =
-            self.storage.page(keyspace, prefix, after, ScanBudget::new(limit, PAGE_BYTES)).map_err(unreadable)?;
+        let page = self.page(keyspace, prefix, after, limit)?;
         page.records.iter().try_for_each(|(_, record)| self.count(|| record.encoded_bytes()))?;
-        Ok(page.into())
+        Ok(page)
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), Refusal> {
@@ -100,7 +126,7 @@ impl<S: Storage> Source for Staged<'_, S> {
         limit: usize,
         can_postpone: bool,
     ) -> Result<SourcePage, Refusal> {
-        let (Some(keyspace), Some(indexes)) = (self.keyspace, &mut self.indexes) else {
+        let (Some(keyspace), Some(indexes)) = (self.keyspace, &self.indexes) else {
             return self.scan(prefix, after, limit);
         };
         let is_paced = can_postpone && self.usage.can_postpone && self.usage.indexed_records >= PROMPT_INDEX_RECORDS;
@@ -108,17 +134,74 @@ impl<S: Storage> Source for Staged<'_, S> {
             self.usage.is_postponed = true;
             return Err(Refusal::Busy);
         }
-        let page =
-            self.storage.page(keyspace, prefix, after, ScanBudget::new(limit, PAGE_BYTES)).map_err(unreadable)?;
+        let page = self.page(keyspace, prefix, after, limit)?;
         let records = page.records.iter().map(|(_, record)| 1 + record.encoded_bytes() / RECORD_BYTES).sum();
         self.usage.indexed_records += records;
-        if is_paced {
+        if is_paced && let Some(indexes) = &mut self.indexes {
             indexes.count_built(records);
         }
-        Ok(page.into())
+        Ok(page)
+    }
+}
+
+/// A record as it is once the proposals are committed.
+pub(super) fn read(
+    storage: &mut impl Storage,
+    proposals: Option<&Proposals>,
+    key: &RecordKey,
+) -> Result<Record, StorageError> {
+    match proposals.and_then(|proposals| proposals.record(key)) {
+        Some(record) => Ok(record.clone()),
+        None => storage.record(key),
+    }
+}
+
+/// Merges a stored page with the proposed records that follow the same position.
+fn overlay<'a>(
+    stored: SourcePage,
+    proposed: impl Iterator<Item = (&'a RecordKey, &'a Record)>,
+    limit: usize,
+) -> SourcePage {
+    let end = stored.records.last().filter(|_| stored.has_more).map(|(last, _)| last.clone());
+    let within_page = proposed.take_while(|(key, _)| end.as_ref().is_none_or(|end| key.key() <= &end[..]));
+    let mut proposed = within_page.take(limit.saturating_add(1)).peekable();
+    if proposed.peek().is_none() {
+        return stored;
+    }
+    let mut records: BTreeMap<Bytes, Record> = stored.records.into_iter().collect();
+    records.extend(proposed.map(|(key, record)| (key.key_bytes(), record.clone())));
+    SourcePage {
+        has_more: stored.has_more || records.len() > limit,
+        records: records.into_iter().take(limit).collect(),
     }
 }
 
 fn unreadable(error: StorageError) -> Refusal {
     Refusal::Unreadable(error.into_reason())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::fixture::record;
+
+    /// Each key with its value, and `...` if more may follow.
+    fn merged(stored: &str, has_more: bool, proposed: &str, limit: usize) -> String {
+        let records = stored.bytes().map(|key| (vec![key].into(), record("s".into()))).collect();
+        let proposed: Vec<_> =
+            proposed.bytes().map(|key| (RecordKey::new(KeyspaceId::SYSTEM, &[key]), record("p".into()))).collect();
+        let page = overlay(SourcePage { records, has_more }, proposed.iter().map(|(key, one)| (key, one)), limit);
+        let shown = page.records.iter().map(|(key, record)| {
+            format!("{}={} ", key.escape_ascii(), record.fields()[0].siblings()[0].value.escape_ascii())
+        });
+        shown.chain(page.has_more.then(|| "...".to_owned())).collect()
+    }
+
+    #[test]
+    fn proposals_replace_and_join_the_records_of_a_page_but_do_not_skip_any() {
+        assert_eq!(merged("bd", false, "ade", 9), "a=p b=s d=p e=p ");
+        assert_eq!(merged("bd", true, "ae", 9), "a=p b=s d=s ...");
+        assert_eq!(merged("bd", false, "ace", 2), "a=p b=s ...");
+        assert_eq!(merged("", false, "abc", 2), "a=p b=p ...");
+    }
 }

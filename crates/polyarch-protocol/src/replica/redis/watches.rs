@@ -2,6 +2,9 @@
 //!
 //! A change removes the whole watch of a connection, and a transaction runs only if its watch still exists. (Rejected:
 //! comparing dots. A key that was created and deleted again leaves no trace.)
+//!
+//! The replica has one table for its own connections, whose numbers are the ids. A leadership has another for the certified
+//! databases.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +14,7 @@ use polyarch_redis::{Part, Place, Transaction};
 
 use super::source::{Staged, Usage};
 use crate::api::Refusal;
+use crate::api::batch::WatchId;
 use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::cluster::catalog::Catalog;
 use crate::model::write_set::Change;
@@ -26,9 +30,9 @@ const KEY_BYTES: usize = 160;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Watches {
-    by_connection: BTreeMap<u64, Watch>,
+    by_id: BTreeMap<WatchId, Watch>,
     /// Whether the key existed when the connection began to watch it.
-    by_key: BTreeMap<(DatabaseId, Bytes, u64), bool>,
+    by_key: BTreeMap<(DatabaseId, Bytes, WatchId), bool>,
     bytes: usize,
 }
 
@@ -42,11 +46,11 @@ struct Watch {
 
 impl Watches {
     /// Whether none of the keys of a connection's watch has changed or expired.
-    fn is_intact(&self, connection: u64, now_ms: u64) -> bool {
-        self.by_connection.get(&connection).is_some_and(|watch| watch.deadline_ms > now_ms)
+    fn is_intact(&self, id: WatchId, now_ms: u64) -> bool {
+        self.by_id.get(&id).is_some_and(|watch| watch.deadline_ms > now_ms)
     }
 
-    pub(super) fn note_modified(&mut self, database: DatabaseId, keys: &[Bytes]) {
+    pub(in crate::replica) fn note_modified(&mut self, database: DatabaseId, keys: &[Bytes]) {
         if !self.by_key.is_empty() {
             keys.iter().for_each(|key| self.abort(database, key, true));
         }
@@ -83,32 +87,31 @@ impl Watches {
 
     /// Without `can_create`, the watch of an absent key continues: another node's sweeper removes what has expired.
     fn abort(&mut self, database: DatabaseId, key: &Bytes, can_create: bool) {
-        let watchers = self.by_key.range((database, key.clone(), 0)..=(database, key.clone(), u64::MAX));
-        let aborted: Vec<u64> =
+        let watchers = self.by_key.range((database, key.clone(), 0)..=(database, key.clone(), WatchId::MAX));
+        let aborted: Vec<WatchId> =
             watchers.filter(|(_, existed)| can_create || **existed).map(|((.., id), _)| *id).collect();
-        aborted.into_iter().for_each(|connection| self.remove(connection));
+        aborted.into_iter().for_each(|id| self.remove(id));
     }
 
-    pub(super) fn remove(&mut self, connection: u64) {
-        let Some(Watch { keys, bytes, .. }) = self.by_connection.remove(&connection) else { return };
-        keys.into_iter().for_each(|(database, key)| _ = self.by_key.remove(&(database, key, connection)));
+    /// Whether a watch has started, and was not aborted.
+    pub(in crate::replica) fn contains(&self, id: WatchId) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
+    pub(in crate::replica) fn remove(&mut self, id: WatchId) {
+        let Some(Watch { keys, bytes, .. }) = self.by_id.remove(&id) else { return };
+        keys.into_iter().for_each(|(database, key)| _ = self.by_key.remove(&(database, key, id)));
         self.bytes -= bytes;
     }
 
     /// A watch that was aborted stays so. `deadline_ms` is `None` for an absent key.
-    fn add(
-        &mut self,
-        connection: u64,
-        database: DatabaseId,
-        key: &Bytes,
-        deadline_ms: Option<u64>,
-    ) -> Result<(), Refusal> {
-        let Some(watch) = self.by_connection.get_mut(&connection) else { return Ok(()) };
+    fn add(&mut self, id: WatchId, database: DatabaseId, key: &Bytes, deadline_ms: Option<u64>) -> Result<(), Refusal> {
+        let Some(watch) = self.by_id.get_mut(&id) else { return Ok(()) };
         if watch.bytes + key.len() > WATCH_BYTES_MAX {
-            self.remove(connection);
+            self.remove(id);
             return Err(Refusal::Watch(format!("a connection can watch at most {WATCH_BYTES_MAX} bytes of keys")));
         }
-        self.by_key.entry((database, key.clone(), connection)).or_insert_with(|| {
+        self.by_key.entry((database, key.clone(), id)).or_insert_with(|| {
             watch.keys.push((database, key.clone()));
             watch.deadline_ms = watch.deadline_ms.min(deadline_ms.unwrap_or(NEVER));
             watch.bytes += KEY_BYTES + key.len();
@@ -116,7 +119,7 @@ impl Watches {
             deadline_ms.is_some()
         });
         while self.bytes > BYTES_MAX
-            && let Some(oldest) = self.by_connection.keys().next()
+            && let Some(oldest) = self.by_id.keys().next()
         {
             self.remove(*oldest);
         }
@@ -125,39 +128,48 @@ impl Watches {
 }
 
 impl<S: Storage> Replica<S> {
-    /// Whether a connection's transaction may run. Absent keys are read again, because a peer's delete can remove the
-    /// deadline that hid a concurrent value.
-    pub(super) fn is_watch_intact(&mut self, connection: u64) -> bool {
-        let now_ms = self.writes.wall_ms();
-        if !self.watches.is_intact(connection, now_ms) {
+    /// Whether the transaction of a watch may run at `now_ms`. Absent keys are read again, because a peer's delete can
+    /// remove the deadline that hid a concurrent value.
+    pub(in crate::replica) fn is_watch_intact(&mut self, watches: &Watches, id: WatchId, now_ms: u64) -> bool {
+        if !watches.is_intact(id, now_ms) {
             return false;
         }
         let mut usage = Usage::default();
-        for (database, key) in &self.watches.by_connection[&connection].keys {
-            if self.watches.by_key[&(*database, key.clone(), connection)] {
-                continue;
-            }
-            let Ok(keyspace) = database.resolve(&self.catalog) else { return false };
-            let source = Staged::new(&mut self.storage, keyspace, &mut usage).with_indexes(&mut self.indexes);
-            if Transaction::read_only(now_ms).with(source, |records| records.deadline(key)) != Ok(None) {
-                return false;
-            }
-        }
-        true
+        let keys = watches.by_id[&id].keys.iter();
+        keys.filter(|(database, key)| !watches.by_key[&(*database, key.clone(), id)])
+            .all(|(database, key)| self.deadline_of(*database, key, now_ms, &mut usage) == Ok(None))
     }
 
-    pub(super) fn watch_keys(&mut self, connection: u64, request: &Commands) -> Result<(), Refusal> {
+    /// Starts or extends a watch with the keys of a request.
+    pub(in crate::replica) fn watch_keys(
+        &mut self,
+        watches: &mut Watches,
+        id: WatchId,
+        request: &Commands,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
         if request.mode == Mode::Watch {
-            self.watches.remove(connection);
+            watches.remove(id);
             let watch = Watch { keys: Vec::new(), deadline_ms: NEVER, bytes: 0 };
-            self.watches.by_connection.extend(request.keys().next().map(|_| (connection, watch)));
+            watches.by_id.extend(request.keys().next().map(|_| (id, watch)));
         }
-        let (mut transaction, mut usage) = (Transaction::read_only(self.writes.wall_ms()), Usage::default());
+        let mut usage = Usage::default();
         for (database, key) in request.keys() {
-            let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, &mut usage)
-                .with_indexes(&mut self.indexes);
-            self.watches.add(connection, database, key, transaction.with(source, |records| records.deadline(key))?)?;
+            watches.add(id, database, key, self.deadline_of(database, key, now_ms, &mut usage)?)?;
         }
         Ok(())
+    }
+
+    fn deadline_of(
+        &mut self,
+        database: DatabaseId,
+        key: &Bytes,
+        now_ms: u64,
+        usage: &mut Usage,
+    ) -> Result<Option<u64>, Refusal> {
+        let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, usage)
+            .with_proposals(self.coordination.proposals())
+            .with_indexes(&mut self.indexes);
+        Transaction::read_only(now_ms).with(source, |records| records.deadline(key))
     }
 }

@@ -3,6 +3,7 @@
 mod clock;
 mod conditions;
 pub(super) mod coordinator;
+pub(super) mod databases;
 mod deadlines;
 mod epoch;
 mod ids;
@@ -33,6 +34,8 @@ pub(super) struct WritePath {
     wall_ms: u64,
     /// The wall clock of the last input.
     system_ms: u64,
+    /// The monotonic clock of the last input.
+    mono_ms: u64,
     /// The wall clock is far ahead of a majority of the members.
     clock_ahead: Option<ClockAhead>,
     epoch: Option<Epoch>,
@@ -56,6 +59,7 @@ impl WritePath {
             clock: recovered_clock(frontier, Hlc::default(), config, now),
             wall_ms: now.wall_ms,
             system_ms: now.wall_ms,
+            mono_ms: now.mono_ms,
             clock_ahead: None,
             epoch: None,
             epochs_generated: 0,
@@ -80,12 +84,17 @@ impl WritePath {
 
     pub(super) fn note_time(&mut self, now: Now) {
         self.system_ms = now.wall_ms;
+        self.mono_ms = now.mono_ms;
         self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
     }
 
     /// The time by which values expire and quiesces end.
     pub(super) fn wall_ms(&self) -> u64 {
         self.wall_ms
+    }
+
+    pub(super) fn mono_ms(&self) -> u64 {
+        self.mono_ms
     }
 
     /// The origin of this process's open epoch, if there is one.

@@ -84,12 +84,18 @@ impl<S: Storage> Replica<S> {
     /// The receipt for a commit that has none yet, unless its key's time rules that out.
     pub(super) fn new_receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Receipt>, Refusal> {
         let Some(idempotency) = commit.idempotency else { return Ok(None) };
+        self.check_receipt_time(idempotency.key, idempotency.is_retry)?;
+        Ok(Some(Receipt::of(commit, idempotency, client)))
+    }
+
+    /// Rejects a key whose receipts may have been swept, or would stay too long.
+    pub(in crate::replica) fn check_receipt_time(&mut self, key: u128, is_retry: bool) -> Result<(), Refusal> {
         let (floor_ms, _) = self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY))?;
-        let is_too_old = key_ms(idempotency.key) <= floor_ms && !seeded_bug("receipt-floor-ignored");
-        let is_ahead = key_ms(idempotency.key) > self.writes.wall_ms().saturating_add(RECEIPT_MS);
+        let is_too_old = key_ms(key) <= floor_ms && !seeded_bug("receipt-floor-ignored");
+        let is_ahead = key_ms(key) > self.writes.wall_ms().saturating_add(RECEIPT_MS);
         match (is_too_old, is_ahead) {
-            (true, _) if idempotency.is_retry => Err(Refusal::RetryTooLate),
-            (false, false) => Ok(Some(Receipt::of(commit, idempotency, client))),
+            (true, _) if is_retry => Err(Refusal::RetryTooLate),
+            (false, false) => Ok(()),
             _ => Err(Refusal::IdempotencyUnavailable(
                 "its time is more than 10 minutes from the cluster's; check the client's clock".to_owned(),
             )),

@@ -53,6 +53,9 @@ impl<S: Storage> Replica<S> {
             }
             ReviewAction::Release => (Vec::new(), Effect::Delete),
             ReviewAction::Resolve { action, supersede } => {
+                if id.is_redis() {
+                    self.check_not_certified(&keyspace, "a resolution (write the key instead)")?;
+                }
                 let edits = vec![Edit { keyspace, key: key.clone(), action, supersede }];
                 let mut changes = self.changes_of(EditRequest { edits }, &[], Writer::Reviewer)?;
                 if changes.is_empty() {

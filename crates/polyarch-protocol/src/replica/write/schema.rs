@@ -70,10 +70,11 @@ impl<S: Storage> Replica<S> {
         self.write_changes(now, |_, created| redis_creation(id, database, created))
     }
 
-    fn check_name_is_free(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn check_name_is_free(&self, name: &str) -> Result<(), Refusal> {
         match self.catalog.keyspace(name) {
             _ if !catalog::is_keyspace_name(name) => Err(Refusal::KeyspaceName(name.to_owned())),
             Some(_) => Err(Refusal::KeyspaceExists(name.to_owned())),
+            None if self.catalog.certification().is_reserved(name) => Err(Refusal::Converting(name.to_owned())),
             None => Ok(()),
         }
     }
@@ -100,7 +101,7 @@ impl<S: Storage> Replica<S> {
         self.first_unused_id(|generation| KeyspaceId::derived_redis(name, generation))
     }
 
-    fn first_unused_id(&self, of_generation: impl Fn(u64) -> KeyspaceId) -> Result<KeyspaceId, Refusal> {
+    pub(super) fn first_unused_id(&self, of_generation: impl Fn(u64) -> KeyspaceId) -> Result<KeyspaceId, Refusal> {
         // A member that has not caught up may not know of earlier generations.
         if !self.own_record_is(MemberStatus::Active) {
             return Err(Refusal::Joining);
@@ -117,12 +118,13 @@ impl<S: Storage> Replica<S> {
         if !self.own_record_is(MemberStatus::Active) {
             return Err(Refusal::Joining);
         }
+        self.check_not_converting(self.keyspace_id(name)?)?;
         let changes = self.drop_changes(name)?;
         self.write_or_propose(self.is_certified(name), now, |_, _| changes)
     }
 
     /// A drop deletes the definition too. One that is live afterwards was written concurrently.
-    fn drop_changes(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
+    pub(super) fn drop_changes(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
         let (id, definition) = self.definition(name)?;
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
         let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
@@ -135,6 +137,12 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn truncate_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
+        let changes = self.truncation(name)?;
+        self.write_or_propose(self.is_certified(name), now, |_, _| changes)
+    }
+
+    /// The changes that replace a keyspace with an empty one.
+    pub(in crate::replica) fn truncation(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
         self.check_feature(Feature::Truncate)?;
         self.check_writable()?;
         let (old, definition) = self.definition(name)?;
@@ -142,7 +150,9 @@ impl<S: Storage> Replica<S> {
         let sequence = self.catalog.sequence(old);
         self.check_not_quiesced(old)?;
         let is_certified = self.is_certified(name);
-        let new = if old.is_redis() {
+        let new = if old.is_redis() && is_certified {
+            self.derive_certified_redis_id(&definition.name)?
+        } else if old.is_redis() {
             self.derive_redis_id(&definition.name)?
         } else {
             self.derive_id(&definition.name, definition.kind, sequence, is_certified)?
@@ -159,7 +169,7 @@ impl<S: Storage> Replica<S> {
             changes.push(system_change(catalog::field_rules_key(new), Vec::new(), &rules));
         }
         self.check_length(&changes)?;
-        self.write_or_propose(is_certified, now, |_, _| changes)
+        Ok(changes)
     }
 
     pub(in crate::replica) fn rename_keyspace(
@@ -181,6 +191,10 @@ impl<S: Storage> Replica<S> {
         self.check_writable()?;
         let (id, definition) = self.definition(name)?;
         self.check_name_is_free(new)?;
+        self.check_not_converting(id)?;
+        if id.is_redis() {
+            self.check_not_certified(name, "a rename of a Redis database")?;
+        }
         Ok((id, definition.kind))
     }
 
@@ -251,7 +265,7 @@ impl<S: Storage> Replica<S> {
     /// Logs drops, definitions that a drop or a rename has overtaken, and names that several keyspaces now have.
     pub(in crate::replica) fn log_schema_changes(&mut self, before: &Catalog, after: &Catalog) {
         for id in after.schema().dropped().filter(|id| before.schema().dropped_name(*id).is_none()) {
-            if before.kind(id).is_some() {
+            if before.kind(id).is_some() && !before.certification().is_converting(id) {
                 self.event(Event::KeyspaceDropped { keyspace: after.name_of(id) });
             }
         }
@@ -295,7 +309,12 @@ pub(in crate::replica) fn redis_creation(id: KeyspaceId, database: DatabaseId, c
     creation(id, definition, Sequence::default(), false)
 }
 
-fn creation(id: KeyspaceId, definition: KeyspaceDefinition, sequence: Sequence, is_certified: bool) -> Vec<Change> {
+pub(super) fn creation(
+    id: KeyspaceId,
+    definition: KeyspaceDefinition,
+    sequence: Sequence,
+    is_certified: bool,
+) -> Vec<Change> {
     let record = if is_certified { SystemRecord::CertifiedKeyspace } else { SystemRecord::Keyspace };
     let definition = system_change(catalog::keyspace_key(id), Vec::new(), &record(definition));
     let settings = || system_change(sequence_key(id), Vec::new(), &SystemRecord::Sequence(sequence));

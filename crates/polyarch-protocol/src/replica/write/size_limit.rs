@@ -34,6 +34,7 @@ impl<S: Storage> Replica<S> {
         self.check_writable()?;
         self.check_not_certified(name, FEATURE)?;
         match (self.limit_target(name)?, bytes) {
+            (_, Some(_)) if self.catalog.certification().is_reserved(name) => Err(Refusal::Converting(name.to_owned())),
             (_, Some(0)) => Err(Refusal::InvalidRange("a size limit of 0 would evict every key".to_owned())),
             (Target::Existing(id), Some(bytes)) => {
                 let held =

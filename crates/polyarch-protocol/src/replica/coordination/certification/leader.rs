@@ -5,9 +5,11 @@
 
 use polyarch_crdt::{Dot, Origin};
 
+use super::databases::Databases;
 use super::proposals::Proposals;
 use super::{Certification, Certifier};
 use crate::cluster::certification::Leader;
+use crate::replica::Now;
 
 /// Requests that may wait for Raft on one node.
 const PENDING_MAX: usize = 65_536;
@@ -24,11 +26,13 @@ pub(super) struct Leadership {
     pub(super) proposals: Proposals,
     /// Whether the voter is checking the leadership with a majority.
     pub(super) is_confirming: bool,
+    pub(super) databases: Databases,
 }
 
 impl Leadership {
-    pub(super) fn new(id: u64, term: u64, head: Option<Dot>) -> Self {
-        Self { id, term, origin: None, head, proposals: Proposals::default(), is_confirming: false }
+    pub(super) fn new(id: u64, term: u64, head: Option<Dot>, now: Now) -> Self {
+        let databases = Databases::new(now);
+        Self { id, term, origin: None, head, proposals: Proposals::default(), is_confirming: false, databases }
     }
 }
 
@@ -39,7 +43,7 @@ impl Certifier {
     }
 
     pub(super) fn can_lead(&self, accepts_writes: bool) -> bool {
-        accepts_writes && !self.is_leaving
+        accepts_writes && !self.is_leaving && !self.is_clock_wrong
     }
 
     pub(super) fn has_room(&self) -> bool {

@@ -6,6 +6,7 @@
 //! **Architecture Invariant:** a certified write set is applied only after Raft has committed it, and depends only on
 //! other certified write sets and on the record that started its group.
 
+mod databases;
 mod group;
 mod leader;
 mod pending;
@@ -22,8 +23,10 @@ use crate::api::voter::{Group, VoterHealth, VoterStatus};
 use crate::cluster::catalog::Catalog;
 use crate::cluster::certification::VoterSet;
 use crate::replica::peers::Peers;
+use databases::Databases;
 use leader::Leadership;
 use pending::{Pending, Wait};
+pub(in crate::replica) use proposals::Proposals;
 use status::Health;
 use steps::Start;
 
@@ -39,6 +42,8 @@ pub(super) struct Certifier {
     voters: VoterSet,
     /// Whether the node is about to stop.
     is_leaving: bool,
+    /// Whether a majority of the voters has another time than the certified databases would have under this node.
+    is_clock_wrong: bool,
     leadership: Option<Leadership>,
     /// Requests that are decided, and wait for Raft.
     pending: Vec<Pending>,
@@ -71,7 +76,16 @@ impl Certifier {
         if !leadership.is_confirming && self.pending.iter().any(is_requested) {
             return Err("a request waits for a confirmation that has ended");
         }
-        Ok(())
+        leadership.databases.validate()
+    }
+
+    #[inline]
+    pub(super) fn proposals(&self) -> Option<&Proposals> {
+        self.leadership.as_ref().map(|leadership| &leadership.proposals)
+    }
+
+    pub(super) fn databases_mut(&mut self) -> Option<&mut Databases> {
+        self.leadership.as_mut().map(|leadership| &mut leadership.databases)
     }
 
     pub(super) fn is_idle(&self) -> bool {

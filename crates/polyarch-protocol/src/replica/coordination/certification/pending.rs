@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 
 use super::{Certification, Certifier};
@@ -14,6 +15,8 @@ use crate::replica::Requester;
 pub(super) struct Pending {
     pub(super) tag: Requester,
     pub(super) result: Result<Written, Refusal>,
+    /// For a batch, the outcomes of the requests that have run.
+    pub(super) outcomes: Option<Vec<Bytes>>,
     /// The client's session. A certified write set does not imply it, so the response's token repeats it.
     pub(super) seen: AppliedSet,
     pub(super) concern: Option<WriteConcern>,

@@ -4,6 +4,7 @@
 //! because a proposal takes effect only directly after the one before it.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 
 use polyarch_crdt::{AppliedSet, Dot, FieldChange, Record};
 
@@ -14,7 +15,7 @@ use crate::model::write_set::WriteSet;
 const BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug, Default)]
-pub(super) struct Proposals {
+pub(in crate::replica) struct Proposals {
     queue: VecDeque<Proposal>,
     /// Each changed record, with the last proposal that changes it.
     records: BTreeMap<RecordKey, (Dot, Record)>,
@@ -47,8 +48,24 @@ impl Proposals {
         self.bytes < BYTES_MAX && !self.queue.back().is_some_and(changes_catalog)
     }
 
-    pub(super) fn record(&self, key: &RecordKey) -> Option<&Record> {
+    pub(in crate::replica) fn record(&self, key: &RecordKey) -> Option<&Record> {
         self.records.get(key).map(|(_, record)| record)
+    }
+
+    /// The changed records with a prefix, in key order, starting after the key `after`.
+    pub(in crate::replica) fn records(
+        &self,
+        keyspace: KeyspaceId,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+    ) -> impl Iterator<Item = (&RecordKey, &Record)> {
+        let first = RecordKey::new(keyspace, prefix);
+        let start = match after.filter(|after| *after >= prefix) {
+            Some(after) => Bound::Excluded(RecordKey::new(keyspace, after)),
+            None => Bound::Included(first.clone()),
+        };
+        let following = self.records.range((start, Bound::Unbounded)).map(|(key, (_, record))| (key, record));
+        following.take_while(move |(key, _)| key.as_bytes().starts_with(first.as_bytes()))
     }
 
     /// Adds a write set of `bytes` bytes. `stored` has the records that it changes, unless an earlier proposal does.

@@ -30,11 +30,12 @@ fn certification<'a>(fixture: &'a Fixture, state: &'a Certifier) -> Certificatio
 }
 
 fn leading(id: u64) -> Certifier {
-    Certifier { leadership: Some(Leadership::new(id, 1, None)), ..Certifier::default() }
+    Certifier { leadership: Some(Leadership::new(id, 1, None, at(0))), ..Certifier::default() }
 }
 
 fn read(leadership: u64) -> Pending {
     Pending {
+        outcomes: None,
         tag: TAG.into(),
         result: Ok(Written { dot: None, hlc: None, token: Default::default() }),
         seen: AppliedSet::new(),

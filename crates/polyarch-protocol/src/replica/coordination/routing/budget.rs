@@ -56,6 +56,7 @@ fn bytes_of(Submission { work, seen, .. }: &Submission) -> Option<usize> {
         Work::Commit(commit) => (commit.keys().count(), commit.edits.iter().map(|edit| edit.action.changes()).sum()),
         Work::Review(ReviewRequest { action: ReviewAction::Resolve { action, .. }, .. }) => (1, action.changes()),
         Work::Commands(request) => (request.invocations().len(), request.keys().count()),
+        Work::Batch(batch) => (batch.requests.iter().map(|(request, _)| request.invocations().len()).sum(), 0),
         _ => (0, 0),
     };
     let encoded: usize = postcard::serialize_with_flavor(work, Size::default()).ok()?;

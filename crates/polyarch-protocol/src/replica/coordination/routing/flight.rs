@@ -20,7 +20,7 @@ use crate::replication::LinkId;
 const GROUP_REQUESTS_MAX: usize = 1_024;
 const GROUP_BYTES: usize = 256 << 10;
 /// The longest request that is forwarded. With a group before it and a token, it still fits in a frame.
-const REQUEST_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - wire::TOKEN_BYTES_MAX;
+pub(super) const REQUEST_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - wire::TOKEN_BYTES_MAX;
 /// How long a response may take after the owner's deadline, or after its route has changed, on a LAN.
 const RESPONSE_MS: u64 = 1_000;
 /// A former leader responds when it learns of its successor, so only this fraction of that time is waited for.
@@ -48,8 +48,8 @@ pub(super) struct Departure {
 /// A group that this node has forwarded.
 #[derive(Debug)]
 pub(super) struct Flight {
-    id: u64,
-    to: u32,
+    pub(super) id: u64,
+    pub(super) to: u32,
     /// Whether the recipient is the leader instead of an owner.
     is_leader: bool,
     path: Option<Path>,
@@ -127,12 +127,17 @@ impl Router<'_> {
     /// Makes a group the stream's flight.
     pub(super) fn depart(&mut self, stream: &mut Stream, group: Group, now: Now) -> Departure {
         let Group { to, is_leader, message, requests, bytes, .. } = group;
-        let id = self.ids.next();
-        let path = self.path_to(to);
         let deadline_ms = requests.iter().map(|queued| queued.deadline_ms).max().unwrap_or(0).max(now.mono_ms);
-        let until_ms = deadline_ms + self.response_ms(path) + bytes as u64 / BYTES_PER_MS_MIN;
-        stream.flight = Some(Flight { id, to, is_leader, path, requests, until_ms });
+        let flight = Flight { is_leader, requests, ..self.flight_to_leader(to, bytes, deadline_ms) };
+        let id = stream.flight.insert(flight).id;
         Departure { to, id, message }
+    }
+
+    /// A flight without requests, for a message of `bytes` bytes that the leader `to` answers by `deadline_ms`.
+    pub(super) fn flight_to_leader(&mut self, to: u32, bytes: usize, deadline_ms: u64) -> Flight {
+        let path = self.path_to(to);
+        let until_ms = deadline_ms + self.response_ms(path) + bytes as u64 / BYTES_PER_MS_MIN;
+        Flight { id: self.ids.next(), to, is_leader: true, path, requests: Vec::new(), until_ms }
     }
 
     /// Gives up on a stream's group if its response is overdue. A change of its path shortens the wait.
@@ -143,7 +148,7 @@ impl Router<'_> {
             let is_restarted = taken.boot_id.is_some() && current.boot_id != taken.boot_id;
             !is_restarted && self.peers.is_established(taken.first_link)
         });
-        if !is_intact {
+        if !is_intact && flight.to != self.config.server_id {
             flight.until_ms = flight.until_ms.min(now.mono_ms + self.response_ms(path));
         }
         if flight.is_leader && self.catalog.certification().leader().is_some_and(|leader| leader.server_id != flight.to)
@@ -232,7 +237,7 @@ pub(super) fn encode_request(queued: &Queued, now: Now) -> Result<Bytes, Refusal
 }
 
 /// Like [`of_owner`]. A leader that rejects writes hands over to another voter.
-fn of_leader(refusal: Refusal) -> Refusal {
+pub(super) fn of_leader(refusal: Refusal) -> Refusal {
     match of_owner(0, refusal) {
         Refusal::OutcomeUnknown { .. } => Refusal::Undecided,
         Refusal::OwnerUnavailable { .. } => Refusal::LeaderChanged,

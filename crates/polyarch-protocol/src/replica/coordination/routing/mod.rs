@@ -3,6 +3,7 @@
 //! [`Routing`] is the state. A [`Router`] borrows it with what it reads of the replica, and returns decisions and responses.
 //! Only [`steps`] has the whole replica, and carries them out.
 
+mod batches;
 mod budget;
 mod flight;
 mod route;
@@ -26,6 +27,7 @@ use crate::model::keyspace::KeyspaceId;
 use crate::model::range::Owner;
 use crate::replica::peers::Peers;
 use crate::replica::{ReplicaConfig, StreamId};
+use batches::Batches;
 use budget::Budget;
 pub(super) use route::{Route, Target};
 use served::Served;
@@ -40,6 +42,7 @@ pub(in crate::replica) struct Routing {
     checked_at: Option<u64>,
     budget: Budget,
     served: Served,
+    batches: Batches,
     counts: BTreeMap<KeyspaceId, RoutingCounts>,
 }
 
@@ -101,6 +104,7 @@ impl Routing {
                 return Err("a forwarded request waits although its group has its response");
             }
         }
+        self.batches.validate(self.streams.values().filter(|stream| stream.batch.is_some()).count())?;
         self.served.validate()
     }
 }

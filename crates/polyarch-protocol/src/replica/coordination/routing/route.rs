@@ -29,6 +29,8 @@ pub(in crate::replica::coordination) enum Route {
     Forward(Target),
     /// This node decides it as the leader.
     Certify,
+    /// It goes to the leader in a batch.
+    Batch,
     /// It is routed again later.
     Wait,
     Reject(Refusal),

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use polyarch_crdt::AppliedSet;
 
 use super::Routing;
+use super::batches::OpenBatch;
 use super::budget::Reservation;
 use super::flight::Flight;
 use crate::api::Refusal;
@@ -26,6 +27,8 @@ pub(super) struct Stream {
     pub(super) queue: VecDeque<Queued>,
     /// The group that is at another member.
     pub(super) flight: Option<Flight>,
+    /// The requests for certified databases that precede the queue. A copy of them is a flight without requests.
+    pub(super) batch: Option<OpenBatch>,
     /// What this node must apply before the next request.
     pub(super) awaited: Option<AppliedSet>,
 }
@@ -67,7 +70,7 @@ impl Stream {
     }
 
     fn is_finished(&self) -> bool {
-        self.flight.is_none() && self.queue.is_empty()
+        self.flight.is_none() && self.batch.is_none() && self.queue.is_empty()
     }
 
     /// Checks only the ends of the queue, so that the time does not grow with its length.
@@ -134,6 +137,9 @@ impl Routing {
         let mut rejections = Vec::new();
         for stream in std::mem::take(&mut self.streams).into_values() {
             rejections.extend(stream.flight.into_iter().flat_map(Flight::lose));
+            if let Some(batch) = stream.batch {
+                rejections.extend(self.batches.give_up(batch, refusal));
+            }
             rejections.extend(stream.queue.into_iter().map(|queued| (queued.tag, refusal.clone())));
         }
         rejections

@@ -240,7 +240,11 @@ impl Sweeper<'_> {
         let state = &mut *self.state;
         if state.job.is_none() && state.pass.is_empty() && now.mono_ms >= state.next_pass_ms {
             let receipts = state.has_receipts.then_some(KeyspaceId::RECEIPTS);
-            state.pass = self.catalog.schema().expiring().iter().copied().chain(receipts).collect();
+            // The leader sweeps certified databases.
+            let is_plain = |id: &KeyspaceId| {
+                !self.catalog.certification().certifies_database(*id) || seeded_bug("plain-sweep-of-certified")
+            };
+            state.pass = self.catalog.schema().expiring().iter().copied().filter(is_plain).chain(receipts).collect();
             state.horizon = None;
             state.dirty.append(&mut state.failed);
             state.next_pass_ms = now.mono_ms + self.config.sweep_interval_ms;
@@ -265,6 +269,7 @@ impl Sweeper<'_> {
     fn is_quiesced(&self, job: &Job) -> bool {
         let keyspace = (job.range == Range::Expiring).then_some(job.keyspace);
         self.catalog.schema().quiesced_until(keyspace, self.wall_ms).is_some()
+            || self.catalog.certification().is_converting(job.keyspace)
     }
 
     /// Whether linked members have applied the last deletes. Otherwise a large sweep would queue up on a slow link, ahead

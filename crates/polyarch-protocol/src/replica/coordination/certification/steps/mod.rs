@@ -1,7 +1,11 @@
 //! The replica's steps for certification: they carry out the decisions of [`Certification`], and talk to the voter.
 
+mod batches;
+mod clock;
+mod conversion;
 mod proposing;
 mod responses;
+mod sweep;
 mod voters;
 
 use bytes::Bytes;
@@ -76,6 +80,9 @@ impl<S: Storage> Replica<S> {
             && self.coordination.certifier.follow(&group)
         {
             self.send_to_voter(ToVoter::Follow(group));
+            if self.coordination.certifier.leadership.is_none() {
+                self.drop_certified_indexes();
+            }
         }
     }
 
@@ -131,7 +138,7 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica::coordination) fn needs_leader(&self, work: &Work) -> Result<bool, Refusal> {
         match work {
             Work::Commit(commit) if !self.catalog.certification().keyspaces().is_empty() => self.is_transaction(commit),
-            Work::ReadBarrier { .. } | Work::Certified { .. } => Ok(true),
+            Work::ReadBarrier { .. } | Work::Certified { .. } | Work::Batch(_) => Ok(true),
             _ => Ok(false),
         }
     }
@@ -187,9 +194,14 @@ impl<S: Storage> Replica<S> {
             }
             FromVoter::Voters(voters) => certifier.voters = voters,
             FromVoter::Leading { leadership, term, last } => {
-                certifier.leadership = Some(Leadership::new(leadership, term, last));
+                certifier.leadership = Some(Leadership::new(leadership, term, last, now));
+                self.drop_certified_indexes();
+                self.check_leader_clock(now);
             }
-            FromVoter::Deposed => certifier.leadership = None,
+            FromVoter::Deposed => {
+                certifier.leadership = None;
+                self.drop_certified_indexes();
+            }
             FromVoter::Confirmed { leadership, last } => certifier.take_confirmation(leadership, last),
             FromVoter::ChangeFailed(reason) => self.fail_voter_changes(&reason),
         }
@@ -215,7 +227,9 @@ impl<S: Storage> Replica<S> {
         if self.catalog.certification().group().is_none() {
             return;
         }
+        self.check_leader_clock(now);
         self.follow_group();
+        self.tick_database_sweep(now);
         if self.coordination.certifier.applied != self.durable.applied {
             self.coordination.certifier.applied = self.durable.applied.clone();
             self.send_to_voter(ToVoter::Applied(self.durable.applied.clone()));

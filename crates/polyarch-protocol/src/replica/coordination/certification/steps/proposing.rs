@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_crdt::{AppliedSet, Dot, Hlc};
+use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin};
 
 use crate::api::admin::Command;
 use crate::api::forward::{Submission, Work};
@@ -35,25 +35,50 @@ impl<S: Storage> Replica<S> {
             // After an error the next tick tries again.
             let _ = self.propose(now, |_, _| vec![system_change(leader_key(), held, &record)]);
         }
+        self.advance_conversions(now);
+        self.hurry_database_sweep(now);
     }
 
-    /// Decides a request as the leader. The response waits until Raft has confirmed the decision.
-    pub(in crate::replica::coordination) fn certify(&mut self, queued: Queued, now: Now) {
-        let Queued { tag, submission, deadline_ms, .. } = queued;
-        let seen = self.session_of(&submission);
+    /// Decides a request as the leader. The response waits until Raft has confirmed the decision. Returns the request if it
+    /// has to run again later.
+    pub(in crate::replica::coordination) fn certify(&mut self, mut queued: Queued, now: Now) -> Option<Queued> {
+        let (tag, deadline_ms) = (queued.tag, queued.deadline_ms);
+        let is_overdue = now.mono_ms >= deadline_ms;
+        let seen = self.session_of(&queued.submission);
         let head = |replica: &Self| replica.coordination.certifier.leadership.as_ref().and_then(|l| l.head);
-        let (before, concern) = (head(self), submission.work.concern());
-        let Submission { work, client, .. } = submission;
+        let (before, concern) = (head(self), queued.submission.work.concern());
+        let Submission { work, client, .. } = &mut queued.submission;
         let reads_proposals = !matches!(work, Work::ReadBarrier { .. });
+        let mut outcomes = None;
         let result = match work {
-            Work::Commit(commit) => self.certify_commit(commit, &client, now),
+            Work::Commit(commit) => self.certify_commit(std::mem::take(commit), client, now),
+            Work::Batch(batch) => match self.run_batch(tag.stream(), batch, now) {
+                Ok(None) if !is_overdue => return Some(queued),
+                Ok(None) => Err(Refusal::Busy),
+                Ok(Some(ran)) => {
+                    outcomes = Some(ran);
+                    Ok(Written { dot: None, hlc: None, token: Default::default() })
+                }
+                Err(refusal) => Err(refusal),
+            },
             Work::Certified { command: Command::SetVoters { voters, .. }, .. } => {
-                return self.change_voters(tag, &voters, deadline_ms, now);
+                self.change_voters(tag, voters, deadline_ms, now);
+                return None;
             }
-            Work::Certified { command, .. } => self.change_certified_schema(command, now),
+            Work::Certified { command: Command::CertifyDatabase(database), .. } => {
+                match self.convert_database(*database, now) {
+                    Ok(()) => Ok(self.nothing_written()),
+                    Err(Refusal::ConversionRunning { .. }) if !is_overdue => return Some(queued),
+                    Err(refusal) => {
+                        self.answer(tag, Err(refusal));
+                        return None;
+                    }
+                }
+            }
+            Work::Certified { command, .. } => self.change_certified_schema(command.clone(), now),
             _ => Ok(self.nothing_written()),
         };
-        let Some(leadership) = &self.coordination.certifier.leadership else { return };
+        let leadership = self.coordination.certifier.leadership.as_ref()?;
         let wait = match leadership.head {
             Some(dot) if leadership.head != before => Wait::Commit { dot, leadership: leadership.id },
             head => Wait::Confirmation {
@@ -62,7 +87,8 @@ impl<S: Storage> Replica<S> {
                 is_requested: false,
             },
         };
-        self.wait_for_raft(Pending { tag, result, seen, concern, deadline_ms, wait });
+        self.wait_for_raft(Pending { tag, result, outcomes, seen, concern, deadline_ms, wait });
+        None
     }
 
     fn change_certified_schema(&mut self, command: Command, now: Now) -> Result<Written, Refusal> {
@@ -70,6 +96,7 @@ impl<S: Storage> Replica<S> {
             Command::CreateCertified { name, kind, sequence } => {
                 self.create_keyspace_as(name, kind, sequence, true, now)
             }
+            Command::CancelConversion(database) => self.cancel_conversion(database, now),
             // The name may have passed to another keyspace since the request was routed.
             Command::Drop { keyspace } | Command::Truncate { keyspace } | Command::Rename { keyspace, .. }
                 if !self.is_certified(&keyspace) =>
@@ -81,6 +108,17 @@ impl<S: Storage> Replica<S> {
             Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now),
             _ => Err(Refusal::Malformed("the command does not concern a certified keyspace".to_owned())),
         }
+    }
+
+    /// Whether this node leads, and can propose a write set now.
+    pub(super) fn can_propose(&self) -> bool {
+        self.certification().is_ready_leader(self.writes_refused().is_none()) && self.coordination.certifier.has_room()
+    }
+
+    /// The GTID of the next proposal of a leader that has recorded its leadership.
+    pub(in crate::replica) fn next_certified_dot(&self) -> Dot {
+        let head = self.coordination.certifier.leadership.as_ref().and_then(|leadership| leadership.head);
+        head.map_or(Dot::new(Origin::RESERVED, 1), |head| Dot::new(head.origin, head.seq + 1))
     }
 
     /// Makes changes into the leader's next write set, and proposes it to Raft.
@@ -112,7 +150,9 @@ impl<S: Storage> Replica<S> {
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
             (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));
             leadership.proposals.push(&write_set, bytes.len(), stored);
+            leadership.databases.watches.note_changes(&write_set.changes, &self.catalog);
         }
+        self.refresh_indexes(&write_set.changes);
         self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes });
         Ok(Written { dot: Some(dot), hlc: Some(hlc), token: Default::default() })
     }

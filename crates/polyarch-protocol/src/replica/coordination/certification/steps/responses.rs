@@ -1,8 +1,10 @@
 //! Responses to the requests that wait for Raft.
 
 use polyarch_crdt::{SessionToken, seeded_bug};
+use polyarch_redis::Reply;
 
 use crate::api::forward::Work;
+use crate::api::redis::Replies;
 use crate::api::voter::ToVoter;
 use crate::api::{Refusal, Response, Written};
 use crate::replica::coordination::certification::pending::{Outcome, Pending, Wait};
@@ -13,6 +15,12 @@ use crate::storage::Storage;
 impl<S: Storage> Replica<S> {
     pub(super) fn wait_for_raft(&mut self, pending: Pending) {
         if matches!(pending.wait, Wait::Commit { .. }) && seeded_bug("acknowledged-before-commit") {
+            return self.finish(pending, &Outcome::Stands);
+        }
+        if pending.outcomes.is_some()
+            && !matches!(pending.wait, Wait::Commit { .. })
+            && seeded_bug("answer-before-basis")
+        {
             return self.finish(pending, &Outcome::Stands);
         }
         // A commit arrives later in any case, and wakes the certifier then.
@@ -36,7 +44,15 @@ impl<S: Storage> Replica<S> {
             // The client's next request to this node may name the keyspace.
             (Work::Certified { .. }, Some(dot)) => {
                 let wait = Wait::Arrival(dot);
-                self.wait_for_raft(Pending { tag, result: Ok(written), seen, concern: None, deadline_ms, wait });
+                self.wait_for_raft(Pending {
+                    tag,
+                    result: Ok(written),
+                    outcomes: None,
+                    seen,
+                    concern: None,
+                    deadline_ms,
+                    wait,
+                });
             }
             _ => {
                 written.token = SessionToken { seen }.to_bytes().into();
@@ -62,9 +78,11 @@ impl<S: Storage> Replica<S> {
     }
 
     fn finish(&mut self, pending: Pending, outcome: &Outcome) {
-        let Pending { tag, result, mut seen, concern, deadline_ms, wait } = pending;
+        let Pending { tag, result, outcomes, mut seen, concern, deadline_ms, wait } = pending;
         let result = match (outcome, &wait) {
             (Outcome::Stands, _) | (Outcome::Overdue, Wait::Arrival(_)) => result,
+            // Earlier write sets of the batch may be committed.
+            (Outcome::Void, Wait::Commit { .. }) if outcomes.is_some() => Err(Refusal::Undecided),
             (Outcome::Void, _) => Err(Refusal::LeaderChanged),
             (Outcome::Overdue, Wait::Commit { .. }) => Err(Refusal::Undecided),
             (Outcome::Overdue, Wait::Voters(_)) => Err(Refusal::VoterChange("it did not finish in time".to_owned())),
@@ -83,6 +101,10 @@ impl<S: Storage> Replica<S> {
         };
         basis.into_iter().for_each(|dot| seen.reach(dot));
         written.token = SessionToken { seen }.to_bytes().into();
+        if let Some(outcomes) = outcomes {
+            let outcomes = outcomes.into_iter().map(|outcome| Reply::Value(Some(outcome))).collect();
+            return self.answer_when_durable(tag, Ok(Response::Replies(Replies::new(outcomes, written))));
+        }
         let gtid = written.dot;
         match concern {
             Some(concern) => self.await_concern(tag, Response::Written(written), gtid, concern, deadline_ms),
@@ -98,6 +120,7 @@ impl<S: Storage> Replica<S> {
 
     /// Responds to every waiting request. `refusal` is for those that certainly had no effect.
     pub(in crate::replica::coordination) fn abandon_certifier(&mut self, refusal: &Refusal) {
+        self.drop_certified_indexes();
         let certifier = &mut self.coordination.certifier;
         (certifier.leadership, certifier.start) = (None, None);
         for pending in std::mem::take(&mut certifier.pending) {

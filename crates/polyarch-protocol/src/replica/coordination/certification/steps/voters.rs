@@ -130,7 +130,15 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::VoterChange("another change is in progress".to_owned()));
         }
         let (result, wait) = (Ok(self.nothing_written()), Wait::Voters(voters.clone()));
-        self.wait_for_raft(Pending { tag, result, seen: AppliedSet::new(), concern: None, deadline_ms, wait });
+        self.wait_for_raft(Pending {
+            tag,
+            result,
+            outcomes: None,
+            seen: AppliedSet::new(),
+            concern: None,
+            deadline_ms,
+            wait,
+        });
         // The voter gives up first, because its error names the cause.
         Ok(VoterChange { voters, timeout_ms: deadline_ms.saturating_sub(now.mono_ms) / 10 * 9 })
     }

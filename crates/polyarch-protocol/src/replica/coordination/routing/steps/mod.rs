@@ -1,5 +1,7 @@
 //! The steps that the replica takes for the [`Router`]: it runs requests, responds, and calls other members.
 
+mod batches;
+
 use polyarch_crdt::AppliedSet;
 
 use super::flight::{Arrival, Departure, Group, encode_request};
@@ -52,6 +54,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica::coordination) fn advance_streams(&mut self, now: Now) {
+        self.take_own_results(now);
         for id in self.coordination.routing.due_streams(self.counters.received) {
             self.advance_stream(id, now);
         }
@@ -61,8 +64,13 @@ impl<S: Storage> Replica<S> {
         let Some(mut stream) = self.coordination.routing.take_stream(id) else { return };
         let lost = self.router().check_flight(&mut stream, now);
         self.reject_all(lost);
-        while stream.flight.is_none() && self.run_first(&mut stream, now) {}
+        while stream.flight.is_none() && self.take_step(&mut stream, now) {}
         self.coordination.is_busy |= self.coordination.routing.keep_stream(id, stream);
+    }
+
+    /// Returns false if the stream has to wait.
+    fn take_step(&mut self, stream: &mut Stream, now: Now) -> bool {
+        if stream.batch.is_some() { self.advance_batch(stream, now) } else { self.run_first(stream, now) }
     }
 
     /// Runs, forwards or rejects the first request. Returns false if there is none or it has to wait.
@@ -78,12 +86,13 @@ impl<S: Storage> Replica<S> {
             }
             None => self.route(&first, now),
         };
-        let waits = matches!(route, Route::Wait | Route::Forward(_));
+        let waits = matches!(route, Route::Wait | Route::Forward(_) | Route::Batch);
         let mut unfinished = None;
         match route {
             _ if waits && !self.coordination.routing.admit(&mut first) => self.answer(first.tag, Err(Refusal::Busy)),
             Route::Here => unfinished = self.run(first, now),
-            Route::Certify => self.certify(first, now),
+            Route::Certify => unfinished = self.certify(first, now),
+            Route::Batch => self.open_batch(stream, first, now),
             Route::Misrouted(keyspace) => {
                 self.router().count_misrouted(keyspace);
                 unfinished = self.run(first, now);
@@ -109,6 +118,9 @@ impl<S: Storage> Replica<S> {
     fn find_route(&mut self, queued: &Queued, now: Now) -> Result<Route, Refusal> {
         if self.needs_leader(&queued.submission.work)? {
             return self.route_to_leader(queued, now);
+        }
+        if let Some(route) = self.route_to_database(queued, now)? {
+            return Ok(route);
         }
         let Some(needs) = self.needs_of(queued)? else { return Ok(Route::Here) };
         let route = self.router().choose(queued, &needs, now)?;
@@ -140,7 +152,7 @@ impl<S: Storage> Replica<S> {
                 self.check_writable()?;
                 self.router().key_needs(keyspace, key)?
             }
-            Work::Review(_) | Work::ReadBarrier { .. } | Work::Certified { .. } => return Ok(None),
+            Work::Review(_) | Work::ReadBarrier { .. } | Work::Certified { .. } | Work::Batch(_) => return Ok(None),
             Work::Move { keyspace, range, to, .. } => {
                 let (keyspace, range) = self.check_move(keyspace, range.clone(), *to)?;
                 self.router().move_needs(queued, keyspace, &range, *to)?
@@ -183,7 +195,7 @@ impl<S: Storage> Replica<S> {
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
             Work::Ids(request) => self.answer_ids(tag, &request, deadline_ms, now),
-            Work::ReadBarrier { .. } | Work::Certified { .. } => {
+            Work::ReadBarrier { .. } | Work::Certified { .. } | Work::Batch(_) => {
                 self.answer(tag, Ok(Response::Written(self.nothing_written())));
             }
             Work::Commands(_) => unreachable!("commands have returned above"),
@@ -216,6 +228,9 @@ impl<S: Storage> Replica<S> {
 
     /// Passes another member's results on to the clients.
     pub(in crate::replica::coordination) fn take_results(&mut self, from: u32, id: u64, body: &[u8], now: Now) {
+        if let Some(stream) = self.coordination.routing.stream_of_batch(from, id) {
+            return self.take_batch_results(stream, forward::decode(body), now);
+        }
         let Some(Arrival { stream, decisions, responses }) = self.coordination.routing.arrive(from, id, body, now)
         else {
             return;
@@ -235,7 +250,10 @@ impl<S: Storage> Replica<S> {
 
     /// Keeps the result of a forwarded request, and responds when its group is complete.
     pub(in crate::replica) fn collect_result(&mut self, group: u64, index: usize, result: Result<Response, Refusal>) {
-        if let Some((caller, results)) = self.router().collect(group, index, result) {
+        let Some((caller, results)) = self.router().collect(group, index, result) else { return };
+        if caller.server_id == self.config.server_id {
+            self.coordination.routing.batches.own_results.push((caller.id, results));
+        } else {
             self.reply(caller, CallBody::Forwarded(forward::encode(&results)));
         }
     }

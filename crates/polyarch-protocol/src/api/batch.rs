@@ -1,0 +1,38 @@
+//! Batches: the form in which requests for certified Redis databases reach the leader.
+//!
+//! The client's node sends copies of a batch until one is answered. The leader runs some of its first requests in one step,
+//! and responds with one *outcome* for each of those: an encoded `Result<Replies, Refusal>`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::redis::Commands;
+use crate::codec;
+
+/// Identifies the keys that one connection watches. A later watch has a greater id, as far as clocks agree.
+pub(crate) type WatchId = u128;
+
+/// One copy of consecutive requests of a connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Batch {
+    /// `None` if running the requests twice does no harm.
+    pub(crate) ticket: Option<Ticket>,
+    /// Whether an earlier copy may have run, or may still run.
+    pub(crate) is_repeat: bool,
+    /// Each with the watch that it starts, extends or checks.
+    #[serde(deserialize_with = "codec::link_states")]
+    pub(crate) requests: Vec<(Commands, Option<WatchId>)>,
+    /// Watches of any connection of the sender that the leader can discard.
+    #[serde(deserialize_with = "codec::link_states")]
+    pub(crate) ended_watches: Vec<WatchId>,
+}
+
+/// What all copies of a batch share. It names their receipts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ticket {
+    /// Unique to the sender's process. Like a UUIDv7 it begins with a time, by which its receipts are swept.
+    pub(crate) session: u128,
+    /// The sender has one unanswered batch in a slot, whose receipts replace those of the previous one.
+    pub(crate) slot: u32,
+    /// Greater for each later batch.
+    pub(crate) number: u64,
+}

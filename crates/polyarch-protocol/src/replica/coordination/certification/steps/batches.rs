@@ -1,0 +1,202 @@
+//! The leader's execution of [batches](crate::api::batch).
+//!
+//! **Architecture Invariant:** the requests of a batch that take effect run in one step, and only if the leader has no
+//! receipt of it. A later copy gets the outcomes in the receipts, and runs nothing.
+
+use bytes::Bytes;
+use polyarch_crdt::{Record, seeded_bug};
+
+use crate::api::batch::{Batch, Ticket, WatchId};
+use crate::api::redis::{Commands, Mode, Replies};
+use crate::api::{Refusal, Written, forward};
+use crate::limits::wire;
+use crate::model::keyspace::RecordKey;
+use crate::replica::coordination::certification::databases::receipts::Receipt;
+use crate::replica::redis::{Decision, Effects, Watches};
+use crate::replica::{Now, Replica, StreamId};
+use crate::storage::Storage;
+
+/// No further request of a batch runs after outcomes of this size. The next receipt may have to hold them all.
+const OUTCOME_BYTES_MAX: usize = 256 << 10;
+
+/// A batch while it runs.
+struct Run {
+    stream: StreamId,
+    ticket: Option<Ticket>,
+    outcomes: Vec<Bytes>,
+    /// The number of receipts, and of the outcomes in them.
+    receipts: u16,
+    recorded: usize,
+}
+
+impl<S: Storage> Replica<S> {
+    /// Runs the first requests of a batch, and returns their outcomes. Returns `None` if the first has to run again later.
+    pub(super) fn run_batch(
+        &mut self,
+        stream: StreamId,
+        batch: &mut Batch,
+        now: Now,
+    ) -> Result<Option<Vec<Bytes>>, Refusal> {
+        if let Some(ticket) = batch.ticket
+            && let Some(outcomes) = self.recorded_outcomes(ticket, batch.is_repeat)?
+        {
+            self.coordination.counters.replayed_writes += 1;
+            return Ok(Some(outcomes));
+        }
+        let mut run = Run { stream, ticket: batch.ticket, outcomes: Vec::new(), receipts: 0, recorded: 0 };
+        self.with_leader_watches(|this, watches| {
+            batch.ended_watches.drain(..).for_each(|id| watches.remove(id));
+            this.run_requests(&mut run, &mut batch.requests, watches, now);
+        });
+        if run.outcomes.is_empty() {
+            return Ok(None);
+        }
+        // Otherwise a delayed earlier copy could still run, and for example pop a job that no client receives.
+        if let Some(ticket) = batch.ticket.filter(|_| batch.is_repeat && run.receipts == 0)
+            && !seeded_bug("idle-retry-leaves-no-receipt")
+        {
+            let (key, held) = self.held_receipt(ticket, 0)?;
+            let receipt = Receipt { number: ticket.number, outcomes: Vec::new() };
+            self.propose(now, |_, _| vec![receipt.change(&key, &held)])?;
+        }
+        Ok(Some(run.outcomes))
+    }
+
+    /// Calls `use_watches` with the leadership's watches, which no proposal aborts meanwhile.
+    pub(super) fn with_leader_watches<T>(&mut self, use_watches: impl FnOnce(&mut Self, &mut Watches) -> T) -> T {
+        let mut watches = self.coordination.leader_watches().map(std::mem::take).unwrap_or_default();
+        let result = use_watches(self, &mut watches);
+        if let Some(held) = self.coordination.leader_watches() {
+            *held = watches;
+        }
+        result
+    }
+
+    /// The outcomes in the receipts of a batch, or `None` if it has none and may run.
+    fn recorded_outcomes(&mut self, ticket: Ticket, is_repeat: bool) -> Result<Option<Vec<Bytes>>, Refusal> {
+        // A sweep may have deleted only some of them.
+        self.check_receipt_time(ticket.session, is_repeat)?;
+        let mut outcomes: Option<Vec<Bytes>> = None;
+        for index in (0..u16::MAX).take_while(|_| !seeded_bug("retry-without-receipt")) {
+            match Receipt::read(&self.held_receipt(ticket, index)?.1) {
+                Some(receipt) if receipt.number == ticket.number => {
+                    outcomes.get_or_insert_default().extend(receipt.outcomes);
+                }
+                // The sender no longer waits for this batch.
+                Some(receipt) if receipt.number > ticket.number && !seeded_bug("outdated-batch-runs") => {
+                    return Err(Refusal::RetryTooLate);
+                }
+                _ => break,
+            }
+        }
+        Ok(outcomes)
+    }
+
+    fn held_receipt(&mut self, ticket: Ticket, index: u16) -> Result<(RecordKey, Record), Refusal> {
+        let key = Receipt::key(ticket, index);
+        self.staged_record(&key).map(|record| (key, record))
+    }
+
+    fn run_requests(
+        &mut self,
+        run: &mut Run,
+        requests: &mut [(Commands, Option<WatchId>)],
+        watches: &mut Watches,
+        now: Now,
+    ) {
+        let mut bytes = 0;
+        for (request, watch) in requests {
+            if bytes >= OUTCOME_BYTES_MAX || !self.coordination.certifier.has_room() {
+                return;
+            }
+            let result = self.run_request(run, request, *watch, watches, now);
+            self.refresh_indexes(&[]);
+            let Some(result) = result.transpose() else { return };
+            if let Some(id) = watch.filter(|_| request.mode == Mode::Watched) {
+                watches.remove(id);
+            }
+            let outcome = result.unwrap_or_else(|refusal| forward::encode(&Err::<Replies, _>(refusal)));
+            bytes += outcome.len();
+            run.outcomes.push(outcome);
+        }
+    }
+
+    /// Returns the outcome, or `None` if the request has to run again later.
+    fn run_request(
+        &mut self,
+        run: &mut Run,
+        request: &mut Commands,
+        watch: Option<WatchId>,
+        watches: &mut Watches,
+        now: Now,
+    ) -> Result<Option<Bytes>, Refusal> {
+        let time_ms = self.leader_time_ms();
+        let no_replies = Replies::new(Vec::new(), unwritten());
+        match request.mode {
+            Mode::Watch | Mode::WatchMore | Mode::Unwatch => {
+                watch.map_or(Ok(()), |id| self.watch_keys(watches, id, request, time_ms))?;
+                return Ok(Some(outcome(no_replies)));
+            }
+            // A watch that began under another leader is unknown here.
+            Mode::Watched if !watch.is_some_and(|id| self.is_watch_intact(watches, id, time_ms)) => {
+                return Ok(Some(outcome(Replies { is_aborted: true, ..no_replies })));
+            }
+            Mode::Single | Mode::Transaction | Mode::Watched => {}
+        }
+        match self.decide_commands(run.stream, request, now)? {
+            Decision::Later => Ok(None),
+            Decision::After(deletes) => self.propose(now, |_, _| deletes).map(|_| None),
+            Decision::Run(mut effects) => {
+                let modified = std::mem::take(&mut effects.modified);
+                let outcome = self.propose_effects(run, request, effects, now)?;
+                if !seeded_bug("watch-not-aborted") {
+                    modified.iter().for_each(|(database, keys)| watches.note_modified(*database, keys));
+                }
+                Ok(Some(outcome))
+            }
+        }
+    }
+
+    /// Proposes the changes of a request with their receipt, and returns its outcome.
+    fn propose_effects(
+        &mut self,
+        run: &mut Run,
+        request: &Commands,
+        Effects { values, mut changes, .. }: Effects,
+        now: Now,
+    ) -> Result<Bytes, Refusal> {
+        if changes.is_empty() {
+            return Ok(outcome(request.replies(values, unwritten())));
+        }
+        if changes.len() >= wire::CHANGES_MAX {
+            return Err(Refusal::TooManyChanges { len: changes.len() as u64 + 1, max: wire::CHANGES_MAX as u64 });
+        }
+        // The changes of a read only record expiries, so it can run again.
+        let ticket = run.ticket.filter(|_| request.writes());
+        let held = ticket.map(|ticket| self.held_receipt(ticket, run.receipts)).transpose()?;
+        let mut own = Bytes::new();
+        self.propose(now, |dot, hlc| {
+            own = outcome(request.replies(values, Written { dot: Some(dot), hlc: Some(hlc), ..unwritten() }));
+            if let Some((ticket, (key, held))) = ticket.zip(held) {
+                let first = if seeded_bug("receipt-omits-earlier-replies") { run.outcomes.len() } else { run.recorded };
+                let outcomes = run.outcomes[first..].iter().chain([&own]).cloned().collect();
+                changes.push(Receipt { number: ticket.number, outcomes }.change(&key, &held));
+            }
+            changes
+        })?;
+        if ticket.is_some() {
+            run.receipts += 1;
+            run.recorded = run.outcomes.len() + 1;
+        }
+        Ok(own)
+    }
+}
+
+fn outcome(replies: Replies) -> Bytes {
+    forward::encode(&Ok::<_, Refusal>(replies))
+}
+
+/// The response to the batch has the token.
+fn unwritten() -> Written {
+    Written { dot: None, hlc: None, token: Bytes::new() }
+}
