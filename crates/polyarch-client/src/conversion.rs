@@ -34,16 +34,17 @@ impl Client {
         database: DatabaseId,
         mut report: impl FnMut(ConversionProgress),
     ) -> Result<Written, Error> {
-        let command = Command::CertifyDatabase(database);
+        let mut command = Command::CertifyDatabase(database);
         loop {
             let request = Request::Administer { command: command.clone(), timeout_ms: PROGRESS_MS };
             let mut result = self.call(request, written).await;
-            // An election takes longer than the interval.
-            if matches!(result, Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Undecided))) {
+            // An election or a commit can take longer than the interval.
+            if matches!(result, Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Undecided | Refusal::Busy))) {
                 result = self.administer(command.clone(), written).await;
             }
             match result {
                 Err(Error::Refused(Refusal::ConversionRunning { copied_keys, awaited, .. })) => {
+                    command = Command::ContinueConversion(database);
                     report(ConversionProgress { copied_keys, awaited });
                 }
                 result => return result,

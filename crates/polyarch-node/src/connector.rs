@@ -164,6 +164,14 @@ impl Connector {
         catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.certification().certifies(id))
     }
 
+    /// Stops the attempts to reach a leader for the Redis commands that wait on a [connection](LocalConnection::number).
+    #[doc(hidden)]
+    pub fn stop_retries(&self, connection: u64) {
+        if let Some(service) = self.0.service.upgrade() {
+            service.stop_retries(connection);
+        }
+    }
+
     /// The size limit of the Redis database with this keyspace name, in bytes.
     pub fn size_limit(&self, keyspace: &str) -> Option<u64> {
         let catalog = self.0.catalog.borrow();

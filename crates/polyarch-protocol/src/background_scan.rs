@@ -35,10 +35,10 @@ pub(crate) enum Goal {
     Expired(u64),
     /// The digest of the whole range.
     Digest,
-    /// In one page of a Redis database, the [`sizes`] of the keys.
-    Sizes,
-    /// In one page of heads, those that are at most this recent.
-    Evictable(Recency),
+    /// In one page of a Redis database, the [`sizes`] of the keys at this time.
+    Sizes(u64),
+    /// In one page of heads, those that are at most this recent at this time.
+    Evictable(Recency, u64),
 }
 
 /// The result of [`BackgroundScan::run`], for [`Input::Scanned`](crate::Input::Scanned).
@@ -75,11 +75,11 @@ impl BackgroundScan {
                 page(self.after.clone()).map(|page| keys(page, |_, record| !expiry::garbage(record, now_ms).is_empty()))
             }
             Goal::Digest => digest(page).map(Found::Digest),
-            Goal::Sizes => {
-                page(self.after.clone()).and_then(|(records, next)| Some(Found::Sizes(sizes(&records, get)?, next)))
-            }
-            Goal::Evictable(cutoff) => page(self.after.clone())
-                .map(|page| keys(page, |key, head| Recency::of(key, head).is_some_and(|recency| recency <= cutoff))),
+            Goal::Sizes(now_ms) => page(self.after.clone())
+                .and_then(|(records, next)| Some(Found::Sizes(sizes(&records, now_ms, get)?, next))),
+            Goal::Evictable(cutoff, now_ms) => page(self.after.clone()).map(|page| {
+                keys(page, |key, head| Recency::of(key, head, now_ms).is_some_and(|recency| recency <= cutoff))
+            }),
         };
         Scanned { id: self.id, found }
     }

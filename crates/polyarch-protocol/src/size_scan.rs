@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use polyarch_crdt::{Hlc, Record};
-use polyarch_redis::{Place, last_write};
+use polyarch_redis::{Place, has_expired, last_write};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::keyspace::RecordKey;
@@ -17,9 +17,11 @@ pub(crate) struct Recency {
 }
 
 impl Recency {
-    /// `None` if the key is deleted.
-    pub(crate) fn of(head_key: &RecordKey, head: &Record) -> Option<Self> {
-        Some(Self { written: last_write(head)?, key_hash: xxh3_64(head_key.key()) })
+    /// `None` if the key is deleted. Keys that have expired by `now_ms` come first, because the sweeper can keep them for long.
+    pub(crate) fn of(head_key: &RecordKey, head: &Record, now_ms: u64) -> Option<Self> {
+        let last = last_write(head)?;
+        let written = if has_expired(head, now_ms) { Hlc::default() } else { last };
+        Some(Self { written, key_hash: xxh3_64(head_key.key()) })
     }
 }
 
@@ -27,6 +29,7 @@ impl Recency {
 /// fails.
 pub(crate) fn sizes(
     records: &[(RecordKey, Arc<Record>)],
+    now_ms: u64,
     mut get: impl FnMut(&RecordKey) -> Option<Arc<Record>>,
 ) -> Option<Vec<(Recency, u64)>> {
     let mut keys: Vec<(RecordKey, Option<Recency>, u64)> = Vec::new();
@@ -39,7 +42,7 @@ pub(crate) fn sizes(
             continue;
         }
         let head = if place.element.is_some() { get(&head_key)? } else { record.clone() };
-        let recency = Recency::of(&head_key, &head);
+        let recency = Recency::of(&head_key, &head, now_ms);
         keys.push((head_key, recency, bytes));
     }
     Some(keys.into_iter().filter_map(|(_, recency, bytes)| Some((recency?, bytes))).collect())

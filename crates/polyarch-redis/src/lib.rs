@@ -36,7 +36,7 @@ pub use commands::sets::SetOperator;
 pub use commands::{command_named, commands};
 pub use database::copy::{CopyPage, CopyPosition};
 pub use database::edit::EditError;
-pub use database::evict::last_write;
+pub use database::evict::{has_expired, last_write};
 pub use database::inspect::{Component, Summary};
 pub use database::source::{Aborted, Source, SourcePage};
 pub use database::{Database, Transaction};

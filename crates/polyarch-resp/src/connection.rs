@@ -17,6 +17,7 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{sleep, timeout};
 
 use crate::Gateway;
+use crate::close_watch::CloseWatch;
 use crate::memory::Reservation;
 use crate::parser::Parser;
 use crate::session::server::Client;
@@ -45,6 +46,7 @@ struct Connection<'a> {
     input: BytesMut,
     parser: Parser,
     session: Session<'a>,
+    close_watch: CloseWatch<'a>,
     memory: Reservation<'a>,
     /// Whether the client has closed its side.
     is_input_closed: bool,
@@ -59,6 +61,7 @@ pub(crate) async fn serve(gateway: Arc<Gateway>, accepted: polyarch_gateway::Con
         input: BytesMut::new(),
         parser: Parser::default(),
         session: Session::new(&gateway, client, accepted.principal),
+        close_watch: CloseWatch::new(&gateway.connector),
         memory: gateway.memory.reservation(),
         is_input_closed: false,
         has_grown: false,
@@ -78,7 +81,9 @@ impl Connection<'_> {
                 Box::pin(self.resume()).await?;
             }
             let next = self.execute_input().await;
-            self.session.collect_replies().await;
+            self.close_watch
+                .during(&self.stream, self.session.connection_number(), self.session.collect_replies())
+                .await;
             if self.session.is_undecided() {
                 return self.close().await;
             }
@@ -115,7 +120,7 @@ impl Connection<'_> {
         if self.may_receive()
             && unconstrained(poll_fn(|context| Poll::Ready(self.poll_receive(context)))).await?.is_pending()
         {
-            self.session.resume().await;
+            self.close_watch.during(&self.stream, self.session.connection_number(), self.session.resume()).await;
         }
         Ok(())
     }
@@ -139,7 +144,8 @@ impl Connection<'_> {
                 break;
             };
             self.session.receive_messages(PRECEDING_MESSAGE_BYTES_MAX)?;
-            match self.session.execute(request).await {
+            let number = self.session.connection_number();
+            match self.close_watch.during(&self.stream, number, self.session.execute(request)).await {
                 Next::Continue => self.account()?,
                 next => return Ok(next),
             }

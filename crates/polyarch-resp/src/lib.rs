@@ -3,6 +3,7 @@
 //! The gateway only parses. Data commands run in the node, which also authorizes them; their rules are in
 //! [`polyarch_redis`].
 
+mod close_watch;
 mod connection;
 mod cursors;
 mod errors;

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use polyarch_protocol::pubsub::SubscriptionKind;
-use polyarch_redis::{Arguments, ErrorReply, Value, check_arity, command_named, commands, echoed};
+use polyarch_redis::{Arguments, ErrorReply, Invocation, Value, check_arity, command_named, commands, echoed};
 
 use crate::monitor::slowlog;
 use crate::session::info::info;
@@ -33,6 +33,20 @@ pub(crate) enum Handler {
 pub(crate) enum Databases {
     Selected,
     All,
+}
+
+impl Databases {
+    /// Makes a request an invocation of `data`. It gets that command's name, by which another member decodes it.
+    pub(crate) fn invoke(
+        self,
+        data: &'static polyarch_redis::Spec,
+        mut request: Vec<Bytes>,
+    ) -> Result<Invocation, ErrorReply> {
+        if self == Self::All {
+            request[0] = data.name.into();
+        }
+        data.invoke(request)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

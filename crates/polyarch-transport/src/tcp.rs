@@ -22,9 +22,22 @@ use crate::{certificate, tls};
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// A bidirectional byte stream.
-pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
+pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {
+    /// The socket below any TLS.
+    fn socket(&self) -> &TcpStream;
+}
 
-impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Duplex for T {}
+impl Duplex for TcpStream {
+    fn socket(&self) -> &TcpStream {
+        self
+    }
+}
+
+impl Duplex for tokio_rustls::server::TlsStream<TcpStream> {
+    fn socket(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
 
 /// A TCP connection, with or without TLS. Written bytes may be buffered until a flush.
 pub type Stream = Box<dyn Duplex>;

@@ -44,6 +44,7 @@ type Caller = oneshot::Sender<Result<Response, Refusal>>;
 #[derive(Clone)]
 pub struct LocalConnection {
     client: Arc<Client>,
+    number: u64,
     requests: mpsc::Sender<(Received, Caller)>,
     /// For what bypasses the pipeline. A connection must not keep the store of a stopped node open.
     direct: Option<(Weak<Service>, Arc<Mutex<CachedPermissions>>)>,
@@ -61,14 +62,21 @@ impl LocalConnection {
         let client = principal.client.clone();
         let direct = Some((Arc::downgrade(&service), Arc::new(Mutex::new(CachedPermissions::new(principal.clone())))));
         let pipeline = Pipeline::new(service, principal, channel);
+        let number = pipeline.number;
         // The callers learn of the node's stop from their responses.
         runtime.spawn(async move { drop(pipeline.run().await) });
-        Self { client, requests, direct }
+        Self { client, number, requests, direct }
     }
 
     /// A connection to a node that has stopped.
     pub(crate) fn closed(client: Arc<Client>) -> Self {
-        Self { client, requests: mpsc::channel(1).0, direct: None }
+        Self { client, number: 0, requests: mpsc::channel(1).0, direct: None }
+    }
+
+    /// The number by which the node knows this connection.
+    #[doc(hidden)]
+    pub fn number(&self) -> u64 {
+        self.number
     }
 
     /// Sends a request and waits for its response.

@@ -152,6 +152,8 @@ pub enum Command {
     CertifyDatabase(DatabaseId),
     /// Ends an unfinished [`Command::CertifyDatabase`], so that the database is active-active again.
     CancelConversion(DatabaseId),
+    /// Like [`Command::CertifyDatabase`], after that has timed out. It fails if the conversion has just failed.
+    ContinueConversion(DatabaseId),
 }
 
 impl Command {
@@ -160,7 +162,7 @@ impl Command {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
             Self::Revoke(_) | Self::GetSizeLimit { .. } => true,
-            Self::CertifyDatabase(_) | Self::CancelConversion(_) => true,
+            Self::CertifyDatabase(_) | Self::CancelConversion(_) | Self::ContinueConversion(_) => true,
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,

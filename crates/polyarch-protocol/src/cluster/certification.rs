@@ -53,7 +53,7 @@ pub struct Certification {
     pub(super) keyspaces: BTreeSet<KeyspaceId>,
     /// The names that only a certified Redis database may have.
     pub(super) reserved: BTreeSet<String>,
-    /// The active-active databases that still have such a name.
+    /// The active-active databases that still have such a name, and their unfinished copies.
     pub(super) converting: BTreeSet<KeyspaceId>,
 }
 
@@ -100,7 +100,7 @@ impl Certification {
         self.reserved.contains(name)
     }
 
-    /// Whether a keyspace is being replaced with a certified copy.
+    /// Whether a keyspace is being replaced with a certified copy, or is that copy.
     pub fn is_converting(&self, keyspace: KeyspaceId) -> bool {
         self.converting.contains(&keyspace)
     }
@@ -125,6 +125,9 @@ pub fn certifier_key() -> Bytes {
 pub fn leader_key() -> Bytes {
     Bytes::from_static(b"leader")
 }
+
+/// Follows the name of a database in the name of its unfinished copy.
+pub(crate) const COPY_SUFFIX: &str = ".certifying";
 
 /// The key of the record that reserves a name for a certified Redis database.
 pub fn reservation_key(name: &str) -> Bytes {

@@ -53,6 +53,8 @@ pub enum Input {
     Commit(RequestTag, Box<Commit>),
     /// A client's request with its session, which may be forwarded to the owner of its keys.
     Submit(RequestTag, Box<Submission>),
+    /// The waiting commands of this connection for certified databases are not sent again, and wait for no leader.
+    StopRetries(u64),
     /// A request for the ranges of a keyspace.
     Ranges(RequestTag, String),
     /// An administrator's command, and how many milliseconds it may wait for other members.

@@ -148,6 +148,7 @@ impl<S: Storage> Replica<S> {
             Input::Edit(tag, request) => self.answer_edit(tag, request, now),
             Input::Commit(tag, commit) => self.submit(tag, Work::Commit(*commit).into(), now),
             Input::Submit(tag, submission) => self.submit(tag, *submission, now),
+            Input::StopRetries(connection) => self.stop_retries(connection, now),
             Input::Ranges(tag, keyspace) => {
                 let result = self.ranges_view(&keyspace);
                 self.answer(tag, result.map(|view| Response::Ranges(Box::new(view))));

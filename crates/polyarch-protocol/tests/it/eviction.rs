@@ -54,6 +54,23 @@ fn a_key_that_is_written_after_it_was_chosen_stays() {
 }
 
 #[test]
+fn expired_keys_that_are_not_swept_yet_are_evicted_before_older_live_ones() {
+    let mut config = config(1, 1);
+    config.coordination.sweep_interval_ms = 3_600_000;
+    let mut node = Node::with(config);
+    node.found();
+    node.command(Command::FinishUpgrade).unwrap();
+    (0..10).for_each(|key| _ = run(&mut node, &format!("SET live{key} {key:0100}")));
+    node.run_ms(5_000);
+    (0..100).for_each(|key| _ = run(&mut node, &format!("SET brief{key} {key:0100} PX 100")));
+    node.run_ms(1_000);
+    node.command(limit(5_000)).unwrap();
+    node.run_ms(5_000);
+    assert!(node.coordination().eviction.sizes[0].1 <= 5_000);
+    assert_eq!(run(&mut node, "DBSIZE"), Integer(10));
+}
+
+#[test]
 fn a_collection_is_as_recent_as_its_last_write_and_the_keys_of_one_write_are_evicted_singly() {
     let mut node = Node::upgraded();
     let pairs = |prefix: &str| (0..100).map(|at| format!(" {prefix}{at} {at:0100}")).collect::<String>();

@@ -2,11 +2,14 @@
 
 use std::ops::ControlFlow::Continue;
 
-use polyarch_crdt::{Hlc, Record, Sibling};
+use bytes::Bytes;
+use polyarch_crdt::{Dot, Hlc, Origin, Record, Sibling};
 
 use crate::database::{Database, PAGE_RECORDS};
-use crate::records::draft::Part;
-use crate::{Aborted, Place};
+use crate::records::draft::{Draft, Part};
+use crate::records::head::{Clock, Head};
+use crate::records::timeline::Timeline;
+use crate::{Aborted, KeyType, Place};
 
 /// The time of the last write of a key's value, elements or deadline. `None` if its head has only what a delete leaves.
 pub fn last_write(head: &Record) -> Option<Hlc> {
@@ -16,6 +19,15 @@ pub fn last_write(head: &Record) -> Option<Hlc> {
         return None;
     }
     values(head).map(|value| value.hlc).max()
+}
+
+/// Whether the deadline in a key's head has passed.
+pub fn has_expired(head: &Record, now_ms: u64) -> bool {
+    let mut draft = Draft::new(head.clone(), Dot::new(Origin::RESERVED, 0));
+    let timeline = Timeline::of(&draft);
+    draft.hide(timeline.horizon());
+    let of = draft.collections().next().map_or(KeyType::String, KeyType::Collection);
+    Head::new(Bytes::new(), draft, timeline, Some(of), Clock { now_ms, timestamp: None }).expired_at_ms.is_some()
 }
 
 impl Database<'_> {

@@ -1,5 +1,6 @@
 //! The command table, and the rules of `redis` keyspaces for concurrent commands.
 
+mod certified;
 mod deadlines;
 mod histories;
 mod indexes;

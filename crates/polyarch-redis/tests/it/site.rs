@@ -94,7 +94,10 @@ impl Site {
     }
 
     pub(crate) fn commit(&mut self, transaction: &Transaction, now_ms: u64) {
-        let changes = transaction.writes().map(|(key, write)| (key.clone(), write)).collect();
+        self.commit_changes(transaction.writes().map(|(key, write)| (key.clone(), write)).collect(), now_ms);
+    }
+
+    pub(crate) fn commit_changes(&mut self, changes: Vec<(Bytes, FieldWrite)>, now_ms: u64) {
         let hlc = self.clock.tick(now_ms);
         self.apply(&WriteSet { dot: self.next_dot(), hlc, needs: self.applied.clone(), changes }, now_ms);
     }

@@ -2,6 +2,7 @@
 
 mod blocking;
 mod explain;
+mod flush;
 pub(crate) mod info;
 mod login;
 mod pubsub;
@@ -14,7 +15,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
 use polyarch_node::{LocalConnection, Principal, Subscriber};
-use polyarch_protocol::client::{Refusal, Request};
+use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
 
@@ -71,6 +72,11 @@ impl<'a> Session<'a> {
     /// happened.
     pub(crate) fn is_undecided(&self) -> bool {
         self.replies.is_undecided
+    }
+
+    /// The number by which the node knows this connection.
+    pub(crate) fn connection_number(&self) -> Option<u64> {
+        self.login.as_ref().map(|(_, node)| node.number())
     }
 
     pub(crate) fn limits(&self) -> RequestLimits {
@@ -172,12 +178,12 @@ impl<'a> Session<'a> {
             }
             Handler::Data(data, databases) => {
                 let request_bytes = memory_bytes(&request);
-                let invocation = data.invoke(request)?;
+                let invocation = databases.invoke(data, request)?;
                 if invocation.has(Flag::Blocks) {
                     return Box::pin(self.block(invocation, request_bytes)).await.map(|()| Next::Continue);
                 }
                 if databases == Databases::All {
-                    return Box::pin(self.run_in_all_databases(invocation)).await.map(|()| Next::Continue);
+                    return Box::pin(self.flush_all(invocation)).await.map(|()| Next::Continue);
                 }
                 let mut invocations = Vec::with_capacity(1);
                 self.append_to(&mut invocations, invocation, databases)?;
@@ -191,28 +197,6 @@ impl<'a> Session<'a> {
             Handler::Control(control) => return Box::pin(self.control(control, arguments)).await,
         }
         Ok(Next::Continue)
-    }
-
-    /// Runs `FLUSHALL` as one request, or in each database in turn if a certified one prevents that.
-    async fn run_in_all_databases(&mut self, invocation: Invocation) -> Result<(), ErrorReply> {
-        self.collect_replies().await;
-        let request = |databases: &[DatabaseId]| {
-            let invocations = databases.iter().map(|database| (*database, invocation.clone()));
-            Request::Commands(Commands::of(Mode::Single, invocations.collect()))
-        };
-        let all: Vec<DatabaseId> = DatabaseId::all().collect();
-        let result = self.node()?.call(request(&all)).await;
-        let is_divided = matches!(result, Err(Refusal::MixedTransaction { .. } | Refusal::CertifiedDeleteTooLarge));
-        let mut value = self.replies.value_of(result, Layout::Single);
-        for database in all.chunks(1).filter(|_| is_divided) {
-            let result = self.node()?.call(request(database)).await;
-            value = self.replies.value_of(result, Layout::Single);
-            if matches!(value, Value::Error(_)) {
-                break;
-            }
-        }
-        self.reply(Ok(value));
-        Ok(())
     }
 
     /// Appends a data command to a request. Its reply is that of the last invocation that was appended.

@@ -150,8 +150,8 @@ impl Session<'_> {
         let steps = queue.commands.into_iter().map(|(spec, request)| {
             let arguments = Arguments::new(spec.name, &request);
             let step = match spec.handler {
-                Handler::Data(data, databases) => data
-                    .invoke(request)
+                Handler::Data(data, databases) => databases
+                    .invoke(data, request)
                     .and_then(|invocation| self.append_to(&mut invocations, invocation, databases))
                     .map(|()| Step::Sent(invocations.len() - 1)),
                 Handler::Local(run) => run(&mut self.client, arguments).map(Step::Local),

@@ -26,8 +26,8 @@ use crate::channels::answers::Answer;
 use order::{Deferred, Due, Order, Sent, Start};
 use submission::named_write_sets;
 pub(super) use transport::{End, Received, Transport};
-use waits::Held;
 pub(super) use waits::missing;
+use waits::{BACKLOG_TIME, Held};
 
 /// The longest a request may ask the node to wait for a token.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ pub(super) struct Pipeline<T> {
     permissions: CachedPermissions,
     transport: T,
     /// The connection number by which the driver knows this pipeline.
-    number: u64,
+    pub(super) number: u64,
     answers: mpsc::UnboundedReceiver<Vec<Answer>>,
     /// Requests that go to the driver together, before this pipeline waits for anything.
     unsent: Vec<Input>,
@@ -54,6 +54,8 @@ pub(super) struct Pipeline<T> {
     forwarded: AppliedSet,
     /// When a read last waited for a leader in vain.
     no_quorum_at: Option<Instant>,
+    /// When a request that the driver had last failed for lack of a quorum.
+    rejected_at: Option<Instant>,
     /// Whether the replica may hold a Redis watch of this connection.
     has_watched_keys: bool,
     /// The last write set of this connection's Redis commands.
@@ -82,6 +84,7 @@ impl<T: Transport> Pipeline<T> {
             watcher: None,
             forwarded: AppliedSet::new(),
             no_quorum_at: None,
+            rejected_at: None,
             has_watched_keys: false,
             last_write: None,
         }
@@ -210,6 +213,10 @@ impl<T: Transport> Pipeline<T> {
     /// Sends the requests that arrived together to the driver, so that they share a sync.
     fn send_requests(&mut self) {
         if !self.unsent.is_empty() {
+            // The rest of a long pipeline must not wait for a leader again, group after group.
+            if self.rejected_at.take().is_some_and(|at| at.elapsed() < BACKLOG_TIME) {
+                self.unsent.push(Input::StopRetries(self.number));
+            }
             // If the driver has ended, the closed channel reports that.
             let _ = self.service.driver.send(ToDriver::Requests(std::mem::take(&mut self.unsent)));
         }
@@ -218,6 +225,9 @@ impl<T: Transport> Pipeline<T> {
     fn answered(&mut self, answers: impl IntoIterator<Item = Answer>) {
         let now = Instant::now();
         for (tag, result) in answers {
+            if matches!(result, Err(Refusal::NoQuorum { .. })) {
+                self.rejected_at = Some(now);
+            }
             self.order.complete(tag, result, |sent, result| {
                 if let Some(since) = sent.written_since {
                     self.service.latencies.writes.note(now - since);

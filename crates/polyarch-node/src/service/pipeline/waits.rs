@@ -13,7 +13,7 @@ use crate::service::admission::RequestPermit;
 const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
 /// No request is received while a read waits for a leader. If none is found, the requests that start within this time have
 /// used up an unknown part of their deadlines, so they do not wait for a leader again.
-const BACKLOG_TIME: Duration = Duration::from_millis(200);
+pub(super) const BACKLOG_TIME: Duration = Duration::from_millis(200);
 
 /// A request that cannot start yet.
 pub(super) struct Held {

@@ -10,6 +10,7 @@ mod source;
 
 use std::sync::Arc;
 
+use polyarch_protocol::Input;
 use polyarch_protocol::client::{Refusal, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::Access;
@@ -17,6 +18,7 @@ use polyarch_redis::{Flag, KeySpec, Transaction};
 
 use super::access::permissions::Permissions;
 use super::{Service, blocking};
+use crate::channels::ToDriver;
 use source::{PublishedRecords, ReadError, Usage};
 
 /// The most records of a single command that the driver reads.
@@ -43,6 +45,11 @@ impl Attempt {
 }
 
 impl Service {
+    pub(crate) fn stop_retries(&self, connection: u64) {
+        // The driver may have stopped.
+        let _ = self.driver.send(ToDriver::Requests(vec![Input::StopRetries(connection)]));
+    }
+
     /// Runs a read of a few single records on the calling thread. Returns `None` for any other read, or if a write
     /// interfered.
     pub(super) fn read_commands_now(&self, request: &mut Commands) -> Option<Result<Response, Refusal>> {

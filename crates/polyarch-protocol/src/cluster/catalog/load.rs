@@ -9,7 +9,7 @@ use super::{
     stored_level, topology_key,
 };
 use crate::cluster::bases::BasesReader;
-use crate::cluster::certification::{certifier_key, leader_key};
+use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
 use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::schema::level_key;
 use crate::cluster::topology::Topology;
@@ -132,6 +132,9 @@ impl Catalog {
         }
         let reserved = catalog.certification.reserved.iter().filter_map(|name| catalog.names.get(name).copied());
         catalog.certification.converting = reserved.filter(|id| !catalog.certification.certifies(*id)).collect();
+        let is_copy = |id: &KeyspaceId| catalog.name_of(*id).ends_with(COPY_SUFFIX);
+        let copies: Vec<KeyspaceId> = catalog.certification.databases().filter(is_copy).collect();
+        catalog.certification.converting.extend(copies);
         let (bases, unreadable) = bases.finish();
         catalog.bases = bases;
         catalog.unreadable.extend(unreadable);

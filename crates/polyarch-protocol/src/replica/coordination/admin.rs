@@ -52,7 +52,7 @@ impl<S: Storage> Replica<S> {
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
             }
-            Command::CertifyDatabase(_) | Command::CancelConversion(_) => {
+            Command::CertifyDatabase(_) | Command::CancelConversion(_) | Command::ContinueConversion(_) => {
                 self.check_feature(Feature::CertifiedDatabases)?;
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)

@@ -7,7 +7,7 @@ use super::schema::creation;
 use crate::api::Refusal;
 use crate::api::redis::DatabaseId;
 use crate::cluster::catalog::{self, KeyspaceDefinition, KeyspaceKind, SystemRecord};
-use crate::cluster::certification::reservation_key;
+use crate::cluster::certification::{COPY_SUFFIX, reservation_key};
 use crate::cluster::schema::dropped_key;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
@@ -16,11 +16,11 @@ use crate::replica::Replica;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
-    /// Rejects a change of a database that is being replaced with a certified copy.
+    /// Rejects a change of a database that is being replaced with a certified copy, or of that copy.
     #[inline]
     pub(in crate::replica) fn check_not_converting(&self, keyspace: KeyspaceId) -> Result<(), Refusal> {
         if self.catalog.certification().is_converting(keyspace) {
-            return Err(Refusal::Converting(self.catalog.name_of(keyspace)));
+            return Err(Refusal::Converting(self.catalog.name_of(keyspace).trim_end_matches(COPY_SUFFIX).to_owned()));
         }
         Ok(())
     }
@@ -72,6 +72,11 @@ impl<S: Storage> Replica<S> {
         Ok(changes)
     }
 
+    /// The change after which only a certified database may have the name.
+    pub(in crate::replica) fn reservation(database: DatabaseId) -> Change {
+        system_change(reservation_key(database.keyspace()), Vec::new(), &SystemRecord::CertifiedDatabase)
+    }
+
     /// The changes that undo an unfinished conversion.
     pub(in crate::replica) fn cancellation(&mut self, database: DatabaseId) -> Result<Vec<Change>, Refusal> {
         let mut changes = self.copy_removal(database)?;
@@ -81,7 +86,7 @@ impl<S: Storage> Replica<S> {
 }
 
 fn copy_name(database: DatabaseId) -> String {
-    format!("{}.certifying", database.keyspace())
+    format!("{}{COPY_SUFFIX}", database.keyspace())
 }
 
 fn definition(name: String, created: Hlc) -> KeyspaceDefinition {

@@ -24,6 +24,7 @@ use crate::cluster::catalog::Catalog;
 use crate::cluster::certification::VoterSet;
 use crate::replica::peers::Peers;
 use databases::Databases;
+use databases::clock::VoterClocks;
 use leader::Leadership;
 use pending::{Pending, Wait};
 pub(in crate::replica) use proposals::Proposals;
@@ -44,6 +45,7 @@ pub(super) struct Certifier {
     is_leaving: bool,
     /// Whether a majority of the voters has another time than the certified databases would have under this node.
     is_clock_wrong: bool,
+    voter_clocks: VoterClocks,
     leadership: Option<Leadership>,
     /// Requests that are decided, and wait for Raft.
     pending: Vec<Pending>,

@@ -52,6 +52,8 @@ pub(in crate::replica) struct Eviction {
     /// Empty unless this node evicts.
     databases: BTreeMap<KeyspaceId, Database>,
     job: Option<Job>,
+    /// The time by which the job counts keys as expired, in Unix milliseconds.
+    expiry_ms: u64,
     /// Batches of deletes, each with the time until which it can hold up later ones.
     unapplied: VecDeque<(Dot, u64)>,
     evicted_keys: u64,
@@ -179,9 +181,9 @@ impl Eviction {
         let Job { keyspace, scan, phase } = self.job.as_mut()?;
         let Scan::Due(after) = scan else { return None };
         let (prefix, goal) = match phase {
-            Phase::Measure { .. } => (Bytes::new(), Goal::Sizes),
+            Phase::Measure { .. } => (Bytes::new(), Goal::Sizes(self.expiry_ms)),
             Phase::Evict { victims, .. } if victims.heads.len() >= CHOSEN_MAX => return None,
-            Phase::Evict { cutoff, .. } => (Place::head(b""), Goal::Evictable(*cutoff)),
+            Phase::Evict { cutoff, .. } => (Place::head(b""), Goal::Evictable(*cutoff, self.expiry_ms)),
         };
         let next = BackgroundScan { id: ids.next(), keyspace: *keyspace, prefix, after: after.take(), goal };
         *scan = Scan::Running(next.id);

@@ -13,6 +13,7 @@ impl<S: Storage> Replica<S> {
         self.evict_batch(now);
         if self.coordination.eviction.job.is_none() && !self.catalog.size_limits().is_empty() {
             let is_caretaker = self.is_caretaker();
+            self.coordination.eviction.expiry_ms = self.writes.wall_ms();
             self.coordination.eviction.start_job(is_caretaker, now.mono_ms);
         }
         self.scan_for_eviction();

@@ -48,14 +48,14 @@ impl Node {
 
     /// Finds keys of 100 bytes that were written at the times 1, 2 and so on.
     fn measure(&mut self, keys: u64, now_ms: u64) -> bool {
-        assert_eq!(self.tick(now_ms), Some(Goal::Sizes));
+        assert_eq!(self.tick(now_ms), Some(Goal::Sizes(0)));
         self.page(Some(Found::Sizes((1..=keys).rev().map(|ms| (recency(ms), 100)).collect(), None)), now_ms)
     }
 
     /// Measures a database above its limit, and chooses two keys.
     fn choose(&mut self) {
         self.measure(120, 0);
-        assert_eq!(self.tick(0), Some(Goal::Evictable(recency(30))));
+        assert_eq!(self.tick(0), Some(Goal::Evictable(recency(30), 0)));
         self.page(Some(Found::Keys([b"ka", b"kb"].map(|key| RecordKey::new(database(), key)).into(), None)), 0);
     }
 
@@ -144,7 +144,7 @@ fn an_unreadable_database_is_measured_again_after_a_pause() {
     node.tick(0).unwrap();
     node.page(None, 0);
     assert_eq!(node.tick(PAUSE_MS_MIN), None);
-    assert_eq!(node.tick(RETRY_MS), Some(Goal::Sizes));
+    assert_eq!(node.tick(RETRY_MS), Some(Goal::Sizes(0)));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! A leadership reads the wall clock once and then follows the monotonic clock, so setting a clock shortens no lease.
 //! (Rejected: the HLC, which any member can push an hour ahead.)
 
+use std::collections::BTreeMap;
+
 use crate::replica::Now;
 
 #[derive(Debug, Clone, Copy)]
@@ -21,6 +23,27 @@ pub(in crate::replica) enum Verdict {
 
 /// The least and the greatest possible offset of a clock from this node's wall clock, in milliseconds.
 type Offset = (i64, i64);
+
+/// The last known clocks of the other voters, as offsets from the monotonic clock. They outlast a link: after a failover, it
+/// takes the former leader's clock to tell which of two remaining voters is wrong.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct VoterClocks(BTreeMap<u32, Offset>);
+
+impl VoterClocks {
+    /// Notes the offsets of the voters that are linked, and returns all that are known.
+    pub(in crate::replica) fn update(
+        &mut self,
+        voters: &[u32],
+        linked: impl Fn(u32) -> Option<Offset>,
+        now: Now,
+    ) -> Vec<Offset> {
+        let wall_ms = now.wall_ms.checked_signed_diff(now.mono_ms).unwrap_or(0);
+        let shifted = |(min, max): Offset, by: i64| (min.saturating_add(by), max.saturating_add(by));
+        self.0.retain(|voter, _| voters.contains(voter));
+        self.0.extend(voters.iter().filter_map(|voter| Some((*voter, shifted(linked(*voter)?, wall_ms)))));
+        self.0.values().map(|offset| shifted(*offset, -wall_ms)).collect()
+    }
+}
 
 impl LeaderClock {
     pub(in crate::replica) fn new(now: Now) -> Self {
@@ -77,6 +100,15 @@ mod tests {
         assert_eq!(verdict(3, &[2_000, 400], 0), Verdict::Keep);
         assert_eq!(verdict(3, &[2_000, -2_000], 0), Verdict::Keep);
         assert_eq!(verdict(3, &[2_000], 0), Verdict::Keep);
+    }
+
+    #[test]
+    fn the_clock_of_a_lost_voter_is_remembered_across_a_step_of_the_wall_clock() {
+        let mut clocks = VoterClocks::default();
+        clocks.update(&[1, 2, 3], |voter| (voter == 2).then_some((-10, 10)), STARTED);
+        let later = Now { wall_ms: STARTED.wall_ms + 9_070, mono_ms: 70 };
+        assert_eq!(clocks.update(&[1, 2, 3], |_| None, later), [(-9_010, -8_990)]);
+        assert_eq!(clocks.update(&[1, 3], |_| None, later), []);
     }
 
     #[test]

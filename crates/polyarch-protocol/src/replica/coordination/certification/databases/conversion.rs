@@ -1,6 +1,6 @@
 //! The leader's conversions of active-active databases into certified ones.
 //!
-//! A plain record reserves the name, and a member that has it rejects the database's commands. A barrier then collects the
+//! A certified record reserves the name, and a member that has it rejects the database's commands. A barrier then collects the
 //! earlier writes of all members. The leader copies the database into a certified keyspace, and one last write set drops the
 //! original and renames the copy. Only the reservation outlasts the leadership, so a successor starts again at the barrier.
 //!
@@ -24,6 +24,8 @@ pub(in crate::replica) struct Conversions(BTreeMap<DatabaseId, Step>);
 pub(in crate::replica) enum Step {
     /// A barrier shows that every member is reachable, before the database stops.
     Reach,
+    /// The reservation of the name is proposed.
+    Reserve,
     /// The name is reserved, and a barrier collects the writes.
     Collect,
     /// An earlier copy is dropped, and a new one created.

@@ -21,9 +21,10 @@ impl<S: Storage> Replica<S> {
         let certification = self.catalog.certification();
         let certifier = &mut self.coordination.certifier;
         certifier.is_clock_wrong = false;
-        let (Some(leadership), Some(leader)) = (&mut certifier.leadership, certification.leader()) else { return };
-        let voters = &leader.voters.voters;
-        let others: Vec<_> = voters.iter().filter_map(|voter| self.peers.clock_offset(*voter)).collect();
+        let Some(leader) = certification.leader() else { return };
+        let voters = Vec::from_iter(leader.voters.voters.iter().copied());
+        let others = certifier.voter_clocks.update(&voters, |voter| self.peers.clock_offset(voter), now);
+        let Some(leadership) = &mut certifier.leadership else { return };
         let clock = &mut leadership.databases.clock;
         match clock.judge(voters.len(), &others, self.config.timings.clock_offset_max_ms, now) {
             Verdict::Keep => {}

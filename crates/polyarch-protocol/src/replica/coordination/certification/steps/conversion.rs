@@ -6,8 +6,6 @@ use polyarch_redis::CopyPosition;
 
 use crate::api::redis::DatabaseId;
 use crate::api::{Refusal, Written};
-use crate::cluster::catalog::SystemRecord;
-use crate::cluster::certification::reservation_key;
 use crate::model::write_set::Change;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::coordination::certification::databases::conversion::{Progress, Step};
@@ -20,12 +18,13 @@ const REACH_MS: u64 = 10_000;
 
 impl<S: Storage> Replica<S> {
     /// Starts the conversion of a database, unless that is certified. Returns [`Refusal::ConversionRunning`] until it is.
-    pub(super) fn convert_database(&mut self, database: DatabaseId, now: Now) -> Result<(), Refusal> {
+    /// A command that `is_new` does not get the error of an earlier conversion.
+    pub(super) fn convert_database(&mut self, database: DatabaseId, is_new: bool, now: Now) -> Result<(), Refusal> {
         if database.is_certified(&self.catalog) {
             return Ok(());
         }
         let databases = self.coordination.certifier.databases_mut().ok_or(Refusal::LeaderChanged)?;
-        if let Some(refusal) = databases.conversions.take_failure(database, now.mono_ms) {
+        if let Some(refusal) = databases.conversions.take_failure(database, now.mono_ms).filter(|_| !is_new) {
             return Err(refusal);
         }
         if self.conversion_step(database).is_none() {
@@ -69,13 +68,7 @@ impl<S: Storage> Replica<S> {
             Some(Step::Reach) if !missing.is_empty() => {
                 self.note_step(database, Err(Refusal::MembersMissing { missing }), now);
             }
-            Some(Step::Reach) => match self.reserve_name(database, now) {
-                Ok(_) if seeded_bug("certify-without-barrier") => {
-                    self.note_step(database, Ok(Some(Step::Prepare)), now);
-                }
-                Ok(_) => self.await_all_members(database, Step::Collect, now),
-                Err(refusal) => self.note_step(database, Err(refusal), now),
-            },
+            Some(Step::Reach) => self.note_step(database, Ok(Some(Step::Reserve)), now),
             Some(Step::Collect) => self.note_step(database, Ok(Some(Step::Prepare)), now),
             _ => {}
         }
@@ -90,7 +83,14 @@ impl<S: Storage> Replica<S> {
                 return;
             }
             let applied = self.frontier.heads.applied();
+            let is_reserved = self.catalog.certification().is_reserved(database.keyspace());
             let next = match self.conversion_step(database) {
+                Some(Step::Reserve) if !is_reserved => self.reserve_name(database, now).map(Some),
+                Some(Step::Reserve) if seeded_bug("certify-without-barrier") => Ok(Some(Step::Prepare)),
+                Some(Step::Reserve) => {
+                    self.await_all_members(database, Step::Collect, now);
+                    continue;
+                }
                 Some(Step::Prepare) => self.prepare_copy(database, now).map(Some),
                 Some(Step::Copy(progress)) if progress.proposed.is_none_or(|dot| applied.includes(dot)) => {
                     self.continue_copy(database, &progress.clone(), now)
@@ -139,10 +139,10 @@ impl<S: Storage> Replica<S> {
         self.start_barrier(Purpose::Convert(database), Report::Node, deadline_ms, now);
     }
 
-    fn reserve_name(&mut self, database: DatabaseId, now: Now) -> Result<Written, Refusal> {
-        self.check_writable()?;
+    /// Proposes the reservation. Like every change of the catalog, it is applied before the leader can propose again.
+    fn reserve_name(&mut self, database: DatabaseId, now: Now) -> Result<Step, Refusal> {
         self.check_convertible(database)?;
-        self.write_system_at(reservation_key(database.keyspace()), &SystemRecord::CertifiedDatabase, now)
+        self.propose(now, |_, _| vec![Self::reservation(database)]).map(|_| Step::Reserve)
     }
 
     fn prepare_copy(&mut self, database: DatabaseId, now: Now) -> Result<Step, Refusal> {

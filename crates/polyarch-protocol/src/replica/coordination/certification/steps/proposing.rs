@@ -65,8 +65,13 @@ impl<S: Storage> Replica<S> {
                 self.change_voters(tag, voters, deadline_ms, now);
                 return None;
             }
-            Work::Certified { command: Command::CertifyDatabase(database), .. } => {
-                match self.convert_database(*database, now) {
+            &mut Work::Certified {
+                command: Command::CertifyDatabase(database) | Command::ContinueConversion(database),
+                timeout_ms,
+            } => {
+                let continuation = Work::Certified { command: Command::ContinueConversion(database), timeout_ms };
+                let is_new = std::mem::replace(work, continuation) != *work;
+                match self.convert_database(database, is_new, now) {
                     Ok(()) => Ok(self.nothing_written()),
                     Err(Refusal::ConversionRunning { .. }) if !is_overdue => return Some(queued),
                     Err(refusal) => {

@@ -98,15 +98,15 @@ impl<S: Storage> Replica<S> {
     /// Sends a copy of the stream's batch, or gives up on it. Returns false if the batch has to wait.
     pub(super) fn advance_batch(&mut self, stream: &mut Stream, now: Now) -> bool {
         let Some(batch) = &mut stream.batch else { return true };
-        let Some(timeout_ms) = batch.time_left_ms(now) else {
-            let refusal = self.no_quorum();
-            self.give_up_batch(stream, &refusal, now);
-            return true;
-        };
         let own = self.config.server_id;
         let certification = self.catalog.certification();
         let leader = certification.leader().map(|leader| leader.server_id).zip(certification.leader_dot());
         let reachable = leader.filter(|(to, _)| *to == own || self.peers.route_to(own, *to).is_some());
+        let Some(timeout_ms) = batch.time_left_ms(now).filter(|_| !batch.is_abandoned(reachable.is_some())) else {
+            let refusal = self.no_quorum();
+            self.give_up_batch(stream, &refusal, now);
+            return true;
+        };
         let Some((to, leader_dot)) = reachable.filter(|_| batch.is_due(now)) else { return false };
         let copy = self.router().next_copy(batch, timeout_ms);
         let flight = self.router().flight_to_leader(to, copy.len(), now.mono_ms + timeout_ms);
@@ -118,6 +118,12 @@ impl<S: Storage> Replica<S> {
             self.call_member(to, id, CallBody::Forward(body), false);
         }
         true
+    }
+
+    pub(in crate::replica) fn stop_retries(&mut self, connection: u64, now: Now) {
+        let id = StreamId::Connection(connection);
+        self.coordination.routing.stop_retries(id);
+        self.advance_stream(id, now);
     }
 
     /// Rejects the requests of a batch. The requests that wait behind it must not take effect in its place.

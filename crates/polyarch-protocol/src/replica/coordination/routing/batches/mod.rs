@@ -3,6 +3,9 @@
 //! A Redis client has no idempotency key, and a pop with an unknown outcome is a lost job. Its node therefore sends a batch
 //! again, to whichever member leads, and accepts only the response to the latest copy. A stream has one open batch.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -22,6 +25,8 @@ use crate::replica::{Now, Requester, StreamId};
 const EXTRA_MS: u64 = 5_000;
 /// The longest that the leader works on one copy. If the response is lost, there is time for another.
 const COPY_MS_MAX: u64 = 5_000;
+/// How long a copy waits at a member that cannot run it. Only its sender knows whether the client still waits.
+const COPY_WAIT_MS: u32 = 100;
 /// The least time between a rejection and the next copy.
 const RETRY_MS: u64 = 20;
 /// A session ends long before its receipts are swept.
@@ -53,6 +58,9 @@ pub(super) struct OpenBatch {
     /// Whether the latest copy has no response.
     is_unanswered: bool,
     retry_ms: u64,
+    has_copy: bool,
+    /// Whether it gets no second copy, and does not wait for a leader.
+    is_impatient: bool,
 }
 
 type Responses = Vec<(Requester, Result<Response, Refusal>)>;
@@ -111,6 +119,11 @@ impl OpenBatch {
         Some((remaining_ms - remaining_ms / 5).min(COPY_MS_MAX))
     }
 
+    /// Whether it ends now because its retries were stopped.
+    pub(super) fn is_abandoned(&self, has_leader: bool) -> bool {
+        self.is_impatient && (self.has_copy || !has_leader)
+    }
+
     pub(super) fn is_due(&self, now: Now) -> bool {
         now.mono_ms >= self.retry_ms
     }
@@ -162,6 +175,12 @@ impl OpenBatch {
 }
 
 impl Routing {
+    pub(super) fn stop_retries(&mut self, id: StreamId) {
+        if let Some(batch) = self.streams.get_mut(&id).and_then(|stream| stream.batch.as_mut()) {
+            batch.is_impatient = true;
+        }
+    }
+
     /// The stream whose batch awaits the response with this id.
     pub(super) fn stream_of_batch(&self, from: u32, id: u64) -> Option<StreamId> {
         let mut streams = self.streams.iter().filter(|(_, stream)| stream.batch.is_some());
@@ -178,7 +197,15 @@ impl Router<'_> {
         let slot = batches.free_slots.pop().unwrap_or(batches.slots);
         batches.slots = batches.slots.max(slot + 1);
         let ticket = self.ticket(slot, now);
-        OpenBatch { requests: Vec::new(), ticket, is_uncertain: false, is_unanswered: false, retry_ms: 0 }
+        OpenBatch {
+            requests: Vec::new(),
+            ticket,
+            is_uncertain: false,
+            is_unanswered: false,
+            retry_ms: 0,
+            has_copy: false,
+            is_impatient: false,
+        }
     }
 
     /// Appends a client's request to a batch of which no copy was sent.
@@ -200,11 +227,13 @@ impl Router<'_> {
     pub(super) fn renew_batch(&mut self, batch: &mut OpenBatch, now: Now) {
         batch.ticket = self.ticket(batch.ticket.slot, now);
         batch.is_uncertain = false;
+        batch.has_copy = false;
     }
 
     /// Encodes the next copy of a batch as the only request of a forwarded group.
     pub(super) fn next_copy(&mut self, batch: &mut OpenBatch, timeout_ms: u64) -> Bytes {
         batch.is_uncertain |= std::mem::replace(&mut batch.is_unanswered, true);
+        batch.has_copy = true;
         let requests: Vec<_> =
             batch.requests.iter().map(|(queued, watch)| (commands_of(queued).clone(), *watch)).collect();
         // A late copy of a `WATCH` would revive a watch that was aborted.
@@ -215,7 +244,7 @@ impl Router<'_> {
             requests,
             ended_watches: std::mem::take(&mut self.state.batches.ended_watches),
         };
-        forward::encode(&("", timeout_ms as u32, 0_u32, Work::Batch(copy)))
+        forward::encode(&("", timeout_ms as u32, COPY_WAIT_MS, Work::Batch(copy)))
     }
 
     fn ticket(&mut self, slot: u32, now: Now) -> Ticket {

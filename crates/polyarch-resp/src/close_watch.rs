@@ -1,0 +1,55 @@
+//! Notices that a client has closed its connection while a command waits for the node.
+//!
+//! Such a client has probably timed out and repeats the command. If the node kept trying to reach a leader, a push would be
+//! doubled, and a pop would take a job that nobody receives.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use polyarch_gateway::Stream;
+use polyarch_node::Connector;
+use tokio::io::Interest;
+use tokio::time::{Instant, Sleep, sleep};
+
+/// The socket is checked at intervals, because it stays readable while pipelined commands wait in it.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) struct CloseWatch<'a> {
+    connector: &'a Connector,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl<'a> CloseWatch<'a> {
+    pub(crate) fn new(connector: &'a Connector) -> Self {
+        Self { connector, timer: Box::pin(sleep(INTERVAL)) }
+    }
+
+    /// Runs `work` to its end, because a client that has closed only its sending side still gets replies. `connection` is the
+    /// number by which the node knows the client.
+    pub(crate) async fn during<T>(
+        &mut self,
+        stream: &Stream,
+        connection: Option<u64>,
+        work: impl Future<Output = T>,
+    ) -> T {
+        let mut work = pin!(work);
+        poll_fn(|context| {
+            let progress = work.as_mut().poll(context);
+            while progress.is_pending() && self.timer.as_mut().poll(context).is_ready() {
+                if let Some(connection) = connection.filter(|_| is_closed(stream, context)) {
+                    self.connector.stop_retries(connection);
+                }
+                self.timer.as_mut().reset(Instant::now() + INTERVAL);
+            }
+            progress
+        })
+        .await
+    }
+}
+
+fn is_closed(stream: &Stream, context: &mut Context<'_>) -> bool {
+    let readiness = pin!(stream.socket().ready(Interest::READABLE)).poll(context);
+    matches!(readiness, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+}
