@@ -23,7 +23,7 @@ impl<S: Storage> Replica<S> {
         certifier.is_clock_wrong = false;
         let Some(leader) = certification.leader() else { return };
         let voters = Vec::from_iter(leader.voters.voters.iter().copied());
-        let others = certifier.voter_clocks.update(&voters, |voter| self.peers.clock_offset(voter), now);
+        let others = certifier.voter_clocks.update(&voters, |voter| self.peers.clock_offset(voter, now), now);
         let Some(leadership) = &mut certifier.leadership else { return };
         let clock = &mut leadership.databases.clock;
         match clock.judge(voters.len(), &others, self.config.timings.clock_offset_max_ms, now) {
