@@ -12,7 +12,7 @@
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
-//! - [`certified`]: scenarios for certified keyspaces, with their Raft voters
+//! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
 //! - [`registers`], [`History`]: the expected state, derived from external observations
 //! - [`evidence`]: the permitted effects of disk corruption, derived in the same way
 //! - [`script`], [`story`]: small scenarios with only scripted events

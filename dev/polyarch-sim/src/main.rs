@@ -65,7 +65,7 @@ enum Command {
     },
     /// Run every ordering of a few events on three nodes.
     Exhaust(ExhaustArguments),
-    /// Run transactions on a certified keyspace under faults, and check them for strict serializability.
+    /// Run transactions on a certified keyspace or Redis database under faults, and check them for strict serializability.
     Certify(CertifyArguments),
     /// Run each seeded bug until it is detected.
     Bugs {

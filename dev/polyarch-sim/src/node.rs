@@ -54,7 +54,7 @@ pub struct WallClock {
 }
 
 /// The start time of a run, in Unix milliseconds.
-const EPOCH_MS: u64 = 1_764_950_400_000;
+pub(crate) const EPOCH_MS: u64 = 1_764_950_400_000;
 
 impl WallClock {
     /// The clock's reading.

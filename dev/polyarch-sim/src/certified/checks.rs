@@ -96,6 +96,12 @@ impl Observations {
         self.note_payload(write_set)
     }
 
+    /// The committed write sets in their order, each with the time of its proposal.
+    pub(super) fn committed(&self) -> impl Iterator<Item = (WriteSet, u64)> {
+        let dots = std::iter::successors(self.successors.get(&None), |dot| self.successors.get(&Some(**dot)));
+        dots.map(|dot| (WriteSet::decode(&self.payloads[dot]).expect("a node encoded it"), self.proposals[dot].1))
+    }
+
     fn note_commit(&mut self, at: usize, dot: Dot) -> Checked {
         let (after, proposed_ms) = self.proposals[&dot];
         self.reached_ms.insert(at, proposed_ms);
@@ -177,7 +183,7 @@ impl Cluster {
             let has_siblings =
                 scan(keyspace).records.iter().any(|(_, record)| record.fields().iter().any(|f| f.siblings().len() > 1));
             require(NO_CONFLICTS, !has_siblings, || format!("node {id} has siblings"))?;
-            // The cluster has no other keyspace.
+            // No client causes a conflict in another keyspace.
             let entries = [KeyspaceId::OPEN, KeyspaceId::SETTLED].map(|ledger| scan(ledger).records.len());
             require(NO_CONFLICTS, entries == [0, 0], || format!("node {id} has {entries:?} ledger entries"))?;
         }

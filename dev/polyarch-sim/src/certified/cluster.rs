@@ -15,10 +15,12 @@ use polyarch_store::files::simulated::SimulatedDisk;
 
 use super::checks::{self, Observations};
 use super::clients::Clients;
+use super::databases::checks::check_replica;
+use super::databases::{Connections, FIRST_CONNECTION};
 use super::faults::Faults;
 use super::network::{Frame, Network};
 use super::voter::Voter;
-use super::{Counts, Settings};
+use super::{Counts, Settings, Workload};
 use crate::disk::{Devices, PAGE_BYTES};
 use crate::invariants::{Checked, Violation, node_always_starts};
 use crate::node::{Node, Process, WallClock};
@@ -27,8 +29,10 @@ use crate::{Rng, Sink, Trace};
 
 /// A process runs at least this often, which is the precision of its timers.
 const POLL_MS: (u64, u64) = (30, 70);
-/// How long a delayed message between voters is held.
-const HELD_MS: (u64, u64) = (100, 4_000);
+/// How long a delayed message is held.
+pub(super) const HELD_MS: (u64, u64) = (100, 4_000);
+/// The pause between two sweeps of the Redis databases.
+const SWEEP_INTERVAL_MS: u64 = 2_000;
 
 pub(super) enum Event {
     /// The regular run of a process, by machine and boot.
@@ -43,7 +47,10 @@ pub(super) enum Event {
         from: u32,
         bytes: Bytes,
     },
+    /// A delayed frame enters its link.
+    Resend(usize, LinkId, Frame),
     Client(usize),
+    Connection(usize),
     Start(usize),
     PowerCut(usize),
     Heal(u64),
@@ -63,12 +70,14 @@ pub(super) struct Machine {
 }
 
 pub(super) struct Cluster {
+    pub(super) workload: Workload,
     pub(super) settings: Settings,
     pub(super) rng: Rng,
     pub(super) now_ms: u64,
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
     pub(super) clients: Clients,
+    pub(super) connections: Connections,
     pub(super) faults: Faults,
     pub(super) observations: Observations,
     pub(super) counts: Counts,
@@ -87,7 +96,7 @@ pub(super) fn server_id(at: usize) -> u32 {
 }
 
 impl Cluster {
-    pub(super) fn new(seed: u64, sink: Sink) -> Self {
+    pub(super) fn new(workload: Workload, seed: u64, sink: Sink) -> Self {
         let mut rng = Rng::stream(seed, "certified", &[]);
         let settings = Settings::draw(&mut rng);
         let machine = |at| {
@@ -107,11 +116,13 @@ impl Cluster {
         };
         Self {
             machines: (0..settings.nodes).map(machine).collect(),
+            workload,
             settings,
             rng,
             now_ms: 0,
             network: Network::default(),
             clients: Clients::default(),
+            connections: Connections::default(),
             faults: Faults::default(),
             observations: Observations::default(),
             counts: Counts::default(),
@@ -187,7 +198,9 @@ impl Cluster {
                     self.wake(at, self.now_ms);
                 }
             }
+            Event::Resend(at, link, frame) => self.send(at, link, frame),
             Event::Client(client) => self.run_client(client)?,
+            Event::Connection(client) => self.run_connection(client),
             Event::Start(at) => self.start(at)?,
             Event::PowerCut(at) => self.cut_power(at),
             Event::Heal(partition) => self.heal(partition),
@@ -222,6 +235,9 @@ impl Cluster {
             coordination: Default::default(),
         };
         config.coordination.has_peers = true;
+        if self.workload == Workload::Databases {
+            config.coordination.sweep_interval_ms = SWEEP_INTERVAL_MS;
+        }
         let mut store = StoreConfig::default();
         (store.log.segment_bytes, store.log.allocate_bytes) = (16 << 10, 4 << 10);
         let node = &mut self.machines[at].node;
@@ -243,6 +259,7 @@ impl Cluster {
         machine.raft_disk.restart();
         self.drop_links_of(at);
         self.abandon_clients_of(at);
+        self.connections.close_all_at(at);
     }
 
     pub(super) fn push(&mut self, at: usize, input: Input) {
@@ -280,6 +297,9 @@ impl Cluster {
             }
             while let Some((input, _)) = process.inputs.pop_front() {
                 process.replica.handle(input, now);
+                if self.workload == Workload::Databases {
+                    check_replica(server_id(at), process)?;
+                }
             }
             for (write_set, _) in std::mem::take(&mut process.replica.storage_mut().appended) {
                 self.observations.note_payload(&write_set)?;
@@ -310,6 +330,9 @@ impl Cluster {
         let end = process.replica.storage_mut().store.sync().expect("this disk does not fail");
         (process.is_syncing, process.durable_end) = (false, end);
         process.replica.handle(Input::Durable(end), now);
+        if self.workload == Workload::Databases {
+            check_replica(server_id(at), process)?;
+        }
         process.published = process.replica.durable_applied().clone();
         process.catalog = process.replica.catalog().clone();
         self.continue_reads_at(at)?;
@@ -322,7 +345,11 @@ impl Cluster {
                 self.note(format_args!("request {request}: {:?}", result.as_ref().map(drop)));
                 self.responses.insert(request, result);
             }
+            Output::Answer(tag, result) if tag.connection >= FIRST_CONNECTION => self.take_replies(tag, result)?,
             Output::Answer(tag, result) => self.take_response(tag, result)?,
+            Output::Send(link, message) if self.workload == Workload::Databases => {
+                self.send_unreliably(at, link, &message);
+            }
             Output::Send(link, message) => self.send(at, link, Frame::Control(message.encode())),
             Output::Serve(link, feed) => self.serve(at, link, Some(feed)),
             Output::FeedMore(link) => self.serve(at, link, None),

@@ -96,7 +96,7 @@ impl Cluster {
         (0..count).map(|_| rest.swap_remove(self.rng.index(rest.len()))).collect()
     }
 
-    fn partition_around(&mut self, at: usize) -> Checked {
+    pub(super) fn partition_around(&mut self, at: usize) -> Checked {
         let others = self.rng.index(self.machines.len() / 2);
         let side = self.draw_machines(others).into_iter().chain([at]).collect();
         let partition = self.partition(side);
@@ -104,7 +104,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn disturb_link(&mut self, at: usize) -> Checked {
+    pub(super) fn disturb_link(&mut self, at: usize) -> Checked {
         let (other, stalls) = (self.rng.index(self.machines.len()), self.rng.chance(600));
         let verb = if stalls { "stalls" } else { "breaks" };
         self.note(format_args!("FAULT the link from node {} to node {} {verb}", server_id(at), server_id(other)));
@@ -115,7 +115,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn pause(&mut self, at: usize) -> Checked {
+    pub(super) fn pause(&mut self, at: usize) -> Checked {
         let duration_ms = self.rng.between(DURATION_MS);
         self.note(format_args!("FAULT node {} pauses for {duration_ms} ms", server_id(at)));
         self.machines[at].node.paused_until_us = (self.now_ms + duration_ms) * 1_000;
@@ -133,7 +133,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn crash_all(&mut self, _: usize) -> Checked {
+    pub(super) fn crash_all(&mut self, _: usize) -> Checked {
         match self.rng.chance(500) {
             true => (0..self.machines.len()).for_each(|at| self.cut_power(at)),
             false => (0..self.machines.len()).try_for_each(|at| self.crash(at))?,

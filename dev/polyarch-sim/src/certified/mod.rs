@@ -1,4 +1,5 @@
-//! Scenarios for certified keyspaces: list-append transactions on real replicas and voters, under faults.
+//! Scenarios for certified keyspaces: list-append transactions on real replicas and voters, under faults. Those for
+//! certified Redis [`databases`] add their own clients and faults.
 //!
 //! A voter is asynchronous, so these scenarios have a small event loop of their own. They share the nodes and the disks
 //! with the other scenarios. No node removes its log, so Raft snapshots occur and Polyarch snapshots do not.
@@ -6,6 +7,7 @@
 pub mod checks;
 mod clients;
 mod cluster;
+pub mod databases;
 mod faults;
 mod history;
 mod majority;
@@ -44,6 +46,25 @@ pub const BUGS: [Bug; 11] = [
     Bug { name: "restore-evidence-ignored", what: "a voter trusts its disk although a member has seen it further" },
     Bug { name: "evidence-not-stored", what: "a voter forgets in a restart how far the others were" },
 ];
+
+/// What the clients of a scenario use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Workload {
+    /// Transactions on a certified keyspace.
+    Lists,
+    /// A certified Redis database.
+    Databases,
+}
+
+impl Workload {
+    /// The seeded bugs that its scenarios detect.
+    pub fn bugs(self) -> &'static [Bug] {
+        match self {
+            Self::Lists => &BUGS,
+            Self::Databases => &databases::BUGS,
+        }
+    }
+}
 
 const FAULTS: usize = 8;
 /// How long a cluster without faults may take for any step.
@@ -91,9 +112,13 @@ pub struct Counts {
     pub commits: u64,
     /// Linearizable reads.
     pub reads: u64,
-    /// Transactions and reads that failed.
+    /// Requests that a certified Redis database has answered.
+    pub replies: u64,
+    /// Those of them that are watched transactions, and were not aborted.
+    pub watched: u64,
+    /// Transactions, reads and Redis requests that failed.
     pub failed: u64,
-    /// Transactions with an unknown outcome.
+    /// Transactions and Redis requests with an unknown outcome.
     pub unknown: u64,
     /// Faults, and requests for other voters.
     pub faults: u64,
@@ -111,6 +136,8 @@ impl AddAssign for Counts {
     fn add_assign(&mut self, other: Self) {
         self.commits += other.commits;
         self.reads += other.reads;
+        self.replies += other.replies;
+        self.watched += other.watched;
         self.failed += other.failed;
         self.unknown += other.unknown;
         self.faults += other.faults;
@@ -123,7 +150,11 @@ impl AddAssign for Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { commits, reads, failed, unknown, faults, restores, leaderships, configurations, snapshots } = self;
+        let Self { commits, reads, failed, unknown, faults, restores, leaderships, configurations, snapshots, .. } =
+            self;
+        if self.replies > 0 {
+            write!(f, "{} Redis replies, {} watched transactions; ", self.replies, self.watched)?;
+        }
         write!(f, "{commits} commits, {reads} reads, {failed} failed, {unknown} unknown; {faults} faults, ")?;
         write!(
             f,
@@ -143,34 +174,41 @@ pub struct Run {
     pub counts: Counts,
 }
 
-/// Runs one seed, with one of [`BUGS`] or without.
-pub fn run(seed: u64, bug: Option<Bug>, sink: Sink) -> Run {
+/// Runs one seed, with one of the [workload's bugs](Workload::bugs) or without.
+pub fn run(workload: Workload, seed: u64, bug: Option<Bug>, sink: Sink) -> Run {
     checks::watch_panics();
     bugs::switch_on(bug);
-    let mut cluster = Cluster::new(seed, sink);
-    let result = catch_unwind(AssertUnwindSafe(|| cluster.run()));
+    let mut cluster = Cluster::new(workload, seed, sink);
+    let result = catch_unwind(AssertUnwindSafe(|| cluster.run(seed)));
     bugs::switch_on(None);
     let panicked = |_| checks::no_task_panicked().and(Err(Violation::new(NO_PANIC, "the simulator panicked")));
     Run { violation: result.unwrap_or_else(panicked).err(), trace_hash: cluster.trace.hash(), counts: cluster.counts }
 }
 
 impl Cluster {
-    fn run(&mut self) -> Checked {
+    fn run(&mut self, seed: u64) -> Checked {
         let settings = self.settings;
         self.note(format_args!("{settings:?}"));
         self.form()?;
-        self.start_clients();
         self.faults.held_permille = settings.held_permille;
+        match self.workload {
+            Workload::Lists => self.run_lists()?,
+            Workload::Databases => self.run_databases(seed)?,
+        }
+        self.clients.history.check_isolation()?;
+        self.clients.history.check_outcomes()?;
+        self.check_final_state()
+    }
+
+    fn run_lists(&mut self) -> Checked {
+        self.start_clients();
         for _ in 0..FAULTS {
-            self.run_within((200, 14 * settings.heartbeat_ms))?;
+            self.run_within((200, 14 * self.settings.heartbeat_ms))?;
             self.inject_fault()?;
         }
         self.run_within((0, 2_000))?;
         self.end_faults();
-        self.recover()?;
-        self.clients.history.check_isolation()?;
-        self.clients.history.check_outcomes()?;
-        self.check_final_state()
+        self.recover()
     }
 
     /// Forms the cluster and its group. Images are taken at every stage.

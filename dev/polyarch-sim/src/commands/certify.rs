@@ -1,4 +1,4 @@
-//! Runs the scenarios for certified keyspaces.
+//! Runs the scenarios for certified keyspaces and Redis databases.
 
 use std::ops::Range;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use std::time::Instant;
 use clap::Args;
 use polyarch_sim::Sink;
 use polyarch_sim::bugs::Bug;
-use polyarch_sim::certified::{self, BUGS, Counts};
+use polyarch_sim::certified::{self, Counts, Workload};
 use polyarch_sim::invariants::{Violation, replays_exactly};
 use polyarch_sim::run::capture_panics;
 
@@ -20,6 +20,9 @@ const TWICE_EACH: u64 = 10;
 /// The seeds to run.
 #[derive(Args)]
 pub(crate) struct CertifyArguments {
+    /// Use a certified Redis database, and check that the history is linearizable.
+    #[arg(long)]
+    redis: bool,
     /// The seeds, as FIRST..END.
     #[arg(long, value_parser = crate::parse_range, default_value = "0..100")]
     seeds: Range<u64>,
@@ -41,8 +44,12 @@ pub(crate) struct CertifyArguments {
 }
 
 fn parse_bug(name: &str) -> Result<Bug, String> {
-    let unknown = || format!("there is no bug `{name}`; there are {}", BUGS.map(|bug| bug.name).join(", "));
-    BUGS.into_iter().find(|bug| bug.name == name).ok_or_else(unknown)
+    let names = |workload: Workload| workload.bugs().iter().map(|bug| bug.name).collect::<Vec<_>>().join(", ");
+    let found = Workload::Lists.bugs().iter().chain(Workload::Databases.bugs()).find(|bug| bug.name == name);
+    found.copied().ok_or_else(|| {
+        let (lists, databases) = (names(Workload::Lists), names(Workload::Databases));
+        format!("there is no bug `{name}`; there are {lists}, and with --redis {databases}")
+    })
 }
 
 struct Totals {
@@ -54,8 +61,9 @@ struct Totals {
 
 /// Runs seeds, and fails if one of them does.
 pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
+    let workload = if arguments.redis { Workload::Databases } else { Workload::Lists };
     if let Some(seed) = arguments.replay {
-        return replay(seed, arguments.bug);
+        return replay(workload, seed, arguments.bug);
     }
     // A panic is reported as the failure of its seed.
     capture_panics();
@@ -70,15 +78,16 @@ pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
     };
     let work = || {
         while let Some(seed) = next_seed() {
-            let (counts, violation) = run_seed(seed, arguments.bug);
+            let (counts, violation) = run_seed(workload, seed, arguments.bug);
             let mut totals = lock();
             totals.counts += counts;
             totals.done += 1;
             if let Some(violation) = violation {
                 totals.failed += 1;
                 let bug = arguments.bug.map(|bug| format!(" --bug {}", bug.name)).unwrap_or_default();
+                let redis = if arguments.redis { " --redis" } else { "" };
                 clear_progress();
-                println!("seed {seed} breaks {violation}\n  replay: polyarch-sim certify --replay {seed}{bug}");
+                println!("seed {seed} breaks {violation}\n  replay: polyarch-sim certify{redis} --replay {seed}{bug}");
             }
             show_progress(totals.done, &|| format!("{} seeds, {} failed", totals.done, totals.failed));
         }
@@ -92,16 +101,18 @@ pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn run_seed(seed: u64, bug: Option<Bug>) -> (Counts, Option<Violation>) {
-    let run = certified::run(seed, bug, Sink::Nowhere);
-    let differs =
-        || seed.is_multiple_of(TWICE_EACH) && certified::run(seed, bug, Sink::Nowhere).trace_hash != run.trace_hash;
+fn run_seed(workload: Workload, seed: u64, bug: Option<Bug>) -> (Counts, Option<Violation>) {
+    let run = certified::run(workload, seed, bug, Sink::Nowhere);
+    let differs = || {
+        seed.is_multiple_of(TWICE_EACH)
+            && certified::run(workload, seed, bug, Sink::Nowhere).trace_hash != run.trace_hash
+    };
     let unrepeatable = || differs().then(|| Violation::new(replays_exactly::NAME, "a second run has another trace"));
     (run.counts, run.violation.clone().or_else(unrepeatable))
 }
 
-fn replay(seed: u64, bug: Option<Bug>) -> ExitCode {
-    let run = certified::run(seed, bug, Sink::Stdout);
+fn replay(workload: Workload, seed: u64, bug: Option<Bug>) -> ExitCode {
+    let run = certified::run(workload, seed, bug, Sink::Stdout);
     println!("{}\ntrace hash {:016x}", run.counts, run.trace_hash);
     run.violation.map_or(ExitCode::SUCCESS, |violation| {
         println!("seed {seed} breaks {violation}");

@@ -1,18 +1,21 @@
 //! The scenarios for certified keyspaces.
 
 use polyarch_sim::Sink;
-use polyarch_sim::certified::{BUGS, Counts, run};
+use polyarch_sim::certified::{BUGS, Counts, Workload, databases, run};
 
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
-    assert_eq!(run(0, None, Sink::Nowhere).trace_hash, run(0, None, Sink::Nowhere).trace_hash);
+    assert_eq!(
+        run(Workload::Lists, 0, None, Sink::Nowhere).trace_hash,
+        run(Workload::Lists, 0, None, Sink::Nowhere).trace_hash
+    );
 }
 
 #[test]
 fn the_first_seeds_break_no_invariant() {
     let mut counts = Counts::default();
     for seed in 0..8 {
-        let run = run(seed, None, Sink::Nowhere);
+        let run = run(Workload::Lists, seed, None, Sink::Nowhere);
         assert!(run.violation.is_none(), "polyarch-sim certify --replay {seed}: {:?}", run.violation);
         counts += run.counts;
     }
@@ -22,7 +25,26 @@ fn the_first_seeds_break_no_invariant() {
 #[test]
 fn every_seeded_bug_is_detected() {
     for bug in BUGS {
-        let is_detected = |seed| run(seed, Some(bug), Sink::Nowhere).violation.is_some();
+        let is_detected = |seed| run(Workload::Lists, seed, Some(bug), Sink::Nowhere).violation.is_some();
         assert!((0..100).any(is_detected), "{}", bug.name);
+    }
+}
+
+#[test]
+fn the_first_redis_seeds_break_no_invariant() {
+    let mut counts = Counts::default();
+    for seed in 1..3 {
+        let run = run(Workload::Databases, seed, None, Sink::Nowhere);
+        assert!(run.violation.is_none(), "polyarch-sim certify --redis --replay {seed}: {:?}", run.violation);
+        counts += run.counts;
+    }
+    assert!(counts.replies > 0 && counts.watched > 0 && counts.leaderships > 2, "{counts}");
+}
+
+#[test]
+fn every_seeded_bug_of_redis_databases_is_detected() {
+    for bug in databases::BUGS {
+        let is_detected = |seed| run(Workload::Databases, seed, Some(bug), Sink::Nowhere).violation.is_some();
+        assert!(databases::seeds_for(bug).take(20).any(is_detected), "{}", bug.name);
     }
 }
