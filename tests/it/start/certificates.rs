@@ -38,13 +38,16 @@ fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_acro
     replicas.start_all(&[1]);
 
     let port = replicas.http(1).port();
-    let curl_status = |host: &str| {
+    let get = |host: &str, header: &str| {
         let mut curl = replicas.curl();
+        curl.args(["--fail-with-body", "--header", &format!("Host: {header}")]);
         curl.args(["--connect-to", &format!("::127.0.0.1:{port}"), &format!("https://{host}:{port}/")]);
-        finish(curl, b"").code.unwrap()
+        finish(curl, b"")
     };
+    let curl_status = |host: &str| get(host, host).code.unwrap();
     // 60 is a certificate that fails the verification.
     assert_eq!(["eu.shop.test", "127.0.0.1", "shop.test"].map(curl_status), [0, 0, 60]);
+    assert!(get("127.0.0.1", "shop.test").text().contains("foreign-host"));
     let own =
         ServerCertificate::load(&replicas.path("certs/gateway.pem"), &replicas.path("certs/gateway.key")).unwrap();
     assert_eq!(["EU.shop.test", "127.0.0.1", "shop.test"].map(|host| own.covers(host)), [true, true, false]);
@@ -66,4 +69,5 @@ fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_acro
     await_metric();
     replicas.run("alarms").ok();
     assert_eq!(curl_status("shop.test"), 0);
+    assert!(get("shop.test", "eu.shop.test").text().contains("foreign-host"));
 }

@@ -5,16 +5,24 @@ use std::net::IpAddr;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST, ORIGIN, X_CONTENT_TYPE_OPTIONS};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use polyarch_gateway::ServerCertificate;
 
 use crate::problem::Problem;
 
 /// Rejects a foreign `Host`, which DNS rebinding would produce.
-pub(super) fn check_host(request: &HeaderMap, allowed_hosts: &[String]) -> Result<Authority, Problem> {
+pub(super) fn check_host(
+    request: &HeaderMap,
+    allowed_hosts: &[String],
+    certificate: Option<&ServerCertificate>,
+) -> Result<Authority, Problem> {
     let authority = request.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let authority = authority.ok_or_else(|| Problem::malformed("the request needs a valid `Host` header"))?;
     let host = authority.host();
     let mut names = allowed_hosts.iter().map(String::as_str).chain(["localhost"]);
-    if host.trim_matches(['[', ']']).parse::<IpAddr>().is_err() && !names.any(|name| name.eq_ignore_ascii_case(host)) {
+    let is_allowed = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || names.any(|name| name.eq_ignore_ascii_case(host))
+        || certificate.is_some_and(|certificate| certificate.covers(host));
+    if !is_allowed {
         let detail = format!("this node does not serve the host `{host}`; add it to [http] allowed_hosts");
         return Err(Problem::new(StatusCode::FORBIDDEN, "foreign-host", detail));
     }

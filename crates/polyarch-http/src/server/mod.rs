@@ -22,7 +22,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use polyarch_gateway::{Connection, Listener};
+use polyarch_gateway::{Connection, Listener, ServerCertificate};
 
 use crate::call::{Admitted, Client, Gateway};
 use crate::logins::Logins;
@@ -43,6 +43,7 @@ struct Server {
     router: TowerToHyperService<Router>,
     allowed_hosts: Vec<String>,
     allowed_origins: Vec<String>,
+    certificate: Option<ServerCertificate>,
     bodies: Bodies,
 }
 
@@ -60,6 +61,7 @@ pub async fn serve(listener: Listener) {
         router: TowerToHyperService::new(router),
         allowed_hosts: listener.settings().allowed_hosts.clone(),
         allowed_origins: listener.settings().allowed_origins.clone(),
+        certificate: listener.certificate(),
         bodies: Bodies::new(),
     });
     listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
@@ -127,7 +129,7 @@ impl Server {
         is_origin_allowed: bool,
     ) -> Result<Response, Problem> {
         let (mut head, body) = request.into_parts();
-        let host = browser::check_host(&head.headers, &self.allowed_hosts)?;
+        let host = browser::check_host(&head.headers, &self.allowed_hosts, self.certificate.as_ref())?;
         if let Err(foreign) = browser::check_origins(&head.headers, &host) {
             if !is_origin_allowed {
                 return Err(foreign);
