@@ -76,6 +76,30 @@ fn a_founder_without_its_disk_waits_while_the_only_member_is_down_or_drops_packe
 }
 
 #[test]
+fn a_waiting_node_excludes_a_restore_and_serves_a_disk_that_is_mounted_late() {
+    let mut replicas = Replicas::new(2);
+    replicas.start_all(&[1, 2]);
+    replicas.run("backup monday").ok();
+    let archive = replicas.run("backup -").ok().stdout;
+    let cluster_id = replicas.cluster_id(2);
+    (1..=2).for_each(|id| replicas.kill(id));
+    replicas.replace_disk(1);
+    fs::rename(replicas.path("data-1"), replicas.path("unmounted")).unwrap();
+
+    replicas.start(2);
+    replicas.await_log(2, "waiting for a peer");
+    replicas.run_on(2, "restore monday").exits(3).says("is in use");
+    finish(replicas.command_on(2, "restore -"), &archive).exits(3).says("is in use");
+    assert_eq!(fs::read_dir(replicas.path("data-1")).unwrap().count(), 1, "only the lock file");
+
+    fs::rename(replicas.path("data-1"), replicas.path("mount-point")).unwrap();
+    fs::rename(replicas.path("unmounted"), replicas.path("data-1")).unwrap();
+    replicas.start(1);
+    replicas.await_log(1, "joined the cluster");
+    assert_eq!([1, 2].map(|id| replicas.cluster_id(id)), [cluster_id.clone(), cluster_id]);
+}
+
+#[test]
 fn two_founders_create_no_cluster() {
     let mut replicas = Replicas::new(2);
     replicas.start(1);
@@ -92,7 +116,7 @@ fn an_interrupted_creation_is_repeated_and_a_lost_identity_is_not() {
     let identity = replicas.path("data-0/identity.toml");
     let aside = replicas.path("identity.toml");
     fs::rename(&identity, &aside).unwrap();
-    replicas.run_on(1, "start").exits(2).says("identity.toml is missing");
+    replicas.run_on(1, "start").exits(78).says("identity.toml is missing");
 
     // The state just before the last step of the creation.
     fs::rename(&aside, replicas.path("data-0/founding.toml")).unwrap();

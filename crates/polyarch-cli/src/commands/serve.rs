@@ -269,6 +269,8 @@ fn start_failure(error: StartError) -> Failure {
         | StartError::NotANode { .. }
         | StartError::WrongIdentity { .. }
         | StartError::NotVacant { .. }
+        | StartError::IdentityMissing { .. }
+        | StartError::RestoreUnfinished { .. }
         | StartError::AdminPassword { .. }
         | StartError::Open(OpenError::State(StateError::OtherBackend { .. })) => Failure::from(error).misconfigured(),
         _ => error.into(),

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, UdpSocket};
+use std::path::Path;
 use std::time::Duration;
 
 use polyarch_protocol::peer::ClusterId;
@@ -14,7 +15,7 @@ use tokio::time::{Instant, interval, sleep};
 use tracing::info;
 
 use super::discovery::{Problem, Report, Wait, ask, no_answer, report_empty};
-use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity};
+use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, lock_vacant};
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
@@ -39,7 +40,7 @@ const PORT_POLL: Duration = Duration::from_millis(20);
 /// passes the same text to `progress`. A founder sets the voters after its [start](crate::NodeBuilder::start_with).
 ///
 /// # Errors
-/// If the directory is not empty, an address cannot be bound, the node and all peers reject each other's certificates, or
+/// If the directory is in use or not empty, an address cannot be bound, the node and all peers reject each other's certificates, or
 /// the administrator's password is unusable. No cluster was created.
 pub async fn bootstrap(settings: &NodeSettings, progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
     let config = &settings.config;
@@ -52,17 +53,24 @@ pub async fn bootstrap(settings: &NodeSettings, progress: impl FnMut(&str)) -> R
     let is_founder = peers.is_founder;
     let listener = Endpoint::bind(credentials.clone(), config.listen, transport_config(config))?;
     listener.turn_away_clients();
+    // A restore must not fill a directory that this node reports as empty.
+    let lock = lock_vacant(&config.data_dir)?;
     let decision = tokio::select! {
         biased;
         Err(error) = serve_probes_while_joining(config) => Err(error),
         decision = async {
             tokio::select! {
                 decision = decide(credentials, peers, progress) => decision,
-                never = respond(&listener, server_id, is_founder) => match never {},
+                Err(error) = respond(&listener, &config.data_dir, server_id, is_founder) => Err(error),
             }
         } => decision,
     };
     release(listener, config.listen).await;
+    drop(lock);
+    if let Some(identity) = NodeIdentity::read(&config.data_dir)? {
+        info!("the data directory is no longer empty; starting with its data");
+        return Ok(identity);
+    }
     let (verb, identity) = match decision? {
         Decision::Join(cluster_id) => ("joined", adopt(config, identity(cluster, cluster_id, server_id))?),
         Decision::Found => ("created", found(config, cluster, server_id, founding(&settings.bootstrap)?)?),
@@ -192,11 +200,13 @@ async fn query(endpoint: Endpoint, address: String, pause: Duration) -> (String,
     (address, report)
 }
 
-/// Responds to the queries of other nodes, until it is dropped.
-async fn respond(listener: &Endpoint, server_id: u32, is_founder: bool) -> std::convert::Infallible {
+/// Responds to the queries of other nodes, until it is dropped or the directory is no longer vacant.
+async fn respond(listener: &Endpoint, directory: &Path, server_id: u32, is_founder: bool) -> Result<(), StartError> {
     let mut responses = JoinSet::new();
     while let Some(connection) = listener.accept().await {
         while responses.try_join_next().is_some() {}
+        // The lock does not exclude a disk that is mounted late.
+        check_vacant(directory)?;
         if is_founder {
             // Two nodes that each take themselves for the founder must not both create a cluster.
             connection.close(CloseCode::NONE, "this node is the founder, and has not created the cluster yet");

@@ -8,8 +8,8 @@ use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::users::{PasswordHash, Role, UserChange, UserUpdate};
 use polyarch_protocol::{Input, Level, Output, Replica, RequestTag, StorageError, one_line};
-use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files, is_lost_and_found};
+use polyarch_store::{DirectoryLock, DiskStore, OpenError};
 use polyarch_transport::Credentials;
 use serde::{Deserialize, Serialize};
 
@@ -142,8 +142,10 @@ pub(super) fn found(
     let directory = &config.data_dir;
     let cluster_id = ClusterId(random_u128());
     let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
-    create_directory(directory)?;
+    let lock = lock_vacant(directory)?;
     identity.write_as(FOUNDING_FILE, directory)?;
+    // The store takes the lock itself.
+    drop(lock);
     let (store, frontier, _) = DiskStore::open_directory(directory, &store_config(config))?;
     let replica_config = replica_config(config, server_id, cluster_id);
     let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
@@ -206,7 +208,7 @@ pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
 
 /// Makes a vacant directory that of a new member.
 pub(super) fn adopt(config: &NodeConfig, identity: NodeIdentity) -> Result<NodeIdentity, StartError> {
-    create_directory(&config.data_dir)?;
+    let _lock = lock_vacant(&config.data_dir)?;
     identity.write(&config.data_dir)?;
     Ok(identity)
 }
@@ -294,8 +296,16 @@ fn founding_is_unfinished(directory: &Path) -> bool {
     directory.join(FOUNDING_FILE).exists()
 }
 
+/// Creates and locks a directory, and checks that it is vacant. An earlier check is outdated after any wait.
+pub(super) fn lock_vacant(directory: &Path) -> Result<DirectoryLock, StartError> {
+    create_directory(directory)?;
+    let lock = DirectoryLock::acquire(directory).map_err(OpenError::Locked)?;
+    check_vacant(directory)?;
+    Ok(lock)
+}
+
 /// Creates a vacant directory, or removes the remains of an interrupted `init` from it.
-pub(crate) fn create_directory(directory: &Path) -> Result<(), StartError> {
+fn create_directory(directory: &Path) -> Result<(), StartError> {
     if founding_is_unfinished(directory) && NodeIdentity::read(directory)?.is_none() {
         super::restore::clear(directory, FOUNDING_FILE).map_err(|error| unusable(directory, error))?;
         let removed = Directory::existing(directory).and_then(|files| {

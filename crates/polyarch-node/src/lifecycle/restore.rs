@@ -20,7 +20,7 @@ use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::error::StartError;
 use crate::lifecycle::init::{
-    IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, create_directory, credentials, identity,
+    IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, credentials, identity, lock_vacant,
     restore_is_unfinished,
 };
 
@@ -143,11 +143,13 @@ pub fn restore(
     }
     // Backups and directories raise their formats together.
     let identity = NodeIdentity { format: manifest.format, ..identity(cluster, cluster_id, server_id) };
-    match is_begun {
-        true => clear(directory, RESTORING_FILE)?,
-        false => create_directory(directory)?,
+    if is_begun {
+        clear(directory, RESTORING_FILE)?;
+        identity.write_as(RESTORING_FILE, directory)?;
+    } else {
+        let _lock = lock_vacant(directory)?;
+        identity.write_as(RESTORING_FILE, directory)?;
     }
-    identity.write_as(RESTORING_FILE, directory)?;
     build(config, &source.backup, &mut may_continue)?;
     commit(directory)?;
     Ok(Restored { identity, manifest })
@@ -157,10 +159,14 @@ pub fn restore(
 /// large backup. Changes nothing.
 ///
 /// # Errors
-/// If the certificate cannot be used, or the directory has other contents than an unfinished restore.
+/// If the certificate cannot be used, or the directory is in use or has other contents than an unfinished restore.
 pub fn check_restore_target(config: &NodeConfig) -> Result<(), StartError> {
     credentials(config)?;
-    if restore_is_unfinished(&config.data_dir)? { Ok(()) } else { check_vacant(&config.data_dir) }
+    if !restore_is_unfinished(&config.data_dir)? {
+        check_vacant(&config.data_dir)?;
+    }
+    DirectoryLock::share_existing(&config.data_dir).map_err(OpenError::Locked)?;
+    Ok(())
 }
 
 /// Verifies the backup, and that it belongs to the cluster.
