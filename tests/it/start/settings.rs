@@ -105,12 +105,14 @@ fn a_misspelled_variable_is_named_and_service_links_are_ignored() {
 fn an_invalid_configuration_has_its_own_exit_status_and_no_error_quotes_a_secret() {
     let replicas = Replicas::new(1);
     let key = fs::read_to_string(replicas.path("certs/node-1.key")).unwrap();
-    fs::write(replicas.path("short"), "s3cret\n").unwrap();
+    fs::write(replicas.path("short"), "s3cret\r\n \n").unwrap();
+    fs::write(replicas.path("padded"), "s3cret-value \n").unwrap();
     for (name, value, words) in [
         ("POLYARCH_KEY", key.replace('\n', " ").as_str(), "pass the path of the file"),
         ("POLYARCH_BOOTSTRAP_ADMIN_PASSWORD", "s3cret-value", "did you mean POLYARCH_BOOTSTRAP_ADMIN_PASSWORD_FILE?"),
         ("POLYARCH_BOOTSTRAP_ADMIN_PASSWORD_FILE", "s3cret-value", "No such file"),
         ("POLYARCH_BOOTSTRAP_ADMIN_PASSWORD_FILE", "short", "a password must have 8 to 1024 bytes"),
+        ("POLYARCH_BOOTSTRAP_ADMIN_PASSWORD_FILE", "padded", "ends with a space"),
         ("POLYARCH_CERT", "certs/missing.pem", "missing.pem"),
         ("POLYARCH_DATA_DIR", "certs", "already contains other files"),
     ] {

@@ -56,9 +56,13 @@ impl BootstrapConfig {
         let Some(file) = &self.admin_password_file else { return Ok(None) };
         let invalid = |problem: String| StartError::AdminPassword { problem };
         let text = polyarch_toml::read(file, PASSWORD_FILE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
-        let line = text.trim_end_matches('\n');
-        if line.contains('\n') {
+        let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+        let line = lines.next().unwrap_or_default();
+        if lines.next().is_some() {
             return Err(invalid("it has more than one line".to_owned()));
+        }
+        if line != line.trim() || line.contains(char::is_control) {
+            return Err(invalid("the password begins or ends with a space, or has a control character".to_owned()));
         }
         let password = Secret::from(line);
         match passwords::problem(&password) {
