@@ -91,6 +91,12 @@ impl Client {
         Ok(self.gateway.connector.log_in(polyarch_node::Gateway::Http, login, self.address).await?)
     }
 
+    /// Whether a request without a cookie would have the rights of the connection's client certificate.
+    pub(crate) fn relies_on_certificate(&self, request: &HeaderMap) -> bool {
+        let has_token = request.get(AUTHORIZATION).is_some_and(|value| credentials(value, "Bearer ").is_some());
+        !has_token && self.default.as_ref().is_some_and(|principal| !principal.is_anonymous())
+    }
+
     /// Whom the node waits for, if the caller of the last request may know that.
     pub(crate) async fn quorum_advice(&self) -> Option<String> {
         let connection = self.connection.lock().as_ref()?.1.clone();

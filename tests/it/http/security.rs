@@ -77,12 +77,14 @@ fn over_tls_a_client_certificate_names_the_caller() {
     openssl.args("req -x509 -newkey ed25519 -nodes -subj /CN=web -keyout web.key -out web.pem".split(' '));
     openssl.args(["-addext", "subjectAltName=IP:127.0.0.1"]).current_dir(cluster.directory());
     finish(openssl, b"").ok();
-    cluster.begin(&gateways::settings("http", "tls = true\ncert = 'web.pem'\nkey = 'web.key'"));
+    let settings = "tls = true\ncert = 'web.pem'\nkey = 'web.key'\nallowed_origins = ['https://app.example']";
+    cluster.begin(&gateways::settings("http", settings));
     let file = |name: &str| cluster.directory().join(name).display().to_string();
     let guest = Api::new(format!("https://{}/v1", cluster.gateway(1, "http"))).option("--cacert", &file("web.pem"));
     let admin = guest.option("--cert", &file("client-admin.pem")).option("--key", &file("client-admin.key"));
     guest.get("/me").fails(401, "unauthenticated");
     assert_eq!(admin.get("/me").ok()["role"], "admin");
+    admin.with("Origin", "https://app.example").get("/me").fails(401, "unauthenticated");
     assert!(guest.call("DELETE", "/login", "").header("set-cookie").ends_with("; Secure"));
 }
 

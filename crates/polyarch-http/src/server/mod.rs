@@ -137,8 +137,11 @@ impl Server {
             if let Some(response) = cors::preflight(&head) {
                 return Ok(response);
             }
-            // A browser sends the console's cookie for pages of the same domain too.
+            // A browser sends the console's cookie and a client certificate for other pages too.
             head.headers.remove(COOKIE);
+            if client.relies_on_certificate(&head.headers) {
+                return Err(Problem::unauthenticated("a page of another site needs a token, not a client certificate"));
+            }
         }
         let caller = client.authenticate(&head.headers).await;
         let (body, _reservation) = match &caller {
