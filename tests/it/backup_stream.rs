@@ -71,6 +71,7 @@ fn a_node_is_restored_from_the_output_of_a_backup_and_from_no_part_of_it() {
         site.run(line, &archive[..manifest_header]).exits(3).says("manifest.toml is missing");
         site.run(line, &archive[..manifest_header + 600]).exits(3).says("truncated");
         site.run(line, &damaged).exits(3).says("standard input failed verification");
+        site.run(line, &archive.repeat(2)).exits(2).says("several backups");
     }
     assert!(!data.exists(), "nothing was restored");
 

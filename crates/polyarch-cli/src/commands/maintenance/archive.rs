@@ -20,6 +20,9 @@ use crate::terminal::PathOrStdio;
 const FILES: [&str; 2] = ["backup.snapshot", "manifest.toml"];
 const BUFFER_BYTES: usize = 1 << 20;
 const TAR_HEADER_BYTES: u64 = 512;
+const TAR_MAGIC: &[u8] = b"ustar";
+/// How far after the end of an archive another one is detected.
+const PADDING_BYTES_MAX: u64 = 64 << 10;
 const SPACE_HINT: &str = "set TMPDIR to a writable directory with space for the backup";
 
 /// The archive that a command's argument names: `-` or a file. `None` means a directory.
@@ -78,6 +81,7 @@ fn extract(mut input: impl BufRead, name: &str, directory: &Path) -> Result<(), 
         Some(_) => Failure::usage(format_args!("cannot read {name}: {error}")),
         None => Failure::refused(format_args!("the backup in {name} is truncated or damaged")),
     };
+    let several_backups = || Failure::usage(format_args!("{name} contains several backups; pass one of them"));
     let mut start = Vec::new();
     input.by_ref().take(TAR_HEADER_BYTES).read_to_end(&mut start).map_err(unreadable)?;
     check_start(&start, name)?;
@@ -88,14 +92,21 @@ fn extract(mut input: impl BufRead, name: &str, directory: &Path) -> Result<(), 
         let path = entry.path().map_err(unreadable)?.into_owned();
         let Some(file) = FILES.into_iter().find(|file| path.ends_with(file)) else { continue };
         if !missing.contains(&file) {
-            return Err(Failure::usage(format_args!("{name} contains several backups; pass one of them")));
+            return Err(several_backups());
         }
         missing.retain(|other| *other != file);
         let target = directory.join(file);
         store(&mut entry, &target).map_err(|error| Failure::file(&target, &error).hint(SPACE_HINT))?;
     }
-    // A program that writes the padding to a closed pipe would fail.
-    io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(unreadable)?;
+    let mut rest = archive.into_inner();
+    let mut padding = Vec::new();
+    rest.by_ref().take(PADDING_BYTES_MAX).read_to_end(&mut padding).map_err(unreadable)?;
+    // `backup - >> FILE` appends an archive, and the first one is the oldest.
+    if padding.windows(TAR_MAGIC.len()).any(|bytes| bytes == TAR_MAGIC) {
+        return Err(several_backups());
+    }
+    // A program that writes to a closed pipe would fail.
+    io::copy(&mut rest, &mut io::sink()).map_err(unreadable)?;
     match missing.first() {
         Some(file) => Err(Failure::refused(format_args!("{name} contains no complete backup: {file} is missing"))),
         None => Ok(()),
@@ -106,7 +117,7 @@ fn check_start(start: &[u8], name: &str) -> Result<(), Failure> {
     if start.is_empty() {
         return Err(Failure::usage(format_args!("{name} is empty")).hint("check the command that supplies the backup"));
     }
-    if start.get(257..262) != Some(b"ustar") {
+    if start.get(257..262) != Some(TAR_MAGIC) {
         return Err(Failure::usage(format_args!("{name} is not the tar archive of a backup"))
             .hint("if the output of `polyarch backup -` was compressed or encrypted, reverse that first"));
     }
