@@ -24,6 +24,7 @@ USER 10001:10001
 ENV POLYARCH_DATA_DIR=/var/lib/polyarch \
     POLYARCH_LISTEN=0.0.0.0:7400 \
     POLYARCH_METRICS_LISTEN=0.0.0.0:7400
+VOLUME /var/lib/polyarch
 # Members and native clients; metrics and probes; Redis; HTTP.
 EXPOSE 7400/udp 7400/tcp 6379/tcp 7480/tcp
 ENTRYPOINT ["polyarch"]

@@ -22,7 +22,7 @@ x-node: &node
     interval: 5s
     timeout: 5s
     start_period: 10m
-  # Further settings, for all nodes.
+  # Further settings, for all nodes. `environment` overrides them.
   env_file:
     - path: polyarch.env
       required: false
@@ -61,9 +61,15 @@ services:
     command:
       - |
         cd /var/lib/polyarch
+        if [ ! -e ca.pem ] && [ -e /etc/polyarch/certs/ca.pem ]; then
+          echo "the volume polyarch_ca is empty, so no certificate is issued; the nodes keep theirs" >&2
+          exit 0
+        fi
         polyarch certs cluster --cluster polyarch --dir . --nodes "$$NODES" --host "$$HOSTS" \
           --address node-1:7400,node-2:7400,node-3:7400
-        cp -pu ca.pem node-* gateway.* client-admin.* client.toml admin-password /etc/polyarch/certs/
+        for file in ca.pem node-* gateway.* client-admin.* client.toml admin-password; do
+          cmp -s "$$file" "/etc/polyarch/certs/$$file" || cp -p "$$file" /etc/polyarch/certs/
+        done
     volumes: ["ca:/var/lib/polyarch", "certs:/etc/polyarch/certs"]
 
   # /tmp is a volume because backups and restores stage their archive there.

@@ -187,9 +187,11 @@ def compose(options: argparse.Namespace) -> None:
 
 if __name__ == "__main__":
     match sys.argv[1:]:
+        case ["compose", "config", *arguments]:
+            sys.exit(subprocess.call(["docker-compose", "config", *arguments]))
         case ["compose", *arguments]:
             compose(parse(arguments))
-        case ["volume", "rm", *names]:
+        case ["volume", "rm", "--force", *names] | ["volume", "rm", *names]:
             for name in names:
                 shutil.rmtree(VOLUMES / name)
         case other:

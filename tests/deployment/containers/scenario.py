@@ -83,12 +83,27 @@ class Scenario(unittest.TestCase):
         print(f"{self.page}: {heading} {variables}: {time.monotonic() - started:.0f} s")
         return output
 
-    def http(self, method: str, url: str, body: bytes | None = None) -> Any:
+    def restore_all_nodes(self, urls: list[str]) -> None:
+        """Restores from monday.tar, after an attempt with a truncated copy."""
+        commands = shlex.quote(self.commands("Restore all nodes"))
+        output = self.shell(f"""mv monday.tar whole.tar
+            head -c 2000 whole.tar > monday.tar
+            bash -c {commands} 2>&1 || mv whole.tar monday.tar""")
+        self.assertIn("standard input", output.splitlines()[-1])
+        self.check_acknowledged(urls)
+        self.http("PUT", f"{urls[-1]}/v1/keyspaces/accounts/keys/later", b"1")
+        self.follow("Restore all nodes")
+        self.check_acknowledged(urls)
+        self.assertNotIn("later", eventually("a listing", partial(self.keys, urls[-1])))
+
+    def http(
+        self, method: str, url: str, body: bytes | None = None, seconds: int = 30
+    ) -> Any:
         request = Request(
             url, body, {"Authorization": f"Bearer {self.token}"}, method=method
         )
         tls = ssl.create_default_context(cafile=self.ca)
-        with urlopen(request, context=tls, timeout=10) as response:
+        with urlopen(request, context=tls, timeout=seconds) as response:
             return json.load(response)
 
     @contextmanager
@@ -102,7 +117,13 @@ class Scenario(unittest.TestCase):
                     return
                 key, url = str(time.time_ns()), urls[attempt % len(urls)]
                 with suppress(OSError, HTTPException):
-                    self.http("PUT", f"{url}/v1/keyspaces/accounts/keys/{key}", b"1")
+                    # The address of a removed container is silent, and delays the next write by this timeout.
+                    self.http(
+                        "PUT",
+                        f"{url}/v1/keyspaces/accounts/keys/{key}",
+                        b"1",
+                        seconds=3,
+                    )
                     self.acknowledged.append(key)
                     times.append(time.monotonic())
 
@@ -147,8 +168,8 @@ class Scenario(unittest.TestCase):
             identity = self.shell(f"{prefix} cat /var/lib/polyarch/identity.toml")
             ids.add(tomllib.loads(identity)["cluster_id"])
         self.assertEqual(len(ids), 1, ids)
-        status = json.loads(self.shell(f"{prefixes[-1]} polyarch status --json"))
-        self.assertEqual([it["server_id"] for it in status["members"]], members)
+        lines = self.shell(f"{prefixes[-1]} polyarch node list --json").splitlines()
+        self.assertEqual([json.loads(line)["server_id"] for line in lines], members)
         status = json.loads(self.shell(f"{prefixes[0]} polyarch certify status --json"))
         self.assertEqual(status["voters"], voters)
         return ids.pop()
@@ -234,7 +255,7 @@ class Scenario(unittest.TestCase):
         # The test runs as root, for which Chromium has no sandbox.
         return self.shell(f"""HOME={home} timeout 120 chromium --headless --no-sandbox --disable-gpu --disable-quic \
             --no-first-run --disable-background-networking --disable-component-update --disable-sync \
-            --user-data-dir=$(mktemp -d -p {home}) --virtual-time-budget=10000 --dump-dom {shlex.quote(url)}""")
+            --user-data-dir=$(mktemp -d -p {home}) --virtual-time-budget=10000 --dump-dom {shlex.quote(url)} 2>&1""")
 
     def served_certificate(self, host: str, port: int) -> bytes:
         tls = ssl.create_default_context(cafile=self.ca)

@@ -40,7 +40,6 @@ class Compose(Scenario):
             with self.certified_writes(urls(THREE)):
                 self.follow("Change settings")
             self.assertFalse(pids & {Container(f"node-{id}").pid() for id in THREE})
-            self.renew_certificates("localhost", 7481)
             password = self.shell(f"{first} cat /etc/polyarch/certs/admin-password")
             self.check_clients("localhost", 6382, 7483, password)
             self.assertEqual(
@@ -50,11 +49,11 @@ class Compose(Scenario):
             for id in THREE:
                 with self.certified_writes(urls(THREE)):
                     self.follow("Replace a disk", f"NODE=node-{id}")
-            self.follow("Back up")
-            self.follow("Restore all nodes")
-            self.check_acknowledged(urls(THREE))
             with self.certified_writes(urls(FIVE)):
                 self.follow("Grow to five nodes")
+            self.renew_certificates("localhost", 7485)
+            self.follow("Back up")
+            self.restore_all_nodes(urls(FIVE))
             self.assertEqual(self.check_cluster(prefixes(FIVE), FIVE, FIVE), cluster)
             self.check_secrets(first)
 
@@ -72,8 +71,11 @@ class Compose(Scenario):
         with self.logs_on_failure():
             self.shell("cd deploy/compose; docker compose up --wait")
             cluster = self.check_cluster(prefixes(THREE), THREE, THREE)
+            # Without the CA's volume, the nodes must keep their certificates.
+            certificates = "cat /run/volumes/polyarch_certs/*.pem"
+            before = self.shell(certificates)
             self.shell(
-                "docker compose down; docker volume rm polyarch_node-1 polyarch_node-2"
+                "docker compose down; docker volume rm polyarch_{ca,node-1,node-2}"
             )
             self.start_and_see_it_wait("node-1")
             self.start_and_see_it_wait("node-2")
@@ -82,6 +84,7 @@ class Compose(Scenario):
                 "grep -h cluster_id /run/volumes/polyarch_node-?/identity.toml"
             )
             self.assertEqual(ids.count(cluster), 3, ids)
+            self.assertEqual(self.shell(certificates), before)
 
     def test_a_misspelled_setting_is_named(self) -> None:
         self.shell(

@@ -70,7 +70,6 @@ class Kubernetes(Scenario):
             with self.certified_writes(urls(3)):
                 self.follow("Change settings")
             self.assertEqual(len(kubelet.workers), 6, "each pod was replaced once")
-            self.renew_certificates("polyarch.default.svc", 7480)
             password = (CLONE / "certs/orders/admin-password").read_text()
             self.check_clients("polyarch.default.svc", 6379, 7480, password)
             with self.certified_writes(urls(3)):
@@ -79,11 +78,11 @@ class Kubernetes(Scenario):
                 with self.certified_writes(urls(3)):
                     self.follow("Replace a disk", f"POD=polyarch-{ordinal}")
 
-            self.back_up_to_object_storage(stack)
-            self.follow("Restore all nodes")
-            self.check_acknowledged(urls(3))
             with self.certified_writes(urls(5)):
                 self.follow("Grow to five nodes")
+            self.renew_certificates("polyarch-4.polyarch-nodes.default.svc", 7480)
+            self.back_up_to_object_storage(stack)
+            self.restore_all_nodes(urls(5))
             self.assertEqual(self.check_cluster(prefixes(5), FIVE, FIVE), cluster)
             with self.certified_writes(urls(5)):
                 members = self.follow("Link several regions")
