@@ -115,6 +115,13 @@ check_replaced_disk() {
     eventually on "$workstation" 'polyarch get notes order-1 --node 10.0.0.1:7400 | grep paid'
 }
 
+check_invalid_configuration() {
+    # shellcheck disable=SC2016
+    on 2 'POLYARCH_PEER=x polyarch start --config /etc/polyarch/node.toml 2> failure || status=$?
+        grep POLYARCH_PEERS failure
+        grep -x "RestartPreventExitStatus=$status" /usr/lib/systemd/system/polyarch.service'
+}
+
 check_purge() {
     on 3 'systemctl stop polyarch; dpkg --purge polyarch; test ! -e /usr/bin/polyarch; ls /var/lib/polyarch/identity.toml'
 }
@@ -128,5 +135,6 @@ run_page
 check_package
 check_monitoring
 check_replaced_disk
+check_invalid_configuration
 check_purge
 echo 'The deployment page works.'
