@@ -57,7 +57,7 @@ impl Redis {
     }
 }
 
-fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     let list = |items: &[Value]| items.iter().map(text).collect::<Vec<_>>().join(" ");
     match value {
         Value::Nil => "nil".to_owned(),

@@ -2,7 +2,7 @@
 
 mod flow_control;
 pub(crate) mod group;
-mod history;
+pub(crate) mod history;
 mod planned_restarts;
 mod quorum;
 mod replication;

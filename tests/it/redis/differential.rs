@@ -8,7 +8,9 @@ use redis::{Cmd, Connection, Value};
 
 use super::stream_templates;
 use super::templates::{BLOCKING, CHOICES, FINAL_READS, MIXES, NOT_COMPARED};
+use crate::certified::group::{VOTERS, other_voters};
 use crate::import::redis_fixture::RedisServer;
+use crate::support::redis::Redis;
 use crate::support::writers::{Rng, size};
 
 const DEADLINE_STEP_SECONDS: i64 = 1_000_000;
@@ -18,11 +20,21 @@ type Words = Vec<&'static str>;
 
 #[test]
 fn random_commands_get_the_replies_of_redis() {
+    let cluster = super::cluster(1);
+    compare_with_redis(cluster.redis(1), 180);
+}
+
+#[test]
+fn random_commands_get_the_replies_of_redis_in_a_certified_database_at_a_follower() {
+    let cluster = super::certified::cluster(3, "");
+    let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
+    compare_with_redis(cluster.redis(follower), 30);
+}
+
+fn compare_with_redis(mut node: Redis, sequences: u64) {
     let (seed, mut rng) = Rng::from_environment();
     let (_server, mut reference) = RedisServer::start();
-    let cluster = super::cluster(1);
-    let mut node = cluster.redis(1);
-    for (_, mix) in (0..size("POLYARCH_SEQUENCES", 180)).zip(MIXES.iter().cycle()) {
+    for (_, mix) in (0..size("POLYARCH_SEQUENCES", sequences)).zip(MIXES.iter().cycle()) {
         let commands = sequence(&mix.concat(), &mut rng);
         let expected = replies(&mut reference.0, &commands);
         let actual = replies(&mut node.0, &commands);

@@ -2,6 +2,7 @@
 
 mod access;
 mod blocking;
+mod certified;
 mod commands;
 mod deadlines;
 mod differential;

@@ -10,7 +10,7 @@ use crate::certified::group::other_voters;
 use crate::coordination::ring::ALL;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     /// The leader reaches no other node until another voter leads.
     IsolateLeader,
     /// Two halves, or random directions of links, lose all datagrams.
@@ -30,7 +30,7 @@ pub(super) enum Fault {
 
 impl Fault {
     /// The faults that the default restart check survives.
-    pub(super) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::IsolateLeader,
         Self::Partition,
         Self::Pause,
@@ -41,13 +41,13 @@ impl Fault {
         Self::PowerCutAll,
     ];
 
-    pub(super) fn needs_disks(self) -> bool {
+    pub(crate) fn needs_disks(self) -> bool {
         matches!(self, Self::PowerCutOne | Self::PowerCutAll)
     }
 }
 
 impl Trial {
-    pub(super) fn suffer(&mut self, fault: Fault) {
+    pub(crate) fn suffer(&mut self, fault: Fault) {
         let leader = self.leader_except(None);
         let victim = if self.rng.below(2) == 0 { leader } else { ALL[self.rng.below(4) as usize] };
         match fault {

@@ -8,9 +8,9 @@
 //! `POLYARCH_CERTIFIED_DISKS=1` puts each node on an ext4 image and adds power cuts, which needs root, loop devices and
 //! e2fsprogs. `POLYARCH_SEED` repeats the choice of faults.
 
-mod faults;
+pub(crate) mod faults;
 mod seeded;
-mod trial;
+pub(crate) mod trial;
 mod workload;
 
 use std::collections::BTreeMap;

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use polyarch_client::{Client, VoterRole};
 use tokio::runtime::Runtime;
@@ -18,14 +19,16 @@ use crate::support::{Cluster, eventually};
 /// Checkpoints and new segments occur within a long run.
 const STORAGE: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 
-pub(super) struct Trial {
-    pub(super) cluster: Cluster,
-    pub(super) relay: Relay,
+pub(crate) struct Trial {
+    pub(crate) cluster: Cluster,
+    pub(crate) relay: Relay,
     /// One for each node, or none.
     pub(super) disks: Vec<Disk>,
     pub(super) rng: Rng,
     /// The only voter that is ever restored.
     pub(super) restored: u32,
+    /// The acknowledged writes of a load that the test runs itself. They count as appends.
+    pub(crate) other_writes: Arc<AtomicUsize>,
     clients: [Client; 4],
     workload: Workload,
     runtime: Runtime,
@@ -34,7 +37,18 @@ pub(super) struct Trial {
 impl Trial {
     /// The nodes serve under `wrapper`, as in `ClusterNode::run_under`.
     pub(super) fn start(topology: &str, has_disks: bool, settings: &str, wrapper: &[String]) -> Self {
-        let ((seed, mut rng), mut cluster) = (Rng::from_environment(), Cluster::prepare(4));
+        Self::start_prepared(Cluster::prepare(4), topology, has_disks, settings, wrapper)
+    }
+
+    /// Like `start`, for four nodes that have settings of their own.
+    pub(crate) fn start_prepared(
+        mut cluster: Cluster,
+        topology: &str,
+        has_disks: bool,
+        settings: &str,
+        wrapper: &[String],
+    ) -> Self {
+        let (seed, mut rng) = Rng::from_environment();
         let places = ALL.map(|id| place(&cluster, id));
         let relay = Relay::start(&places, seed, &Arc::default());
         let disks = ALL.iter().filter(|_| has_disks).map(|id| disk_under(&mut cluster, *id)).collect();
@@ -58,7 +72,17 @@ impl Trial {
         let clients = ALL.map(|id| cluster.client_of(id));
         drop(entered);
         let restored = VOTERS[rng.below(3) as usize];
-        Self { cluster, relay, disks, rng, restored, clients, workload: Workload::default(), runtime }
+        Self {
+            cluster,
+            relay,
+            disks,
+            rng,
+            restored,
+            other_writes: Arc::default(),
+            clients,
+            workload: Workload::default(),
+            runtime,
+        }
     }
 
     /// Starts random transactions at all nodes.
@@ -88,9 +112,10 @@ impl Trial {
     /// load of the machine.
     #[track_caller]
     pub(super) fn wait_for_appends(&self, count: usize) {
-        let before = self.workload.acknowledged_appends();
+        let acknowledged = || self.workload.acknowledged_appends() + self.other_writes.load(Ordering::Relaxed);
+        let before = acknowledged();
         for goal in before + 1..=before + count {
-            eventually("the next commit", WITHIN, || (self.workload.acknowledged_appends() >= goal).then_some(()));
+            eventually("the next commit", WITHIN, || (acknowledged() >= goal).then_some(()));
         }
     }
 
