@@ -37,6 +37,7 @@ mod connector;
 mod driver;
 mod error;
 mod events;
+mod first_voters;
 mod gateway_stats;
 mod host;
 mod latency;

@@ -4,14 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use polyarch_protocol::certification::VOTERS_MAX;
-use polyarch_protocol::users::{ANONYMOUS, Secret};
+use polyarch_protocol::users::ANONYMOUS;
 use polyarch_transport::ClientName;
 use serde::Deserialize;
-
-use crate::error::StartError;
-use crate::service::access::passwords;
-
-const PASSWORD_FILE_BYTES_MAX: u64 = 4 << 10;
 
 /// `[bootstrap]`: how [`bootstrap`](crate::bootstrap) creates a cluster. It has no effect on an existing cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -49,25 +44,5 @@ impl BootstrapConfig {
             return Some(("bootstrap.admin_user", problem));
         }
         None
-    }
-
-    /// Reads the administrator's password. An error omits the path, which may be the password by mistake.
-    pub(crate) fn admin_password(&self) -> Result<Option<Secret>, StartError> {
-        let Some(file) = &self.admin_password_file else { return Ok(None) };
-        let invalid = |problem: String| StartError::AdminPassword { problem };
-        let text = polyarch_toml::read(file, PASSWORD_FILE_BYTES_MAX).map_err(|error| invalid(error.to_string()))?;
-        let mut lines = text.lines().filter(|line| !line.trim().is_empty());
-        let line = lines.next().unwrap_or_default();
-        if lines.next().is_some() {
-            return Err(invalid("it has more than one line".to_owned()));
-        }
-        if line != line.trim() || line.contains(char::is_control) {
-            return Err(invalid("the password begins or ends with a space, or has a control character".to_owned()));
-        }
-        let password = Secret::from(line);
-        match passwords::problem(&password) {
-            Some(problem) => Err(invalid(problem)),
-            None => Ok(Some(password)),
-        }
     }
 }

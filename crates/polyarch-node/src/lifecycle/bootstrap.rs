@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 use tracing::info;
 
+use super::admin_password::admin_password;
 use super::discovery::{Problem, Report, Wait, ask, no_answer, report_empty};
 use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, lock_vacant};
 use crate::config::bootstrap::BootstrapConfig;
@@ -229,7 +230,7 @@ async fn release(listener: Endpoint, address: SocketAddr) {
 
 /// Only a node that creates the cluster needs the password, so the secret can be deleted afterwards.
 fn founding(config: &BootstrapConfig) -> Result<Founding, StartError> {
-    let hash = config.admin_password()?.as_ref().map(passwords::hash_now).transpose();
+    let hash = admin_password(config)?.as_ref().map(passwords::hash_now).transpose();
     let hash = hash.map_err(|refusal| StartError::AdminPassword { problem: refusal.to_string() })?;
     Ok(Founding { admin: hash.map(|hash| (config.admin_user.clone(), hash)), has_voters: !config.voters.is_empty() })
 }

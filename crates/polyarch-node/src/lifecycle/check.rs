@@ -4,6 +4,7 @@ use polyarch_store::OpenError;
 use polyarch_store::state::{StateBackend, StateError};
 use polyarch_transport::Credentials;
 
+use super::admin_password::admin_password;
 use super::init::{NodeIdentity, check_vacant, credentials, identified};
 use crate::certificates::{expiry_alarms, gateway_expiry_alarm};
 use crate::config::gateway::Gateway;
@@ -53,7 +54,7 @@ pub fn check(settings: &NodeSettings) -> Result<Checked, StartError> {
     let mut warnings: Vec<_> = alarms.iter().map(ToString::to_string).collect();
     // Not an error, because a founder with an empty directory may only have to join.
     if identity.is_none() && settings.bootstrap.founder == credentials.identity().server_id() {
-        warnings.extend(settings.bootstrap.admin_password().err().map(|error| error.to_string()));
+        warnings.extend(admin_password(&settings.bootstrap).err().map(|error| error.to_string()));
     }
     Ok(Checked { credentials, identity, warnings })
 }

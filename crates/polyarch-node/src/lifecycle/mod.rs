@@ -1,11 +1,11 @@
 //! Operations on the data directory of a stopped node: init, join, restore and repair.
 
+mod admin_password;
 pub(crate) mod availability_files;
 pub(crate) mod bootstrap;
 pub(crate) mod check;
 pub(crate) mod convert;
 mod discovery;
-pub(crate) mod first_voters;
 pub(crate) mod init;
 pub(crate) mod markers;
 pub(crate) mod repair;

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
-use crate::lifecycle::first_voters::FirstVoters;
+use crate::first_voters::FirstVoters;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;

@@ -21,7 +21,7 @@ use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
 
 /// Exists while the voters remain to be set.
-pub(super) const MARKER_FILE: &str = "voters-pending";
+pub(crate) const MARKER_FILE: &str = "voters-pending";
 const ATTEMPT_MS_MAX: u32 = 15_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often the same obstacle is logged.
