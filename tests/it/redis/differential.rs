@@ -28,7 +28,7 @@ fn random_commands_get_the_replies_of_redis() {
 fn random_commands_get_the_replies_of_redis_in_a_certified_database_at_a_follower() {
     let cluster = super::certified::cluster(3, "");
     let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
-    compare_with_redis(cluster.redis(follower), 30);
+    compare_with_redis(cluster.redis(follower), MIXES.len() as u64);
 }
 
 fn compare_with_redis(mut node: Redis, sequences: u64) {
