@@ -5,6 +5,9 @@ use polyarch_protocol::client::{Refusal, RefusalKind};
 use polyarch_redis::ErrorReply;
 
 pub(crate) const NO_AUTH: ErrorReply = ErrorReply::fixed("NOAUTH Authentication required.");
+const NO_QUORUM: ErrorReply = ErrorReply::fixed(
+    "CLUSTERDOWN this certified database has no quorum, so the command did not run. See `polyarch certify status`",
+);
 
 /// The error of a node that serves no data. Redis uses `MASTERDOWN` for a replica that does not serve stale data.
 pub(crate) fn unavailable(refusal: Refusal) -> ErrorReply {
@@ -16,7 +19,7 @@ pub(crate) fn unavailable(refusal: Refusal) -> ErrorReply {
 pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
     let code = match refusal.kind() {
         _ if refusal == Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
-        _ if matches!(refusal, Refusal::NoQuorum { .. }) => "CLUSTERDOWN",
+        _ if matches!(refusal, Refusal::NoQuorum { .. }) => return NO_QUORUM,
         RefusalKind::Unauthenticated => "NOAUTH",
         RefusalKind::Forbidden => "NOPERM",
         RefusalKind::Loading => "LOADING",

@@ -21,8 +21,8 @@ use crate::api::redis::{Commands, Mode, Replies};
 use crate::api::{Refusal, RefusalOutcome, Response, Written};
 use crate::replica::{Now, Requester, StreamId};
 
-/// How much longer than other requests a batch may take, so that it outlasts two elections.
-const EXTRA_MS: u64 = 5_000;
+/// How long a batch may take, so that it outlasts two elections. The wait behind earlier requests does not count.
+const BATCH_MS: u64 = 10_000;
 /// The longest that the leader works on one copy. If the response is lost, there is time for another.
 const COPY_MS_MAX: u64 = 5_000;
 /// How long a copy waits at a member that cannot run it. Only its sender knows whether the client still waits.
@@ -58,6 +58,7 @@ pub(super) struct OpenBatch {
     /// Whether the latest copy has no response.
     is_unanswered: bool,
     retry_ms: u64,
+    deadline_ms: u64,
     has_copy: bool,
     /// Whether it gets no second copy, and does not wait for a leader.
     is_impatient: bool,
@@ -114,8 +115,7 @@ impl OpenBatch {
 
     /// Returns the time that the leader has for the next copy, or `None` if the batch has had its time.
     pub(super) fn time_left_ms(&self, now: Now) -> Option<u64> {
-        let deadline_ms = self.requests.first()?.0.deadline_ms + EXTRA_MS;
-        let remaining_ms = deadline_ms.checked_sub(now.mono_ms).filter(|remaining_ms| *remaining_ms > 0)?;
+        let remaining_ms = self.deadline_ms.checked_sub(now.mono_ms).filter(|remaining_ms| *remaining_ms > 0)?;
         Some((remaining_ms - remaining_ms / 5).min(COPY_MS_MAX))
     }
 
@@ -203,6 +203,7 @@ impl Router<'_> {
             is_uncertain: false,
             is_unanswered: false,
             retry_ms: 0,
+            deadline_ms: now.mono_ms + BATCH_MS,
             has_copy: false,
             is_impatient: false,
         }
@@ -228,6 +229,7 @@ impl Router<'_> {
         batch.ticket = self.ticket(batch.ticket.slot, now);
         batch.is_uncertain = false;
         batch.has_copy = false;
+        batch.deadline_ms = now.mono_ms + BATCH_MS;
     }
 
     /// Encodes the next copy of a batch as the only request of a forwarded group.

@@ -84,6 +84,16 @@ fn the_requests_that_did_not_run_become_a_later_batch_of_the_same_slot() {
 }
 
 #[test]
+fn a_batch_that_makes_progress_does_not_time_out() {
+    let mut node = Node::new();
+    let mut batch = node.batch(&["incr", "lpop"]);
+    assert_eq!(batch.time_left_ms(at(BATCH_MS)), None);
+    arrive(&mut batch, Ok(1));
+    node.router().renew_batch(&mut batch, at(BATCH_MS - 1));
+    assert_eq!(batch.time_left_ms(at(BATCH_MS)), Some(COPY_MS_MAX));
+}
+
+#[test]
 fn only_a_write_that_may_have_run_ends_undecided() {
     let mut node = Node::new();
     let mut batch = node.batch(&["incr", "get"]);
