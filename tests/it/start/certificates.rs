@@ -58,7 +58,7 @@ fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_acro
         let sample = format!("polyarch_certificate_expiry_timestamp_seconds{{certificate=\"http\"}} {seconds}\n");
         eventually(&sample, EQUAL_MAX, || {
             let mut curl = replicas.curl();
-            curl.arg(format!("http://{}/metrics", replicas.ports.address(1)));
+            curl.arg(format!("http://{}/metrics", replicas.metrics(1)));
             finish(curl, b"").ok().text().contains(&sample).then_some(())
         });
     };

@@ -18,7 +18,7 @@ use crate::support::{Finished, START_MAX, command, eventually, finish};
 /// Replicas that differ only in their ordinal and their ports.
 struct Replicas {
     directory: TempDir,
-    /// For each of five nodes the UDP and metrics port, and then a port for HTTP.
+    /// For each of five nodes a UDP port, then one for HTTP, then one for metrics. The reservation holds TCP at the first.
     ports: ReservedPorts,
     /// The variables of all nodes, which override the usual ones.
     variables: BTreeMap<&'static str, String>,
@@ -28,7 +28,7 @@ struct Replicas {
 impl Replicas {
     fn new(nodes: u32) -> Self {
         let directory = TempDir::with_prefix("polyarch-test-").unwrap();
-        let ports = ReservedPorts::reserve(10).unwrap();
+        let ports = ReservedPorts::reserve(15).unwrap();
         let mut replicas = Self { directory, ports, variables: BTreeMap::new(), running: BTreeMap::new() };
         replicas.scale(nodes);
         replicas.set("POLYARCH_BOOTSTRAP_VOTERS", if nodes < 3 { "1" } else { "1,2,3" });
@@ -56,6 +56,10 @@ impl Replicas {
         self.ports.address(5 + id)
     }
 
+    fn metrics(&self, id: u32) -> SocketAddr {
+        self.ports.address(10 + id)
+    }
+
     /// A command without a node's settings.
     fn command(&self, line: &str) -> Command {
         let mut command = command();
@@ -67,7 +71,7 @@ impl Replicas {
         let mut command = self.command(line);
         command.env("POLYARCH_REPLICA_ORDINAL", (id - 1).to_string());
         command.env("POLYARCH_LISTEN", self.ports.address(id).to_string());
-        command.env("POLYARCH_METRICS_LISTEN", self.ports.address(id).to_string());
+        command.env("POLYARCH_METRICS_LISTEN", self.metrics(id).to_string());
         command.env("POLYARCH_HTTP_LISTEN", self.http(id).to_string());
         command.envs([
             ("POLYARCH_DATA_DIR", "data-{ordinal}"),

@@ -100,11 +100,12 @@ fn unsafe_or_unusable_settings_are_rejected_with_the_cause() {
         ("listen = '127.0.0.1:9'\n[metrics]\nlisten = '127.0.0.1:9'", "same `listen` address as `metrics`"),
         ("connections_max = 0", "from 1 to"),
         ("allowed_hosts = []", "under [http]"),
-        ("[http]\nallowed_origins = ['*']", "as browsers send it"),
-        ("[http]\nallowed_origins = ['https://app.example/']", "as browsers send it"),
-        ("[http]\nallowed_origins = ['https://app.example:443']", "as browsers send it"),
     ] {
         run(["config", "check"], settings).exits(2).says(cause);
+    }
+    for origin in ["*", "https://app.example/", "https://app.example:443"] {
+        fs::write(&path, original.replace("[http]", &format!("[http]\nallowed_origins = ['{origin}']"))).unwrap();
+        cluster.polyarch(["config", "check", path.to_str().unwrap()]).exits(2).says("as browsers send it");
     }
     let open = run(["config", "check"], "listen = '0.0.0.0:6379'\nplaintext = true\nanonymous_role = 'write'").ok();
     assert!(open.text().contains("may write all keyspaces"), "{open:?}");
