@@ -44,7 +44,7 @@ impl FirstVoters {
         self.is_pending.load(Ordering::Relaxed)
     }
 
-    /// Tries until the cluster has voters, which an operator may also have set.
+    /// Tries until the change succeeds, or an operator has set several voters.
     pub(crate) async fn set(self: Arc<Self>, service: Arc<Service>) {
         if !self.is_pending() {
             return;
@@ -52,7 +52,7 @@ impl FirstVoters {
         let client = Principal::trusted(Arc::new(Client::new("bootstrap", Some(Verb::Administer))), &service);
         let connection = LocalConnection::open(service.clone(), client, &Handle::current());
         let mut logged = (String::new(), Instant::now());
-        while !self.voters.is_empty() && service.view.published().catalog.certification().leader().is_none() {
+        while !self.voters.is_empty() && !has_several_voters(&service) {
             let command = Command::SetVoters { voters: self.voters.clone(), is_new_group: false };
             let Err(refusal) = connection.call(Request::Administer { command, timeout_ms: ATTEMPT_MS_MAX }).await
             else {
@@ -70,4 +70,9 @@ impl FirstVoters {
         }
         self.is_pending.store(false, Ordering::Relaxed);
     }
+}
+
+/// A group begins with one voter, and keeps only that one if the first change fails.
+fn has_several_voters(service: &Service) -> bool {
+    service.view.published().catalog.certification().leader().is_some_and(|leader| leader.voters.voters.len() > 1)
 }

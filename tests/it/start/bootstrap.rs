@@ -100,6 +100,19 @@ fn a_waiting_node_excludes_a_restore_and_serves_a_disk_that_is_mounted_late() {
 }
 
 #[test]
+fn a_founder_completes_a_group_that_began_with_one_voter() {
+    let mut replicas = Replicas::new(3);
+    replicas.set("POLYARCH_BOOTSTRAP_VOTERS", "1");
+    replicas.start_all(&[1, 2, 3]);
+    replicas.kill(1);
+    // The state after a first change that timed out.
+    fs::write(replicas.path("data-0/voters-pending"), "").unwrap();
+    replicas.set("POLYARCH_BOOTSTRAP_VOTERS", "1,2,3");
+    replicas.start_all(&[1]);
+    assert_eq!(replicas.run("certify status --json").json()["voters"], json!([1, 2, 3]));
+}
+
+#[test]
 fn two_founders_create_no_cluster() {
     let mut replicas = Replicas::new(2);
     replicas.start(1);
