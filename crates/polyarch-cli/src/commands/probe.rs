@@ -18,7 +18,8 @@ const RESPONSE_BYTES_MAX: u64 = 16 << 10;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Requests /readyz or /healthz at `metrics.listen`, so it needs the node's settings and no client certificate. The exit \
-status is 0 if the check passes, and 1 if it fails or the node does not respond.
+status is 0 if the check passes, 1 if it fails or the node does not respond, and 2 if the settings are invalid or have no \
+`metrics.listen`.
 
 Example:
   polyarch probe ready --config /etc/polyarch/node.toml")]

@@ -115,6 +115,9 @@ fn a_certified_database_can_be_created_and_has_no_size_limit() {
     cluster.decided(2, "keyspace certify redis-2").ok();
     select(&cluster, 3, 2).expect("GET k", "v");
     cluster.at(1, "keyspace certify lww").exits(2).says("redis-0 to redis-15");
+    cluster.decided(2, "keyspace certify redis-2 --cancel").exits(3).says("cannot be undone");
+    cluster.at(1, "keyspace create redis-3 --kind lww").ok();
+    cluster.at(1, "keyspace certify redis-3 --cancel").exits(3).says("not a Redis database");
 }
 
 /// Converts one database for each interruption.

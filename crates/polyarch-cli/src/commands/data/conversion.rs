@@ -17,7 +17,7 @@ Every command in a certified database is linearizable at any node, and needs a m
 The conversion needs every member. While it copies the keys, clients of the database wait, and after 5 s get LOADING. \
 If it is interrupted, repeat the command or use --cancel; neither loses data.
 
-With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc can be null.
+With --json: {\"gtid\", \"hlc\", \"token\"}; the token covers the result, and gtid and hlc are usually null.
 
 Examples:
   polyarch keyspace certify redis-1
@@ -37,8 +37,9 @@ pub(crate) struct Certify {
 impl Certify {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         let name = self.database.keyspace();
+        check_kind(client, name).await?;
         let (written, outcome) = if self.cancel {
-            (client.cancel_conversion(self.database).await?, "active-active")
+            (client.cancel_conversion(self.database).await.map_err(|error| with_remedy(error, name))?, "active-active")
         } else {
             (certify(client, self.database).await.map_err(|error| with_remedy(error, name))?, "certified")
         };
@@ -75,8 +76,23 @@ async fn certify(client: &Client, database: DatabaseId) -> Result<Written, Error
     conversion.await
 }
 
+/// A keyspace of another kind can have the name of a database.
+async fn check_kind(client: &Client, name: &str) -> Result<(), Failure> {
+    match client.keyspaces().await?.iter().find(|keyspace| keyspace.by_name && keyspace.name == name) {
+        Some(keyspace) if !keyspace.id.is_redis() => {
+            let problem =
+                format!("keyspace `{name}` has the kind {}, so it is not a Redis database", keyspace.kind_name());
+            Err(Failure::refused(problem).hint("rename or drop that keyspace, or choose another database"))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn with_remedy(error: Error, name: &str) -> Failure {
     match error.refusal() {
+        Some(Refusal::NotForCertified { .. }) => {
+            Failure::refused(format_args!("the conversion of `{name}` has finished, and cannot be undone"))
+        }
         Some(Refusal::MembersMissing { .. }) => {
             Failure::from(error).hint("the database was not changed, because its conversion needs every member")
         }
@@ -87,6 +103,7 @@ fn with_remedy(error: Error, name: &str) -> Failure {
 }
 
 fn parse_database(name: &str) -> Result<DatabaseId, &'static str> {
-    DatabaseId::named(name)
-        .ok_or("only the Redis databases redis-0 to redis-15 can become certified after their creation")
+    DatabaseId::named(name).ok_or(
+        "expected a name from redis-0 to redis-15; other keyspaces are certified by `keyspace create --certified`",
+    )
 }
