@@ -320,7 +320,21 @@ impl Endpoint {
         self.shared.quinn.close(code.into(), reason.as_bytes());
         let limit = Duration::from_millis(self.shared.config.close_timeout_ms);
         // Peers that do not respond notice the close by their idle timeout.
-        let _ = timeout(limit, self.shared.quinn.wait_idle()).await;
+        if timeout(limit, self.shared.quinn.wait_idle()).await.is_err() && self.shared.acceptor.is_some() {
+            // After an error, the port is free when the connections have ended.
+            let _ = self.release_port();
+        }
+    }
+
+    /// Frees the port soon, even if connections or handles remain. One that its peer aborted during the handshake can
+    /// remain for over 30 s.
+    ///
+    /// # Errors
+    /// If no other socket can be opened.
+    pub fn release_port(&self) -> io::Result<()> {
+        let any_port = SocketAddr::new(self.local_address()?.ip(), 0);
+        // quinn also keeps the previous socket.
+        (0..2).try_for_each(|_| self.shared.quinn.rebind(std::net::UdpSocket::bind(any_port)?))
     }
 
     /// Statistics since the endpoint was opened.

@@ -274,6 +274,21 @@ async fn a_dropped_connection_is_closed_without_a_reason() {
 }
 
 #[tokio::test]
+async fn a_released_port_can_be_bound_while_a_connection_remains() {
+    let cluster = Cluster::new("c");
+    let (one, two) = (cluster.serve(1), cluster.serve(2));
+    let _connections = pair(&one, &two, Alpn::Peer).await;
+    let address = two.local_address().unwrap();
+    two.release_port().unwrap();
+    let bound = async {
+        while std::net::UdpSocket::bind(address).is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon(bound).await;
+}
+
+#[tokio::test]
 async fn a_peer_that_falls_silent_times_out() {
     let cluster = Cluster::new("c");
     let config = TransportConfig { idle_timeout_ms: 1_500, keep_alive_interval_ms: 300, ..TransportConfig::default() };
