@@ -14,7 +14,7 @@ fn setting_a_documented_default_changes_nothing() {
     let mut checked = 0;
     for section in of_node.split("\n### ").skip(1) {
         let heading = section.lines().next().unwrap_or_default();
-        for row in section.lines().filter(|line| line.starts_with("| `")) {
+        for row in section.lines().take_while(|line| !line.starts_with("## ")).filter(|line| line.starts_with("| `")) {
             let tables =
                 quoted(heading).filter(|table| !row.contains("]` only") || row.contains(&format!("{table}` only")));
             for setting in tables.flat_map(|table| assignments(table, row)) {

@@ -17,6 +17,14 @@ pub(crate) fn unavailable(refusal: Refusal) -> ErrorReply {
 /// Clients repeat a command after `CLUSTERDOWN`, `LOADING` and `READONLY`, so these codes are only for commands that had
 /// no effect.
 pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
+    if let Refusal::Converting(name) = &refusal {
+        let cause = "is being converted to a certified database, or was certified and then dropped";
+        let remedy = format_args!("If this lasts, run `polyarch keyspace certify {name}`, with or without `--cancel`");
+        return ErrorReply::with_code(
+            "LOADING",
+            format_args!("`{name}` {cause}, so the command did not run. {remedy}"),
+        );
+    }
     let code = match refusal.kind() {
         _ if refusal == Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
         _ if matches!(refusal, Refusal::NoQuorum { .. }) => return NO_QUORUM,

@@ -64,7 +64,10 @@ impl Project {
 
     fn keyspaces(&self) -> Vec<String> {
         let lines = self.run("keyspace list --json").ok().json_lines();
-        assert!(lines.iter().all(|keyspace| keyspace["name"] == keyspace["kind"]), "{lines:?}");
+        for keyspace in &lines {
+            let is_database = keyspace["name"] == "redis-15" && keyspace["certified"] == true;
+            assert!(is_database || keyspace["name"] == keyspace["kind"], "{keyspace}");
+        }
         lines.iter().map(|keyspace| keyspace["name"].as_str().unwrap().to_owned()).collect()
     }
 }
@@ -117,7 +120,7 @@ fn names(directory: &Path) -> Vec<String> {
     fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
-const KEYSPACES: [&str; 5] = ["counter", "doc", "lww", "mv", "set"];
+const KEYSPACES: [&str; 6] = ["counter", "doc", "lww", "mv", "redis-15", "set"];
 
 #[test]
 fn dev_and_one_put_make_a_first_write_and_a_second_run_keeps_it() {
@@ -128,6 +131,7 @@ fn dev_and_one_put_make_a_first_write_and_a_second_run_keeps_it() {
     let suggested: Vec<&str> =
         text.lines().filter_map(|line| line.split_once("/polyarch ")).map(|(_, rest)| rest).collect();
     assert_eq!(suggested.len(), 5, "{text}");
+    assert!(text.lines().any(|line| line.starts_with("  certified  redis://") && line.contains("/15 ")), "{text}");
     let results: Vec<String> =
         suggested.iter().map(|line| finish(project.command(line), b"a password").ok().keeps_silent().text()).collect();
     assert_eq!(results[1], "world");
