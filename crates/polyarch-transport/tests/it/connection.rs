@@ -399,16 +399,23 @@ async fn unread_data_has_a_lower_limit_for_clients_than_for_peers() {
         (cluster.serve(2), Alpn::Peer, 16 << 20),
     ] {
         let (dialled, _accepted) = pair(&from, &server, alpn).await;
-        let mut writers = Vec::new();
+        let mut writers = tokio::task::JoinSet::new();
         for _ in 0..3 {
             let mut writer = dialled.open_uni().await.unwrap();
             writer.queue(&vec![0; 7 << 20]);
             // Send as much as possible while the node does not read.
-            let _ = tokio::time::timeout(Duration::from_millis(500), writer.flush()).await;
-            writers.push(writer);
+            writers.spawn(async move { (writer.flush().await.is_ok(), writer) });
         }
+        let filled = async {
+            while dialled.stats().bytes_sent < at_most * 9 / 10 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        soon(filled).await;
+        // Time to exceed the limit, if it did not hold.
+        tokio::time::sleep(Duration::from_secs(1)).await;
         let sent = dialled.stats().bytes_sent;
-        assert!((at_most * 9 / 10..at_most * 12 / 10).contains(&sent), "{alpn:?}: {sent} bytes were sent");
+        assert!(sent < at_most * 12 / 10, "{alpn:?}: {sent} bytes were sent");
     }
 }
 
