@@ -34,6 +34,7 @@ mod ranges;
 mod receipts;
 mod redis;
 mod redis_indexes;
+mod redis_scripts;
 mod reviews;
 mod salvage;
 mod schema;

@@ -181,7 +181,9 @@ impl<S: Storage> Replica<S> {
                 )
             })
         });
-        if usage.is_postponed {
+        // Building an index, as after a failover, must not use up a script's time. The index keeps its progress.
+        let was_delayed = matches!(values, Err(Refusal::ScriptStopped(_))) && usage.has_built_index();
+        if usage.is_postponed || was_delayed {
             return Ok(None);
         }
         values.map(Some)

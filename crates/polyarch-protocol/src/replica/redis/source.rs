@@ -36,6 +36,13 @@ pub(super) struct Usage {
     reply_bytes: ReplyBytes,
 }
 
+impl Usage {
+    /// Whether the request has added many records to indexes, and can run again.
+    pub(super) fn has_built_index(&self) -> bool {
+        self.can_postpone && self.indexed_records >= PROMPT_INDEX_RECORDS
+    }
+}
+
 pub(super) struct Staged<'a, S> {
     storage: &'a mut S,
     proposals: Option<&'a Proposals>,
