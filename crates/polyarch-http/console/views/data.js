@@ -142,5 +142,5 @@ function newKeyspace() {
     dialog('New keyspace', 'Create', create, labelled('Name', name), labelled('Kind', kind),
         hint('The kind determines how concurrent writes merge. It cannot be changed later.'),
         h('label', { class: 'row' }, certified, 'Certified'),
-        hint('A certified keyspace has no conflicts, and needs a majority of the voters. Only for lww, doc and redis.'));
+        hint('A certified keyspace has no conflicts, and needs a majority of the voters. For lww, doc and redis.'));
 }
