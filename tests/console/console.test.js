@@ -110,6 +110,8 @@ describe('the console', () => {
             await see(page.locator('[aria-current]'), name);
             const { id } = await cluster.api(1, 'GET', `/keyspaces/${name}`);
             assert.ok((await cluster.api(1, 'GET', '/status')).raft.keyspaces.includes(id));
+            await button(page, 'Log out').click();
+            await button(page, 'Log in').waitFor();
             const list = region(await open(1, 'data', 'writer'), 'Keyspaces');
             const badges = () => list.getByRole('link').filter({ hasText: name }).locator('.badge').allTextContents();
             await eventually(badges, ['certified', kind]);
