@@ -78,6 +78,7 @@ impl Rogue {
     pub(crate) async fn heartbeat_with(&mut self, dot: Dot) {
         self.receive(|message| match message {
             PeerMessage::Heartbeat(heartbeat) => heartbeat.applied.includes(dot).then_some(()),
+            PeerMessage::HeartbeatDelta(delta) => delta.advanced.includes(dot).then_some(()),
             // This heartbeat names a base, and lists the newer write sets separately.
             PeerMessage::BasedHeartbeat(heartbeat) => heartbeat.applied.rest.includes(dot).then_some(()),
             _ => None,

@@ -7,6 +7,7 @@
 
 mod bypass;
 mod bytes;
+mod large;
 mod links;
 mod members;
 mod slow;

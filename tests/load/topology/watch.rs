@@ -52,7 +52,8 @@ impl Watch {
                 return statuses.clone();
             }
             assert!(Instant::now() < deadline, "waited {within:?} for {what}: {statuses:#?}");
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // Many nodes need the CPU time themselves.
+            tokio::time::sleep(POLL_INTERVAL * (self.clients.len().div_ceil(8) as u32).pow(2)).await;
         }
     }
 

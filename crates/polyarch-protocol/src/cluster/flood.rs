@@ -6,8 +6,8 @@
 //! is that of OSPF (RFC 2328, section 13.4): when a server receives its own entry, and that entry is not older than the
 //! last one it issued, it floods its entry with the next higher version.
 //!
-//! Flooding is reliable if the caller does two things. It immediately forwards an entry that [`Flooded::take`] reports
-//! as [`FloodUpdate::Newer`] on all other links. It also sends all [`Flooded::entries`] on each new link, in both
+//! Flooding is reliable if the caller does two things. It forwards an entry that [`Flooded::take`] reports as
+//! [`FloodUpdate::Newer`] to all peers that do not receive it from its server. It also sends all [`Flooded::entries`] on each new link, in both
 //! directions. Without the second step, changes during a partition would never reach the other side, and a restarted
 //! node would never learn of its old entry.
 

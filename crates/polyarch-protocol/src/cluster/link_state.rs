@@ -5,7 +5,7 @@
 //! harm and needs no timeout.
 //!
 //! `flood.rs` describes flooding, and how a restarted node supersedes its old entry. An entry that
-//! [`LinkStates::take`] reports as [`LinkStateUpdate::Newer`] is immediately forwarded on all other links. All
+//! [`LinkStates::take`] reports as [`LinkStateUpdate::Newer`] is forwarded. All
 //! [`LinkStates::entries`] are sent on each new link, in both directions.
 //!
 //! If there are too many entries of unknown servers, further ones are dropped. That only costs a detour: a member that
@@ -189,6 +189,11 @@ impl LinkStates {
         own.chain(others).collect()
     }
 
+    /// Whether the entry of another server lists a link to `peer`.
+    pub fn lists(&self, server_id: u32, peer: u32) -> bool {
+        self.entries.other(server_id).is_some_and(|entry| entry.names(peer))
+    }
+
     /// The servers that are reachable from `of`, including `of`.
     pub fn component(&self, of: u32) -> BTreeSet<u32> {
         topology::component(of, &self.edges())
@@ -197,7 +202,7 @@ impl LinkStates {
 
 /// The number of hops between any two servers.
 ///
-/// The caller computes it when link states change and caches it, because feeds are planned with every heartbeat.
+/// The caller computes it when link states change and caches it, because feeds are planned with every tick.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     /// The server ids, sorted.

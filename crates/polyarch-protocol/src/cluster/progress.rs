@@ -120,6 +120,12 @@ impl Progress {
         std::mem::take(&mut self.is_unsent).then(|| self.entries.own().clone())
     }
 
+    /// Makes this server's entry due again. No other member forwards it to a peer whose link has just failed.
+    pub fn reissue(&mut self) {
+        self.entries.revise(|_| {});
+        self.is_unsent = true;
+    }
+
     /// Handles an entry that a peer issued or forwarded.
     pub fn take(&mut self, entry: &MemberProgress) -> ProgressUpdate {
         match self.entries.take(entry) {

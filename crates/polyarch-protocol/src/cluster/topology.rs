@@ -88,6 +88,14 @@ pub enum TopologyError {
 pub struct ParseTopologyError(String);
 
 impl Topology {
+    /// The most members that this topology is tested with. More can join.
+    pub fn members_max(&self) -> usize {
+        match self {
+            Self::Mesh | Self::Ring | Self::Custom { .. } => 32,
+            Self::Star { .. } => 64,
+        }
+    }
+
     /// The links between these members, planned as if no others existed.
     ///
     /// # Examples

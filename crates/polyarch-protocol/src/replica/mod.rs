@@ -316,6 +316,7 @@ impl<S: Storage> Replica<S> {
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {
             return Err("the open epoch belongs to another server");
         }
+        self.peers.validate()?;
         self.indexes.validate()?;
         self.scripting.validate()?;
         self.coordination.validate()

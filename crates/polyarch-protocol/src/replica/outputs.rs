@@ -120,15 +120,6 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Sends a message on all links except the one that it arrived on.
-    pub(super) fn flood(&mut self, message: &PeerMessage, from: Option<LinkId>) {
-        let links: Vec<LinkId> =
-            self.peers.established().map(|(link, _)| link).filter(|link| Some(*link) != from).collect();
-        for link in links {
-            self.send(link, message.clone());
-        }
-    }
-
     pub(super) fn event(&mut self, event: Event) {
         self.output(Output::Event(event));
     }

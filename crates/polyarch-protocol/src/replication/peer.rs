@@ -28,6 +28,25 @@ impl ClusterId {
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
+
+    /// The id of a placement in the cluster with this id. Members that create it concurrently derive the same id.
+    pub fn of_placement(self, name: &str) -> Self {
+        let hash = blake3::derive_key("polyarch placement id", &[&self.to_bytes(), name.as_bytes()].concat());
+        Self(u128::from_be_bytes(*hash.first_chunk().expect("a hash has 32 bytes"))).with_check()
+    }
+
+    /// Whether this is the id of a placement. A random id looks like one with a probability of 2⁻⁴⁸.
+    pub fn is_of_placement(self) -> bool {
+        self == self.with_check()
+    }
+
+    /// Replaces the last 6 bytes with a hash of the others.
+    fn with_check(self) -> Self {
+        let mut bytes = self.to_bytes();
+        let (name, check) = bytes.split_at_mut(10);
+        check.copy_from_slice(&blake3::derive_key("polyarch placement id check", name)[..6]);
+        Self(u128::from_be_bytes(bytes))
+    }
 }
 
 impl std::fmt::Display for ClusterId {
@@ -46,7 +65,7 @@ pub enum PeerVersion {
     V2,
     /// Version 2, clock probes, routed calls, and [`SnapshotFetch`](crate::SnapshotFetch).
     V3,
-    /// Version 3, the barrier of level 4, and pub/sub.
+    /// Version 3, the barrier of level 4, pub/sub, and [`HeartbeatDelta`].
     V4,
 }
 
@@ -106,6 +125,8 @@ pub enum PeerMessage {
     ClockReply(ClockReply),
     /// A routed call. It is sent on a stream of its own, so that a large one never delays a heartbeat. Since version 3.
     Call(Box<Call>),
+    /// Replaces a heartbeat that follows another one on its link. Since version 4.
+    HeartbeatDelta(HeartbeatDelta),
 }
 
 /// A reading of the sender's wall clock.
@@ -154,7 +175,36 @@ pub struct BasedHeartbeat {
     pub paused: Vec<Origin>,
 }
 
+/// The difference of a [`Heartbeat`] from the previous one on its link. [`Heartbeat::paused`] is unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeartbeatDelta {
+    /// The origins that have advanced, each with its last durable write set.
+    pub advanced: AppliedSet,
+    /// As [`Heartbeat::digest`].
+    pub digest: Option<u128>,
+    /// As [`Heartbeat::clock_ms`].
+    pub clock_ms: u64,
+}
+
+impl HeartbeatDelta {
+    /// The complete heartbeat, given the previous one.
+    pub fn apply(&self, previous: &Heartbeat) -> Heartbeat {
+        let mut applied = previous.applied.clone();
+        self.advanced.iter().for_each(|dot| applied.reach(dot));
+        Heartbeat { applied, digest: self.digest, clock_ms: self.clock_ms, paused: previous.paused.clone() }
+    }
+}
+
 impl Heartbeat {
+    /// The difference from an earlier heartbeat of the same process, unless the quarantined origins have changed.
+    pub(crate) fn delta_from(&self, previous: &Self) -> Option<HeartbeatDelta> {
+        (self.paused == previous.paused).then(|| HeartbeatDelta {
+            advanced: self.applied.since(&previous.applied),
+            digest: self.digest,
+            clock_ms: self.clock_ms,
+        })
+    }
+
     /// The message for a peer that knows `base`. The set is given in full if it does not include the base.
     pub(crate) fn message(self, base: Option<&Arc<Base>>) -> PeerMessage {
         let applied = BasedSet::new(&self.applied, base);
@@ -235,12 +285,14 @@ impl PeerMessage {
             Self::ClockProbe(_) | Self::ClockReply(_) => PeerVersion::V3,
             Self::Call(call) if call.needs_protocol_4() => PeerVersion::V4,
             Self::Call(_) => PeerVersion::V3,
+            Self::HeartbeatDelta(_) => PeerVersion::V4,
         }
     }
 
     /// Whether idle nodes exchange it too.
     pub(crate) fn is_periodic(&self) -> bool {
-        matches!(self, Self::Heartbeat(_) | Self::BasedHeartbeat(_) | Self::ClockProbe(_) | Self::ClockReply(_))
+        matches!(self, Self::Heartbeat(_) | Self::BasedHeartbeat(_) | Self::HeartbeatDelta(_))
+            || matches!(self, Self::ClockProbe(_) | Self::ClockReply(_))
             || matches!(self, Self::Call(call) if call.is_raft())
     }
 

@@ -358,7 +358,8 @@ fn a_base_is_named_only_to_peers_that_have_it() {
     assert!(node.heartbeats_sent(1).iter().all(|beat| beat.applied == node.applied()), "all of it is spelled out");
     assert!(based(&node, 1).iter().all(|message| message.since() == PeerVersion::V1));
     // A peer that has not announced the base is sent the full set, until its heartbeat shows that it has the base.
-    node.meet(2, 3);
+    node.link_up_of(2, 3, true, PeerVersion::V3);
+    node.hello(2, 3, 1);
     assert!(matches!(based(&node, 2).first(), Some(PeerMessage::Base(own)) if *own == name));
     assert_eq!(node.heartbeats_sent(2).len(), 1);
     node.receive_applied(2, &all);

@@ -220,11 +220,11 @@ fn with_interval_durability_responses_do_not_wait_for_the_disk_but_peers_do() {
     node.put("k", "1").expect("it is writable");
     node.run_ms(1_000);
     let durable = node.replica.durable_applied().clone();
-    let reported = node.sent.iter().filter_map(|(_, message)| match message {
-        polyarch_protocol::peer::PeerMessage::Heartbeat(heartbeat) => Some(heartbeat.applied.clone()),
-        _ => None,
-    });
-    assert!(reported.into_iter().all(|applied| applied == durable), "peers are told only what is synced");
+    let reported = node.heartbeats_sent(1);
+    assert!(
+        !reported.is_empty() && reported.iter().all(|beat| beat.applied == durable),
+        "peers are told only what is synced"
+    );
     // Outputs that are withheld from peers do not delay a client.
     assert_eq!(node.put("k", "2").map(|w| w.dot.is_some()), Ok(true));
 }

@@ -184,13 +184,15 @@ fn an_idle_node_sends_a_heartbeat_a_second_and_a_busy_one_ten() {
     cluster.run_ms(11_000);
     let beats = |cluster: &Cluster| -> usize {
         let sent = cluster.nodes.iter().flat_map(|node| &node.sent);
-        sent.filter(|(_, message)| matches!(message, PeerMessage::Heartbeat(_))).count()
+        sent.filter(|(_, message)| matches!(message, PeerMessage::HeartbeatDelta(_))).count()
     };
     cluster.nodes.iter_mut().for_each(Node::forget);
     cluster.run_ms(10_000);
     // 6 link ends for 10 s; no other message is sent.
     assert!((54..=66).contains(&beats(&cluster)), "{}", beats(&cluster));
-    assert!(cluster.nodes.iter().all(|node| node.sent.iter().all(|(_, m)| matches!(m, PeerMessage::Heartbeat(_)))));
+    assert!(
+        cluster.nodes.iter().all(|node| node.sent.iter().all(|(_, m)| matches!(m, PeerMessage::HeartbeatDelta(_))))
+    );
     cluster.nodes.iter_mut().for_each(Node::forget);
     for i in 0..500 {
         cluster.nodes[i % 3].put("k", &i.to_string()).expect("it is writable");
@@ -250,6 +252,34 @@ fn a_new_origin_is_announced_immediately_and_only_when_it_is_durable() {
     let beats = node.heartbeats_sent(1);
     assert_eq!(beats.len(), 1, "one, not another before it was durable");
     assert!(beats[0].applied.includes(dot(TWO, 1)));
+}
+
+#[test]
+fn a_heartbeat_carries_only_the_origins_that_advanced() {
+    let mut node = Node::founded(1);
+    node.meet(1, 2);
+    node.receive_applied(1, &[dot(TWO, 1)]);
+    node.feed(1, &[foreign(dot(TWO, 1), &[], "x")]);
+    node.run_ms(1_000);
+    node.forget();
+    let written = node.put("k", "v").expect("it is writable").dot.expect("it wrote");
+    node.run_ms(2_500);
+    let advanced = node.sent.iter().filter_map(|(_, message)| match message {
+        PeerMessage::HeartbeatDelta(delta) => Some(delta.advanced.iter().collect::<Vec<_>>()),
+        _ => None,
+    });
+    assert_eq!(advanced.collect::<Vec<_>>(), [vec![written], vec![], vec![]]);
+    assert_eq!(node.heartbeats_sent(1).last().map(|beat| &beat.applied), Some(&node.applied()));
+}
+
+#[test]
+fn a_difference_without_a_first_heartbeat_closes_the_link() {
+    let mut node = Node::founded(1);
+    node.meet(1, 2);
+    let advanced = [dot(TWO, 1)].into_iter().collect();
+    let delta = polyarch_protocol::peer::HeartbeatDelta { advanced, digest: None, clock_ms: 0 };
+    node.receive(1, PeerMessage::HeartbeatDelta(delta));
+    assert!(node.closed.iter().any(|(_, reason)| reason.contains("first heartbeat")), "{:?}", node.closed);
 }
 
 #[test]

@@ -16,7 +16,8 @@ use polyarch_protocol::client::{
 use polyarch_protocol::conflict::ConflictOrder;
 use polyarch_protocol::edit::{Action, Edit, EditRequest};
 use polyarch_protocol::peer::{
-    BasedHeartbeat, ClusterId, FeedGroup, Heartbeat, Hello, PeerMessage, Refuse, RefuseReason, Subscribe, Twin,
+    BasedHeartbeat, ClusterId, FeedGroup, Heartbeat, HeartbeatDelta, Hello, PeerMessage, Refuse, RefuseReason,
+    Subscribe, Twin,
 };
 use polyarch_protocol::{
     BasedSet, BucketKeys, ChainHash, ChainHead, ChainHeads, Change, Dependencies, Digest, Effect, FrontierOutline,
@@ -132,6 +133,9 @@ pub(crate) fn peer_message() -> BoxedStrategy<PeerMessage> {
         dot().prop_map(PeerMessage::Base),
         based_heartbeat().prop_map(PeerMessage::BasedHeartbeat),
         applied().prop_map(PeerMessage::Returned),
+        (applied(), option::of(any::<u128>()), any::<u64>()).prop_map(|(advanced, digest, clock_ms)| {
+            PeerMessage::HeartbeatDelta(HeartbeatDelta { advanced, digest, clock_ms })
+        }),
         call(),
     ]
     .boxed()

@@ -58,6 +58,8 @@ pub(crate) struct Node {
     pub(crate) taken: BTreeMap<LinkId, usize>,
     /// The links on which a snapshot fetch was requested.
     pub(crate) fetches: Vec<LinkId>,
+    heartbeats: Vec<(LinkId, Heartbeat)>,
+    last_heartbeats: BTreeMap<LinkId, Heartbeat>,
     posted: usize,
     boots: u128,
     requests: u64,
@@ -86,6 +88,8 @@ impl Node {
             closed: Vec::new(),
             taken: BTreeMap::new(),
             fetches: Vec::new(),
+            heartbeats: Vec::new(),
+            last_heartbeats: BTreeMap::new(),
             posted: 0,
             boots: 1,
             requests: 0,
@@ -133,7 +137,7 @@ impl Node {
                     let twice = self.answers.insert(tag.request, result);
                     assert!(twice.is_none(), "a request is answered once");
                 }
-                Output::Send(link, message) => self.sent.push((link, message)),
+                Output::Send(link, message) => self.record_sent(link, message),
                 Output::Serve(link, feed) => {
                     self.feeds.insert(link, feed);
                 }
@@ -188,12 +192,14 @@ impl Node {
 
     /// Forgets what was sent and what happened so far.
     pub(crate) fn forget(&mut self) {
-        (self.posted, self.sent, self.events) = (0, Vec::new(), Vec::new());
+        self.forget_sent();
+        self.events.clear();
     }
 
     /// Forgets what was sent.
     pub(crate) fn forget_sent(&mut self) {
         (self.posted, self.sent) = (0, Vec::new());
+        self.heartbeats.clear();
     }
 
     pub(crate) fn advance(&mut self, ms: u64) {
@@ -458,12 +464,22 @@ impl Node {
         self.sent.iter().filter(is_subscribe).count()
     }
 
+    /// The heartbeats that name no base. A difference is completed as the peer would.
     pub(crate) fn heartbeats_sent(&self, link: u64) -> Vec<&Heartbeat> {
-        let beats = self.sent.iter().filter_map(|(to, message)| match message {
-            PeerMessage::Heartbeat(beat) if to.0 == link => Some(beat),
+        self.heartbeats.iter().filter(|(to, _)| to.0 == link).map(|(_, beat)| beat).collect()
+    }
+
+    fn record_sent(&mut self, link: LinkId, message: PeerMessage) {
+        let beat = match &message {
+            PeerMessage::Heartbeat(beat) => Some(beat.clone()),
+            PeerMessage::HeartbeatDelta(delta) => self.last_heartbeats.get(&link).map(|last| delta.apply(last)),
             _ => None,
-        });
-        beats.collect()
+        };
+        if let Some(beat) = beat {
+            self.last_heartbeats.insert(link, beat.clone());
+            self.heartbeats.push((link, beat));
+        }
+        self.sent.push((link, message));
     }
 
     /// Feeds write sets on a link under its newest subscription.

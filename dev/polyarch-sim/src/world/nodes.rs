@@ -673,6 +673,7 @@ impl World {
             | PeerMessage::BucketKeys(_)
             | PeerMessage::Base(_)
             | PeerMessage::BasedHeartbeat(_)
+            | PeerMessage::HeartbeatDelta(_)
             | PeerMessage::Returned(_)
             | PeerMessage::ClockProbe(_)
             | PeerMessage::ClockReply(_)
@@ -690,6 +691,9 @@ impl World {
             PeerMessage::BasedHeartbeat(heartbeat) => {
                 let applied = self.expanded(at, &heartbeat.applied);
                 nothing_leaves_before_durable::check(server_id, durable, applied.iter(), "a heartbeat")
+            }
+            PeerMessage::HeartbeatDelta(delta) => {
+                nothing_leaves_before_durable::check(server_id, durable, delta.advanced.iter(), "a heartbeat")
             }
             PeerMessage::Progress(entries) => {
                 // The entries of other members are forwarded unchanged.

@@ -18,8 +18,6 @@ use crate::storage::Storage;
 /// How long a node rejects writes after a member last reported a duplicate of its server id. A rejected process redials
 /// well within this time, and receives the report again.
 const TWIN_HOLD_MS: u64 = 15_000;
-/// The most link states in one message, which must fit a frame even if each lists thousands of links.
-const LINK_STATES_PER_MESSAGE: usize = 64;
 /// The most addresses of duplicate processes that are kept, and their maximum length. They come from a peer.
 const TWIN_ADDRESSES_MAX: usize = 4;
 const TWIN_ADDRESS_CHARS_MAX: usize = 256;
@@ -87,18 +85,16 @@ impl<S: Storage> Replica<S> {
     pub(super) fn linked_changed(&mut self) {
         let linked: BTreeSet<u32> = self.peers.established().map(|(_, session)| session.server_id).collect();
         if let Some(own) = self.peers.link_states.set_own(&linked) {
-            self.flood(&PeerMessage::LinkStates(vec![own]), None);
+            self.flood_link_states(vec![own], None);
         }
         self.peers.gossip.changed = true;
         self.peers.links_due = true;
     }
 
     /// Sends all known link states on a new link.
-    pub(super) fn send_link_states(&mut self, link: LinkId) {
+    pub(super) fn send_all_link_states(&mut self, link: LinkId) {
         let entries: Vec<LinkState> = self.peers.link_states.entries().cloned().collect();
-        for entries in entries.chunks(LINK_STATES_PER_MESSAGE) {
-            self.send(link, PeerMessage::LinkStates(entries.to_vec()));
-        }
+        self.send_link_states(link, &entries);
     }
 
     /// Handles link states from a peer. Planning waits for the next tick, because hundreds of these messages arrive
@@ -125,9 +121,7 @@ impl<S: Storage> Replica<S> {
                 }
             }
         }
-        if !newer.is_empty() {
-            self.flood(&PeerMessage::LinkStates(newer), Some(from));
-        }
+        self.flood_link_states(newer, Some(from));
     }
 
     /// Plans the links again after a change, and with each tick.
@@ -151,6 +145,8 @@ impl<S: Storage> Replica<S> {
         let delay_ms = self.peers.sessions.values().map(|session| session.pace.delay_ms_max()).max().unwrap_or(0);
         let mut timings = self.config.timings.links.clone();
         timings.link_hold_ms = timings.link_hold_ms.max(delay_ms);
+        self.peers.link_plan.set_pause(timings.dial_next_ms.saturating_mul(self.peers.size_factor.pow(2) - 1));
+        timings.dial_next_ms = timings.dial_next_ms.saturating_mul(self.peers.size_factor);
         let actions = self.peers.link_plan.update(&input, &timings);
         self.peers.dial = actions.dial;
         self.peers.dial.extend(self.handoff_targets_to_dial());
@@ -184,8 +180,9 @@ impl<S: Storage> Replica<S> {
 
     /// The link work of each tick.
     pub(in crate::replica) fn tick_links(&mut self, now: Now) {
+        self.tick_floods();
         if std::mem::take(&mut self.peers.own_outdated) {
-            self.flood(&PeerMessage::LinkStates(vec![self.peers.link_states.own().clone()]), None);
+            self.flood_link_states(vec![self.peers.link_states.own().clone()], None);
         }
         self.peers.links_due = true;
         self.peers.twins.own.take_if(|(_, until_ms)| *until_ms <= now.mono_ms);
@@ -238,6 +235,11 @@ impl<S: Storage> Replica<S> {
             self.event(Event::Twin { server_id, addresses: addresses.clone() });
         }
         self.peers.twins.own = Some((addresses, now.mono_ms.saturating_add(TWIN_HOLD_MS)));
+    }
+
+    /// The multiple by which a cluster of this size slows its dials and floods: 1 for up to eight members.
+    pub fn size_factor(&self) -> u64 {
+        self.peers.size_factor
     }
 
     /// The members to keep dialling.

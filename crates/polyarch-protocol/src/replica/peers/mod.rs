@@ -3,6 +3,7 @@
 mod clock_offset;
 mod digest_diff;
 mod feeds;
+mod floods;
 mod heartbeats;
 mod links;
 mod loading;
@@ -24,6 +25,7 @@ use crate::replica::ReplicaConfig;
 use crate::replication::LinkId;
 use crate::replication::plan::{FeedPlan, LinkPlan};
 use digest_diff::Differences;
+use floods::Floods;
 use heartbeats::Gossip;
 use links::Twins;
 use lost_writes::LostWrites;
@@ -31,6 +33,9 @@ use progress::Lag;
 use quarantine::Pause;
 use sessions::{PeerSession, Unreadable};
 use snapshots::Snapshots;
+
+/// The intervals of control traffic are configured for up to this many members, and grow in steps of it.
+const MEMBERS_PER_STEP: usize = 8;
 
 /// The state of a replica's links, and of what it knows about the other members.
 #[derive(Debug)]
@@ -40,6 +45,9 @@ pub(super) struct Peers {
     /// For each origin, a seq that this node is missing, and since when that is known.
     lags: BTreeMap<Origin, Lag>,
     link_states: LinkStates,
+    floods: Floods,
+    /// See [`Replica::size_factor`](crate::Replica::size_factor).
+    size_factor: u64,
     link_plan: LinkPlan,
     /// The distances over the links that were up when [`LinkStates::changes`] was `distances_of`.
     distances: Distances,
@@ -80,6 +88,8 @@ impl Peers {
             feed_plan: FeedPlan::default(),
             lags: BTreeMap::new(),
             link_states,
+            floods: Floods::default(),
+            size_factor: size_factor(members),
             link_plan: LinkPlan::default(),
             distances: Distances::default(),
             distances_of: 0,
@@ -103,7 +113,12 @@ impl Peers {
     pub(super) fn follow_members(&mut self, members: &BTreeSet<u32>) {
         self.link_states.retain(members);
         self.progress.retain(members);
+        self.size_factor = size_factor(members);
         self.links_due = true;
+    }
+
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        self.floods.validate()
     }
 
     /// Stops dialling and drops all sessions. Returns their links, which the caller closes.
@@ -111,4 +126,8 @@ impl Peers {
         self.dial.clear();
         std::mem::take(&mut self.sessions).into_keys().collect()
     }
+}
+
+fn size_factor(members: &BTreeSet<u32>) -> u64 {
+    members.len().div_ceil(MEMBERS_PER_STEP).max(1) as u64
 }

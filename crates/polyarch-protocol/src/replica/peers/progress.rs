@@ -85,22 +85,34 @@ impl<S: Storage> Replica<S> {
                 }
             }
         }
-        if !newer.is_empty() {
-            self.flood(&PeerMessage::Progress(newer), Some(from));
+        self.forward_progress(&newer, Some(from));
+    }
+
+    /// Sends entries on all links but the one that they arrived on. A member's own neighbours receive its entry from it.
+    fn forward_progress(&mut self, entries: &[MemberProgress], from: Option<LinkId>) {
+        let others = self.peers.established().filter(|(link, _)| Some(*link) != from);
+        let links: Vec<(LinkId, u32)> = others.map(|(link, session)| (link, session.server_id)).collect();
+        for (link, server_id) in links {
+            let is_neighbour = |entry: &MemberProgress| self.peers.link_states.lists(entry.server_id, server_id);
+            let needed: Vec<_> =
+                entries.iter().filter(|entry| from.is_none() || !is_neighbour(entry)).cloned().collect();
+            if !needed.is_empty() {
+                self.send(link, PeerMessage::Progress(needed));
+            }
         }
     }
 
     /// Floods this member's progress, if that is due and it has changed.
     pub(in crate::replica) fn flood_progress(&mut self, now: Now) {
         let waited_ms = now.mono_ms.saturating_sub(self.peers.progress_sent_ms);
-        let interval_ms = self.config.timings.progress_interval_ms;
+        let interval_ms = self.config.timings.progress_interval_ms.saturating_mul(self.peers.size_factor);
         let is_for_later = || waited_ms < interval_ms.saturating_mul(FULLY_LINKED_INTERVALS) && self.is_linked_to_all();
         if waited_ms < interval_ms || is_for_later() {
             return;
         }
         if let Some(own) = self.peers.progress.update_own(&self.durable.applied) {
             self.peers.progress_sent_ms = now.mono_ms;
-            self.flood(&PeerMessage::Progress(vec![own]), None);
+            self.forward_progress(&[own], None);
         }
     }
 

@@ -42,6 +42,8 @@ pub(in crate::replica) struct PeerSession {
     /// The peer's boot id, once its hello was accepted.
     pub(super) established: Option<u128>,
     pub(in crate::replica) heartbeat: Option<Heartbeat>,
+    /// The last heartbeat that this node sent on the link.
+    pub(super) sent_heartbeat: Option<Arc<Heartbeat>>,
     /// A base that the peer also has, so that messages to it may name the base. Only on links of version 2 or later.
     pub(super) base: Option<Arc<Base>>,
     /// What the peer had when the link came up: with that applied, this node has caught up.
@@ -86,6 +88,7 @@ impl PeerSession {
             address,
             established: None,
             heartbeat: None,
+            sent_heartbeat: None,
             base: None,
             first_applied: None,
             load_target: None,
@@ -220,6 +223,7 @@ impl<S: Storage> Replica<S> {
         let server_id = session.server_id;
         if session.established.is_some() && !self.peers.is_linked(server_id) && !self.is_removed() {
             self.event(Event::Unlinked { server_id });
+            self.peers.progress.reissue();
         }
         self.interrupt_comparison(server_id);
         self.linked_changed();
@@ -252,6 +256,10 @@ impl<S: Storage> Replica<S> {
             PeerMessage::BasedHeartbeat(based) => match based.resolve(self.catalog.bases()) {
                 Some(heartbeat) => self.heartbeat(link, heartbeat, now),
                 None => self.close(link, "the peer's heartbeat refers to a base that this node does not have"),
+            },
+            PeerMessage::HeartbeatDelta(delta) => match session.heartbeat.as_ref().map(|last| delta.apply(last)) {
+                Some(heartbeat) => self.heartbeat(link, heartbeat, now),
+                None => self.close(link, "the peer's first heartbeat is incomplete"),
             },
             PeerMessage::Subscribe(subscribe) => self.serve(link, subscribe),
             PeerMessage::Refuse(refuse) => self.refused(link, &refuse, now),
@@ -347,9 +355,9 @@ impl<S: Storage> Replica<S> {
             self.close(loser, "another link to the same member is kept");
         }
         if self.peers.sessions.contains_key(&link) {
-            self.send_link_states(link);
+            self.send_all_link_states(link);
             self.send_progress(link);
-            self.peers.gossip.is_urgent = true;
+            self.peers.gossip.has_new_link = true;
         }
         self.linked_changed();
     }

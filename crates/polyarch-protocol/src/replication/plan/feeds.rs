@@ -152,6 +152,11 @@ impl FeedPlan {
         self.feeds.get(&origin).map(|feed| feed.link)
     }
 
+    /// Whether an origin has a feed that will not move as soon as the nearest peer has more of it.
+    pub(crate) fn is_settled(&self, origin: Origin) -> bool {
+        self.feeds.get(&origin).is_some_and(|feed| !feed.turns)
+    }
+
     /// Updates the plan and returns the subscriptions.
     pub(crate) fn update(&mut self, input: &FeedPlanInput<'_>, timings: &FeedTimings) -> FeedActions {
         let named = input.peers.iter().flat_map(|peer| peer.applied.iter()).map(|dot| dot.origin);

@@ -71,11 +71,21 @@ pub struct LinkPlan {
     view: Option<View>,
     /// Since when each member has been unreachable.
     unseen_ms: BTreeMap<u32, u64>,
+    /// See [`LinkPlan::set_pause`].
+    pause_ms: u64,
+    /// When the last pause ends.
+    resumed_ms: u64,
     /// Since when each of this node's links has been unneeded.
     unneeded_ms: BTreeMap<u32, u64>,
 }
 
 impl LinkPlan {
+    /// Sets how long a linked node dials only its planned neighbours after a member has become reachable. When a large star
+    /// moves to a new hub, the others are about to arrive, and each unplanned link would delay them with more floods.
+    pub fn set_pause(&mut self, pause_ms: u64) {
+        self.pause_ms = pause_ms;
+    }
+
     /// Updates the plan and returns the actions.
     pub fn update(&mut self, input: &LinkPlanInput<'_>, timings: &LinkTimings) -> LinkActions {
         let view = match self.view.take() {
@@ -83,11 +93,19 @@ impl LinkPlan {
             _ => View::of(input),
         };
         let waited_ms = |since_ms: u64| input.now_ms.saturating_sub(since_ms);
+        let own = input.states.own();
+        if own.linked.is_empty() {
+            self.resumed_ms = 0;
+        } else if self.pause_ms > 0 && self.unseen_ms.keys().any(|id| !view.unseen.contains(id)) {
+            self.resumed_ms = input.now_ms.saturating_add(self.pause_ms);
+        }
         note_since(&mut self.unseen_ms, &view.unseen, input.now_ms);
-        let is_due = |id: &u32, nth: u64| waited_ms(self.unseen_ms[id]) >= nth.saturating_mul(timings.dial_next_ms);
+        let is_due = |id: &u32, nth: u64| {
+            let since_ms = self.unseen_ms[id].max(self.resumed_ms);
+            input.now_ms >= self.resumed_ms && waited_ms(since_ms) >= nth.saturating_mul(timings.dial_next_ms)
+        };
         let lost = view.lost.iter().filter(|id| !input.cut.contains(id)).zip(0_u64..);
         let others = lost.filter(|(id, nth)| is_due(id, *nth)).map(|(id, _)| id);
-        let own = input.states.own();
         let dial = view.neighbours.iter().chain(others).filter(|id| !input.cut.contains(id) && !own.names(**id));
         note_since(&mut self.unneeded_ms, &view.unneeded, input.now_ms);
         let drop = view.unneeded.iter().filter(|id| waited_ms(self.unneeded_ms[*id]) >= timings.link_hold_ms);
@@ -229,6 +247,23 @@ mod tests {
         assert_eq!(node.at(600).0, [1, 2, 6], "6 is a neighbour while 1 and 2 are not seen");
         node.see(&[(3, 4), (4, 5), (5, 6), (6, 1), (1, 2)]);
         assert_eq!(node.at(700).0, [2]);
+    }
+
+    #[test]
+    fn a_spoke_of_a_new_hub_waits_while_the_others_arrive() {
+        let mut node = Node::in_a("star:1,2");
+        node.plan.set_pause(2_000);
+        assert_eq!(node.at(0).0, [1, 2]);
+        node.see(&[(2, 3)]);
+        assert_eq!(node.at(1_000).0, [1]);
+        node.see(&[(2, 3), (2, 4)]);
+        assert_eq!(node.at(2_500).0, [1]);
+        assert_eq!(node.at(4_499).0, [1]);
+        assert_eq!(node.at(4_500).0, [1, 5], "the others may be unable to reach the hub");
+        node.see(&[(2, 3), (2, 4), (2, 5)]);
+        assert_eq!(node.at(4_600).0, [1]);
+        node.see(&[]);
+        assert_eq!(node.at(4_700).0, [1, 2, 6], "a node without a link does not wait");
     }
 
     #[test]
