@@ -77,6 +77,17 @@ export class Cluster {
         return (await running).stdout;
     }
 
+    /** Creates a placement that all nodes hold, with the user `admin`. */
+    async createPlacement(name) {
+        const options = ['--dir', this.#directory, '--placement', name, '--overwrite'];
+        for (const id of this.ids) await this.cli(['certs', 'node', '--server-id', id, ...options]);
+        await this.stop();
+        await this.resume();
+        await this.cli(['placement', 'create', name]);
+        await this.cli(['user', 'add', 'admin', '--role', 'admin', '--placement', name]);
+        await this.cli(['user', 'password', 'admin', '--placement', name], `${PASSWORD}\n`);
+    }
+
     async addUser(name, ...options) {
         await this.cli(['user', 'add', name, ...options]);
         await this.cli(['user', 'password', name], `${PASSWORD}\n`);

@@ -361,6 +361,23 @@ describe('the console', () => {
         await cluster.resume();
         await eventually(() => page.getByRole('alert').count(), 0);
     });
+
+    scenario('switches between the root and a placement, each with its own login', async (open) => {
+        await cluster.createPlacement('eu');
+        await cluster.cli(['keyspace', 'create', 'orders', '--kind', 'lww', '--placement', 'eu']);
+        await cluster.cli(['put', 'orders', 'order-of-eu', 'value', '--placement', 'eu']);
+        const page = await open(1, 'data', 'admin');
+        const selector = page.getByRole('combobox', { name: 'Placement' });
+        await selector.selectOption('eu');
+        await see(page, 'Log in to Polyarch');
+        await logIn(page, 'admin');
+        await link(page, 'order-of-eu').waitFor();
+        await selector.selectOption('');
+        await button(page, 'Log out').waitFor();
+        await eventually(() => link(page, 'order-of-eu').count(), 0);
+        await selector.selectOption('eu');
+        await link(page, 'order-of-eu').waitFor();
+    });
 });
 
 /** A test whose pages share their cookies, like the tabs of one browser. It fails if a page records a problem. */

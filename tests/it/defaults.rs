@@ -18,7 +18,13 @@ fn setting_a_documented_default_changes_nothing() {
             let tables =
                 quoted(heading).filter(|table| !row.contains("]` only") || row.contains(&format!("{table}` only")));
             for setting in tables.flat_map(|table| assignments(table, row)) {
-                assert!(parse(&setting) == parse(""), "configuration.md has another default than the code:\n{setting}");
+                let of_placement = |more| parse(more).for_placement(&"eu".parse().unwrap()).config;
+                let is_same = if heading.contains("placement") {
+                    of_placement(&setting) == of_placement("")
+                } else {
+                    parse(&setting) == parse("")
+                };
+                assert!(is_same, "configuration.md has another default than the code:\n{setting}");
                 checked += 1;
             }
         }

@@ -27,6 +27,7 @@ mod kinds;
 mod ownership;
 mod packaging;
 mod pipeline;
+mod placements;
 mod redis;
 mod rules;
 mod scans;

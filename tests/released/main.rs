@@ -10,6 +10,7 @@ mod support;
 mod certified_upgrade;
 mod messages;
 mod openapi;
+mod placements_upgrade;
 mod redis_upgrade;
 mod upgrade;
 

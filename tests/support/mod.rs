@@ -21,6 +21,7 @@ pub(crate) mod disk;
 pub(crate) mod gateways;
 pub(crate) mod history;
 mod image;
+pub(crate) mod placements;
 pub(crate) mod records;
 pub(crate) mod redis;
 pub(crate) mod watcher;

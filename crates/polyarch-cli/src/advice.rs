@@ -32,3 +32,8 @@ pub(crate) fn quarantine_remedy(paused: &PausedView) -> String {
         PauseCause::Waits { on } => format!("resume the feed of {on}; this feed resumes with it"),
     }
 }
+
+/// The option with which a command reaches the client's placement, with a leading space. It is empty for the root.
+pub(crate) fn placement_option(client: &polyarch_client::Client) -> String {
+    client.placement_name().map(|name| format!(" --placement {name}")).unwrap_or_default()
+}

@@ -254,6 +254,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             the alarm persists, start any offline member that may have the writes.",
     },
     AlarmGuide {
+        name: "placement-closed",
+        meaning: "The node does not serve a placement that it stores or should store. The root and the other \
+            placements continue.",
+        risk: "Writes that only this node has are unavailable to the other holders until it opens the placement.",
+        action: "The alarm's text has the cause. For damaged data, stop the node and run `polyarch repair --config \
+            FILE --placement NAME`. If the node is to hold the placement no longer, run `polyarch placement erase`.",
+    },
+    AlarmGuide {
         name: "poisoned",
         meaning: "The feed of one origin is quarantined, because this node cannot read one of its write sets, or \
             because it depends on a quarantined origin. Other feeds continue.",
@@ -362,8 +370,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         meaning: "Another member reports that this node was removed from the cluster. The node serves no data and has \
             no links.",
         risk: "Writes that only this node has are unavailable to the others until it is readmitted.",
-        action: "If the removal was intended, stop the node. Otherwise run `polyarch node rejoin ID --node ADDRESS` \
-            with the address of another member.",
+        action: "If the removal was intended, stop the node; if it was from a placement, erase that placement instead. \
+            Otherwise run `polyarch node rejoin ID --node ADDRESS` with the address of another member.",
     },
     AlarmGuide {
         name: "topology-lost",

@@ -14,6 +14,7 @@ use crate::commands::cluster::diff::Diff;
 use crate::commands::cluster::events::Events;
 use crate::commands::cluster::link::Link;
 use crate::commands::cluster::members::NodeCommand;
+use crate::commands::cluster::placement::Placement;
 use crate::commands::cluster::quarantine::Quarantine;
 use crate::commands::cluster::quiesce::Quiesce;
 use crate::commands::cluster::status::Status;
@@ -168,6 +169,9 @@ Example:
     /// List, drain, remove and readmit cluster members
     #[command(subcommand)]
     Node(NodeCommand),
+    /// Create, list and erase placements: keyspaces that only some members store
+    #[command(subcommand)]
+    Placement(Placement),
     Events(Events),
     Quiesce(Quiesce),
     Confirm(Confirm),
@@ -198,6 +202,21 @@ Example:
     Man(Man),
 }
 
+impl Command {
+    /// Ignoring `--placement` would make a command act on the root.
+    fn takes_placement(&self) -> bool {
+        match self {
+            Self::Certs(certs) => {
+                matches!(certs, Certs::Node { .. } | Certs::Cluster(_) | Certs::Revoke(_) | Certs::Revoked(_))
+            }
+            Self::Node(node) => !matches!(node, NodeCommand::Join(_)),
+            Self::Dev(_) | Self::Demo(_) | Self::Config(_) | Self::Init(_) | Self::Join(_) | Self::Serve(_) => false,
+            Self::Start(_) | Self::Probe(_) | Self::Verify(_) | Self::Log(_) | Self::Placement(_) => false,
+            _ => true,
+        }
+    }
+}
+
 impl Arguments {
     pub(crate) fn run(self, program: &str, node: NodeBuilder) -> Result<(), Failure> {
         if !matches!(self.command, Command::Serve(_) | Command::Start(_)) {
@@ -206,6 +225,10 @@ impl Arguments {
         // Several commands open a state store.
         polyarch_store::host::raise_descriptor_limit();
         let connection = self.connection;
+        if !connection.placement_patterns().is_empty() && !self.command.takes_placement() {
+            let hint = "a node holds the placements that its certificate permits, each in DATA_DIR/placements/NAME";
+            return Err(Failure::usage("this command does not take --placement").hint(hint));
+        }
         match self.command {
             Command::Dev(dev) => dev.run(program),
             Command::Demo(demo) => demo.run(program),
@@ -251,6 +274,7 @@ impl Arguments {
             Command::Diff(diff) => diff.run(connection),
             Command::Topology(topology) => topology.run(connection),
             Command::Node(node) => node.run(connection),
+            Command::Placement(placement) => placement.run(connection),
             Command::Events(events) => events.run(connection),
             Command::Quiesce(quiesce) => quiesce.run(connection),
             Command::Confirm(confirm) => confirm.run(connection),
@@ -259,10 +283,10 @@ impl Arguments {
             Command::Fork(fork) => fork.run(connection),
             Command::Link(link) => link.run(connection),
             Command::Backup(backup) => backup.run(connection),
-            Command::Restore(restore) => restore.run(),
+            Command::Restore(restore) => restore.run(connection.placement()?),
             Command::Verify(verify) => verify.run(),
-            Command::Repair(repair) => repair.run(),
-            Command::Storage(storage) => storage.run(),
+            Command::Repair(repair) => repair.run(connection.placement()?.as_ref()),
+            Command::Storage(storage) => storage.run(connection.placement()?.as_ref()),
             Command::Log(log) => log.run(),
             Command::Completions(completions) => completions.run(Self::command()),
             Command::Man(man) => man.run(Self::command()),
@@ -374,6 +398,13 @@ mod tests {
             "polyarch node remove 2 --force",
             "polyarch node rejoin 2",
             "polyarch node join --config f",
+            "polyarch node drain 2 --all-placements",
+            "polyarch placement create shop-07 --json",
+            "polyarch placement list",
+            "polyarch placement erase shop-07 --force --node 127.0.0.1:7401",
+            "polyarch certs node --server-id 1 --placement shop-*,eu",
+            "polyarch get k a --placement eu",
+            "polyarch backup d --all-placements",
             "polyarch alarms --json",
             "polyarch doctor --json",
             "polyarch events --limit 5 --json",

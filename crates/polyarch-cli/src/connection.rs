@@ -7,8 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
 use polyarch_client::{
-    Client, Error, MemberStatus, NodeAddress, Profile, ProfileError, Session, StatusView, WriteConcern,
+    Client, ClientSettings, Error, MemberStatus, NodeAddress, PlacementName, PlacementView, Profile, ProfileError,
+    Session, StatusView, WriteConcern,
 };
+use polyarch_transport::PlacementPattern;
 use tokio::runtime::Builder;
 
 use crate::failure::Failure;
@@ -31,6 +33,9 @@ pub(crate) struct ConnectionArguments {
     /// Connect only to this node
     #[arg(long, global = true, value_name = "ADDR")]
     node: Option<NodeAddress>,
+    /// Use this placement instead of the root [default: the profile's]. For `certs`: the placements that a node may hold
+    #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
+    placement: Vec<PlacementPattern>,
     /// Total time for each request, such as 500ms, 5s or 2m; for bulk commands, time without progress [default: the
     /// profile's, else 15s without progress]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration)]
@@ -78,17 +83,20 @@ impl ReadArguments {
 impl ConnectionArguments {
     /// Runs `work` with a client.
     pub(crate) fn run(self, work: impl AsyncFnOnce(&Connection) -> Result<(), Failure>) -> Result<(), Failure> {
-        let (profile, is_picked) = (self.profile()?, self.node.is_some());
+        let (settings, is_picked) = (self.settings()?, self.node.is_some());
         // One thread: a command waits for nodes far more than it computes.
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
         let ended = runtime.block_on(async {
-            let (nodes, timeout) = (profile.nodes.clone(), Duration::from_millis(profile.timeout_ms));
-            let (client, write_concern) = (Client::connect(profile)?, self.write_concern);
+            let (nodes, timeout) = (settings.profile.nodes.clone(), Duration::from_millis(settings.profile.timeout_ms));
+            let (client, write_concern) = (settings.connect()?, self.write_concern);
             let client = write_concern.map_or_else(|| client.clone(), |concern| client.with_write_concern(concern));
             let connection = Connection { client, nodes, is_picked, timeout, write_concern };
             let ended = match work(&connection).await {
-                Err(failure) => Err(with_quorum_advice(failure, &connection.client).await),
+                Err(failure) => {
+                    let failure = with_quorum_advice(failure, &connection.client).await;
+                    Err(with_placement_advice(failure, &connection.client).await)
+                }
                 Ok(()) => Ok(()),
             };
             // The close is sent immediately, but its acknowledgement takes longer than most commands. A node that misses
@@ -110,35 +118,75 @@ impl ConnectionArguments {
         self.write_concern.take()
     }
 
-    /// The profile, with `--node` and `--timeout` applied.
-    pub(crate) fn profile(&self) -> Result<Profile, Failure> {
-        let mut profile = match &self.profile {
-            Some(path) => Profile::load(path)?,
-            None => default_profile()?,
+    /// All values of `--placement`.
+    pub(crate) fn placement_patterns(&self) -> &[PlacementPattern] {
+        &self.placement
+    }
+
+    /// The one placement that `--placement` names.
+    pub(crate) fn placement(&self) -> Result<Option<PlacementName>, Failure> {
+        let invalid = || Failure::usage("--placement takes one name here; only `certs` takes several, or a pattern");
+        match &self.placement[..] {
+            [] => Ok(None),
+            [one] => one.to_string().parse().map(Some).map_err(|_| invalid()),
+            _ => Err(invalid()),
+        }
+    }
+
+    /// The profile, with `--node`, `--placement` and `--timeout` applied.
+    pub(crate) fn settings(&self) -> Result<ClientSettings, Failure> {
+        let placement = self.placement()?;
+        let mut settings = match &self.profile {
+            Some(path) => ClientSettings::load(path)?,
+            None => default_settings()?,
         };
+        settings.placement = placement.or(settings.placement);
         if let Some(timeout) = self.timeout {
-            profile = profile.with_timeout(timeout);
+            settings.profile = settings.profile.with_timeout(timeout);
         }
         if let Some(node) = &self.node {
-            profile.nodes = vec![node.clone()];
+            settings.profile.nodes = vec![node.clone()];
         }
-        Ok(profile)
+        Ok(settings)
     }
 }
 
 /// The profile that `$POLYARCH_PROFILE` names, or else the one that `polyarch dev` wrote in the working directory.
-fn default_profile() -> Result<Profile, ProfileError> {
+fn default_settings() -> Result<ClientSettings, ProfileError> {
     let dev_profile = profile_path(Path::new(DEV_DIRECTORY));
-    match Profile::from_env() {
+    match ClientSettings::from_env() {
         // A directory that cannot be read is reported as such.
         Err(ProfileError::NotSet) if dev_profile.try_exists().unwrap_or_else(|_| Path::new(DEV_DIRECTORY).is_dir()) => {
-            Profile::load(dev_profile)
+            ClientSettings::load(dev_profile)
         }
-        profile => profile,
+        settings => settings,
     }
 }
 
 impl Connection {
+    /// The same nodes, for a placement or with `None` for the root.
+    pub(crate) fn in_placement(&self, placement: Option<&PlacementName>) -> Self {
+        let client = placement.map_or_else(|| self.client.root(), |placement| self.client.placement(placement));
+        Self { client, nodes: self.nodes.clone(), ..*self }
+    }
+
+    /// The placements, from a node that serves data. The directory of any other node can be incomplete.
+    pub(crate) async fn placements(&self) -> Result<Vec<PlacementView>, Error> {
+        let root = self.client.root();
+        root.keyspaces().await?;
+        root.placements().await
+    }
+
+    /// Fails unless the connection is to the root, as `--all-placements` needs.
+    pub(crate) fn require_root(&self) -> Result<(), Failure> {
+        match self.client.placement_name() {
+            Some(placement) => Err(Failure::usage(format_args!(
+                "--all-placements begins at the root, but --placement or the profile selects `{placement}`"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// For a command about the whole cluster, to which `--node` only gives the first node to query.
     pub(crate) fn whole_cluster(&self) -> Self {
         Self { client: self.client.clone(), nodes: self.nodes.clone(), is_picked: false, ..*self }
@@ -214,6 +262,23 @@ async fn with_quorum_advice(failure: Failure, client: &Client) -> Failure {
     match client.with_timeout(ADVICE_TIMEOUT).certification().await.ok().and_then(|view| view.quorum_advice()) {
         Some(advice) => failure.or_hint(advice),
         None => failure,
+    }
+}
+
+/// Names the placement of a command whose advice would act on the root, and the placements that the user may have meant.
+async fn with_placement_advice(failure: Failure, client: &Client) -> Failure {
+    match client.placement_name() {
+        Some(placement) if failure.mentions("`polyarch ") && !failure.mentions("placement") => {
+            failure.and_hint(format_args!(
+                "this concerns placement `{placement}`, so the suggested commands need `--placement {placement}` too"
+            ))
+        }
+        None if failure.mentions("` does not exist on this node")
+            && client.with_timeout(ADVICE_TIMEOUT).placements().await.is_ok_and(|views| !views.is_empty()) =>
+        {
+            failure.and_hint("the command used the root; if you meant a placement, pass --placement")
+        }
+        _ => failure,
     }
 }
 

@@ -14,6 +14,8 @@ use crate::terminal::{counted, escaped, shell_word};
 #[derive(Debug, Clone)]
 pub(crate) struct Diagnosis {
     pub(crate) server_id: u32,
+    /// `None` for the root.
+    pub(crate) placement: Option<String>,
     pub(crate) rate: ConflictRateView,
     pub(crate) is_redis: bool,
     pub(crate) routing: Routing,
@@ -45,7 +47,8 @@ impl Diagnosis {
             _ => None,
         };
         let is_redis = is_redis(client, &rate.keyspace).await.unwrap_or_default();
-        Self { server_id, rate, is_redis, routing, rules: rules.map(|view| view.rules.rules) }
+        let placement = client.placement_name().map(ToString::to_string);
+        Self { server_id, placement, rate, is_redis, routing, rules: rules.map(|view| view.rules.rules) }
     }
 
     /// Whether misrouted writes can explain half of the recent conflicts, or of all if none is recent.

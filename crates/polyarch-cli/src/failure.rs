@@ -156,12 +156,38 @@ impl Failure {
         }
     }
 
+    /// Whether the message or the hint contains a text.
+    pub(crate) fn mentions(&self, text: &str) -> bool {
+        match self {
+            Self::BrokenPipe => false,
+            Self::Reported { message, hint, .. } => {
+                message.contains(text) || hint.iter().any(|hint| hint.contains(text))
+            }
+        }
+    }
+
+    /// Appends a sentence to the hint.
+    pub(crate) fn and_hint(self, more: impl Display) -> Self {
+        match &self {
+            Self::Reported { hint: Some(hint), .. } => {
+                let both = format!("{hint}; {more}");
+                self.hint(both)
+            }
+            _ => self.hint(more),
+        }
+    }
+
     /// What `--json` prints about this failure, if anything.
     pub(crate) fn object(&self) -> Option<&ErrorObject> {
         match self {
             Self::BrokenPipe => None,
             Self::Reported { object, .. } => object.as_deref(),
         }
+    }
+
+    /// Whether a signal or the reader of the output has ended the command.
+    pub(crate) fn is_stop(&self) -> bool {
+        matches!(self.status(), Status::Done | Status::HungUp | Status::Interrupted | Status::Terminated)
     }
 
     fn status(&self) -> Status {
@@ -191,7 +217,10 @@ impl Failure {
         };
         let hint = match refusal {
             Refusal::NotJoined => "`polyarch status` shows the node's links to other members",
-            Refusal::Behind { .. } => "--timeout sets how long to wait for the node to catch up, as in --timeout 30s",
+            Refusal::Behind { .. } => {
+                "--timeout sets how long to wait for the node to catch up, as in --timeout 30s. A token is valid only in \
+                 the placement that returned it"
+            }
             Refusal::ValueTooLong { .. } => VALUE_LIMIT,
             Refusal::Unreplicated { .. } => {
                 "`polyarch status --all` shows the missing members; --timeout sets how long to wait"
@@ -235,6 +264,8 @@ impl From<polyarch_client::Error> for Failure {
                 Some(Obstacle::NotTrusted) => Self::usage(&error).hint(
                     "`ca` of the profile must be the CA of these nodes; `polyarch certs show FILE` prints a certificate's identity",
                 ),
+                Some(Obstacle::NotHeld) => Self::refused(&error)
+                    .hint("`polyarch placement list` shows all names and holders; the profile or --node must name a holder"),
                 Some(Obstacle::Refused) => Self::refused(&error)
                     .hint("the node's log has the reason; check that its `ca` file has the CA of this certificate (`polyarch certs show FILE`), and compare the clocks"),
                 _ => Self::unreachable(&error)
@@ -297,6 +328,7 @@ impl From<StartError> for Failure {
             | StartError::NotVacant { .. }
             | StartError::Identity { .. }
             | StartError::AdminPassword { .. }
+            | StartError::Placement { .. }
             | StartError::NoPeers => Self::usage(&error),
             StartError::NoMemberTrusted { tried } if tried.contains(&PeerRefusal::Revoked.to_string()) => {
                 Self::usage(&error).hint("this node's certificate is revoked; `polyarch certs node` issues a new one")
@@ -402,6 +434,7 @@ impl From<RestoreError> for Failure {
             RestoreError::Snapshot(error) => error.into(),
             RestoreError::Open(error) => StartError::Open(error).into(),
             RestoreError::OtherCluster { .. } | RestoreError::Io { .. } => Self::usage(error),
+            RestoreError::OtherPlacement { .. } => Self::usage(error).hint("--placement selects the target"),
             RestoreError::OtherAuthority { .. } => {
                 Self::usage(error).hint("if the cluster's CA was replaced after the backup, pass --other-ca")
             }

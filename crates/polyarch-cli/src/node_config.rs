@@ -4,7 +4,7 @@ use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use polyarch_node::{ConfigSource, NodeConfig, NodeSettings};
+use polyarch_node::{ConfigSource, NodeConfig, NodeSettings, PlacementName};
 
 use crate::failure::Failure;
 use crate::terminal::{note, shell_word};
@@ -25,6 +25,19 @@ impl ConfigArguments {
     /// The settings, for a command that has no log.
     pub(crate) fn load(&self) -> Result<NodeConfig, Failure> {
         Ok(self.load_with(|warning| note(&warning))?.config)
+    }
+
+    /// The settings of a placement that the node stores, or with `None` of the root.
+    pub(crate) fn load_for(&self, placement: Option<&PlacementName>) -> Result<NodeConfig, Failure> {
+        let Some(placement) = placement else { return self.load() };
+        let config = self.load_with(|warning| note(&warning))?.for_placement(placement).config;
+        if !config.data_dir.exists() {
+            let directory = config.data_dir.display();
+            return Err(Failure::usage(format_args!(
+                "this node does not store placement `{placement}`: there is no {directory}"
+            )));
+        }
+        Ok(config)
     }
 
     /// With a file, an unknown variable is only a warning, because earlier releases ignored the environment.

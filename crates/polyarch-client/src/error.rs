@@ -222,6 +222,7 @@ fn heading(tried: &[Tried]) -> &'static str {
     match obstacle(tried) {
         Obstacle::NotTrusted => "no node presented a certificate that this client trusts",
         Obstacle::Refused => "the nodes rejected this client's certificate",
+        Obstacle::NotHeld => "none of these nodes holds the placement",
         _ => "no node could be reached",
     }
 }

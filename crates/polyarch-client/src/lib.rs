@@ -87,6 +87,7 @@ mod ids;
 mod keyspace;
 mod link;
 mod nodes;
+mod placements;
 mod profile;
 mod quiesce;
 mod ranges;
@@ -96,6 +97,7 @@ mod routes;
 mod scan;
 mod schema;
 mod session;
+mod settings;
 mod size_limit;
 mod snapshot;
 mod transaction;
@@ -117,6 +119,7 @@ pub use quiesce::QuiesceProof;
 pub use record::{MultipleValues, Record};
 pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
+pub use settings::ClientSettings;
 pub use snapshot::SnapshotStream;
 pub use transaction::Transaction;
 pub use typed::Documents;
@@ -157,6 +160,7 @@ pub use polyarch_protocol::conflict::{
 pub use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
 pub use polyarch_protocol::disk::DiskView;
 pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
+pub use polyarch_protocol::placements::{HolderView, PlacementView};
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
 pub use polyarch_protocol::sequence::Sequence;
@@ -169,5 +173,5 @@ pub use polyarch_protocol::{
 pub use polyarch_transport::{
     BindError, CertificateError, CertificateNameError, ClientName, ClusterName, CongestionControl, ConnectionStats,
     Credentials, CredentialsError, Identity, KeyFingerprint, KeyFingerprintParseError, Obstacle, PeerRefusal,
-    TransportConfig,
+    PlacementName, PlacementParseError, TransportConfig,
 };

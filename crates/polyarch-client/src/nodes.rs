@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use polyarch_transport::{Alpn, ConnectError, DialError, Endpoint, Expect, Obstacle, first_success, nobody_listens};
+use polyarch_transport::{
+    Alpn, ConnectError, DialError, Endpoint, Expect, Obstacle, PlacementName, first_success, nobody_listens,
+};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -102,6 +104,13 @@ impl Nodes {
     pub(crate) fn detached(&self) -> Self {
         let addresses = self.nodes.iter().map(|node| node.address.clone());
         Self::new(self.dialler.clone(), addresses, self.current.load(Ordering::Acquire))
+    }
+
+    /// The same nodes, with connections to a placement or to the root.
+    pub(crate) fn in_placement(&self, placement: Option<&PlacementName>) -> Self {
+        let dialler =
+            Dialler { endpoint: self.dialler.endpoint.for_placement(placement.cloned()), ..self.dialler.clone() };
+        Self { dialler, ..self.detached() }
     }
 
     /// The connections for calls that can wait for other members. A node responds in order, so such calls would delay all

@@ -4,24 +4,22 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use polyarch_transport::CredentialFiles;
+use polyarch_transport::{CredentialFiles, PlacementName};
 use serde::de::value::SeqAccessDeserializer;
-use serde::de::{SeqAccess, Visitor};
+use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::address::{AddressError, NodeAddress};
 use crate::deadline::Timeout;
+use crate::settings::ClientSettings;
 
 /// The environment variable that holds the path of a profile.
 pub const PROFILE_ENV: &str = "POLYARCH_PROFILE";
 
 /// The keys of a profile file.
-const KEYS: [&str; 6] = ["nodes", "ca", "cert", "key", "timeout_ms", "spread"];
+const KEYS: [&str; 7] = ["nodes", "ca", "cert", "key", "timeout_ms", "spread", "placement"];
 
-/// The maximum size of a profile file.
-const FILE_BYTES_MAX: u64 = 64 << 10;
-
-/// The maximum number of nodes in a client's list. Every node serves all data, so a subset is enough.
+/// The maximum number of nodes in a client's list. A subset of the members is enough.
 const NODES_MAX: usize = 64;
 
 /// The maximum of `timeout_ms`: one hour.
@@ -68,6 +66,12 @@ struct ProfileFile {
     timeout_ms: u64,
     #[serde(default)]
     spread: bool,
+    #[serde(default, deserialize_with = "placement")]
+    placement: Option<PlacementName>,
+}
+
+fn placement<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<PlacementName>, D::Error> {
+    String::deserialize(deserializer)?.parse().map(Some).map_err(D::Error::custom)
 }
 
 /// Deserializes a list of addresses, or a single address without brackets.
@@ -124,17 +128,13 @@ impl Profile {
     /// [`ProfileError`] if the file cannot be read or is invalid.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, ProfileError> {
         let path = path.as_ref();
-        let text = polyarch_toml::read(path, FILE_BYTES_MAX).map_err(|cause| match cause.kind() {
-            io::ErrorKind::NotFound => ProfileError::Missing { path: path.to_owned() },
-            _ => ProfileError::Unreadable { path: path.to_owned(), cause },
-        })?;
-        let profile = Self::parse(&text, path)?;
-        for (key, file) in [("ca", &profile.ca), ("cert", &profile.cert), ("key", &profile.key)] {
-            if let Some(problem) = polyarch_toml::path_problem(file) {
-                return Err(ProfileError::InvalidPath { path: path.to_owned(), key, problem });
-            }
-        }
-        Ok(profile)
+        let ClientSettings { profile, placement } = ClientSettings::load(path)?;
+        profile.unless_placed(placement, path)
+    }
+
+    /// A program that ignored the placement would write to the root.
+    fn unless_placed(self, placement: Option<PlacementName>, path: &Path) -> Result<Self, ProfileError> {
+        placement.map_or(Ok(self), |_| Err(ProfileError::HasPlacement { path: path.to_owned() }))
     }
 
     /// Reads the profile file whose path is in the environment variable [`PROFILE_ENV`].
@@ -153,6 +153,11 @@ impl Profile {
     /// # Errors
     /// As [`Profile::load`].
     pub fn parse(text: &str, path: &Path) -> Result<Self, ProfileError> {
+        let (profile, placement) = Self::parse_with_placement(text, path)?;
+        profile.unless_placed(placement, path)
+    }
+
+    pub(crate) fn parse_with_placement(text: &str, path: &Path) -> Result<(Self, Option<PlacementName>), ProfileError> {
         let syntax = |error: toml::de::Error| {
             let polyarch_toml::Explanation { line, message } = polyarch_toml::explain(text, &error);
             ProfileError::Syntax { path: path.to_owned(), detail: message, line }
@@ -173,7 +178,7 @@ impl Profile {
             let first = random_index() % profile.nodes.len();
             profile.nodes.rotate_left(first);
         }
-        Ok(profile)
+        Ok((profile, file.placement))
     }
 
     /// Serializes the profile as TOML. Paths are written unchanged.
@@ -263,6 +268,12 @@ pub enum ProfileError {
         key: String,
         /// The most similar valid key.
         nearest: &'static str,
+    },
+    /// The file selects a placement, for which [`Profile`] has no field. Use [`ClientSettings::load`].
+    #[error("{}: this program cannot use `placement`; it must load the profile with `ClientSettings`", path.display())]
+    HasPlacement {
+        /// The file.
+        path: PathBuf,
     },
     /// A node address is invalid.
     #[error("{}: nodes: {cause}", path.display())]
@@ -423,7 +434,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("client.toml");
         assert!(matches!(Profile::load(&path), Err(ProfileError::Missing { path: named }) if named == path));
-        std::fs::write(&path, vec![b' '; usize::try_from(FILE_BYTES_MAX).unwrap() + 1]).unwrap();
+        std::fs::write(&path, vec![b' '; usize::try_from(crate::settings::FILE_BYTES_MAX).unwrap() + 1]).unwrap();
         assert!(matches!(Profile::load(&path), Err(ProfileError::Unreadable { .. })));
         std::fs::write(&path, TEXT).unwrap();
         assert_eq!(Profile::load(&path).unwrap().ca, directory.path().join("ca.pem"));

@@ -1,7 +1,7 @@
 // The frame of the console: login, navigation and the connection to the node.
 
 /** @import { OpenView, View } from './lib/session.js' */
-import { get, hasStatus, poll, send } from './lib/api.js';
+import { get, hasStatus, placement, poll, selectPlacement, send } from './lib/api.js';
 import { focus, h, show, update } from './lib/dom.js';
 import { errorText, visible } from './lib/format.js';
 import { Session } from './lib/session.js';
@@ -10,7 +10,7 @@ import { conflictsView } from './views/conflicts.js';
 import { dataView } from './views/data.js';
 import { loginView } from './views/login.js';
 import { reviewView } from './views/review.js';
-import { button, toasts } from './widgets/controls.js';
+import { button, select, toasts } from './widgets/controls.js';
 import { badge, failure, loading, notice } from './widgets/layout.js';
 
 const POLL_MS = 1000;
@@ -38,9 +38,30 @@ async function start() {
         if (!signal.aborted) showConsole(session, signal);
     } catch (error) {
         if (signal.aborted) return;
+        const back = placement() !== '' && button('Back to the root', () => switchTo(''));
         if (hasStatus(error, 401)) showLogin(false);
-        else document.body.replaceChildren(h('main', {}, failure(error, start)));
+        else document.body.replaceChildren(h('main', {}, failure(error, start), back));
     }
+}
+
+/**
+ * Shows a placement, or with '' the root. Each has its own login.
+ * @param {string} name
+ */
+function switchTo(name) {
+    running.abort();
+    selectPlacement(name);
+    // A link can name a keyspace that only the previous placement has.
+    history.replaceState(null, '', location.hash.split('?')[0] || '#/cluster');
+    return start();
+}
+
+/** @param {string[]} placements */
+function placementSelector(placements) {
+    const options = [['', 'Root'], ...placements.map((name) => [name, name])];
+    const selector = select(options, placement(), { 'aria-label': 'Placement' });
+    selector.onchange = () => switchTo(selector.value);
+    return selector;
 }
 
 /** @param {boolean} isOptional */
@@ -76,6 +97,7 @@ function showConsole(session, signal) {
 /** @param {Session} session */
 function account({ user, status }) {
     return h('div', { class: 'row account' },
+        user.placements !== undefined && placementSelector(user.placements),
         h('span', { class: 'user' }, visible(user.name), h('span', { class: 'muted' }, ` on ${visible(status.name)}`)),
         !['none', user.name].includes(user.role) && badge(user.role),
         user.anonymous

@@ -1,7 +1,9 @@
 // The parts of the HTTP API's responses that the console uses. Only the type checker loads this file.
 
 /**
- * @typedef {{ name: string, role: string, anonymous: boolean, grants: { access: string }[] }} User
+ * @typedef {{
+ *     name: string, role: string, anonymous: boolean, grants: { access: string }[], placements?: string[],
+ * }} User
  * @typedef {{ ends: [number, number], planned: boolean, up: boolean, cut: boolean }} Link
  * @typedef {{ name: string, since_ms: number | null, holds: boolean, text: string }} Alarm
  * @typedef {{ time_ms: number, alarm: boolean, text: string }} LogEvent

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::extract::{FromRequest, MatchedPath};
 use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -19,13 +19,13 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use polyarch_crdt::SessionToken;
 use polyarch_gateway::Shutdown;
-use polyarch_node::{Connector, LocalConnection, Login, Principal};
+use polyarch_node::{Connector, LocalConnection, Login, PlacementName, Principal};
 use polyarch_protocol::client::{Refusal, Request, Response};
 use serde::de::DeserializeOwned;
 
 use crate::logins::Logins;
 use crate::media;
-use crate::openapi::{Description, TIMEOUT, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX, TOKEN};
+use crate::openapi::{Description, PLACEMENT, TIMEOUT, TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX, TOKEN};
 use crate::problem::Problem;
 
 /// A parsed JSON value can take a hundred times the memory of its text.
@@ -70,6 +70,12 @@ pub(crate) struct Call {
     route: MatchedPath,
 }
 
+impl Gateway {
+    fn connector_of(&self, placement: Option<&PlacementName>) -> Result<Connector, Refusal> {
+        placement.map_or_else(|| Ok(self.connector.clone()), |placement| self.connector.placement(placement.as_str()))
+    }
+}
+
 impl Client {
     pub(crate) fn new(gateway: Arc<Gateway>, address: IpAddr, default: Option<Principal>) -> Self {
         Self { gateway, address, default, connection: Mutex::default(), token: Mutex::default() }
@@ -80,15 +86,37 @@ impl Client {
         const NEEDED: &str = "log in, or send a user's token as `Authorization: Bearer TOKEN`";
         const ONLY_BASIC: &str = "this node ignores `Authorization: Basic`, which may be meant for a proxy; log in, or \
                                   send a user's token as `Authorization: Bearer TOKEN`";
+        let placement = placement_of(request)?;
+        let connector = self.gateway.connector_of(placement.as_ref())?;
         let given = request.get(AUTHORIZATION);
         // A proxy that asks for a password passes the header on.
         let Some(authorization) = given.filter(|value| credentials(value, "Basic ").is_none()) else {
-            let caller = self.gateway.logins.find(request).or_else(|| self.default.clone().filter(Principal::is_valid));
+            let by_connection = || match placement {
+                Some(_) => connector.admit_certificate(self.default.as_ref()?),
+                None => self.default.clone().filter(Principal::is_valid),
+            };
+            let caller = self.gateway.logins.find(request, placement.as_ref()).or_else(by_connection);
             return caller.ok_or_else(|| Problem::unauthenticated(if given.is_some() { ONLY_BASIC } else { NEEDED }));
         };
         let token = credentials(authorization, "Bearer ").ok_or_else(|| Problem::unauthenticated(NEEDED))?;
         let login = Login::Token { user: None, token };
-        Ok(self.gateway.connector.log_in(polyarch_node::Gateway::Http, login, self.address).await?)
+        self.log_in(login, placement.as_ref()).await
+    }
+
+    /// Verifies a credential, which must belong to `placement` if that is given.
+    pub(crate) async fn log_in(
+        &self,
+        login: Login<'_>,
+        placement: Option<&PlacementName>,
+    ) -> Result<Principal, Problem> {
+        // The root's connector finds the placement of any token, so that the error can name the mismatch.
+        let connector = self.gateway.connector_of(placement.filter(|_| !matches!(login, Login::Token { .. })))?;
+        let principal = connector.log_in(polyarch_node::Gateway::Http, login, self.address).await?;
+        if let Some(placement) = placement.filter(|placement| principal.placement() != Some(placement)) {
+            let detail = format!("the token does not belong to placement `{placement}`, which `{PLACEMENT}` names");
+            return Err(Problem::new(StatusCode::FORBIDDEN, "other-placement", detail));
+        }
+        Ok(principal)
     }
 
     /// Whether a request without a cookie would have the rights of the connection's client certificate.
@@ -141,6 +169,12 @@ impl FromRequest<()> for Call {
 impl Call {
     pub(crate) fn caller(&self) -> Result<&Principal, Problem> {
         self.caller.as_ref().map_err(Problem::clone)
+    }
+
+    /// The connector of the caller's placement, or else of the root.
+    pub(crate) fn connector(&self) -> Connector {
+        let root = &self.client.gateway.connector;
+        self.caller.as_ref().map_or_else(|_| root.clone(), |caller| root.of(caller))
     }
 
     /// Sends a request to the node within the caller's session.
@@ -244,6 +278,15 @@ pub(crate) fn invalid(name: &str, reason: impl Display) -> Problem {
 pub(crate) fn parse<T: FromStr<Err: Display>>(name: &str, bytes: &[u8]) -> Result<T, Problem> {
     let text = std::str::from_utf8(bytes).map_err(|_| invalid(name, "it is not UTF-8"))?;
     text.parse().map_err(|error| invalid(name, error))
+}
+
+/// The placement that a request names in its header.
+pub(crate) fn placement_of(request: &HeaderMap) -> Result<Option<PlacementName>, Problem> {
+    match request.get_all(PLACEMENT).iter().collect::<Vec<_>>()[..] {
+        [] => Ok(None),
+        [name] => parse(PLACEMENT, name.as_bytes()).map(Some),
+        _ => Err(invalid(PLACEMENT, "the header is given twice")),
+    }
 }
 
 /// The rest of an `Authorization` header that begins with `scheme`.

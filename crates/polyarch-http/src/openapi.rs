@@ -12,6 +12,7 @@ use crate::media;
 use crate::problem::{self, Problem, ProblemObject};
 
 pub(crate) const TOKEN: &str = "Polyarch-Token";
+pub(crate) const PLACEMENT: &str = "Polyarch-Placement";
 pub(crate) const CONTEXT: &str = "Polyarch-Context";
 pub(crate) const CONCERN: &str = "Polyarch-Write-Concern";
 pub(crate) const TIMEOUT: &str = "Polyarch-Timeout-Ms";
@@ -148,7 +149,7 @@ fn complete(path: &str, operation: &mut Value) {
     let has_conditions = headers.contains(&IF_MATCH) || operation["operationId"] == "write_batch";
     let in_path = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let own = operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] != "path").cloned();
-    let headers = headers.iter().chain(&[TOKEN, TIMEOUT]).map(|name| parameter(name, "header"));
+    let headers = headers.iter().chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));
     operation["parameters"] = in_path.map(|name| parameter(name, "path")).chain(own).chain(headers).collect();
     for (_, response) in members(&mut operation["responses"]) {
         response["headers"][TOKEN] = json!({"description": "The new session token.", "schema": {"type": "string"}});
@@ -177,6 +178,9 @@ fn parameter(name: &str, place: &str) -> Value {
         "user" => "The user's name.",
         "token" => "The `id` of a token.",
         TOKEN => "The session token of an earlier response from any node. The node first catches up with it.",
+        PLACEMENT => {
+            "The placement. Default: that of the bearer token, and otherwise the root. Any other token is rejected."
+        }
         TIMEOUT => "How long the node may wait for the session token and for other members.",
         CONTEXT => "The context of a read. The write replaces the values that the read returned.",
         CONCERN => "How many members must have the write on disk: a number, `majority` or `all`.",
@@ -193,6 +197,7 @@ fn parameter(name: &str, place: &str) -> Value {
         "server_id" | DECIDING_MEMBER => json!({"type": "integer", "minimum": 1, "maximum": u32::MAX}),
         TIMEOUT => json!({"type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT}),
         CONCERN => json!({"type": "string", "pattern": "^([1-9][0-9]*|majority|all)$"}),
+        PLACEMENT => json!({"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}),
         IDEMPOTENCY => json!({"type": "string", "format": "uuid"}),
         _ => json!({"type": "string"}),
     };

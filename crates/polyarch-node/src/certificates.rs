@@ -8,7 +8,9 @@ use polyarch_protocol::Event;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::certificates::CertificatesView;
 use polyarch_transport::tcp::ServerCertificate;
-use polyarch_transport::{CredentialFiles, Credentials, FilesVersion, KeyFingerprint, ReloadableCredentials};
+use polyarch_transport::{
+    CredentialFiles, Credentials, FilesVersion, KeyFingerprint, PlacementName, ReloadableCredentials,
+};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -30,6 +32,8 @@ pub(crate) struct Certificates {
     health: Mutex<Health>,
     /// The gateways' own certificates, which the gateways reload.
     gateways: Mutex<Vec<(Gateway, ServerCertificate)>>,
+    /// The placements that a new certificate must permit.
+    memberships: Mutex<Vec<PlacementName>>,
 }
 
 struct Source {
@@ -67,12 +71,17 @@ impl Certificates {
             source: Mutex::new(source),
             health: Mutex::new(health),
             gateways: Mutex::default(),
+            memberships: Mutex::default(),
         }
     }
 
     /// The handle for a listener.
     pub(crate) fn credentials(&self) -> ReloadableCredentials {
         self.credentials.clone()
+    }
+
+    pub(crate) fn set_memberships(&self, placements: Vec<PlacementName>) {
+        *self.memberships.lock() = placements;
     }
 
     /// Adds a gateway's certificate to the alarms and metrics.
@@ -146,7 +155,8 @@ impl Certificates {
 
     fn load(&self, source: &mut Source) -> Result<(), String> {
         let version = source.files.version();
-        let result = self.credentials.reload(&source.files).map_err(|error| error.to_string());
+        let memberships = self.memberships.lock().clone();
+        let result = self.credentials.reload_keeping(&source.files, &memberships).map_err(|error| error.to_string());
         source.loaded = result.is_ok().then_some(version);
         self.health.lock().files_failure = result.clone().err();
         if result.is_ok() {

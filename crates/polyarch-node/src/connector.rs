@@ -2,16 +2,17 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::client::Refusal;
 use polyarch_protocol::users::{ANONYMOUS, Access};
-use polyarch_transport::ReloadableCredentials;
 use polyarch_transport::tcp::{ClientCertificate, ServerCertificate};
+use polyarch_transport::{PlacementName, ReloadableCredentials};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::availability::{Availability, SharedAvailability};
+use crate::availability::Availability;
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::gateway_stats::{AllGatewayStats, GatewayStats};
@@ -21,25 +22,27 @@ use crate::service::Service;
 use crate::service::access::passwords::{AuthError, Passwords};
 use crate::service::access::principal::{Credential, Principal};
 use crate::service::access::tokens;
-use crate::service::admission::Clients;
 use crate::service::local::LocalConnection;
+use crate::service::placements::Registry;
+use crate::service::scope::Scope;
 
 /// The user name that Redis clients send when they have only a password.
 const DEFAULT_USER: &str = "default";
 
 /// Authenticates clients and connects them to a node. From [`Node::connector`](crate::Node::connector); cheap to clone.
+///
+/// A connector belongs to the root or to one placement. Its methods about users, keyspaces and availability refer to that.
 #[derive(Clone)]
-pub struct Connector(Arc<Shared>);
+pub struct Connector {
+    shared: Arc<Shared>,
+    scope: Arc<Scope>,
+}
 
 struct Shared {
-    /// Weak, so that a handle does not keep a stopped node's store open.
-    service: Weak<Service>,
     server_id: u32,
-    clients: Arc<Clients>,
+    placements: Arc<Registry>,
     gateways: Arc<AllGatewayStats>,
     passwords: Arc<Passwords>,
-    catalog: watch::Receiver<Arc<Catalog>>,
-    availability: SharedAvailability,
     credentials: ReloadableCredentials,
     settings: Arc<NodeSettings>,
     running: watch::Receiver<()>,
@@ -59,7 +62,7 @@ pub enum Login<'a> {
     },
     /// A token or a password.
     Secret {
-        /// The user. `default` accepts any user's token.
+        /// The user, or `USER@PLACEMENT`. `default` accepts any user's token.
         user: &'a str,
         /// The token or password.
         secret: &'a [u8],
@@ -75,26 +78,74 @@ impl Connector {
         running: watch::Receiver<()>,
         runtime: Handle,
     ) -> Self {
-        Self(Arc::new(Shared {
-            service: Arc::downgrade(service),
+        let shared = Shared {
             server_id: service.server_id,
-            clients: service.clients.clone(),
+            placements: service.placements.clone(),
             gateways: service.gateways.clone(),
             passwords: service.passwords.clone(),
-            catalog: service.view.catalog(),
-            availability: service.view.availability.clone(),
             credentials: service.certificates.credentials(),
             settings,
             running,
             runtime,
-        }))
+        };
+        Self { shared: Arc::new(shared), scope: service.scope.clone() }
+    }
+
+    /// The connector of a placement on the same node.
+    ///
+    /// # Errors
+    /// If the node does not hold the placement, or does not serve it now.
+    pub fn placement(&self, name: &str) -> Result<Self, Refusal> {
+        self.shared.placements.find(name).map(|scope| self.with_scope(scope))
+    }
+
+    /// The connector of the root or the placement that a client logged in to.
+    #[must_use]
+    pub fn of(&self, principal: &Principal) -> Self {
+        self.with_scope(principal.scope.clone())
+    }
+
+    /// The placements that the node serves, in order.
+    pub fn open_placements(&self) -> Vec<PlacementName> {
+        self.shared.placements.open().iter().filter_map(|scope| scope.placement.clone()).collect()
+    }
+
+    /// Whether the cluster has placements, or this node's certificate permits any.
+    pub fn has_placements(&self) -> bool {
+        !self.scope.root_catalog.borrow().directory().is_empty() || self.shared.placements.is_any_permitted()
     }
 
     /// Verifies a credential. Failed password attempts are limited for each user and address `from`.
     ///
+    /// The root's connector also accepts the tokens of all open placements, and `USER@PLACEMENT` with a password.
+    ///
     /// # Errors
     /// If the credential is invalid, or the limit is reached. A node that serves no data accepts only certificates.
     pub async fn authenticate(&self, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {
+        let (connector, login) = self.select(login).map_err(AuthError::Unavailable)?;
+        connector.verify(login, from).await
+    }
+
+    /// The connector that a login is for, and the login without the name of a placement.
+    fn select<'a>(&self, login: Login<'a>) -> Result<(Self, Login<'a>), Refusal> {
+        let token = match login {
+            _ if self.scope.placement.is_some() => None,
+            Login::Secret { user, secret } if let Some((user, placement)) = user.split_once('@') => {
+                return Ok((self.placement(placement)?, Login::Secret { user, secret }));
+            }
+            Login::Token { token, .. } | Login::Secret { secret: token, .. } => tokens::hash(token),
+            Login::Certificate(_) => None,
+        };
+        let has_token =
+            |scope: &Arc<Scope>| token.is_some_and(|hash| scope.catalog.borrow().users().token_holder(&hash).is_some());
+        if token.is_none() || has_token(&self.scope) {
+            return Ok((self.clone(), login));
+        }
+        let scope = self.shared.placements.open().into_iter().find(has_token);
+        Ok((scope.map_or_else(|| self.clone(), |scope| self.with_scope(scope)), login))
+    }
+
+    async fn verify(&self, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {
         if !matches!(login, Login::Certificate(_))
             && let Some(refusal) = self.availability().refusal()
         {
@@ -106,9 +157,13 @@ impl Connector {
                 self.token_holder(Some(user), hash)
             }
             Login::Secret { user, secret } => {
-                let stored = self.0.catalog.borrow().users().get(user).and_then(|user| user.password);
-                let verified =
-                    self.0.passwords.clone().verify(stored.map(|hash| (user.to_owned(), hash)), secret, from);
+                let stored = self.scope.catalog.borrow().users().get(user).and_then(|user| user.password);
+                let name = self
+                    .scope
+                    .placement
+                    .as_ref()
+                    .map_or_else(|| user.to_owned(), |placement| format!("{user}@{placement}"));
+                let verified = self.shared.passwords.clone().verify(stored.map(|hash| (name, hash)), secret, from);
                 Some(self.principal(user, Credential::Password(verified.await?)))
             }
             Login::Certificate(client) => {
@@ -116,6 +171,12 @@ impl Connector {
             }
         };
         principal.filter(Principal::is_valid).ok_or(AuthError::Rejected)
+    }
+
+    /// The holder of a client certificate, as a client of this connector's placement. `None` for any other credential.
+    pub fn admit_certificate(&self, principal: &Principal) -> Option<Principal> {
+        let is_certificate = matches!(principal.credential, Credential::Certificate(_));
+        is_certificate.then(|| self.principal(principal.name(), principal.credential)).filter(Principal::is_valid)
     }
 
     /// [`authenticate`](Self::authenticate) for a client of a gateway, whose statistics count a failure.
@@ -132,7 +193,7 @@ impl Connector {
 
     /// The counters that a gateway keeps for the node's metrics.
     pub fn stats(&self, gateway: Gateway) -> &GatewayStats {
-        self.0.gateways.of(gateway)
+        self.shared.gateways.of(gateway)
     }
 
     /// The anonymous memory of the process, in bytes. `None` if the system does not report it.
@@ -145,75 +206,89 @@ impl Connector {
         self.principal(ANONYMOUS, Credential::Anonymous(role))
     }
 
-    /// Opens a connection whose requests are authorized for `principal`, which must come from the same node.
+    /// Opens a connection whose requests are authorized for `principal`, in the placement that it logged in to.
     pub fn connect(&self, principal: &Principal) -> LocalConnection {
-        match self.0.service.upgrade() {
-            Some(service) => LocalConnection::open(service, principal.clone(), &self.0.runtime),
+        match principal.scope.service.upgrade() {
+            Some(service) => LocalConnection::open(service, principal.clone(), &self.shared.runtime),
             None => LocalConnection::closed(principal.client.clone()),
         }
     }
 
+    /// Whether this connector's placement has been closed. Its clients must then connect again.
+    pub fn is_closed(&self) -> bool {
+        self.scope.is_closed()
+    }
+
     /// The requests that the node serves now.
     pub fn availability(&self) -> Availability {
-        self.0.availability.get()
+        self.scope.availability.get()
     }
 
     /// Whether the keyspace of this name is certified.
     pub fn is_certified(&self, keyspace: &str) -> bool {
-        let catalog = self.0.catalog.borrow();
+        let catalog = self.scope.catalog.borrow();
         catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.certification().certifies(id))
     }
 
     /// Stops the attempts to reach a leader for the Redis commands that wait on a [connection](LocalConnection::number).
     #[doc(hidden)]
     pub fn stop_retries(&self, connection: u64) {
-        if let Some(service) = self.0.service.upgrade() {
+        if let Some(service) = self.scope.service.upgrade() {
             service.stop_retries(connection);
         }
     }
 
     /// The size limit of the Redis database with this keyspace name, in bytes.
     pub fn size_limit(&self, keyspace: &str) -> Option<u64> {
-        let catalog = self.0.catalog.borrow();
+        let catalog = self.scope.catalog.borrow();
         catalog.size_limit(catalog.keyspace(keyspace)?.0)
     }
 
     /// The node's server id.
     pub fn server_id(&self) -> u32 {
-        self.0.server_id
+        self.shared.server_id
     }
 
     /// The settings with which the node was started.
     pub fn settings(&self) -> &NodeSettings {
-        &self.0.settings
+        &self.shared.settings
     }
 
     /// The node's certificates and revoked keys, which follow reloads and revocations.
     pub fn credentials(&self) -> ReloadableCredentials {
-        self.0.credentials.clone()
+        self.shared.credentials.clone()
     }
 
     /// Reports the expiry of a gateway's own certificate in the node's alarms and metrics.
     pub fn monitor_certificate(&self, gateway: Gateway, certificate: ServerCertificate) {
-        if let Some(service) = self.0.service.upgrade() {
+        if let Some(service) = self.scope.service.upgrade() {
             service.certificates.monitor(gateway, certificate);
         }
     }
 
     /// How many file descriptors each enabled gateway may use.
     pub fn descriptors_max(&self) -> usize {
-        let enabled = Gateway::ALL.iter().filter(|gateway| gateway.config(self.settings()).listen.is_some());
-        descriptors::for_gateways() / enabled.count().max(1)
+        let configs = Gateway::ALL.iter().map(|gateway| gateway.config(self.settings()));
+        let enabled: Vec<_> = configs.filter(|config| config.listen.is_some()).collect();
+        let share = descriptors::for_gateways(self.shared.placements.open().len()) / enabled.len().max(1);
+        // A listener also keeps an eighth as many connections open that it is rejecting.
+        let used = enabled.iter().map(|config| share.min(config.connections_max + config.connections_max / 8)).sum();
+        self.shared.placements.gateway_descriptors.fetch_max(used, Ordering::Relaxed);
+        share
     }
 
     /// Completes when the node has stopped accepting requests. Cancel safe.
     pub async fn stopped(&self) {
-        let mut running = self.0.running.clone();
+        let mut running = self.shared.running.clone();
         while running.changed().await.is_ok() {}
     }
 
+    fn with_scope(&self, scope: Arc<Scope>) -> Self {
+        Self { shared: self.shared.clone(), scope }
+    }
+
     fn token_holder(&self, user: Option<&str>, hash: [u8; 32]) -> Option<Principal> {
-        let catalog = self.0.catalog.borrow().clone();
+        let catalog = self.scope.catalog.borrow().clone();
         let holder = catalog.users().token_holder(&hash)?;
         user.is_none_or(|user| user == holder || user == DEFAULT_USER)
             .then(|| self.principal(holder, Credential::Token(hash)))
@@ -221,16 +296,16 @@ impl Connector {
 
     fn principal(&self, name: &str, credential: Credential) -> Principal {
         let client = match credential {
-            Credential::Trusted | Credential::Certificate(_) => self.0.clients.of(name),
-            Credential::Token(_) | Credential::Password(_) => self.0.clients.unlisted(name, None),
-            Credential::Anonymous(role) => self.0.clients.unlisted(name, Some(role)),
+            Credential::Trusted | Credential::Certificate(_) => self.scope.clients.of(name),
+            Credential::Token(_) | Credential::Password(_) => self.scope.clients.unlisted(name, None),
+            Credential::Anonymous(role) => self.scope.clients.unlisted(name, Some(role)),
         };
-        Principal { client, credential, catalog: self.0.catalog.clone() }
+        Principal { client, credential, scope: self.scope.clone() }
     }
 }
 
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connector").field("server_id", &self.0.server_id).finish_non_exhaustive()
+        f.debug_struct("Connector").field("server_id", &self.shared.server_id).finish_non_exhaustive()
     }
 }

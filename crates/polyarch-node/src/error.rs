@@ -132,4 +132,10 @@ pub enum StartError {
         /// The lowest limit that works.
         needed: usize,
     },
+    /// The node cannot hold a placement.
+    #[error("{problem}")]
+    Placement {
+        /// What is wrong.
+        problem: String,
+    },
 }

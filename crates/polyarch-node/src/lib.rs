@@ -1,5 +1,7 @@
 //! A Polyarch server: the replica, the store and the transport wired together.
 //!
+//! - `instance`: the root or one placement, with its driver, service and links. A node runs one of each.
+//! - `placements`: the creation, opening and erasure of placements.
 //! - `driver`: the one thread that owns the replica and the log; group commit happens here.
 //! - `service`: client requests, from QUIC or from this process.
 //! - `connector`: authentication and connections for gateways.
@@ -40,11 +42,13 @@ mod events;
 mod first_voters;
 mod gateway_stats;
 mod host;
+mod instance;
 mod latency;
 mod lifecycle;
 mod metrics;
 mod node;
 mod peers;
+mod placements;
 mod pubsub;
 mod reload;
 mod service;
@@ -55,6 +59,7 @@ pub use backup_reader::{BackupReadError, BackupReader};
 pub use blocking::KeyWaiter;
 pub use config::bootstrap::BootstrapConfig;
 pub use config::gateway::{Gateway, GatewayConfig};
+pub use config::placement::PlacementStorageConfig;
 pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
 pub use config::source::ConfigSource;
 pub use config::{
@@ -69,13 +74,13 @@ pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
-pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, check_restore_target, restore};
+pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, check_restore_target, restore, restore_placement};
 pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
-pub use polyarch_transport::CongestionControl;
 pub use polyarch_transport::tcp::ClientCertificate;
+pub use polyarch_transport::{CongestionControl, PlacementName};
 pub use pubsub::mailboxes::ReceivedMessage;
 pub use pubsub::subscriptions::Subscriber;
 pub use reload::{ReloadError, Reloader};

@@ -48,6 +48,7 @@ impl Reloader {
         let certificates = &service.certificates;
         if let Ok(settings) = settings {
             service.clients.set_roles(settings.config.roles.clone());
+            service.placements.follow_roles();
             certificates.log(Event::Reloaded { what: "the roles".to_owned() });
             if self.needs_restart(settings.clone()) {
                 warn!("some changed settings take effect only after a restart; certificates and roles were reloaded");

@@ -55,10 +55,18 @@ pub(crate) struct View {
     routes_writes: AtomicBool,
 }
 
+/// The permits for the scans of a process. There are at least two, so that one slow scan does not delay all others.
+pub(crate) fn scan_permits() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)))
+}
+
 impl View {
-    pub(crate) fn new(records: Reader, published: Published, availability: Availability) -> Self {
-        // At least two, so that one slow scan does not delay all others.
-        let scans = Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)));
+    pub(crate) fn new(
+        records: Reader,
+        published: Published,
+        availability: Availability,
+        scans: Arc<Semaphore>,
+    ) -> Self {
         Self {
             routes_writes: AtomicBool::new(published.catalog.routes_writes()),
             catalog: watch::Sender::new(published.catalog.clone()),

@@ -5,6 +5,7 @@
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,30 +17,31 @@ use tokio::time::{Instant, Sleep, sleep};
 /// The socket is checked at intervals, because it stays readable while pipelined commands wait in it.
 const INTERVAL: Duration = Duration::from_millis(50);
 
-pub(crate) struct CloseWatch<'a> {
-    connector: &'a Connector,
+/// A client's placement, and the number by which that knows its connection.
+pub(crate) type Retries = Arc<(Connector, u64)>;
+
+pub(crate) struct CloseWatch {
     timer: Pin<Box<Sleep>>,
 }
 
-impl<'a> CloseWatch<'a> {
-    pub(crate) fn new(connector: &'a Connector) -> Self {
-        Self { connector, timer: Box::pin(sleep(INTERVAL)) }
+impl CloseWatch {
+    pub(crate) fn new() -> Self {
+        Self { timer: Box::pin(sleep(INTERVAL)) }
     }
 
-    /// Runs `work` to its end, because a client that has closed only its sending side still gets replies. `connection` is the
-    /// number by which the node knows the client.
+    /// Runs `work` to its end, because a client that has closed only its sending side still gets replies.
     pub(crate) async fn during<T>(
         &mut self,
         stream: &Stream,
-        connection: Option<u64>,
+        retries: Option<Retries>,
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = pin!(work);
         poll_fn(|context| {
             let progress = work.as_mut().poll(context);
             while progress.is_pending() && self.timer.as_mut().poll(context).is_ready() {
-                if let Some(connection) = connection.filter(|_| is_closed(stream, context)) {
-                    self.connector.stop_retries(connection);
+                if let Some((connector, connection)) = retries.as_deref().filter(|_| is_closed(stream, context)) {
+                    connector.stop_retries(*connection);
                 }
                 self.timer.as_mut().reset(Instant::now() + INTERVAL);
             }

@@ -46,7 +46,7 @@ struct Connection<'a> {
     input: BytesMut,
     parser: Parser,
     session: Session<'a>,
-    close_watch: CloseWatch<'a>,
+    close_watch: CloseWatch,
     memory: Reservation<'a>,
     /// Whether the client has closed its side.
     is_input_closed: bool,
@@ -61,7 +61,7 @@ pub(crate) async fn serve(gateway: Arc<Gateway>, accepted: polyarch_gateway::Con
         input: BytesMut::new(),
         parser: Parser::default(),
         session: Session::new(&gateway, client, accepted.principal),
-        close_watch: CloseWatch::new(&gateway.connector),
+        close_watch: CloseWatch::new(),
         memory: gateway.memory.reservation(),
         is_input_closed: false,
         has_grown: false,
@@ -81,10 +81,8 @@ impl Connection<'_> {
                 Box::pin(self.resume()).await?;
             }
             let next = self.execute_input().await;
-            self.close_watch
-                .during(&self.stream, self.session.connection_number(), self.session.collect_replies())
-                .await;
-            if self.session.is_undecided() {
+            self.close_watch.during(&self.stream, self.session.retries(), self.session.collect_replies()).await;
+            if self.session.is_undecided() || self.session.is_orphaned() {
                 return self.close().await;
             }
             let next = next.and_then(|next| self.session.receive_messages(MESSAGE_OUTPUT_BYTES).map(|()| next));
@@ -120,7 +118,7 @@ impl Connection<'_> {
         if self.may_receive()
             && unconstrained(poll_fn(|context| Poll::Ready(self.poll_receive(context)))).await?.is_pending()
         {
-            self.close_watch.during(&self.stream, self.session.connection_number(), self.session.resume()).await;
+            self.close_watch.during(&self.stream, self.session.retries(), self.session.resume()).await;
         }
         Ok(())
     }
@@ -144,8 +142,8 @@ impl Connection<'_> {
                 break;
             };
             self.session.receive_messages(PRECEDING_MESSAGE_BYTES_MAX)?;
-            let number = self.session.connection_number();
-            match self.close_watch.during(&self.stream, number, self.session.execute(request)).await {
+            let retries = self.session.retries();
+            match self.close_watch.during(&self.stream, retries, self.session.execute(request)).await {
                 Next::Continue => self.account()?,
                 next => return Ok(next),
             }

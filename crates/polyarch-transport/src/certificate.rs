@@ -1,7 +1,7 @@
 //! The contents of a certificate: its identity, validity period and fingerprints.
 //!
-//! A node or client certificate has exactly one `polyarch://` URI among its subject alternative names. Other names, such
-//! as host names, are ignored.
+//! A node or client certificate has exactly one `polyarch://` URI among its subject alternative names. A node's
+//! certificate can also list placements. Other names, such as host names, are ignored.
 
 use std::fmt;
 use std::fs::File;
@@ -14,6 +14,7 @@ use x509_parser::time::ASN1Time;
 
 use crate::host::Host;
 use crate::identity::{ClusterName, Identity, IdentityParseError};
+use crate::placement::{PlacementName, PlacementPattern};
 use crate::revocation::KeyFingerprint;
 use crate::{pem, tls};
 
@@ -121,6 +122,8 @@ pub struct CertificateDetails {
     pub key: KeyFingerprint,
     /// The host names and addresses, which only the clients of a gateway check.
     pub hosts: Vec<Host>,
+    /// The placements that the node may hold. Empty for any other certificate than a node's.
+    pub placements: Vec<PlacementPattern>,
     /// The first of `clientAuth` and `serverAuth` that its extended key usage excludes.
     pub(crate) missing_usage: Option<&'static str>,
 }
@@ -138,6 +141,7 @@ impl CertificateDetails {
             fingerprint_sha256: fingerprint_sha256(der),
             key: KeyFingerprint::of_certificate(der)?,
             hosts: hosts_of(&certificate),
+            placements: placements_of(&certificate),
             missing_usage: match usage.map(|usage| (usage.value.client_auth, usage.value.server_auth)) {
                 Some((false, _)) => Some("clientAuth"),
                 Some((_, false)) => Some("serverAuth"),
@@ -145,6 +149,20 @@ impl CertificateDetails {
             },
         })
     }
+
+    pub(crate) fn permits(&self, placement: &PlacementName) -> bool {
+        self.placements.iter().any(|pattern| pattern.matches(placement))
+    }
+}
+
+fn placements_of(certificate: &X509Certificate<'_>) -> Vec<PlacementPattern> {
+    let is_node = matches!(name_of(certificate), Ok(CertificateName::Member(identity)) if identity.is_node());
+    let extension = certificate.subject_alternative_name().ok().flatten().filter(|_| is_node);
+    let pattern = |name: &GeneralName<'_>| match name {
+        GeneralName::URI(uri) => PlacementPattern::from_uri(uri),
+        _ => None,
+    };
+    extension.iter().flat_map(|extension| &extension.value.general_names).filter_map(pattern).collect()
 }
 
 fn hosts_of(certificate: &X509Certificate<'_>) -> Vec<Host> {

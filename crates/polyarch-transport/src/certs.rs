@@ -28,6 +28,7 @@ use crate::certificate::{self, CertificateName, CertificateNameError};
 use crate::credentials::{self, CredentialsError};
 use crate::host::Host;
 use crate::identity::{ClientName, ClusterName, Identity};
+use crate::placement::PlacementPattern;
 
 /// The default validity of a CA, in days: ten years.
 pub const AUTHORITY_VALIDITY_DAYS: u32 = 3650;
@@ -138,6 +139,20 @@ pub fn issue(
     identity: &Identity,
     options: &CertificateOptions,
 ) -> Result<CertificateFiles, IssueError> {
+    issue_holder(directory, identity, &[], options)
+}
+
+/// [`issue`] for a node that may hold placements.
+///
+/// # Errors
+///
+/// As [`issue`].
+pub fn issue_holder(
+    directory: impl AsRef<Path>,
+    identity: &Identity,
+    placements: &[PlacementPattern],
+    options: &CertificateOptions,
+) -> Result<CertificateFiles, IssueError> {
     let directory = directory.as_ref();
     let authority = Authority::load(directory, options.now).map_err(IssueError::Authority)?;
     if identity.cluster() != &authority.cluster {
@@ -151,6 +166,10 @@ pub fn issue(
         Identity::Client { name, .. } => name.to_string(),
     };
     let mut params = params_for(&CertificateName::Member(identity.clone()), &common_name)?;
+    for placement in placements {
+        let uri = placement.uri().try_into().map_err(|cause: rcgen::Error| IssueError::Signing(cause.to_string()))?;
+        params.subject_alt_names.push(SanType::URI(uri));
+    }
     params.extended_key_usages = match identity {
         // A node accepts connections and opens them.
         Identity::Node { .. } => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],

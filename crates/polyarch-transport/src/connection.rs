@@ -11,8 +11,9 @@ use quinn::VarInt;
 use crate::endpoint::ConnectionPermit;
 use crate::identity::Identity;
 use crate::liveness;
+use crate::placement::PlacementName;
 use crate::stream::{FrameReader, FrameWriter};
-use crate::tls::Alpn;
+use crate::tls::{Alpn, Protocol};
 
 /// The peer's reason is only for display, and is truncated to this length.
 const REASON_CHARS_MAX: usize = 256;
@@ -30,6 +31,7 @@ struct Shared {
     identity: Identity,
     alpn: Alpn,
     version: u8,
+    placement: Option<PlacementName>,
     /// Whether the watchdog closed it.
     has_timed_out: AtomicBool,
     /// A lower bound on its idle timeout, in milliseconds.
@@ -50,7 +52,8 @@ impl Connection {
     pub(crate) fn new(
         quinn: quinn::Connection,
         identity: Identity,
-        (alpn, version): (Alpn, u8),
+        Protocol { alpn, version, .. }: Protocol,
+        placement: Option<PlacementName>,
         permit: ConnectionPermit,
     ) -> Self {
         let (has_timed_out, idle_timeout_ms_min) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -60,6 +63,7 @@ impl Connection {
                 identity,
                 alpn,
                 version,
+                placement,
                 has_timed_out,
                 idle_timeout_ms_min,
                 _permit: permit,
@@ -97,6 +101,11 @@ impl Connection {
     /// The service that the connection is for.
     pub fn alpn(&self) -> Alpn {
         self.shared.alpn
+    }
+
+    /// The placement that the connection belongs to, or `None` for the root. The certificate of each node permits it.
+    pub fn placement(&self) -> Option<&PlacementName> {
+        self.shared.placement.as_ref()
     }
 
     /// The protocol version: the newest that both sides support, one of [`Alpn::versions`].
@@ -271,6 +280,8 @@ impl CloseCode {
     pub const NOT_ACCEPTABLE: Self = Self(0x7000_0003);
     /// Nothing was received for the idle timeout.
     const TIMED_OUT: Self = Self(0x7000_0004);
+    /// Rejected by the accepting side: it does not hold the placement.
+    pub const NOT_HELD: Self = Self(0x7000_0005);
 
     /// A code of the application protocol.
     pub const fn new(code: u32) -> Self {
@@ -283,7 +294,7 @@ impl CloseCode {
     }
 
     pub(crate) fn is_refusal(self) -> bool {
-        [Self::NOT_A_NODE, Self::TOO_MANY_CONNECTIONS, Self::NOT_ACCEPTABLE].contains(&self)
+        [Self::NOT_A_NODE, Self::TOO_MANY_CONNECTIONS, Self::NOT_ACCEPTABLE, Self::NOT_HELD].contains(&self)
     }
 }
 

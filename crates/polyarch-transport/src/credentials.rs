@@ -20,6 +20,7 @@ use crate::certificate::{
 };
 use crate::identity::{ClusterName, Identity};
 use crate::pem;
+use crate::placement::{PlacementName, PlacementPattern};
 use crate::reset_key::ResetKey;
 use crate::revocation::KeyFingerprint;
 use crate::tls::{self, PeerRefusal};
@@ -161,6 +162,16 @@ impl Credentials {
         self.shared.certificate.not_after
     }
 
+    /// The placements that the node may hold.
+    pub fn placements(&self) -> &[PlacementPattern] {
+        &self.shared.certificate.placements
+    }
+
+    /// Whether the node may hold a placement.
+    pub fn permits(&self, placement: &PlacementName) -> bool {
+        self.shared.certificate.permits(placement)
+    }
+
     pub(crate) fn roots(&self) -> Arc<RootCertStore> {
         Arc::clone(&self.shared.roots)
     }
@@ -215,6 +226,17 @@ pub enum CredentialsError {
     Missing {
         /// The file.
         path: PathBuf,
+    },
+    /// A new certificate omits a placement of which the node is a member.
+    #[error(
+        "{} does not permit placement `{placement}`, of which this node is a member; issue a certificate with \
+         `--placement {placement}`, or drain the node from the placement", path.display()
+    )]
+    PlacementOmitted {
+        /// The file.
+        path: PathBuf,
+        /// The placement.
+        placement: PlacementName,
     },
     /// A file exists and cannot be read. Check its owner and mode.
     #[error("{} cannot be read: {cause}", path.display())]

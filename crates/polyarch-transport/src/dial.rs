@@ -72,6 +72,8 @@ pub enum Obstacle {
     NotTrusted,
     /// The peer rejected this side's certificate.
     Refused,
+    /// The peer does not hold the placement.
+    NotHeld,
 }
 
 impl ConnectError {
@@ -80,6 +82,7 @@ impl ConnectError {
         match self {
             Self::Peer { .. } => Obstacle::NotTrusted,
             Self::CertificateRefused { .. } => Obstacle::Refused,
+            Self::NotHeld { .. } => Obstacle::NotHeld,
             Self::Refused { code, .. } if *code != CloseCode::TOO_MANY_CONNECTIONS => Obstacle::Refused,
             _ => Obstacle::NoAnswer,
         }
@@ -88,7 +91,7 @@ impl ConnectError {
     /// Whether a retry cannot succeed until certificates, versions or addresses change.
     pub fn is_lasting(&self) -> bool {
         let is_lasting = matches!(self, Self::Alpn { .. } | Self::Address { .. } | Self::EndpointClosed | Self::Tls(_));
-        is_lasting || matches!(self, Self::Peer { .. } | Self::CertificateRefused { .. })
+        is_lasting || matches!(self, Self::Peer { .. } | Self::CertificateRefused { .. } | Self::NotHeld { .. })
     }
 }
 

@@ -174,7 +174,7 @@ pub enum IdentityParseError {
     ServerId,
 }
 
-fn is_name(text: &str, punctuation: &[u8]) -> bool {
+pub(crate) fn is_name(text: &str, punctuation: &[u8]) -> bool {
     let is_alphanumeric = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
     text.len() <= NAME_BYTES_MAX
         && text.bytes().next().is_some_and(is_alphanumeric)

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::credentials::{Credentials, CredentialsError};
+use crate::placement::PlacementName;
 use crate::revocation::{KeyFingerprint, RevokedKeys};
 
 /// The current credentials of a process. Clones share them, so one reload serves all of its listeners.
@@ -34,6 +35,19 @@ impl ReloadableCredentials {
     ///
     /// If the files are invalid, are for another identity, or have a revoked key. The previous credentials stay in use.
     pub fn reload(&self, files: &CredentialFiles) -> Result<(), CredentialsError> {
+        self.reload_keeping(files, &[])
+    }
+
+    /// [`reload`](Self::reload) for a node that is a member of these placements.
+    ///
+    /// # Errors
+    ///
+    /// As for that method, and if the new certificate omits one of them.
+    pub fn reload_keeping(
+        &self,
+        files: &CredentialFiles,
+        placements: &[PlacementName],
+    ) -> Result<(), CredentialsError> {
         let (new, current, path) = (files.load()?, self.current(), files.certificate.clone());
         if new.identity() != current.identity() {
             let (found, wanted) = (new.identity().clone().into(), current.identity().clone().into());
@@ -43,8 +57,17 @@ impl ReloadableCredentials {
         if new.key_fingerprint() != current.key_fingerprint() && self.is_revoked(new.key_fingerprint()) {
             return Err(CredentialsError::Revoked { path });
         }
+        if let Some(omitted) = placements.iter().find(|placement| !new.permits(placement)) {
+            return Err(CredentialsError::PlacementOmitted { path, placement: omitted.clone() });
+        }
         self.current.send_replace(new);
         Ok(())
+    }
+
+    /// Completes when the current certificate permits any placement. Cancel safe.
+    pub async fn permit_placements(&self) {
+        // The channel stays open, because `self` has a sender.
+        let _ = self.current.subscribe().wait_for(|current| !current.placements().is_empty()).await;
     }
 
     /// Replaces the set of revoked keys. Endpoints reject handshakes with these keys, and close open connections.

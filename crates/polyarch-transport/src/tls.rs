@@ -26,6 +26,7 @@ use rustls::{
 use crate::certificate::{self, CertificateNameError};
 use crate::credentials::Credentials;
 use crate::identity::{ClusterName, Identity};
+use crate::placement::PlacementName;
 use crate::revocation::{KeyFingerprint, RevokedKeys};
 
 /// Which service a connection is for. It is negotiated in the handshake (ALPN), together with the protocol version,
@@ -49,6 +50,30 @@ const PROTOCOLS: [(Alpn, u8, &str); 6] = [
     (Alpn::Client, 1, "polyarch-client/1"),
 ];
 
+/// The same protocols for a placement. A node that knows no placements rejects these names, and so never serves its root
+/// instead. The name of the placement follows after the handshake, where it is encrypted.
+const PLACEMENT_PROTOCOLS: [(Alpn, u8, &str); 2] =
+    [(Alpn::Peer, 4, "polyarch-placement-peer/4"), (Alpn::Client, 2, "polyarch-placement-client/2")];
+
+/// The result of ALPN.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Protocol {
+    pub(crate) alpn: Alpn,
+    pub(crate) version: u8,
+    pub(crate) is_placed: bool,
+}
+
+impl Protocol {
+    pub(crate) fn parse(name: &[u8]) -> Option<Self> {
+        Self::all().find(|(_, known)| known.as_bytes() == name).map(|(protocol, _)| protocol)
+    }
+
+    fn all() -> impl Iterator<Item = (Self, &'static str)> {
+        let row = |is_placed| move |(alpn, version, name)| (Self { alpn, version, is_placed }, name);
+        PROTOCOLS.into_iter().map(row(false)).chain(PLACEMENT_PROTOCOLS.into_iter().map(row(true)))
+    }
+}
+
 impl Alpn {
     /// The supported versions of the service, newest first.
     pub fn versions(self) -> impl Iterator<Item = u8> {
@@ -58,12 +83,6 @@ impl Alpn {
     /// The ALPN names, one for each of [`versions`](Self::versions), in the same order.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         PROTOCOLS.into_iter().filter(move |(alpn, ..)| *alpn == self).map(|(.., name)| name)
-    }
-
-    /// The service and version of a negotiated name.
-    pub(crate) fn parse(name: &[u8]) -> Option<(Self, u8)> {
-        let spoken = PROTOCOLS.into_iter().find(|(.., spoken)| spoken.as_bytes() == name);
-        spoken.map(|(alpn, version, _)| (alpn, version))
     }
 }
 
@@ -130,6 +149,9 @@ pub enum PeerRefusal {
     /// Its key is revoked. Issue a new certificate, with a new key.
     #[error("the certificate is revoked")]
     Revoked,
+    /// It does not list the placement of the connection.
+    #[error("the certificate does not permit placement `{0}`")]
+    PlacementNotPermitted(PlacementName),
 }
 
 /// *ring*, named explicitly: a library must not depend on what a process installed as its default, nor install one.
@@ -162,7 +184,7 @@ pub(crate) fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(Arc::new(verifier))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified_key())));
-    config.alpn_protocols = PROTOCOLS.map(|(.., name)| name.as_bytes().to_vec()).to_vec();
+    config.alpn_protocols = Protocol::all().map(|(_, name)| name.as_bytes().to_vec()).collect();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
@@ -193,6 +215,7 @@ pub(crate) fn client_config(
     revoked: RevokedKeys,
     expect: Expect,
     alpn: Alpn,
+    is_placed: bool,
     refusal: Arc<OnceLock<PeerRefusal>>,
 ) -> Result<QuicClientConfig, rustls::Error> {
     let verifier = NodeVerifier {
@@ -208,7 +231,8 @@ pub(crate) fn client_config(
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(credentials.certified_key())));
-    config.alpn_protocols = alpn.names().map(|name| name.as_bytes().to_vec()).collect();
+    let offered = Protocol::all().filter(|(protocol, _)| protocol.alpn == alpn && protocol.is_placed == is_placed);
+    config.alpn_protocols = offered.map(|(_, name)| name.as_bytes().to_vec()).collect();
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     config.enable_sni = false;

@@ -1,6 +1,6 @@
 //! The HTTP API of real processes. Needs curl, jq, nginx, openssl, Python 3 and Node.js.
 
-mod api;
+pub(crate) mod api;
 mod bodies;
 mod changes;
 mod conflicts;

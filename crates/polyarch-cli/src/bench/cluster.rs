@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use polyarch_client::{Client, KeyspaceKind, MemberStatus, NodeAddress, Profile, Refusal, StatusView, Topology};
+use polyarch_client::{
+    Client, ClientSettings, KeyspaceKind, MemberStatus, NodeAddress, Profile, Refusal, StatusView, Topology,
+};
 use polyarch_protocol::plural;
 use serde::Serialize;
 use tempfile::TempDir;
@@ -50,7 +52,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The nodes under test. Those that the benchmark started stop with it.
 pub(super) struct Cluster {
     nodes: Vec<MeasuredNode>,
-    profile: Profile,
+    profile: ClientSettings,
     settings: Settings,
     started: Option<Started>,
 }
@@ -140,7 +142,7 @@ impl Cluster {
         let settings = Settings::of(arguments, plan, directory.path());
         let newcomers = plan.iter().filter(|step| matches!(step, Step::Bootstrap(_))).count() as u32;
         let local = LocalCluster::prepare(directory.path(), arguments.nodes + newcomers, &settings.to_toml())?;
-        let profile = Profile::load(local.profile_path())?.with_timeout(RESPONSE_TIMEOUT);
+        let profile = Profile::load(local.profile_path())?.with_timeout(RESPONSE_TIMEOUT).into();
         let started = Some(Started { cluster: local, directory, topology: arguments.topology.clone() });
         let mut cluster = Self { nodes: Vec::new(), profile, settings, started };
         for _ in 0..arguments.nodes {
@@ -150,15 +152,16 @@ impl Cluster {
     }
 
     /// Measures nodes that are already running.
-    pub(super) fn running(profile: Profile, pids: &[u32]) -> Result<Self, Failure> {
-        if !pids.is_empty() && pids.len() != profile.nodes.len() {
+    pub(super) fn running(profile: ClientSettings, pids: &[u32]) -> Result<Self, Failure> {
+        let addresses = &profile.profile.nodes;
+        if !pids.is_empty() && pids.len() != addresses.len() {
             return Err(Failure::usage(format_args!(
                 "--pids lists {} for {}; give one per node",
                 plural(pids.len(), "process id"),
-                plural(profile.nodes.len(), "node")
+                plural(addresses.len(), "node")
             )));
         }
-        let nodes = profile.nodes.iter().enumerate().map(|(index, address)| {
+        let nodes = addresses.iter().enumerate().map(|(index, address)| {
             let probe = connect(&profile, address)?;
             Ok(MeasuredNode { address: address.clone(), probe, pid: pids.get(index).copied(), data_dir: None })
         });
@@ -397,8 +400,9 @@ impl MeasuredNode {
     }
 }
 
-fn connect(profile: &Profile, address: &NodeAddress) -> Result<Client, Failure> {
+fn connect(settings: &ClientSettings, address: &NodeAddress) -> Result<Client, Failure> {
     // The client has only one node, so that it never fails over.
-    let profile = Profile { nodes: vec![address.clone()], ..profile.clone() };
-    Ok(Client::connect(profile)?)
+    let mut settings = settings.clone();
+    settings.profile.nodes = vec![address.clone()];
+    Ok(settings.connect()?)
 }

@@ -248,7 +248,8 @@ async fn run_until_stopped(
     let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
     let ClusterArguments { started, running } = arguments;
     let mut cluster = match running.running {
-        true => Cluster::running(connection.profile()?, &running.pids)?,
+        true => Cluster::running(connection.settings()?, &running.pids)?,
+        false if connection.placement()?.is_some() => return Err(Failure::usage("--placement needs --running")),
         false => tokio::select! {
             cluster = Cluster::start(started, plan) => cluster?,
             signal = stop_signals.next() => return Err(interrupted(signal)),

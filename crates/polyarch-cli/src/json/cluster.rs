@@ -14,6 +14,7 @@ use super::certificates::CertificatesObject;
 use super::coordination::CoordinationObject;
 use super::disk::DiskObject;
 use super::gtids;
+use super::placements::PlacementObject;
 use super::ranges::OwnedRangeObject;
 use super::record::Key;
 use super::redis::element_path;
@@ -41,6 +42,8 @@ pub(crate) struct StatusObject<'a> {
     peers: Vec<PeerObject>,
     feeds: Vec<FeedObject>,
     counters: CountersObject,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    placements: Vec<PlacementObject<'a>>,
     #[serde(flatten)]
     condition: Option<ConditionObject<'a>>,
     /// By keyspace. Omitted for a node that does not support the request.
@@ -249,6 +252,8 @@ impl<'a> EventObject<'a> {
 #[derive(Debug, Serialize)]
 pub(crate) struct AlarmObject<'a> {
     server_id: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) placement: Option<&'a str>,
     name: &'a str,
     /// Null if it is unknown.
     since_ms: Option<u64>,
@@ -264,7 +269,16 @@ impl<'a> AlarmObject<'a> {
     pub(crate) fn of(server_id: u32, alarm: &'a AlarmView) -> Self {
         let AlarmView { name, since_ms, text, holds } = alarm;
         let to_do = alarm_guide::find(name).map(|guide| guide.action);
-        Self { server_id, name, since_ms: *since_ms, holds: *holds, text, section: section(name), to_do }
+        Self {
+            server_id,
+            placement: None,
+            name,
+            since_ms: *since_ms,
+            holds: *holds,
+            text,
+            section: section(name),
+            to_do,
+        }
     }
 }
 
@@ -272,6 +286,8 @@ impl<'a> AlarmObject<'a> {
 #[derive(Debug, Serialize)]
 pub(crate) struct ConflictRateObject<'a> {
     server_id: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<&'a str>,
     keyspace: &'a str,
     kind: &'static str,
     /// Whether the rate exceeds the alarm's threshold.
@@ -292,6 +308,7 @@ impl<'a> ConflictRateObject<'a> {
         let (server_id, rate) = (diagnosis.server_id, &diagnosis.rate);
         Self {
             server_id,
+            placement: diagnosis.placement.as_deref(),
             keyspace: &rate.keyspace,
             kind: if diagnosis.is_redis { "redis" } else { rate.kind.as_str() },
             alarm: rate.is_alarm,
@@ -323,6 +340,10 @@ impl<'a> StatusObject<'a> {
         Self { coordination, ..self }
     }
 
+    pub(crate) fn with_placements(self, placements: Vec<PlacementObject<'a>>) -> Self {
+        Self { placements, ..self }
+    }
+
     pub(crate) fn with_disk(self, disk: Option<DiskObject<'a>>) -> Self {
         Self { disk, ..self }
     }
@@ -344,6 +365,7 @@ impl<'a> StatusObject<'a> {
             coordination: None,
             certificates: None,
             disk: None,
+            placements: Vec::new(),
             cluster_id: &status.cluster_id,
             server_id: status.server_id,
             version: &status.version,

@@ -348,6 +348,8 @@ pub(crate) struct CertificateObject {
     pub(crate) key_sha256: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) hosts: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) placements: Vec<String>,
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(crate) mod disk;
 pub(crate) mod duplicates;
 pub(crate) mod input;
 mod maintenance;
+pub(crate) mod placements;
 pub(crate) mod ranges;
 mod record;
 pub(crate) mod redis;

@@ -8,6 +8,16 @@ const TIMEOUT_MS = 30_000;
 const PAUSE_FACTOR = 3;
 const PAUSE_MS_MAX = 15_000;
 
+/** The placement that this tab shows, or '' for the root. */
+export function placement() {
+    return sessionStorage.getItem('placement') ?? '';
+}
+
+/** @param {string} name */
+export function selectPlacement(name) {
+    sessionStorage.setItem('placement', name);
+}
+
 /** A failed request. `status` is 0 if there was no response. */
 export class ApiError extends Error {
     /**
@@ -33,7 +43,11 @@ export async function send(method, path, body) {
     try {
         response = await fetch(`/v1${path}`, {
             method,
-            headers: { Accept: 'application/json', ...(body && { 'Content-Type': 'application/json' }) },
+            headers: {
+                Accept: 'application/json',
+                ...(body && { 'Content-Type': 'application/json' }),
+                ...(placement() && { 'Polyarch-Placement': placement() }),
+            },
             body: body && JSON.stringify(body),
             signal: AbortSignal.timeout(TIMEOUT_MS),
         });

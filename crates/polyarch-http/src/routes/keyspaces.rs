@@ -41,7 +41,7 @@ struct Keyspace {
 impl Keyspace {
     fn of(call: &Call, view: KeyspaceView) -> Self {
         let id = view.id.to_string();
-        let certified = call.client.gateway.connector.is_certified(&id);
+        let certified = call.connector().is_certified(&id);
         Self { id, kind: view.kind_name(), name: view.name, by_name: view.by_name, certified }
     }
 }

@@ -163,7 +163,7 @@ async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Resu
 }
 
 async fn get_all(call: &Call, places: &[KeyspaceKey], mut is_stale: bool) -> Result<Vec<RecordView>, Problem> {
-    let connector = &call.client.gateway.connector;
+    let connector = call.connector();
     let (mut views, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
     for place in places {
         let was_certified = connector.is_certified(&place.keyspace);

@@ -69,4 +69,6 @@ pub(crate) struct Targets {
     pub(crate) is_removed: bool,
     /// The members that were removed.
     pub(crate) removed: BTreeSet<u32>,
+    /// See [`Replica::size_factor`](polyarch_protocol::Replica::size_factor). 0 until the driver has published it.
+    pub(crate) size_factor: u32,
 }

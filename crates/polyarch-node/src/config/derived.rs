@@ -61,6 +61,7 @@ pub(crate) fn store_config(config: &NodeConfig) -> StoreConfig {
             open_timeout: Duration::from_millis(storage.open_timeout_ms),
             cache_bytes: (storage.state_cache_mib as usize) << 20,
             memtable_bytes: storage.memtable_mib << 20,
+            open_files_max: None,
         },
         #[cfg(feature = "seeded-bugs")]
         bugs: polyarch_store::SeededBugs { no_ledger: is_seeded("no-ledger"), ..Default::default() },

@@ -58,7 +58,12 @@ impl Setting<'_> {
         // Longer keys resemble no setting, and comparing them is slow.
         let key: String = self.key.to_lowercase().chars().take(80).collect();
         let similarity = |known: Setting| {
-            let penalty = if known.table == self.table { 0.0 } else { OTHER_TABLE_PENALTY };
+            let penalty = match known.table {
+                table if table == self.table => 0.0,
+                // It has the keys of `[storage]`, which is the likelier intention.
+                Some("placement_storage") => 2.0 * OTHER_TABLE_PENALTY,
+                _ => OTHER_TABLE_PENALTY,
+            };
             strsim::jaro_winkler(&key, known.key) - penalty
         };
         let nearest = known().max_by(|a, b| similarity(*a).total_cmp(&similarity(*b)));

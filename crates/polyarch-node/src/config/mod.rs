@@ -9,6 +9,7 @@ mod error;
 pub(crate) mod gateway;
 mod keys;
 mod placeholders;
+pub(crate) mod placement;
 pub(crate) mod settings;
 pub(crate) mod source;
 mod tables;
@@ -102,26 +103,27 @@ const TOP_LEVEL: &[&str] = &[
     "http",
     "bootstrap",
     "replica",
+    "placement_storage",
+];
+
+const STORAGE_KEYS: &[&str] = &[
+    "durability",
+    "sync_interval_ms",
+    "segment_mib",
+    "memtable_mib",
+    "state_cache_mib",
+    "checkpoint_log_mib",
+    "disk_reserve_mib",
+    "log_retention",
+    "log_mib_max",
+    "log_hours_max",
+    "state_backend",
+    "open_timeout_ms",
 ];
 
 const SECTIONS: &[(&str, &[&str])] = &[
-    (
-        "storage",
-        &[
-            "durability",
-            "sync_interval_ms",
-            "segment_mib",
-            "memtable_mib",
-            "state_cache_mib",
-            "checkpoint_log_mib",
-            "disk_reserve_mib",
-            "log_retention",
-            "log_mib_max",
-            "log_hours_max",
-            "state_backend",
-            "open_timeout_ms",
-        ],
-    ),
+    ("storage", STORAGE_KEYS),
+    ("placement_storage", STORAGE_KEYS),
     ("certificates", &["expiry_warning_days"]),
     ("roles", &["admin", "write", "read"]),
     ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms"]),

@@ -13,13 +13,14 @@ use toml::de::{DeTable, Deserializer, ValueDeserializer};
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::gateway::{self, GatewayConfig};
 use crate::config::placeholders::ReplicaConfig;
+use crate::config::placement::PlacementStorageConfig;
 use crate::config::{ConfigError, NodeConfig};
 
 /// The maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The tables that [`NodeConfig`] has no field for.
 pub(super) const OWN_TABLES: &[&str] =
-    &["network", "cluster", "watch", "certificates", "redis", "http", "bootstrap", "replica"];
+    &["network", "cluster", "watch", "certificates", "redis", "http", "bootstrap", "replica", "placement_storage"];
 
 /// All settings of a configuration file. Start a node with [`NodeBuilder::start_with`](crate::NodeBuilder::start_with).
 ///
@@ -49,6 +50,8 @@ pub struct NodeSettings {
     pub http: GatewayConfig,
     /// `[bootstrap]`
     pub bootstrap: BootstrapConfig,
+    /// `[placement_storage]`
+    pub placement_storage: PlacementStorageConfig,
 }
 
 /// `[certificates]`
@@ -164,9 +167,11 @@ impl NodeSettings {
         let redis = take_table(table.get_mut(), "redis").map_err(malformed)?;
         let http = take_table(table.get_mut(), "http").map_err(malformed)?;
         let bootstrap = take_table(table.get_mut(), "bootstrap").map_err(malformed)?;
+        let placement_storage = take_table(table.get_mut(), "placement_storage").map_err(malformed)?;
         take_table::<ReplicaConfig>(table.get_mut(), "replica").map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
-        let settings = Self { config, network, cluster, watch, certificates, redis, http, bootstrap };
+        let settings =
+            Self { config, network, cluster, watch, certificates, redis, http, bootstrap, placement_storage };
         settings.validate().map_err(|(key, problem)| ConfigError::OutOfRange {
             path: path.to_owned(),
             key,
@@ -179,7 +184,7 @@ impl NodeSettings {
     pub(super) fn validate(&self) -> Result<(), (&'static str, String)> {
         self.config.warn_of_unusable_addresses();
         let problem = self.config.problem().or_else(|| gateway::problem(self)).or_else(|| self.bootstrap.problem());
-        problem.map_or(Ok(()), Err)
+        problem.or_else(|| self.placement_problem()).map_or(Ok(()), Err)
     }
 
     /// Makes each relative path start at the directory that `base` returns for its setting.
@@ -223,6 +228,7 @@ impl From<NodeConfig> for NodeSettings {
             redis: Default::default(),
             http: Default::default(),
             bootstrap: Default::default(),
+            placement_storage: Default::default(),
         }
     }
 }

@@ -127,6 +127,7 @@ impl Merged<'_> {
             redis: self.section("redis")?,
             http: self.section("http")?,
             bootstrap: self.section("bootstrap")?,
+            placement_storage: self.section("placement_storage")?,
         };
         let directory = self.file.and_then(Path::parent).unwrap_or(Path::new(""));
         let base = |key: &str| if self.in_variables.contains(key) { Path::new("") } else { directory };

@@ -88,7 +88,8 @@ impl LinkTable {
         let (seen, wants_seeds) = (replica.reachable_servers(), replica.wants_seeds());
         let removed = replica.catalog().members().filter(|member| member.status == MemberStatus::Removed);
         let (removed, is_removed) = (removed.map(|member| member.server_id).collect(), replica.is_removed());
-        let targets = Targets { dial, cut, seen, wants_seeds, is_removed, removed };
+        let targets =
+            Targets { dial, cut, seen, wants_seeds, is_removed, removed, size_factor: replica.size_factor() as u32 };
         self.targets.send_if_modified(|known| {
             let changed = *known != targets;
             *known = targets;

@@ -65,7 +65,7 @@ pub(crate) struct Driver {
     checkpoints: Checkpoints,
     retention: LogPruner,
     reclamation: Reclamation,
-    memory: MemoryAlarm,
+    memory: Option<MemoryAlarm>,
     snapshots: Snapshots,
     salvage: SalvageReplay,
     digest_scan: DigestScan,
@@ -98,7 +98,7 @@ impl Driver {
                 retention != Retention::All,
                 storage.disk_reserve_mib << 20,
             ),
-            memory: MemoryAlarm::new(storage.state_backend),
+            memory: Some(MemoryAlarm::new(storage.state_backend)),
             committer,
             inbox,
             outbox: Outbox::default(),
@@ -112,6 +112,11 @@ impl Driver {
             background_scans: BackgroundScans::default(),
             availability_files,
         }
+    }
+
+    /// Leaves the memory alarm to another driver of the process.
+    pub(crate) fn disable_memory_alarm(&mut self) {
+        self.memory = None;
     }
 
     /// Runs until it is told to stop; everything staged is then synced.
@@ -152,7 +157,9 @@ impl Driver {
         self.checkpoints.watch_state(&mut self.committer);
         self.retention.tick(&mut self.committer);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
-        self.memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
+        if let Some(memory) = &mut self.memory {
+            memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
+        }
         let now_ms = self.committer.now().wall_ms;
         self.committer.replica.storage_mut().review_ledger(now_ms);
     }
@@ -344,7 +351,7 @@ impl Driver {
         alarms.extend(self.retention.alarms(&self.committer));
         alarms.extend(self.salvage.alarms());
         alarms.extend(self.checkpoints.alarm());
-        alarms.extend(self.memory.alarm());
+        alarms.extend(self.memory.as_ref().and_then(MemoryAlarm::alarm));
         alarms
     }
 

@@ -1,6 +1,6 @@
 //! The budget of file descriptors. Storage comes first, because a failed open stops the log until a restart.
 
-use polyarch_store::host::{descriptor_limit, raise_descriptor_limit};
+use polyarch_store::host::{descriptor_limit, raise_descriptor_limit, raise_descriptor_limit_by};
 
 use crate::error::StartError;
 
@@ -11,6 +11,10 @@ const LIMIT_MIN: usize = 256;
 const RESERVED: usize = LIMIT_MIN - 32;
 /// The most connections to the metrics port.
 const METRICS_MAX: usize = 256;
+/// What the store of each placement may use.
+const PER_PLACEMENT: usize = 192;
+/// The table files that fjall keeps open for a placement, which has two state stores during a snapshot merge.
+pub(crate) const PLACEMENT_TABLES: usize = PER_PLACEMENT / 3;
 
 /// Raises the process's soft limit, and fails if it is still too low.
 pub(crate) fn ensure_enough() -> Result<(), StartError> {
@@ -20,13 +24,21 @@ pub(crate) fn ensure_enough() -> Result<(), StartError> {
     }
 }
 
+/// Like [`ensure_enough`], for a process with this many placements whose gateways may use `of_gateways` descriptors.
+pub(crate) fn ensure_for_placements(placements: usize, of_gateways: usize) -> Result<(), StartError> {
+    let limit = raise_descriptor_limit_by(placements * PER_PLACEMENT);
+    let needed = LIMIT_MIN + METRICS_MAX + placements * PER_PLACEMENT + of_gateways;
+    if limit < needed { Err(StartError::Descriptors { limit, needed }) } else { Ok(()) }
+}
+
 /// How many descriptors unauthenticated connections may use. fjall's share also grows with the limit.
 pub(crate) fn for_metrics() -> usize {
     (descriptor_limit().saturating_sub(RESERVED) / 3).clamp(1, METRICS_MAX)
 }
 
-/// How many descriptors all gateways together may use: what the metrics port and fjall's quarter leave.
-pub(crate) fn for_gateways() -> usize {
+/// How many descriptors all gateways together may use: what the placements, the metrics port and fjall's quarter leave.
+pub(crate) fn for_gateways(placements: usize) -> usize {
     let limit = descriptor_limit();
-    limit.saturating_sub(RESERVED + limit / 4 + for_metrics())
+    let left = limit.saturating_sub(placements * PER_PLACEMENT);
+    left.saturating_sub(RESERVED + left / 4 + for_metrics())
 }

@@ -232,7 +232,11 @@ async fn release(listener: Endpoint, address: SocketAddr) {
 fn founding(config: &BootstrapConfig) -> Result<Founding, StartError> {
     let hash = admin_password(config)?.as_ref().map(passwords::hash_now).transpose();
     let hash = hash.map_err(|refusal| StartError::AdminPassword { problem: refusal.to_string() })?;
-    Ok(Founding { admin: hash.map(|hash| (config.admin_user.clone(), hash)), has_voters: !config.voters.is_empty() })
+    Ok(Founding {
+        admin: hash.map(|hash| (config.admin_user.clone(), hash)),
+        has_voters: !config.voters.is_empty(),
+        cluster_id: None,
+    })
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::discovery::{Wait, ask_any, no_answer};
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config};
+use crate::config::placement::PLACEMENTS_DIRECTORY;
 use crate::error::StartError;
 use crate::first_voters;
 use crate::{random_u64, random_u128};
@@ -130,6 +131,8 @@ pub(super) struct Founding {
     pub(super) admin: Option<(String, PasswordHash)>,
     /// Whether the node sets the voters once it runs.
     pub(super) has_voters: bool,
+    /// The id of a placement. A cluster has a random one.
+    pub(super) cluster_id: Option<ClusterId>,
 }
 
 /// Creates a cluster in a vacant directory. If this is interrupted, the directory stays vacant.
@@ -140,7 +143,11 @@ pub(super) fn found(
     founding: Founding,
 ) -> Result<NodeIdentity, StartError> {
     let directory = &config.data_dir;
-    let cluster_id = ClusterId(random_u128());
+    if directory.join(PLACEMENTS_DIRECTORY).exists() {
+        let holds = "placements of an existing cluster".to_owned();
+        return Err(StartError::NotVacant { directory: directory.clone(), holds });
+    }
+    let cluster_id = founding.cluster_id.unwrap_or_else(|| ClusterId(random_u128()));
     let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
     let lock = lock_vacant(directory)?;
     identity.write_as(FOUNDING_FILE, directory)?;
@@ -267,7 +274,9 @@ pub(crate) fn check_vacant(directory: &Path) -> Result<(), StartError> {
     // An interrupted `init` or `join` can leave these files, which the next one reuses.
     let remains = [format!("{IDENTITY_FILE}.tmp"), format!("{FOUNDING_FILE}.tmp"), "LOCK".to_owned()];
     let is_ignored = |entry: std::fs::DirEntry| {
-        is_lost_and_found(&entry) || remains.iter().any(|name| entry.file_name() == name.as_str())
+        is_lost_and_found(&entry)
+            || entry.file_name() == PLACEMENTS_DIRECTORY
+            || remains.iter().any(|name| entry.file_name() == name.as_str())
     };
     let is_empty = match std::fs::read_dir(directory) {
         Ok(mut entries) => entries.all(|entry| entry.is_ok_and(is_ignored)),
@@ -322,7 +331,7 @@ fn create_directory(directory: &Path) -> Result<(), StartError> {
     builder.create(directory).map_err(|error| unusable(directory, error))
 }
 
-fn unusable(directory: &Path, error: impl std::fmt::Display) -> StartError {
+pub(super) fn unusable(directory: &Path, error: impl std::fmt::Display) -> StartError {
     StartError::Identity { path: directory.to_owned(), problem: error.to_string() }
 }
 

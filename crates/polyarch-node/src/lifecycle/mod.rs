@@ -8,5 +8,6 @@ pub(crate) mod convert;
 mod discovery;
 pub(crate) mod init;
 pub(crate) mod markers;
+pub(crate) mod placements;
 pub(crate) mod repair;
 pub(crate) mod restore;

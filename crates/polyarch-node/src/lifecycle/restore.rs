@@ -14,13 +14,15 @@ use polyarch_store::{
     AdoptError, BackupManifest, BackupReport, DirectoryLock, DiskStore, JoinError, JoinProgress, LockError, OpenError,
     SnapshotError, SnapshotReceiver, VerifyError, verify_backup,
 };
-use polyarch_transport::Credentials;
+use polyarch_transport::{Credentials, PlacementName};
 
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
+use crate::config::placement::PLACEMENTS_DIRECTORY;
+use crate::config::settings::NodeSettings;
 use crate::error::StartError;
 use crate::lifecycle::init::{
-    IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, credentials, identity, lock_vacant,
+    IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, credentials, identified, identity, lock_vacant,
     restore_is_unfinished,
 };
 
@@ -76,6 +78,16 @@ pub enum RestoreError {
         /// The fingerprint of the configured CA.
         wanted: String,
     },
+    /// The backup is of another placement than the target, or only one of the two is the root. Nothing was changed.
+    #[error("{} is {found}, and the target is {wanted}", backup.display())]
+    OtherPlacement {
+        /// Its directory.
+        backup: PathBuf,
+        /// What the backup is.
+        found: &'static str,
+        /// The root or the placement.
+        wanted: String,
+    },
     /// The data directory cannot be written. It is not restored.
     #[error("{}: {source}", path.display())]
     Io {
@@ -129,6 +141,36 @@ pub struct RestoreSource {
 pub fn restore(
     config: &NodeConfig,
     source: &RestoreSource,
+    may_continue: impl FnMut(&JoinProgress) -> bool,
+) -> Result<Restored, RestoreError> {
+    restore_as(config, None, source, may_continue)
+}
+
+/// [`restore`] for a placement. The root must be restored or joined first, and the certificate must permit the placement.
+///
+/// # Errors
+/// As for [`restore`], and if the backup is not of this placement.
+pub fn restore_placement(
+    root: &NodeSettings,
+    placement: &PlacementName,
+    source: &RestoreSource,
+    may_continue: impl FnMut(&JoinProgress) -> bool,
+) -> Result<Restored, RestoreError> {
+    let (credentials, identity) = identified(&root.config)?;
+    if !credentials.permits(placement) {
+        let problem = format!("{} does not permit placement `{placement}`", root.config.cert.display());
+        return Err(StartError::Placement { problem }.into());
+    }
+    let root_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
+    let target = (placement, root_id.of_placement(placement.as_str()));
+    restore_as(&root.for_placement(placement).config, Some(target), source, may_continue)
+}
+
+/// `placement`: the name and the id of the target, unless it is the root.
+fn restore_as(
+    config: &NodeConfig,
+    placement: Option<(&PlacementName, ClusterId)>,
+    source: &RestoreSource,
     mut may_continue: impl FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
     let (credentials, cluster, server_id) = credentials(config)?;
@@ -140,6 +182,10 @@ pub fn restore(
     let (manifest, cluster_id) = verified(&source.backup, &cluster)?;
     if !source.of_any_authority {
         check_authority(&source.backup, &manifest, &credentials)?;
+    }
+    check_placement(&source.backup, cluster_id, placement)?;
+    if placement.is_some() {
+        super::placements::create_directories(directory)?;
     }
     // Backups and directories raise their formats together.
     let identity = NodeIdentity { format: manifest.format, ..identity(cluster, cluster_id, server_id) };
@@ -188,6 +234,21 @@ fn verified(backup: &Path, cluster: &str) -> Result<(BackupManifest, ClusterId),
     }
 }
 
+fn check_placement(
+    backup: &Path,
+    id: ClusterId,
+    target: Option<(&PlacementName, ClusterId)>,
+) -> Result<(), RestoreError> {
+    let found = match target {
+        None if id.is_of_placement() => "the backup of a placement",
+        Some(_) if !id.is_of_placement() => "a backup of the root",
+        Some((_, wanted)) if wanted != id => "the backup of another placement",
+        _ => return Ok(()),
+    };
+    let wanted = target.map_or_else(|| "the root".to_owned(), |(name, _)| format!("placement `{name}`"));
+    Err(RestoreError::OtherPlacement { backup: backup.to_owned(), found, wanted })
+}
+
 /// Checks the CA, because a cluster's name need not be unique, and its random id is in no certificate.
 fn check_authority(backup: &Path, manifest: &BackupManifest, credentials: &Credentials) -> Result<(), RestoreError> {
     match &manifest.authority {
@@ -201,7 +262,7 @@ fn check_authority(backup: &Path, manifest: &BackupManifest, credentials: &Crede
     }
 }
 
-/// Removes the files of an interrupted restore or `init`, except its marker file and the lock.
+/// Removes the files of an interrupted restore or `init`, except its marker file, the lock and the placements.
 pub(super) fn clear(directory: &Path, marker: &str) -> Result<(), RestoreError> {
     let _lock = DirectoryLock::acquire(directory)?;
     let io = |path: &Path| {
@@ -211,7 +272,9 @@ pub(super) fn clear(directory: &Path, marker: &str) -> Result<(), RestoreError> 
     for entry in fs::read_dir(directory).map_err(io(directory))? {
         let entry = entry.map_err(io(directory))?;
         let path = entry.path();
-        if entry.file_name() == marker || entry.file_name() == "LOCK" || is_lost_and_found(&entry) {
+        if [marker, "LOCK", PLACEMENTS_DIRECTORY].iter().any(|kept| entry.file_name() == *kept)
+            || is_lost_and_found(&entry)
+        {
             continue;
         }
         let removed = match entry.file_type().map_err(io(&path))?.is_dir() {

@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use polyarch_protocol::admin::CoordinationView;
 use polyarch_protocol::client::{AlarmView, Request, Response, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
 use polyarch_protocol::disk::DiskView;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::families::Measured;
+use super::text::Exposition;
 use crate::first_voters::FirstVoters;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
@@ -27,7 +29,31 @@ const FRESH: Duration = Duration::from_secs(1);
 /// A driver that takes longer to answer does not answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Makes the metrics of a node.
+/// The sources of a node's metrics and health.
+pub(crate) struct Monitor {
+    pub(crate) root: Arc<Collector>,
+    pub(crate) placements: watch::Receiver<Vec<Arc<Collector>>>,
+    pub(crate) first_voters: Arc<FirstVoters>,
+}
+
+impl Monitor {
+    /// The metrics of the process, of the root, and of each placement whose driver responds.
+    pub(super) async fn text<'a>(&self, of_root: &'a Collected) -> &'a str {
+        let render = async || {
+            let placements = self.placements.borrow().clone();
+            let collected = join_all(placements.iter().map(|collector| collector.collect())).await;
+            let mut text = Exposition::default();
+            self.root.measure(&of_root.answers, &mut text);
+            for (collector, collected) in placements.iter().zip(collected) {
+                collected.inspect(|collected| collector.measure(&collected.answers, &mut text));
+            }
+            text.into_text()
+        };
+        of_root.text.get_or_init(render).await
+    }
+}
+
+/// Collects the metrics of the root or of one placement.
 pub(crate) struct Collector {
     service: Arc<Service>,
     /// One for each request, because a connection evaluates one report at a time and each may wait for a sync.
@@ -36,14 +62,14 @@ pub(crate) struct Collector {
     cluster: String,
     /// How many were told.
     alarms: Arc<AtomicU64>,
-    pub(super) first_voters: Arc<FirstVoters>,
     latest: Mutex<Latest>,
 }
 
 /// What was made of one answer of the driver.
 pub(super) struct Collected {
-    /// For Prometheus.
-    pub(super) metrics: String,
+    answers: Answers,
+    /// For the root: the page that a scrape got.
+    text: OnceCell<String>,
     /// Why clients cannot write, if they cannot.
     pub(super) writes_refused: Option<String>,
 }
@@ -57,16 +83,11 @@ struct Latest {
 }
 
 impl Collector {
-    pub(crate) fn new(
-        service: Arc<Service>,
-        cluster: String,
-        alarms: Arc<AtomicU64>,
-        first_voters: Arc<FirstVoters>,
-    ) -> Self {
+    pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
         // The collector is no client of `[roles]`, and shares no limit with one.
         let client = Principal::trusted(Arc::new(Client::new("metrics", Some(Verb::Read))), &service);
         let connections = [(); 6].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
-        Self { service, connections, cluster, alarms, first_voters, latest: Mutex::default() }
+        Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }
 
     /// How the node is, or was a moment ago; `None` when the driver does not answer.
@@ -83,7 +104,11 @@ impl Collector {
         if answer.is_some() {
             latest.asking = None;
         }
-        let collected = answer.and_then(Result::ok).flatten().map(|answers| Arc::new(self.measure(&answers)));
+        let collected = answer.and_then(Result::ok).flatten().map(|answers| {
+            let writes_refused =
+                answers.status.writes_refused.clone().or_else(|| self.service.certificates.rejection());
+            Arc::new(Collected { answers, text: OnceCell::new(), writes_refused })
+        });
         latest.collected = Some((Instant::now(), collected.clone()));
         collected
     }
@@ -93,7 +118,7 @@ impl Collector {
         self.service.view.is_voter_ready.load(Ordering::Relaxed)
     }
 
-    fn measure(&self, answers: &Answers) -> Collected {
+    fn measure(&self, answers: &Answers, text: &mut Exposition) {
         let measured = Measured {
             cluster: &self.cluster,
             status: &answers.status,
@@ -114,8 +139,11 @@ impl Collector {
             gateways: &self.service.gateways,
             latencies: &self.service.latencies,
         };
-        let writes_refused = answers.status.writes_refused.clone().or_else(|| self.service.certificates.rejection());
-        Collected { metrics: measured.text(), writes_refused }
+        text.placement = self.service.scope.placement.as_ref().map(ToString::to_string);
+        measured.of_instance(text);
+        if text.placement.is_none() {
+            measured.of_process(text);
+        }
     }
 }
 

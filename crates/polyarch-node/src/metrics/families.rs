@@ -46,28 +46,35 @@ pub(super) struct Measured<'a> {
 }
 
 impl Measured<'_> {
-    /// All of it as metrics.
-    pub(super) fn text(&self) -> String {
-        let mut text = Exposition::default();
-        self.node(&mut text);
-        self.certificates(&mut text);
-        self.write_sets(&mut text);
-        self.conflicts(&mut text);
-        self.storage(&mut text);
-        self.links(&mut text);
-        self.feeds(&mut text);
-        self.coordination(&mut text);
-        self.certification(&mut text);
-        self.eviction(&mut text);
-        super::gateways::register(self.gateways, &mut text);
-        text.into_text()
-    }
-
-    fn node(&self, text: &mut Exposition) {
+    /// The metrics that a process has once, however many placements it holds.
+    pub(super) fn of_process(&self, text: &mut Exposition) {
+        text.counter(
+            "polyarch_log_lines_dropped_total",
+            "Log lines that were dropped because standard error was blocked.",
+        )
+        .value(self.dropped_log_lines);
         let server_id = self.status.server_id.to_string();
         let version = self.status.version.as_str();
         let labels = [("version", version), ("server_id", server_id.as_str()), ("cluster", self.cluster)];
         text.gauge("polyarch_build_info", "The node's identity and version; always 1.").labelled(&labels, 1);
+        self.certificates(text);
+        super::gateways::register(self.gateways, text);
+    }
+
+    /// The metrics of the root or of one placement.
+    pub(super) fn of_instance(&self, text: &mut Exposition) {
+        self.node(text);
+        self.write_sets(text);
+        self.conflicts(text);
+        self.storage(text);
+        self.links(text);
+        self.feeds(text);
+        self.coordination(text);
+        self.certification(text);
+        self.eviction(text);
+    }
+
+    fn node(&self, text: &mut Exposition) {
         text.gauge("polyarch_takes_writes", "Whether this node accepts writes. If not, /readyz gives the reason.")
             .value(u32::from(self.status.writes_refused.is_none()));
         text.counter("polyarch_alarms_total", "Alarms raised by this node.").value(self.alarms_raised);
@@ -77,11 +84,6 @@ impl Measured<'_> {
         text.histogram("polyarch_request_duration_seconds", "Latency of client reads and writes on this node.")
             .by("kind", [("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
         text.gauge("polyarch_request_bytes", "Memory used by client requests in flight.").value(self.request_bytes);
-        text.counter(
-            "polyarch_log_lines_dropped_total",
-            "Log lines that were dropped because standard error was blocked.",
-        )
-        .value(self.dropped_log_lines);
         let doubtful = self.condition.merge_rules.iter().filter(|rule| !rule.members.is_empty());
         text.gauge(
             "polyarch_unapplied_merge_rules",
@@ -370,7 +372,10 @@ mod tests {
             gateways: &AllGatewayStats::default(),
             latencies: &latencies,
         };
-        let text = measured.text();
+        let mut text = Exposition::default();
+        measured.of_instance(&mut text);
+        measured.of_process(&mut text);
+        let text = text.into_text();
         let samples: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         for sample in [
             "polyarch_build_info{version=\"0.1.0\",server_id=\"3\",cluster=\"shop\"} 1",

@@ -37,7 +37,7 @@ use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::host::descriptors;
 
-pub(crate) use collector::Collector;
+pub(crate) use collector::{Collector, Monitor};
 
 /// Bytes of a request up to its body, of which nothing is read.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -77,9 +77,9 @@ pub async fn serve_probes_while_joining(config: &NodeConfig) -> Result<Infallibl
 /// Answers whoever connects, until its task is aborted, which ends all connections too.
 ///
 /// A connection over the limit ends the oldest one without a request, so that idle connections cannot block a health check.
-/// A node that has not joined has no collector.
-pub(crate) async fn serve(listener: TcpListener, collector: Option<Collector>) {
-    let (collector, connections_max) = (collector.map(Arc::new), descriptors::for_metrics());
+/// A node that has not joined has no monitor.
+pub(crate) async fn serve(listener: TcpListener, monitor: Option<Monitor>) {
+    let (monitor, connections_max) = (monitor.map(Arc::new), descriptors::for_metrics());
     let (mut connections, mut silent) = (JoinSet::new(), VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new());
     loop {
         tokio::select! {
@@ -91,7 +91,7 @@ pub(crate) async fn serve(listener: TcpListener, collector: Option<Collector>) {
                         oldest.abort();
                     }
                     let has_asked = Arc::<AtomicBool>::default();
-                    let task = connections.spawn(exchange(stream, collector.clone(), has_asked.clone()));
+                    let task = connections.spawn(exchange(stream, monitor.clone(), has_asked.clone()));
                     silent.push_back((task, has_asked));
                 }
                 Err(_) => sleep(ACCEPT_RETRY).await,
@@ -102,11 +102,11 @@ pub(crate) async fn serve(listener: TcpListener, collector: Option<Collector>) {
 }
 
 /// Takes one request and answers it.
-async fn exchange(stream: TcpStream, collector: Option<Arc<Collector>>, has_asked: Arc<AtomicBool>) {
+async fn exchange(stream: TcpStream, monitor: Option<Arc<Monitor>>, has_asked: Arc<AtomicBool>) {
     let service = service_fn(move |request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
-        let (page, collector) = (Page::of(request.method(), request.uri().path()), collector.clone());
-        async move { Ok::<_, Infallible>(answer(page, collector.as_deref()).await) }
+        let (page, monitor) = (Page::of(request.method(), request.uri().path()), monitor.clone());
+        async move { Ok::<_, Infallible>(answer(page, monitor.as_deref()).await) }
     });
     let mut http = http1::Builder::new();
     http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
@@ -138,32 +138,32 @@ impl Page {
     }
 }
 
-async fn answer(page: Result<Page, StatusCode>, collector: Option<&Collector>) -> Response<String> {
+async fn answer(page: Result<Page, StatusCode>, monitor: Option<&Monitor>) -> Response<String> {
     let page = match page {
         Ok(page) => page,
         Err(status) => return response(status, format!("{status}\n")),
     };
-    let Some(collector) = collector else {
+    let Some(monitor) = monitor else {
         if page == Page::Health {
             return response(StatusCode::OK, "ok\n".to_owned());
         }
         return response(StatusCode::SERVICE_UNAVAILABLE, "this node is waiting to join its cluster\n".to_owned());
     };
-    let Some(collected) = collector.collect().await else {
+    let Some(collected) = monitor.root.collect().await else {
         return response(StatusCode::SERVICE_UNAVAILABLE, "the node is not responding\n".to_owned());
     };
     match (page, &collected.writes_refused) {
         (Page::Metrics, _) => {
-            let mut response = response(StatusCode::OK, collected.metrics.clone());
+            let mut response = response(StatusCode::OK, monitor.text(&collected).await.to_owned());
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(text::CONTENT_TYPE));
             response
         }
         (Page::Health, _) => response(StatusCode::OK, "ok\n".to_owned()),
-        (Page::Readiness, None) if collector.first_voters.is_pending() => {
+        (Page::Readiness, None) if monitor.first_voters.is_pending() => {
             let reason = "this node is waiting to set the voters of its new cluster; its log has the reason\n";
             response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
         }
-        (Page::Readiness, None) if !collector.is_voter_ready() => {
+        (Page::Readiness, None) if !monitor.root.is_voter_ready() => {
             let reason = "this voter has not caught up since its start; see `polyarch certify status`\n";
             response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
         }

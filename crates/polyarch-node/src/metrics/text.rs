@@ -17,13 +17,16 @@ pub(super) use prometheus_text::CONTENT_TYPE;
 /// The metrics of one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
-    registry: Registry,
+    /// The name, the help text and the samples of each family.
+    families: Vec<(&'static str, &'static str, Samples)>,
+    /// The label of the following samples, unless they are the root's.
+    pub(super) placement: Option<String>,
 }
 
 /// A metric family that has no samples yet. Each value `V` becomes a metric `M`.
 #[must_use = "a family is registered only with its samples"]
 pub(super) struct Family<'a, V, M> {
-    registry: &'a mut Registry,
+    exposition: &'a mut Exposition,
     name: &'static str,
     help: &'static str,
     metric: fn(V) -> M,
@@ -34,11 +37,11 @@ impl Exposition {
     pub(super) fn counter(&mut self, name: &'static str, help: &'static str) -> Family<'_, u64, ConstCounter> {
         // The encoder appends the suffix.
         let name = name.strip_suffix("_total").expect("a counter's name ends in `_total`");
-        Family { registry: &mut self.registry, name, help, metric: ConstCounter::new }
+        Family { exposition: self, name, help, metric: ConstCounter::new }
     }
 
     pub(super) fn gauge<V>(&mut self, name: &'static str, help: &'static str) -> Family<'_, V, ConstGauge<V>> {
-        Family { registry: &mut self.registry, name, help, metric: ConstGauge::new }
+        Family { exposition: self, name, help, metric: ConstGauge::new }
     }
 
     /// A histogram of durations, in seconds.
@@ -47,12 +50,17 @@ impl Exposition {
         name: &'static str,
         help: &'static str,
     ) -> Family<'_, &'h Histogram, Buckets> {
-        Family { registry: &mut self.registry, name, help, metric: Buckets::of }
+        Family { exposition: self, name, help, metric: Buckets::of }
     }
 
     pub(super) fn into_text(self) -> String {
+        let mut registry = Registry::default();
+        for (name, help, samples) in self.families {
+            // The registry appends a full stop.
+            registry.register(name, help.trim_end_matches('.'), samples);
+        }
         let mut text = String::new();
-        prometheus_text::encode(&mut text, &self.registry).expect("a String accepts all text, and sizes fit in an i64");
+        prometheus_text::encode(&mut text, &registry).expect("a String accepts all text, and sizes fit in an i64");
         text
     }
 }
@@ -87,9 +95,15 @@ impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
     }
 
     fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
-        let samples = samples.into_iter().map(|(labels, value)| (labels, (self.metric)(value))).collect();
-        // The registry appends a full stop.
-        self.registry.register(self.name, self.help.trim_end_matches('.'), Samples(samples));
+        let Exposition { families, placement } = self.exposition;
+        let index = families.iter().position(|(name, ..)| *name == self.name).unwrap_or_else(|| {
+            families.push((self.name, self.help, Samples { kind: M::TYPE, all: Vec::new() }));
+            families.len() - 1
+        });
+        for (mut labels, value) in samples {
+            labels.extend(placement.clone().map(|name| ("placement", name)));
+            families[index].2.all.push((labels, Box::new((self.metric)(value))));
+        }
     }
 }
 
@@ -97,15 +111,18 @@ type Labels = Vec<(&'static str, String)>;
 
 /// The samples of a family. The crate's own `Family` holds only mutable metrics, in an unspecified order.
 #[derive(Debug)]
-struct Samples<M>(Vec<(Labels, M)>);
+struct Samples {
+    kind: MetricType,
+    all: Vec<(Labels, Box<dyn Metric>)>,
+}
 
-impl<M: EncodeMetric + TypedMetric> EncodeMetric for Samples<M> {
+impl EncodeMetric for Samples {
     fn encode(&self, mut encoder: MetricEncoder) -> fmt::Result {
-        self.0.iter().try_for_each(|(labels, metric)| metric.encode(encoder.encode_family(labels)?))
+        self.all.iter().try_for_each(|(labels, metric)| metric.as_ref().encode(encoder.encode_family(labels)?))
     }
 
     fn metric_type(&self) -> MetricType {
-        M::TYPE
+        self.kind
     }
 }
 

@@ -1,34 +1,29 @@
 //! A running node.
 
-mod data;
 mod start;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use polyarch_crdt::merge::{FieldMerge, MergeRules, RegisterError};
-use polyarch_transport::{ClientName, CloseCode, Endpoint};
+use polyarch_protocol::client::Refusal;
+use polyarch_transport::{ClientName, CloseCode};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tracing::{info, warn};
+use tracing::info;
 
-use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
 use crate::connector::Connector;
-use crate::driver::hand_over;
 use crate::error::StartError;
 use crate::host::LineCounter;
+use crate::instance::{Instance, Process};
+use crate::placements::Placements;
 use crate::reload::Reloader;
 use crate::service::Service;
 use crate::service::access::principal::Principal;
 use crate::service::admission::Client;
 use crate::service::local::LocalConnection;
-
-/// How long a stop waits for the last responses to be delivered.
-const STREAMS_END_MAX: Duration = Duration::from_secs(5);
 
 /// The builder of a node, from [`Node::builder`].
 #[derive(Debug, Clone, Default)]
@@ -85,24 +80,17 @@ impl NodeBuilder {
 
 /// A node that runs until it is stopped. Dropped without [`Node::stop`], it stops without waiting.
 pub struct Node {
-    endpoint: Endpoint,
+    process: Arc<Process>,
     address: SocketAddr,
-    server_id: u32,
-    driver: ToDriverSender,
-    driver_thread: Option<std::thread::JoinHandle<()>>,
-    /// Closed once the driver has ended.
-    running: watch::Receiver<()>,
+    root: Instance,
+    placements: Placements,
     tasks: Vec<JoinHandle<()>>,
-    service: Arc<Service>,
-    settings: Arc<NodeSettings>,
     runtime: Handle,
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
         self.tasks.drain(..).for_each(|task| task.abort());
-        // After `stop` the driver has already ended.
-        let _ = self.driver.send(ToDriver::Stop);
     }
 }
 
@@ -127,22 +115,41 @@ impl Node {
     /// The client shares its limits with QUIC connections of the same name. It needs no certificate. A name that
     /// no certificate could have (1 to 63 characters of `a-z0-9._-`) has no role.
     pub fn connect(&self, client_name: &str) -> LocalConnection {
+        self.open_connection(self.root.service.clone(), client_name)
+    }
+
+    /// [`connect`](Self::connect) for a placement. Of `[roles]`, only `admin` applies there.
+    ///
+    /// # Errors
+    /// If this node does not hold the placement, or does not serve it now.
+    pub fn connect_to_placement(&self, placement: &str, client_name: &str) -> Result<LocalConnection, Refusal> {
+        let service = self.process.placements.find(placement)?.service.upgrade().ok_or(Refusal::Stopping)?;
+        Ok(self.open_connection(service, client_name))
+    }
+
+    fn open_connection(&self, service: Arc<Service>, client_name: &str) -> LocalConnection {
         let client = match client_name.parse::<ClientName>() {
-            Ok(_) => self.service.clients.of(client_name),
+            Ok(_) => service.clients.of(client_name),
             Err(_) => Arc::new(Client::new(&client_name.escape_debug().to_string(), None)),
         };
-        LocalConnection::open(self.service.clone(), Principal::trusted(client, &self.service), &self.runtime)
+        let principal = Principal::trusted(client, &service);
+        LocalConnection::open(service, principal, &self.runtime)
     }
 
     /// A handle with which a gateway authenticates users and connects them to this node.
     pub fn connector(&self) -> Connector {
-        Connector::new(&self.service, self.settings.clone(), self.running.clone(), self.runtime.clone())
+        Connector::new(
+            &self.root.service,
+            self.process.settings.clone(),
+            self.root.running.clone(),
+            self.runtime.clone(),
+        )
     }
 
     /// A handle that reloads the node's certificates and roles on request. Changed certificate files are also reloaded
     /// without it.
     pub fn reloader(&self) -> Reloader {
-        Reloader { service: Arc::downgrade(&self.service), started: self.settings.clone() }
+        Reloader { service: Arc::downgrade(&self.root.service), started: self.process.settings.clone() }
     }
 
     /// The address on which the node listens.
@@ -152,32 +159,25 @@ impl Node {
 
     /// The node's server id.
     pub fn server_id(&self) -> u32 {
-        self.server_id
+        self.process.server_id
     }
 
-    /// Waits until the driver ends without a stop, which only a bug causes.
+    /// Waits until the driver of the root or of a placement ends without a stop, which only a bug causes.
     pub async fn ended(&self) {
-        let mut running = self.running.clone();
-        while running.changed().await.is_ok() {}
+        let mut root = self.root.running.clone();
+        tokio::select! {
+            _ = root.changed() => {}
+            () = self.placements.failed() => {}
+        }
     }
 
     /// Stops the node: it accepts no new connections, makes accepted writes durable, and notifies peers and clients.
     /// A Raft leader first hands over to another voter.
     pub async fn stop(mut self) {
-        hand_over(&self.driver, &self.settings).await;
+        tokio::join!(self.root.hand_over(), self.placements.stop());
         self.tasks.drain(..).for_each(|task| task.abort());
-        // The driver may have ended already.
-        let _ = self.driver.send(ToDriver::Stop);
-        if let Some(thread) = self.driver_thread.take() {
-            let joined = tokio::task::spawn_blocking(move || thread.join()).await;
-            if !matches!(joined, Ok(Ok(()))) {
-                warn!("the driver thread panicked");
-            }
-        }
-        // The driver's last responses are still being sent.
-        let mut streams = self.service.open_streams.subscribe();
-        let _ = tokio::time::timeout(STREAMS_END_MAX, streams.wait_for(|open| *open == 0)).await;
-        self.endpoint.close(CloseCode::NONE, "the node is stopping").await;
+        self.root.stop().await;
+        self.process.endpoint.close(CloseCode::NONE, "the node is stopping").await;
         info!("stopped");
     }
 }

@@ -1,9 +1,9 @@
-//! Links to other members: dialling, the control stream, and the sending end of feeds.
+//! Links to other members: the control stream, and the sending end of feeds.
 //!
 //! A link is one QUIC connection. The dialler opens its control stream; each side opens a stream
 //! of its own for the feed it serves, a new one for each subscription.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,10 +14,8 @@ use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::pubsub::PUBSUB_STREAM_HEADER;
-use polyarch_protocol::{FeedStep, Input, LinkId, REMOVED_DIAL_INTERVAL_MS};
-use polyarch_transport::{
-    Alpn, CloseCode, Connection, Endpoint, Expect, FrameError, FrameReader, FrameWriter, StreamError, first_success,
-};
+use polyarch_protocol::{FeedStep, Input, LinkId};
+use polyarch_transport::{CloseCode, Connection, Endpoint, FrameError, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -28,15 +26,12 @@ use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
+use crate::peers::dialling::Seeds;
 use crate::peers::feed_reader::FeedReader;
 use crate::peers::snapshots::{Donor, give_up};
 use crate::pubsub::Broker;
-use crate::{CompressionConfig, LogReader, random_u64};
+use crate::{CompressionConfig, LogReader};
 
-/// While links are up, the configured addresses are dialled again after this multiple of the maximum backoff.
-const SEEDS_PAUSE_TIMES: u32 = 3;
-/// The time between dials from or to a removed node.
-const REMOVED_DIAL_INTERVAL: Duration = Duration::from_millis(REMOVED_DIAL_INTERVAL_MS);
 /// The most control messages that may be queued for a link. A peer that lets more accumulate loses the link.
 const CONTROL_MESSAGES_MAX: usize = 256;
 /// Control messages of a link that may be on their way into the replica.
@@ -55,8 +50,8 @@ const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
 /// How dials are spaced.
 #[derive(Debug, Clone)]
 pub(crate) struct DialConfig {
-    /// The configured addresses, which are dialled while there is no link or a member is unreachable.
-    pub(crate) seeds: Vec<String>,
+    /// The addresses that are dialled while there is no link or a member is unreachable.
+    pub(crate) seeds: Seeds,
     pub(crate) backoff_min: Duration,
     pub(crate) backoff_max: Duration,
     /// Bytes of write sets a feed reads and sends at a time.
@@ -79,11 +74,11 @@ pub(crate) struct Links {
     pub(crate) config: DialConfig,
     pub(crate) donor: Arc<Donor>,
     broker: Arc<Broker>,
-    dial_log: Arc<DialLog>,
+    pub(super) dial_log: Arc<DialLog>,
     next_link: AtomicU64,
     /// The number of links to each linked member, and a signal for each change.
-    linked: Mutex<BTreeMap<u32, usize>>,
-    changed: watch::Sender<()>,
+    pub(super) linked: Mutex<BTreeMap<u32, usize>>,
+    pub(super) changed: watch::Sender<()>,
 }
 
 impl Links {
@@ -111,162 +106,6 @@ impl Links {
             linked,
             changed,
         }
-    }
-
-    /// Keeps dialling the members that the replica lists. It also dials the configured addresses while there is no
-    /// link, no member is known, or a member is unreachable.
-    pub(crate) async fn dial(self: Arc<Self>) {
-        let mut tasks = JoinSet::new();
-        tasks.spawn(self.clone().dial_seeds());
-        let mut dialled = BTreeSet::new();
-        let mut targets = self.targets.clone();
-        loop {
-            let members: Vec<u32> = targets.borrow_and_update().dial.iter().map(|m| m.server_id).collect();
-            for server_id in members {
-                if dialled.insert(server_id) {
-                    tasks.spawn(self.clone().dial_member(server_id));
-                }
-            }
-            if targets.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Dials one member whenever it is listed and not linked. Of two members, the one with the smaller server id dials
-    /// first, so that their dials rarely cross.
-    async fn dial_member(self: Arc<Self>, server_id: u32) {
-        let mut backoff = Backoff::new(&self.config);
-        let mut targets = self.targets.clone();
-        loop {
-            let is_named = |targets: &Targets| targets.dial.iter().any(|member| member.server_id == server_id);
-            if targets.wait_for(is_named).await.is_err() {
-                return;
-            }
-            if server_id < self.server_id {
-                sleep(self.config.backoff_min * 2).await;
-            }
-            let addresses = addresses_of(&targets.borrow(), server_id);
-            if self.is_linked(server_id) {
-                self.until(|linked| !linked.contains_key(&server_id)).await;
-                continue;
-            }
-            if addresses.is_empty() {
-                if targets.changed().await.is_err() {
-                    return;
-                }
-                continue;
-            }
-            match self.connect(&addresses, Expect::Node(server_id)).await {
-                Some(connection) => backoff.after_link(self.clone().run_dialed(connection, server_id).await),
-                None => backoff.grow(),
-            }
-            backoff.wait().await;
-            self.pause_if_removed().await;
-        }
-    }
-
-    /// A removed node dials rarely, and only to learn whether it was readmitted.
-    async fn pause_if_removed(&self) {
-        let mut targets = self.targets.clone();
-        let readmitted = targets.wait_for(|targets| !targets.is_removed);
-        let _ = timeout(REMOVED_DIAL_INTERVAL, readmitted).await;
-    }
-
-    async fn dial_seeds(self: Arc<Self>) {
-        if self.config.seeds.is_empty() {
-            return;
-        }
-        let mut backoff = Backoff::new(&self.config);
-        let mut running = JoinSet::new();
-        // Addresses at which a removed node answered, and until when they are not dialled.
-        let mut paused: BTreeMap<String, Instant> = BTreeMap::new();
-        loop {
-            self.until_seeds_are_wanted().await;
-            paused.retain(|_, until| *until > Instant::now());
-            match self.connect_seed(&paused).await {
-                Some((connection, id, seed)) => {
-                    if self.targets.borrow().removed.contains(&id) {
-                        paused.insert(seed, Instant::now() + REMOVED_DIAL_INTERVAL);
-                    }
-                    // The peer may know no more than this node, so dialling continues while its link runs.
-                    running.spawn(self.clone().run_dialed(connection, id));
-                }
-                None => {
-                    backoff.grow();
-                    // A dead member stays unreachable for a long time, while all others may be linked.
-                    if !self.linked.lock().is_empty() {
-                        sleep(self.config.backoff_max * SEEDS_PAUSE_TIMES).await;
-                    }
-                }
-            }
-            while let Some(ended) = running.try_join_next() {
-                backoff.after_link(ended.unwrap_or_default());
-            }
-            backoff.wait().await;
-            self.pause_if_removed().await;
-        }
-    }
-
-    /// Waits until there is no link, or the links do not reach all members.
-    async fn until_seeds_are_wanted(&self) {
-        let (mut changed, mut targets) = (self.changed.subscribe(), self.targets.clone());
-        while !targets.borrow_and_update().wants_seeds && !self.linked.lock().is_empty() {
-            let is_over = tokio::select! {
-                changed = changed.changed() => changed.is_err(),
-                changed = targets.changed() => changed.is_err(),
-            };
-            if is_over {
-                return;
-            }
-        }
-    }
-
-    /// Dials the configured addresses until it finds a useful member. That excludes this node, whose address may be
-    /// listed, members that are already reachable, and members whose link is cut.
-    async fn connect_seed(&self, paused: &BTreeMap<String, Instant>) -> Option<(Connection, u32, String)> {
-        let dial = |seed: &String| {
-            let (endpoint, targets, seed) = (self.endpoint.clone(), self.targets.clone(), seed.clone());
-            let (server_id, dial_log) = (self.server_id, self.dial_log.clone());
-            let linked: BTreeSet<u32> = self.linked.lock().keys().copied().collect();
-            async move {
-                let connection = connect(endpoint, &seed, Expect::AnyNode, &dial_log).await?;
-                let is_wanted = |id: u32| {
-                    let targets = targets.borrow();
-                    let is_there = linked.contains(&id) || (!linked.is_empty() && targets.seen.contains(&id));
-                    id != server_id && !is_there && !targets.cut.contains(&id)
-                };
-                match connection.identity().server_id() {
-                    Some(id) if is_wanted(id) => Ok((connection, id, seed)),
-                    _ => {
-                        connection.close(CloseCode::NONE, "not needed");
-                        Err(())
-                    }
-                }
-            }
-        };
-        let dials: Vec<_> = self.config.seeds.iter().filter(|seed| !paused.contains_key(*seed)).map(dial).collect();
-        first_success(dials).await.ok()
-    }
-
-    async fn connect(&self, addresses: &[String], expect: Expect) -> Option<Connection> {
-        let dial = |address: &String| {
-            let (endpoint, address, dial_log) = (self.endpoint.clone(), address.clone(), self.dial_log.clone());
-            async move { connect(endpoint, &address, expect, &dial_log).await }
-        };
-        first_success(addresses.iter().take(wire::ADDRESSES_MAX).map(dial)).await.ok()
-    }
-
-    /// Runs a dialled link, unless the member has dialled meanwhile: replacing a link that is in use loses the data in
-    /// flight. The two ends never each drop the link that the other relies on. An accepted link counts once its dialler
-    /// has opened the control stream, and by then the dialler has decided to run it. If both ends have decided so, both
-    /// keep the same link.
-    async fn run_dialed(self: Arc<Self>, connection: Connection, server_id: u32) -> Duration {
-        if self.is_linked(server_id) {
-            connection.close(CloseCode::NONE, "the member is already linked");
-            return Duration::ZERO;
-        }
-        self.run(connection, server_id, true).await
     }
 
     /// Runs a link until it is lost, and returns its lifetime.
@@ -425,20 +264,6 @@ impl Links {
             sleep(pause).await;
         }
     }
-
-    fn is_linked(&self, server_id: u32) -> bool {
-        self.linked.lock().contains_key(&server_id)
-    }
-
-    /// Waits until the linked members satisfy `wanted`.
-    async fn until(&self, wanted: impl Fn(&BTreeMap<u32, usize>) -> bool) {
-        let mut changed = self.changed.subscribe();
-        while !wanted(&self.linked.lock()) {
-            if changed.changed().await.is_err() {
-                return;
-            }
-        }
-    }
 }
 
 /// Serves the streams that the peer opens after the control stream: its calls, its pub/sub packets, and requests for snapshots.
@@ -465,10 +290,6 @@ async fn serve_streams(link: LinkId, connection: Connection, donor: Arc<Donor>, 
             }
         });
     }
-}
-
-async fn connect(endpoint: Endpoint, address: &str, expect: Expect, log: &DialLog) -> Result<Connection, ()> {
-    endpoint.connect_host(address, expect, Alpn::Peer).await.map_err(|error| log.failed(address, &error))
 }
 
 async fn write_control(connection: Connection, mut writer: FrameWriter, mut queue: mpsc::Receiver<Control>) {
@@ -565,43 +386,10 @@ fn queue_group(writer: &mut FrameWriter, group: &FeedGroup, compresses: bool) {
     }
 }
 
-fn addresses_of(targets: &Targets, server_id: u32) -> Vec<String> {
-    let member = targets.dial.iter().find(|member| member.server_id == server_id);
-    member.map(|member| member.addresses.clone()).unwrap_or_default()
-}
-
-/// Exponential backoff with jitter, between two bounds.
-struct Backoff {
-    next: Duration,
-    min: Duration,
-    max: Duration,
-}
-
-impl Backoff {
-    fn new(config: &DialConfig) -> Self {
-        Self { next: config.backoff_min, min: config.backoff_min, max: config.backoff_max }
-    }
-
-    fn grow(&mut self) {
-        self.next = (self.next * 2).min(self.max);
-    }
-
-    /// A link that lasted a while resets the backoff; a link that was closed immediately increases it.
-    fn after_link(&mut self, lived: Duration) {
-        match lived > Duration::from_secs(1) {
-            true => self.next = self.min,
-            false => self.grow(),
-        }
-    }
-
-    async fn wait(&self) {
-        let jitter = random_u64() % 1_000;
-        sleep(self.next.mul_f64(0.5 + jitter as f64 / 2_000.0)).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use polyarch_transport::Alpn;
+
     use super::*;
 
     #[test]

@@ -55,6 +55,12 @@ impl Mailboxes {
         }
     }
 
+    pub(super) fn close_all(&mut self) {
+        while let Some(id) = self.open.keys().next() {
+            self.close(*id);
+        }
+    }
+
     /// Adds a message for some subscribers, each with the pattern that matched.
     pub(super) fn push<'a>(&mut self, message: ChannelMessage, to: impl Iterator<Item = (u64, Option<&'a Bytes>)>) {
         self.bytes += message.bytes();

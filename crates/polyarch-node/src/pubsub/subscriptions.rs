@@ -46,6 +46,11 @@ impl Subscriptions {
         Subscriber { all: self.clone(), id: self.mailboxes.lock().open(), names: Default::default(), bytes: 0 }
     }
 
+    /// Makes every subscriber's [`Subscriber::unread`] return `None`.
+    pub(crate) fn end_all(&self) {
+        self.mailboxes.lock().close_all();
+    }
+
     pub(super) fn deliver(&self, message: ChannelMessage) {
         let table = self.table.read();
         let matching: Vec<_> = table.matching(&message).collect();

@@ -58,6 +58,11 @@ impl Clients {
         self.unlisted.lock().entry((name.to_owned(), role)).or_insert_with(new).clone()
     }
 
+    /// The roles that apply in placements too. With the others, one site's client could open the data of all sites.
+    pub(crate) fn placement_roles(&self) -> Roles {
+        Roles { admin: self.roles.read().admin.clone(), write: Vec::new(), read: Vec::new() }
+    }
+
     /// Replaces the roles, also for open connections.
     pub(crate) fn set_roles(&self, new: Roles) {
         let mut roles = self.roles.write();

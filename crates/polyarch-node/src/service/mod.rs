@@ -9,12 +9,14 @@ mod conflicts;
 pub(crate) mod local;
 pub(crate) mod merge;
 mod pipeline;
+pub(crate) mod placements;
 mod quic;
 pub(crate) mod read_barrier;
 mod reads;
 mod redis;
 pub(crate) mod render;
 mod rule_check;
+pub(crate) mod scope;
 mod stats;
 mod watch;
 
@@ -50,6 +52,8 @@ pub(crate) struct Service {
     /// How long a client may leave responses unread, or a request incomplete.
     pub(crate) stall_max: Duration,
     pub(crate) clients: Arc<Clients>,
+    pub(crate) scope: Arc<scope::Scope>,
+    pub(crate) placements: Arc<placements::Registry>,
     pub(crate) passwords: Arc<access::passwords::Passwords>,
     /// Encrypts the ledger positions that users receive.
     pub(crate) cursor_key: [u8; 32],

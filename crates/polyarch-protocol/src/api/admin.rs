@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::certificates::Revocation;
 use crate::api::redis::DatabaseId;
 use crate::api::voter::CertificationView;
-use crate::cluster::catalog::KeyspaceKind;
+use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::codec;
 use crate::model::range::{KeyRange, RoutingPolicy};
 use crate::model::sequence::Sequence;
@@ -154,15 +154,44 @@ pub enum Command {
     CancelConversion(DatabaseId),
     /// Like [`Command::CertifyDatabase`], after that has timed out. It fails if the conversion has just failed.
     ContinueConversion(DatabaseId),
+    /// Creates a placement on this node, unless the directory has it.
+    CreatePlacement(String),
+    /// Deletes this node's copy of a placement, and its record in the directory.
+    ErasePlacement {
+        /// The name.
+        placement: String,
+        /// Erases a copy that was not drained. Writes that only it has are lost.
+        force: bool,
+    },
+    /// Lists the placements. [`PlacementView::list_of`](crate::placements::PlacementView::list_of) reads the response.
+    ListPlacements,
+    /// Sets this node's record in the directory of placements. A node does that by itself.
+    Advertise {
+        /// The name.
+        placement: String,
+        /// The node's status in the placement, or `None` to delete the record.
+        status: Option<MemberStatus>,
+    },
 }
 
 impl Command {
+    /// Whether the command concerns the whole cluster, so that a placement rejects it.
+    pub fn needs_root(&self) -> bool {
+        matches!(
+            self,
+            Self::CreatePlacement(_) | Self::ErasePlacement { .. } | Self::Advertise { .. } | Self::Revoke(_)
+        )
+    }
+
     /// Whether a client may repeat the command after losing the response.
     pub fn is_idempotent(&self) -> bool {
         match self {
             Self::FinishUpgrade | Self::Confirm { .. } | Self::Release(_) | Self::Barrier { .. } => true,
             Self::Revoke(_) | Self::GetSizeLimit { .. } => true,
             Self::CertifyDatabase(_) | Self::CancelConversion(_) | Self::ContinueConversion(_) => true,
+            Self::CreatePlacement(_) | Self::ErasePlacement { .. } | Self::ListPlacements | Self::Advertise { .. } => {
+                true
+            }
             Self::Alter { is_dry_run, .. } => *is_dry_run,
             Self::SetVoters { is_new_group, .. } => !is_new_group,
             _ => false,

@@ -189,6 +189,10 @@ impl Request {
                 class(1, Administer, Direct).operation()
             }
             Self::Administer { command: Command::GetSizeLimit { .. }, .. } => class(2, Read, Direct).operation(),
+            Self::Administer { command: Command::ListPlacements, .. } => class(2, Read, Deferred).without_data(),
+            Self::Administer { command: Command::CreatePlacement(_) | Command::ErasePlacement { .. }, .. } => {
+                class(2, Administer, Deferred)
+            }
             Self::Administer { command, .. } => {
                 class(2, Administer, Direct).write_if(!command.is_idempotent()).without_data()
             }

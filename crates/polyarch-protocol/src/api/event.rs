@@ -487,6 +487,13 @@ pub enum Event {
         /// Its limit.
         limit_bytes: u64,
     },
+    /// Alarm: the node does not serve a placement that it stores or should store.
+    PlacementClosed {
+        /// The name.
+        placement: String,
+        /// The cause.
+        reason: String,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -553,6 +560,7 @@ impl Event {
             Self::StateFailed { .. } => "state-failed",
             Self::MemoryLow { .. } => "memory-low",
             Self::DatabaseOverLimit { .. } => "database-over-limit",
+            Self::PlacementClosed { .. } => "placement-closed",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",
             Self::CertificateExpiring { .. } | Self::GatewayCertificateExpiring { .. } => "certificate-expiring",

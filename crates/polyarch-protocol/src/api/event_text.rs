@@ -60,6 +60,7 @@ impl fmt::Display for Event {
             Self::GatewayCertificateExpired { gateway } => {
                 write!(f, "the certificate of the {gateway} gateway has expired, so its clients reject it; replace it")
             }
+            Self::PlacementClosed { placement, reason } => write!(f, "placement `{placement}` is closed: {reason}"),
             Self::CertificateRevoked => f.write_str(
                 "this node's certificate is revoked, so other members reject it; install one with a new key",
             ),

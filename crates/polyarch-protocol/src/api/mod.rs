@@ -13,6 +13,7 @@ pub(crate) mod event;
 mod event_text;
 pub(crate) mod forward;
 pub mod health;
+pub mod placements;
 pub mod ranges;
 pub mod redis;
 mod refusal;

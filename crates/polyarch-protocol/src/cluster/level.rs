@@ -93,6 +93,8 @@ pub enum Feature {
     SizeLimits,
     /// Certified Redis databases, which an older member would write by itself.
     CertifiedDatabases,
+    /// Placements, for which an older member would serve the root.
+    Placements,
 }
 
 impl Feature {
@@ -130,6 +132,7 @@ impl Feature {
             Self::RedisTypes => (Level::V4, "this Redis data type"),
             Self::SizeLimits => (Level::V4, "a size limit"),
             Self::CertifiedDatabases => (Level::V4, "a certified Redis database"),
+            Self::Placements => (Level::V4, "a placement"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -4,6 +4,7 @@ pub(crate) mod account;
 pub(crate) mod bases;
 pub mod catalog;
 pub mod certification;
+pub(crate) mod directory;
 pub(crate) mod flood;
 pub(crate) mod level;
 pub(crate) mod link_state;

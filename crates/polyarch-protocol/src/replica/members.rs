@@ -129,6 +129,9 @@ impl<S: Storage> Replica<S> {
             changed if changed != Ok(member.status) && needs_no_ranges && self.is_voter(server_id) => {
                 Err("it is a voter; replace it first with `polyarch certify voters`")
             }
+            Ok(status) if status != member.status && needs_no_ranges && self.catalog.directory().needs(server_id) => {
+                Err("it holds placements (`polyarch placement list`); pass --all-placements to include them")
+            }
             changed => changed,
         };
         match changed {

@@ -103,7 +103,9 @@ fn lines(client: &Client, is_selected: impl Fn(&Activity) -> bool) -> Value {
     for activity in all.iter().map(|activity| activity.lock()).filter(|activity| is_selected(activity)) {
         if activity.client.id == client.id {
             text += &activity.line(client, "client|list");
-        } else if is_operator || activity.client.user() == client.user() {
+        } else if activity.client.placement() == client.placement()
+            && (is_operator || activity.client.user() == client.user())
+        {
             text += &activity.line(&activity.client, activity.command);
         }
     }

@@ -6,13 +6,13 @@ pub(crate) mod clients;
 pub(crate) mod overview;
 pub(crate) mod slowlog;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_node::{GatewayStats, Tally};
+use polyarch_node::{GatewayStats, PlacementName, Tally};
 use polyarch_protocol::redis::DatabaseId;
 use polyarch_redis::{Flag, KeySpec, Value};
 
@@ -53,7 +53,7 @@ pub(crate) struct Monitoring {
     pub(crate) output_bytes: Tally,
     pub(crate) clients: Clients,
     pub(crate) slowlog: Mutex<SlowLog>,
-    pub(crate) overview: Arc<OverviewCache>,
+    overviews: Mutex<BTreeMap<Option<PlacementName>, Arc<OverviewCache>>>,
 }
 
 #[derive(Default)]
@@ -89,6 +89,11 @@ impl Monitoring {
     pub(crate) fn new(stats: &GatewayStats) -> Self {
         let of = |spec: &Spec| CommandStats { calls: stats.command(spec.name), ..CommandStats::default() };
         Self { commands: COMMANDS.iter().map(of).collect(), ..Self::default() }
+    }
+
+    /// The figures of the root or the placement that a client uses.
+    pub(crate) fn overview(&self, client: &Client) -> Arc<OverviewCache> {
+        self.overviews.lock().entry(client.placement().cloned()).or_default().clone()
     }
 
     fn command(&self, spec: &Spec) -> &CommandStats {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use polyarch_node::PlacementName;
 use polyarch_protocol::redis::DatabaseId;
 use polyarch_redis::{Arguments, ErrorReply, Value};
 
@@ -33,6 +34,7 @@ pub(super) struct Entry {
     peer: SocketAddr,
     client_name: String,
     user: String,
+    placement: Option<PlacementName>,
 }
 
 impl SlowLog {
@@ -44,7 +46,7 @@ impl SlowLog {
 
     fn visible_to<'a>(&'a self, client: &'a Client) -> impl Iterator<Item = &'a (i64, Entry)> {
         let is_operator = client.is_operator();
-        self.entries.iter().filter(move |(_, entry)| is_operator || entry.user == client.user())
+        self.entries.iter().filter(move |(_, entry)| entry.is_visible_to(client, is_operator))
     }
 }
 
@@ -60,7 +62,12 @@ impl Entry {
             peer: client.peer,
             client_name: client.name.clone(),
             user: client.user().to_owned(),
+            placement: client.placement().cloned(),
         }
+    }
+
+    fn is_visible_to(&self, client: &Client, is_operator: bool) -> bool {
+        self.placement.as_ref() == client.placement() && (is_operator || self.user == client.user())
     }
 
     fn reply(&self, id: i64, client: &Client) -> Value {
@@ -88,7 +95,7 @@ pub(crate) fn slowlog(client: &mut Client, arguments: Arguments<'_>) -> Result<V
         ("len", []) => return Ok(Value::Integer(log.visible_to(client).count() as i64)),
         ("reset", []) => {
             let is_operator = client.is_operator();
-            log.entries.retain(|(_, entry)| !is_operator && entry.user != client.user());
+            log.entries.retain(|(_, entry)| !entry.is_visible_to(client, is_operator));
             return Ok(Value::OK);
         }
         ("get", []) => 10,

@@ -24,7 +24,7 @@ impl Session<'_> {
 
     async fn flush_each(&mut self, flush: &Invocation, mut databases: Vec<DatabaseId>) -> Result<Value, ErrorReply> {
         // Without a quorum, nothing is flushed then.
-        databases.sort_by_key(|database| !self.gateway.connector.is_certified(database.keyspace()));
+        databases.sort_by_key(|database| !self.client.connector.is_certified(database.keyspace()));
         for (flushed, database) in databases.into_iter().enumerate() {
             let result = self.flush(flush, &[database]).await?;
             match self.replies.value_of(result, Layout::Single) {

@@ -4,6 +4,7 @@ use polyarch_node::Availability;
 use polyarch_redis::{Arguments, ErrorReply, Value};
 
 use super::server::{Client, REDIS_VERSION};
+use crate::monitor::overview::Overview;
 use crate::table::COMMANDS;
 
 /// Returns the fields of a section, separated by spaces.
@@ -36,13 +37,17 @@ pub(crate) fn info(client: &mut Client, arguments: Arguments<'_>) -> Result<Valu
     Ok(Value::Text(sections.join("\r\n")))
 }
 
+fn overview(client: &Client) -> Overview {
+    client.gateway.monitoring.overview(client).get()
+}
+
 fn server(client: &Client) -> String {
     let uptime = client.gateway.started.elapsed().as_secs();
     format!(
         "redis_version:{REDIS_VERSION} server_name:polyarch polyarch_version:{} polyarch_server_id:{} \
          redis_mode:standalone os:{} arch_bits:{} process_id:{} tcp_port:{} uptime_in_seconds:{uptime} uptime_in_days:{}",
         env!("CARGO_PKG_VERSION"),
-        client.gateway.connector.server_id(),
+        client.connector.server_id(),
         std::env::consts::OS,
         usize::BITS,
         std::process::id(),
@@ -62,7 +67,7 @@ fn clients(Client { gateway, .. }: &Client) -> String {
 }
 
 fn memory(client: &Client) -> String {
-    let bytes = client.gateway.monitoring.overview.get().memory_bytes;
+    let bytes = overview(client).memory_bytes;
     let (limit, policy) = client.size_limit();
     format!(
         "used_memory:{bytes} used_memory_human:{} used_memory_rss:{bytes} maxmemory:{limit} maxmemory_human:{} \
@@ -82,10 +87,11 @@ fn human(bytes: u64) -> String {
 }
 
 fn persistence(client: &Client) -> String {
-    format!("loading:{} aof_enabled:1", u8::from(client.gateway.connector.availability() == Availability::Loading))
+    format!("loading:{} aof_enabled:1", u8::from(client.connector.availability() == Availability::Loading))
 }
 
-fn stats(Client { gateway, .. }: &Client) -> String {
+fn stats(client: &Client) -> String {
+    let gateway = &client.gateway;
     let monitoring = &gateway.monitoring;
     let fields: [(&str, u64); _] = [
         ("total_connections_received", gateway.stats().accepted.get()),
@@ -93,8 +99,8 @@ fn stats(Client { gateway, .. }: &Client) -> String {
         ("total_net_input_bytes", monitoring.input_bytes.get()),
         ("total_net_output_bytes", monitoring.output_bytes.get()),
         ("rejected_connections", gateway.stats().rejected.get()),
-        ("expired_keys", monitoring.overview.get().expired_records),
-        ("evicted_keys", monitoring.overview.get().evicted_keys),
+        ("expired_keys", overview(client).expired_records),
+        ("evicted_keys", overview(client).evicted_keys),
         ("keyspace_hits", monitoring.hits.get()),
         ("keyspace_misses", monitoring.misses.get()),
         ("total_error_replies", gateway.stats().errors().values().sum()),
@@ -104,10 +110,10 @@ fn stats(Client { gateway, .. }: &Client) -> String {
 }
 
 /// There are no lines `slaveN`, because a node does not know the gateway addresses of other members.
-fn replication(Client { gateway, .. }: &Client) -> String {
-    match gateway.connector.availability() {
+fn replication(client: &Client) -> String {
+    match client.connector.availability() {
         Availability::ReadWrite => {
-            format!("role:master connected_slaves:{}", gateway.monitoring.overview.get().reachable_members)
+            format!("role:master connected_slaves:{}", overview(client).reachable_members)
         }
         Availability::ReadOnly => "role:slave master_link_status:up connected_slaves:0".to_owned(),
         _ => "role:slave master_link_status:down connected_slaves:0".to_owned(),
@@ -144,7 +150,7 @@ fn errors(client: &Client) -> String {
 /// Tools require `avg_ttl`, for which 0 means that it is unknown.
 fn keyspace(client: &Client) -> String {
     let mut fields = String::new();
-    for (database, stats) in client.gateway.monitoring.overview.get().databases {
+    for (database, stats) in overview(client).databases {
         if stats.keys > 0 && client.may_read(database, b"") {
             fields += &format!("db{}:keys={},expires={},avg_ttl=0 ", database.index(), stats.keys, stats.expiring_keys);
         }

@@ -1,5 +1,7 @@
 //! `AUTH`, `HELLO` and `RESET`.
 
+use std::sync::Arc;
+
 use polyarch_node::{AuthError, Gateway, Login, Principal};
 use polyarch_redis::{Arguments, ErrorReply, Value, echoed};
 
@@ -11,7 +13,7 @@ use crate::table::{Control, Handler, Spec};
 impl Session<'_> {
     pub(super) fn check_login(&self, spec: &Spec) -> Result<(), ErrorReply> {
         // `NOAUTH` would hide the cause, because no client can log in. Load balancers probe with `PING`.
-        if let Some(refusal) = self.gateway.connector.availability().refusal()
+        if let Some(refusal) = self.client.connector.availability().refusal()
             && (matches!(spec.handler, Handler::Data(..)) || spec.name == "ping")
         {
             return Err(unavailable(refusal));
@@ -28,21 +30,38 @@ impl Session<'_> {
         if self.login.as_ref().is_some_and(|(principal, _)| principal.is_valid()) { Ok(()) } else { Err(NO_AUTH) }
     }
 
-    /// A new identity has a new connection to the node, which aborts a watch.
+    /// A new identity has a new connection to the node, which aborts a watch. Another placement also ends the subscriptions.
     pub(super) fn log_in(&mut self, principal: Option<Principal>) {
-        if self.login.as_ref().map(|(held, _)| held) != principal.as_ref() {
-            self.client.principal = principal.clone();
-            self.login = principal.map(|principal| (principal.clone(), self.gateway.connector.connect(&principal)));
+        if self.login.as_ref().map(|(held, _)| held) == principal.as_ref() {
+            return;
         }
+        if principal.is_none() || self.client.placement() != principal.as_ref().and_then(Principal::placement) {
+            self.stop_listening();
+            self.replies.forget_writes();
+        }
+        let root = &self.gateway.connector;
+        self.client.connector = principal.as_ref().map_or_else(|| root.clone(), |principal| root.of(principal));
+        self.client.principal = principal.clone();
+        self.login = principal.map(|principal| (principal.clone(), root.connect(&principal)));
+        self.retries = self.login.as_ref().map(|(_, node)| Arc::new((self.client.connector.clone(), node.number())));
     }
 
     pub(super) async fn auth(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
-        match arguments.all {
-            [_, secret] => self.authenticate(b"default", secret).await?,
-            [_, user, secret] => self.authenticate(user, secret).await?,
-            _ => return Err(ErrorReply::SYNTAX),
+        let result = match arguments.all {
+            [_, secret] => self.authenticate(b"default", secret).await,
+            [_, user, secret] => self.authenticate(user, secret).await,
+            _ => Err(ErrorReply::SYNTAX),
+        };
+        result.map(|()| Value::OK).inspect_err(|_| self.note_failed_login(arguments))
+    }
+
+    /// The commands that follow in a pipeline may be meant for a placement, and must not run anywhere else.
+    fn note_failed_login(&mut self, arguments: Arguments<'_>) {
+        // The last argument is a secret.
+        let names_placement = arguments.all.iter().rev().skip(1).any(|argument| argument.contains(&b'@'));
+        if names_placement || self.gateway.connector.has_placements() {
+            self.log_in(None);
         }
-        Ok(Value::OK)
     }
 
     async fn authenticate(&mut self, user: &[u8], secret: &[u8]) -> Result<(), ErrorReply> {
@@ -57,6 +76,14 @@ impl Session<'_> {
     }
 
     pub(super) async fn hello(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
+        let result = self.greet(arguments).await;
+        if result.is_err() && arguments.all.iter().any(|argument| argument.eq_ignore_ascii_case(b"auth")) {
+            self.note_failed_login(arguments);
+        }
+        result
+    }
+
+    async fn greet(&mut self, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
         let is_resp3 = match arguments.all.get(1).map(|_| arguments.integer(1)).transpose()? {
             None => self.client.is_resp3,
             Some(version @ (2 | 3)) => version == 3,

@@ -20,6 +20,7 @@ use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
 
 use crate::Gateway;
+use crate::close_watch::Retries;
 use crate::errors::NO_AUTH;
 use crate::monitor::Monitor;
 use crate::parser::{RequestLimits, memory_bytes};
@@ -37,6 +38,7 @@ pub(crate) struct Session<'a> {
     /// The client's identity without `AUTH`: its certificate, or the anonymous role.
     initial: Option<Principal>,
     login: Option<(Principal, LocalConnection)>,
+    retries: Option<Retries>,
     /// The commands since `MULTI`.
     queue: Option<Queue>,
     watch: Watch,
@@ -55,10 +57,20 @@ pub(crate) enum Next {
 
 impl<'a> Session<'a> {
     pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
-        let (login, queue, watch, blocked, subscriber) = Default::default();
+        let (login, retries, queue, watch, blocked, subscriber) = Default::default();
         let replies = ReplyQueue::new(Monitor::new(&client));
-        let mut session =
-            Self { gateway, client, initial: initial.clone(), login, queue, watch, blocked, subscriber, replies };
+        let mut session = Self {
+            gateway,
+            client,
+            initial: initial.clone(),
+            login,
+            retries,
+            queue,
+            watch,
+            blocked,
+            subscriber,
+            replies,
+        };
         session.log_in(initial);
         session.replies.monitor.publish(&session.client, None);
         session
@@ -74,9 +86,14 @@ impl<'a> Session<'a> {
         self.replies.is_undecided
     }
 
-    /// The number by which the node knows this connection.
-    pub(crate) fn connection_number(&self) -> Option<u64> {
-        self.login.as_ref().map(|(_, node)| node.number())
+    /// Whether the connection must close because its placement has.
+    pub(crate) fn is_orphaned(&self) -> bool {
+        self.client.connector.is_closed()
+    }
+
+    /// A handle that ends the retries of this connection's commands.
+    pub(crate) fn retries(&self) -> Option<Retries> {
+        self.retries.clone()
     }
 
     pub(crate) fn limits(&self) -> RequestLimits {
@@ -133,7 +150,7 @@ impl<'a> Session<'a> {
         let known = spec.as_ref().ok().copied();
         self.replies.monitor.begin(known, &request, self.queue.is_some() && known.is_some_and(Queue::takes));
         if known.is_some_and(|spec| spec.name == "info") && self.has_logged_in() {
-            Box::pin(self.gateway.monitoring.overview.clone().refresh(&self.gateway.connector)).await;
+            Box::pin(self.gateway.monitoring.overview(&self.client).refresh(&self.client.connector)).await;
         }
         let result = match spec.and_then(|spec| self.check_login(spec).map(|()| spec)) {
             // A web page can send HTTP to this port, with commands in the body.

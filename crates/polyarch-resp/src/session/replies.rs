@@ -65,6 +65,11 @@ impl ReplyQueue {
         }
     }
 
+    pub(super) fn forget_writes(&mut self) {
+        self.written = AppliedSet::new();
+        self.last_write = None;
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_node::{Availability, Permissions, Principal};
+use polyarch_node::{Availability, Connector, Permissions, PlacementName, Principal};
 use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::users::Access;
 use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matches};
@@ -31,6 +31,8 @@ pub(crate) struct Client {
     pub(super) is_resp3: bool,
     pub(crate) name: String,
     pub(super) principal: Option<Principal>,
+    /// For the root or the placement of the login.
+    pub(super) connector: Connector,
     pub(crate) library: String,
     pub(crate) library_version: String,
 }
@@ -39,7 +41,21 @@ impl Client {
     pub(crate) fn new(gateway: Arc<Gateway>, peer: SocketAddr, local: SocketAddr) -> Self {
         let (id, since) = (gateway.accepted.fetch_add(1, Ordering::Relaxed) + 1, Instant::now());
         let (database, is_resp3, name, principal, library, library_version) = Default::default();
-        Self { gateway, id, peer, local, since, database, is_resp3, name, principal, library, library_version }
+        let connector = gateway.connector.clone();
+        Self {
+            gateway,
+            connector,
+            id,
+            peer,
+            local,
+            since,
+            database,
+            is_resp3,
+            name,
+            principal,
+            library,
+            library_version,
+        }
     }
 
     pub(crate) fn protocol(&self) -> i64 {
@@ -48,19 +64,24 @@ impl Client {
 
     /// Load balancers send writes to a master, so a node that rejects them reports itself as a replica.
     pub(super) fn is_master(&self) -> bool {
-        self.gateway.connector.availability() == Availability::ReadWrite
+        self.connector.availability() == Availability::ReadWrite
     }
 
     /// `maxmemory` and `maxmemory-policy` of the selected database. `allkeys-lru` is the nearest name that Redis has, and
     /// makes queue libraries warn.
     pub(super) fn size_limit(&self) -> (u64, &'static str) {
-        let limit = self.gateway.connector.size_limit(self.database.keyspace());
+        let limit = self.connector.size_limit(self.database.keyspace());
         limit.map_or((0, "noeviction"), |bytes| (bytes, "allkeys-lru"))
     }
 
     /// Empty until the client has logged in.
     pub(crate) fn user(&self) -> &str {
         self.principal.as_ref().map_or("", Principal::name)
+    }
+
+    /// `None` for the root. Clients of different placements see nothing of each other.
+    pub(crate) fn placement(&self) -> Option<&PlacementName> {
+        self.principal.as_ref()?.placement()
     }
 
     /// Whether the client has the role `operate` or `admin`.
@@ -79,6 +100,7 @@ impl Client {
 
     pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
         (self.database, self.is_resp3, self.user()) == (other.database, other.is_resp3, other.user())
+            && self.placement() == other.placement()
             && [&self.name, &self.library, &self.library_version]
                 == [&other.name, &other.library, &other.library_version]
     }
@@ -152,7 +174,7 @@ pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
 
 /// A node has no single master and no replication offset, so those fields are empty.
 pub(crate) fn role(client: &mut Client, _: Arguments<'_>) -> Result<Value, ErrorReply> {
-    let state = match client.gateway.connector.availability() {
+    let state = match client.connector.availability() {
         Availability::ReadWrite => {
             return Ok(Value::Array(vec![Value::bulk("master"), Value::Integer(0), Value::Array(Vec::new())]));
         }

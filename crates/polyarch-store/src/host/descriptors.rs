@@ -9,10 +9,16 @@ pub fn descriptor_limit() -> usize {
 }
 
 /// Raises the soft limit of open files towards the hard limit, and returns the limit that is then in force.
-#[expect(unsafe_code, reason = "the standard library cannot change resource limits")]
 pub fn raise_descriptor_limit() -> usize {
-    if let Some(limits) = limits().filter(|limits| limits.rlim_cur < WANTED) {
-        let raised = libc::rlimit { rlim_cur: WANTED.min(limits.rlim_max), ..limits };
+    raise_descriptor_limit_by(0)
+}
+
+/// [`raise_descriptor_limit`] for a process that needs `more` descriptors than a node with one store.
+#[expect(unsafe_code, reason = "the standard library cannot change resource limits")]
+pub fn raise_descriptor_limit_by(more: usize) -> usize {
+    let wanted = WANTED + more as libc::rlim_t;
+    if let Some(limits) = limits().filter(|limits| limits.rlim_cur < wanted) {
+        let raised = libc::rlimit { rlim_cur: wanted.min(limits.rlim_max), ..limits };
         // SAFETY: the call only reads the structure. If it fails, the old limit stays.
         unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) };
     }

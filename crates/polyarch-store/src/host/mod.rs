@@ -8,5 +8,5 @@ mod descriptors;
 mod fault;
 
 pub(crate) use cpu_clock::CpuClock;
-pub use descriptors::{descriptor_limit, raise_descriptor_limit};
+pub use descriptors::{descriptor_limit, raise_descriptor_limit, raise_descriptor_limit_by};
 pub use fault::HostFault;

@@ -67,11 +67,19 @@ pub struct StateConfig {
     /// How long an open may take before it counts as hung, and how long sled may take to read or write one
     /// record. Default 60 s: sled runs `sync` at an open, which waits for all dirty pages of the machine.
     pub open_timeout: Duration,
+    /// The most table files that fjall keeps open. Default `None`: a quarter of the process's limit, up to 256.
+    pub open_files_max: Option<usize>,
 }
 
 impl Default for StateConfig {
     fn default() -> Self {
-        Self { backend: None, cache_bytes: 128 << 20, memtable_bytes: 64 << 20, open_timeout: Duration::from_secs(60) }
+        Self {
+            backend: None,
+            cache_bytes: 128 << 20,
+            memtable_bytes: 64 << 20,
+            open_timeout: Duration::from_secs(60),
+            open_files_max: None,
+        }
     }
 }
 

@@ -91,9 +91,10 @@ impl FjallState {
     /// Opens or creates the state store in `dir`. May panic on a damaged directory.
     pub(super) fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
         check_files(dir)?;
+        let open_files = config.open_files_max.unwrap_or(descriptor_limit() / 4);
         let database = Database::builder(dir)
             .cache_size(config.cache_bytes as u64)
-            .max_cached_files(Some((descriptor_limit() / 4).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX)))
+            .max_cached_files(Some(open_files.clamp(OPEN_FILES_MIN, OPEN_FILES_MAX)))
             .worker_threads_unchecked(0)
             .open()
             .map_err(failed("opened"))?;

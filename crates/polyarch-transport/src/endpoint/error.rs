@@ -95,6 +95,14 @@ pub enum ConnectError {
         /// The peer's explanation, for display only.
         reason: String,
     },
+    /// The peer does not hold the placement.
+    #[error("{address}: {reason}")]
+    NotHeld {
+        /// The address that was dialled.
+        address: SocketAddr,
+        /// The peer's explanation, with the addresses of the holders. For display only.
+        reason: String,
+    },
     /// The peer does not accept this endpoint's certificate. The peer's log has details.
     #[error("{address} does not accept our certificate, TLS alert {alert}: {reason:?}")]
     CertificateRefused {
@@ -171,6 +179,7 @@ pub(super) fn connect_error(
     match error {
         quinn::ConnectionError::TransportError(cause) if no_service(cause.code) => ConnectError::Alpn { address, alpn },
         error => match CloseReason::from(error) {
+            CloseReason::ByPeer { code: CloseCode::NOT_HELD, reason } => ConnectError::NotHeld { address, reason },
             CloseReason::ByPeer { code, reason } if code.is_refusal() => {
                 ConnectError::Refused { address, code, reason }
             }

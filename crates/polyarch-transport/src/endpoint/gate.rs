@@ -12,15 +12,32 @@ use tokio::time::timeout;
 
 use super::shares::{ConnectionPermit, Share, Shares, network_of};
 use super::{ADMITTED, peer_details};
+use crate::certificate::CertificateDetails;
 use crate::config::TransportConfig;
 use crate::connection::{CloseCode, Connection, canonical};
 use crate::identity::Identity;
 use crate::liveness::{self, Flaps};
+use crate::placement::PlacementName;
 use crate::reloadable::ReloadableCredentials;
 use crate::revocation::KeyFingerprint;
 use crate::tls::{self, Alpn, PeerRefusal};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+const PLACEMENT_BYTES_MAX: usize = 63;
+
+/// Whether a node admits connections to a placement. Each text is sent to the dialler.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Holding {
+    /// The node serves the placement.
+    Open,
+    /// The node may serve it later.
+    Closed(String),
+    /// The node does not hold it.
+    NotHeld(String),
+}
+
+type HoldingOf = Box<dyn Fn(&PlacementName) -> Holding + Send + Sync>;
 
 /// The limits and counters of incoming connections.
 pub(super) struct Gate {
@@ -32,6 +49,7 @@ pub(super) struct Gate {
     connections_of: Shares<Identity>,
     pub(super) counters: Counters,
     pub(super) admits_clients: AtomicBool,
+    pub(super) holding: OnceLock<HoldingOf>,
     log: LogLimiter,
     flaps: Flaps,
 }
@@ -58,6 +76,7 @@ impl Gate {
             connections_of: Shares::new(config.connections_per_identity_max),
             counters: Counters::default(),
             admits_clients: AtomicBool::new(true),
+            holding: OnceLock::new(),
             log: LogLimiter::default(),
             flaps: Flaps::default(),
         }
@@ -92,6 +111,8 @@ impl Gate {
                 self.counters.accepted.fetch_add(1, Ordering::Relaxed);
                 Some(connection)
             }
+            // Clients try each node of their profile.
+            Ok(Err(Refusal::Placement(_))) => None,
             Ok(Err(refusal)) => {
                 self.counters.refused.fetch_add(1, Ordering::Relaxed);
                 self.log.refused(address, &refusal);
@@ -111,17 +132,23 @@ impl Gate {
             quinn.close(code.into(), refusal.to_string().as_bytes());
             refusal
         };
-        let (identity, key, agreed) = peer_details(&quinn, &self.credentials.current())
+        let (identity, certificate, protocol) = peer_details(&quinn, &self.credentials.current())
             .map_err(|refusal| refuse(CloseCode::NOT_ACCEPTABLE, refusal.into()))?;
-        if agreed.0 == Alpn::Peer && !identity.is_node() {
+        if protocol.alpn == Alpn::Peer && !identity.is_node() {
             let refusal = PeerRefusal::NotANode { found: identity };
             return Err(refuse(CloseCode::NOT_A_NODE, refusal.into()));
         }
-        if agreed.0 == Alpn::Client && !self.admits_clients.load(Ordering::Relaxed) {
+        if protocol.alpn == Alpn::Client && !self.admits_clients.load(Ordering::Relaxed) {
             // With this code, clients of every release use another node.
             return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::NotJoined));
         }
-        let share = match agreed.0 {
+        let placement = if protocol.is_placed {
+            let admitted = self.admit_placement(&quinn, protocol.alpn, &certificate).await;
+            Some(admitted.map_err(|(code, refusal)| refuse(code, refusal))?)
+        } else {
+            None
+        };
+        let share = match protocol.alpn {
             // A restarted member, or a duplicate server id, connects while its older connections still exist.
             Alpn::Peer => None,
             Alpn::Client => Some(self.connections_of.take(identity.clone()).ok_or_else(|| {
@@ -129,23 +156,41 @@ impl Gate {
                 refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyOfIdentity { identity: identity.clone(), max })
             })?),
         };
-        if agreed.0 == Alpn::Client && self.connections.available_permits() <= self.config.kept_for_peers() {
+        if protocol.alpn == Alpn::Client && self.connections.available_permits() <= self.config.kept_for_peers() {
             return Err(refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyConnections));
         }
         let permit = Arc::clone(&self.connections)
             .try_acquire_owned()
             .map_err(|_| refuse(CloseCode::TOO_MANY_CONNECTIONS, Refusal::TooManyConnections))?;
-        if agreed.0 == Alpn::Peer {
+        if protocol.alpn == Alpn::Peer {
             self.config.widen_for_peer(&quinn);
         }
 
         let mut stream = quinn.open_uni().await?;
         stream.write_all(ADMITTED).await.map_err(|_| Refusal::Gone)?;
         stream.finish().map_err(|_| Refusal::Gone)?;
-        Ok(self.watched(
-            Connection::new(quinn, identity, agreed, ConnectionPermit { _permit: permit, _share: share }),
-            key,
-        ))
+        let permit = ConnectionPermit { _permit: permit, _share: share };
+        Ok(self.watched(Connection::new(quinn, identity, protocol, placement, permit), certificate.key))
+    }
+
+    /// Reads the name of the connection's placement, and checks that both ends may use it.
+    async fn admit_placement(
+        &self,
+        quinn: &quinn::Connection,
+        alpn: Alpn,
+        dialler: &CertificateDetails,
+    ) -> Result<PlacementName, (CloseCode, Refusal)> {
+        let placement = read_placement(quinn).await.ok_or((CloseCode::NOT_ACCEPTABLE, Refusal::NoPlacement))?;
+        if alpn == Alpn::Peer && !dialler.permits(&placement) {
+            return Err((CloseCode::NOT_ACCEPTABLE, PeerRefusal::PlacementNotPermitted(placement).into()));
+        }
+        match self.holding.get().map(|holding| holding(&placement)) {
+            Some(Holding::Open) => Ok(placement),
+            Some(Holding::NotHeld(reason)) => Err((CloseCode::NOT_HELD, Refusal::Placement(reason))),
+            // With this code, a client uses another node and retries.
+            Some(Holding::Closed(reason)) => Err((CloseCode::TOO_MANY_CONNECTIONS, Refusal::Placement(reason))),
+            None => Err((CloseCode::TOO_MANY_CONNECTIONS, Refusal::NotJoined)),
+        }
     }
 
     /// Starts the watchdog of a new connection, which closes it when the peer is silent or the peer's key is revoked.
@@ -182,6 +227,11 @@ impl Gate {
     }
 }
 
+async fn read_placement(quinn: &quinn::Connection) -> Option<PlacementName> {
+    let name = quinn.accept_uni().await.ok()?.read_to_end(PLACEMENT_BYTES_MAX).await.ok()?;
+    std::str::from_utf8(&name).ok()?.parse().ok()
+}
+
 fn close_revoked(connection: &Connection) {
     let peer = connection.identity();
     let address = connection.remote_address();
@@ -202,6 +252,10 @@ enum Refusal {
     TooManyOfIdentity { identity: Identity, max: usize },
     #[error("this node is waiting to join its cluster")]
     NotJoined,
+    #[error("the peer sent no valid name of a placement")]
+    NoPlacement,
+    #[error("{0}")]
+    Placement(String),
     #[error("the peer disconnected before it was admitted")]
     Gone,
 }

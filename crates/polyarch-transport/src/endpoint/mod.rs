@@ -8,6 +8,9 @@
 //! connection with a [`CloseCode`] of rejection. [`Endpoint::connect`] waits for either. This costs half a round trip
 //! for each connection, and both sides know the reason for every rejection.
 //!
+//! The dialler of a placement first sends its name, on its own first unidirectional stream. Each side then checks that the
+//! certificate of the other permits the placement, unless that is a client.
+//!
 //! # Unauthenticated clients
 //!
 //! Anyone can send packets to the socket, so the work before admission is limited in number
@@ -36,17 +39,19 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedSemaphorePermit, mpsc};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+use crate::certificate::CertificateDetails;
 use crate::config::TransportConfig;
 use crate::congestion::CongestionControl;
 use crate::connection::{CloseCode, Connection};
 use crate::credentials::Credentials;
 use crate::identity::Identity;
 use crate::liveness;
+use crate::placement::PlacementName;
 use crate::reloadable::ReloadableCredentials;
-use crate::revocation::KeyFingerprint;
-use crate::tls::{self, Alpn, Expect, PeerRefusal};
+use crate::tls::{self, Alpn, Expect, PeerRefusal, Protocol};
 pub use error::{BindError, ConnectError};
 use error::{CERTIFICATE_REVOKED, TLS_ALERT, connect_error};
+pub use gate::Holding;
 use gate::{Gate, run_acceptor};
 pub(crate) use shares::ConnectionPermit;
 use socket::{SocketBuffers, open_socket};
@@ -70,6 +75,8 @@ const UNANSWERED_BYTES_MAX: u64 = 16 * 1024;
 #[derive(Clone)]
 pub struct Endpoint {
     shared: Arc<Shared>,
+    /// The placement that this handle dials.
+    placement: Option<PlacementName>,
 }
 
 struct Shared {
@@ -202,6 +209,7 @@ impl Endpoint {
                 acceptor,
                 socket_buffers,
             }),
+            placement: None,
         })
     }
 
@@ -209,6 +217,23 @@ impl Endpoint {
     /// request, so that no write has an unknown outcome.
     pub fn turn_away_clients(&self) {
         self.shared.gate.admits_clients.store(false, Ordering::Relaxed);
+    }
+
+    /// A handle to the same socket whose outgoing connections belong to a placement, or with `None` to the root.
+    #[must_use]
+    pub fn for_placement(&self, placement: Option<PlacementName>) -> Self {
+        Self { shared: Arc::clone(&self.shared), placement }
+    }
+
+    /// The placement of this handle's outgoing connections.
+    pub fn placement(&self) -> Option<&PlacementName> {
+        self.placement.as_ref()
+    }
+
+    /// Sets the function that decides whether a connection to a placement is admitted. Only the first call has an effect.
+    /// Until then, all such connections are told to retry.
+    pub fn admit_placements(&self, holding: impl Fn(&PlacementName) -> Holding + Send + Sync + 'static) {
+        let _ = self.shared.gate.holding.set(Box::new(holding));
     }
 
     /// The identity of this endpoint.
@@ -274,8 +299,10 @@ impl Endpoint {
     ) -> Result<Connection, ConnectError> {
         let refusal = Arc::new(OnceLock::new());
         let current = self.credentials().current();
-        let crypto = tls::client_config(&current, self.credentials().revoked(), expect, alpn, Arc::clone(&refusal))
-            .map_err(|cause| ConnectError::Tls(cause.to_string()))?;
+        let is_placed = self.placement.is_some();
+        let crypto =
+            tls::client_config(&current, self.credentials().revoked(), expect, alpn, is_placed, Arc::clone(&refusal))
+                .map_err(|cause| ConnectError::Tls(cause.to_string()))?;
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
         config.transport_config(Arc::clone(match alpn {
             Alpn::Peer => &self.shared.peer_transport,
@@ -292,7 +319,7 @@ impl Endpoint {
         let connected = timeout(after, connecting).await.map_err(|_| ConnectError::TimedOut { address, after })?;
         let quinn = connected.map_err(failed)?;
         let after = after.max(liveness::delay_max(quinn.rtt()));
-        let admitted = timeout(after, await_admission(&quinn)).await;
+        let admitted = timeout(after, await_admission(&quinn, self.placement())).await;
         let admitted = admitted.map_err(|_| ConnectError::TimedOut { address, after })?;
         admitted.map_err(|error| error.map_or_else(|| ConnectError::NoAdmission, failed)).inspect_err(|error| {
             // The handshake has authenticated the sender of this alert.
@@ -302,15 +329,17 @@ impl Endpoint {
                 self.credentials().note_rejected(current.key_fingerprint());
             }
         })?;
-        let (identity, key, agreed) = peer_details(&quinn, &self.shared.credentials)
-            .map_err(|refusal| ConnectError::Peer { address, refusal })?;
-        if agreed.0 != alpn {
+        let rejected = |refusal| ConnectError::Peer { address, refusal };
+        let (identity, certificate, protocol) = peer_details(&quinn, &self.shared.credentials).map_err(rejected)?;
+        if protocol.alpn != alpn || protocol.is_placed != is_placed {
             return Err(ConnectError::Alpn { address, alpn });
         }
-        Ok(self
-            .shared
-            .gate
-            .watched(Connection::new(quinn, identity, agreed, ConnectionPermit { _permit: permit, _share: None }), key))
+        if let Some(placement) = self.placement().filter(|placement| !certificate.permits(placement)) {
+            return Err(rejected(PeerRefusal::PlacementNotPermitted(placement.clone())));
+        }
+        let permit = ConnectionPermit { _permit: permit, _share: None };
+        let connection = Connection::new(quinn, identity, protocol, self.placement.clone(), permit);
+        Ok(self.shared.gate.watched(connection, certificate.key))
     }
 
     /// Closes all connections with a reason, and waits until the peers have it, at most
@@ -393,24 +422,32 @@ pub struct EndpointStats {
     pub socket_send_buffer_bytes: usize,
 }
 
-/// The peer's identity and key, and the agreed service and version, once the handshake has verified its certificate.
+/// The peer's identity and certificate, and the agreed protocol, once the handshake has verified its certificate.
 fn peer_details(
     quinn: &quinn::Connection,
     credentials: &Credentials,
-) -> Result<(Identity, KeyFingerprint, (Alpn, u8)), PeerRefusal> {
+) -> Result<(Identity, CertificateDetails, Protocol), PeerRefusal> {
     let certificates = quinn.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
     let certificate = certificates.as_ref().and_then(|certificates| certificates.first());
     let certificate = certificate.ok_or_else(|| PeerRefusal::Unverified("the peer sent no certificate".to_owned()))?;
     let identity = tls::check_member(certificate, credentials.identity().cluster())?;
 
     let data = quinn.handshake_data().and_then(|any| any.downcast::<HandshakeData>().ok());
-    let agreed = data.and_then(|data| data.protocol).and_then(|protocol| Alpn::parse(&protocol));
+    let agreed = data.and_then(|data| data.protocol).and_then(|protocol| Protocol::parse(&protocol));
     let agreed = agreed.ok_or_else(|| PeerRefusal::Unverified("no application protocol was negotiated".to_owned()))?;
-    Ok((identity, KeyFingerprint::of_certificate(certificate)?, agreed))
+    Ok((identity, CertificateDetails::from_der(certificate)?, agreed))
 }
 
 /// Waits until the accepting side confirms the admission. Returns `Err(None)` if it sends anything else.
-async fn await_admission(quinn: &quinn::Connection) -> Result<(), Option<quinn::ConnectionError>> {
+async fn await_admission(
+    quinn: &quinn::Connection,
+    placement: Option<&PlacementName>,
+) -> Result<(), Option<quinn::ConnectionError>> {
+    if let Some(placement) = placement {
+        let mut stream = quinn.open_uni().await.map_err(Some)?;
+        stream.write_all(placement.as_str().as_bytes()).await.map_err(|_| quinn.close_reason())?;
+        stream.finish().map_err(|_| quinn.close_reason())?;
+    }
     let mut stream = quinn.accept_uni().await.map_err(Some)?;
     match stream.read_to_end(ADMITTED.len()).await {
         Ok(bytes) if bytes == ADMITTED => Ok(()),

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use polyarch_client::NodeAddress;
 use polyarch_transport::certs::{
-    CertificateFiles, CertificateOptions, create_ca, create_password, issue, issue_gateway,
+    CertificateFiles, CertificateOptions, create_ca, create_password, issue_gateway, issue_holder,
 };
-use polyarch_transport::{ClientName, ClusterName, Credentials, Host, Identity, describe_all};
+use polyarch_transport::{ClientName, ClusterName, Credentials, Host, Identity, PlacementPattern, describe_all};
 use toml::Value;
 
 use super::{cluster_of, written};
@@ -31,11 +31,12 @@ Writes these files into one directory, and prints their paths:
   admin-password                  a random password for `bootstrap.admin_password_file`
   client.toml                     with --address: the profile of the client `admin`
 
-Existing files are kept, so repeat the command to add nodes, clients or a region.
+Existing files are kept, so repeat the command to add nodes, clients or a region. --placement lists the placements that \
+the new nodes may hold.
 
 Examples:
   polyarch certs cluster --cluster orders --host db.example.com,10.0.0.1
-  polyarch certs cluster --cluster orders --first-server-id 101")]
+  polyarch certs cluster --cluster orders --first-server-id 101 --placement eu")]
 pub(crate) struct Cluster {
     /// Cluster name: letters a-z, digits and `-`
     #[arg(long, value_name = "NAME")]
@@ -65,7 +66,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn run(&self) -> Result<(), Failure> {
+    pub(super) fn run(&self, placements: &[PlacementPattern]) -> Result<(), Failure> {
         let authority = CertificateFiles::of_authority(&self.dir);
         let gateway = CertificateFiles::of_gateway(&self.dir, None);
         self.check_existing(&authority, &gateway)?;
@@ -75,7 +76,8 @@ impl Cluster {
         let options = CertificateOptions { validity_days: self.days, ..CertificateOptions::default() };
         for identity in self.identities() {
             if !CertificateFiles::of(&self.dir, &identity).certificate.exists() {
-                written(&issue(&self.dir, &identity, &options)?)?;
+                let placements = if identity.is_node() { placements } else { &[] };
+                written(&issue_holder(&self.dir, &identity, placements, &options)?)?;
             }
         }
         if !gateway.certificate.exists() {

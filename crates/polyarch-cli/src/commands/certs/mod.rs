@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue, issue_gateway};
+use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue, issue_gateway, issue_holder};
 use polyarch_transport::{
     CertificateDetails, CertificateName, CertificateNameError, ClientName, ClusterName, Host, Identity, describe_all,
 };
@@ -35,7 +35,10 @@ pub(crate) enum Certs {
         making: Making,
     },
     /// Issue the certificate of a node: node-ID.pem and node-ID.key
-    #[command(after_help = "Example:\n  polyarch certs node --server-id 1")]
+    #[command(
+        after_help = "--placement lists the placements that the node may hold. A trailing `*` matches all names with that \
+        beginning.\n\nExamples:\n  polyarch certs node --server-id 1\n  polyarch certs node --server-id 2 --placement 'shop-*,eu'"
+    )]
     Node {
         /// Server id: a number from 1 that is unique in the cluster
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -71,7 +74,7 @@ pub(crate) enum Certs {
     },
     /// Show the identity, validity period and fingerprints of each certificate in a file
     #[command(after_help = "With --json, one line per certificate:\n  \
-        {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\", \"key_sha256\", \"hosts\" (if it has any)}\n\n\
+        {\"name\", \"not_before\", \"not_after\", \"fingerprint_sha256\", \"key_sha256\", \"hosts\" and \"placements\" (if it has any)}\n\n\
         Example:\n  polyarch certs show certs/node-1.pem")]
     Show {
         /// Certificate file (PEM)
@@ -115,7 +118,16 @@ impl Certs {
             }
             Self::Node { server_id, making } => {
                 let identity = Identity::Node { cluster: cluster_of(&making.dir)?, server_id };
-                written(&issue(&making.dir, &identity, &making.options())?)
+                let placements = connection.placement_patterns();
+                let replaced =
+                    describe_all(CertificateFiles::of(&making.dir, &identity).certificate).unwrap_or_default();
+                written(&issue_holder(&making.dir, &identity, placements, &making.options())?)?;
+                for omitted in replaced.iter().flat_map(|old| &old.placements).filter(|old| !placements.contains(old)) {
+                    crate::terminal::note(&format!(
+                        "the replaced certificate had `--placement {omitted}`, and the new one does not"
+                    ));
+                }
+                Ok(())
             }
             Self::Client { name, making } => {
                 let identity = Identity::Client { cluster: cluster_of(&making.dir)?, name };
@@ -124,7 +136,7 @@ impl Certs {
             Self::Gateway { hosts, name, making } => {
                 written(&issue_gateway(&making.dir, name.as_ref(), &hosts, &making.options())?)
             }
-            Self::Cluster(cluster) => cluster.run(),
+            Self::Cluster(cluster) => cluster.run(connection.placement_patterns()),
             Self::Show { file, json } => show(&describe_all(file)?, json),
             Self::Revoke(revoke) => revoke.run(connection),
             Self::Revoked(revoked) => revoked.run(connection),
@@ -165,6 +177,7 @@ fn show(certificates: &[CertificateDetails], json: bool) -> Result<(), Failure> 
             fingerprint_sha256: certificate.fingerprint_sha256.clone(),
             key_sha256: certificate.key.to_string(),
             hosts: certificate.hosts.iter().map(Host::to_string).collect(),
+            placements: certificate.placements.iter().map(ToString::to_string).collect(),
         };
         let kind = match &certificate.name {
             Ok(CertificateName::Member(Identity::Node { .. })) => "node",
@@ -184,6 +197,9 @@ fn show(certificates: &[CertificateDetails], json: bool) -> Result<(), Failure> 
         output.line(format_args!("{separator}{kind:10} {}", printable_line(&object.name)))?;
         if !object.hosts.is_empty() {
             output.line(format_args!("hosts      {}", object.hosts.join(", ")))?;
+        }
+        if !object.placements.is_empty() {
+            output.line(format_args!("placements {}", object.placements.join(", ")))?;
         }
         output.line(format_args!("valid      {} to {}", object.not_before, object.not_after))?;
         output.line(format_args!("sha256     {}", object.fingerprint_sha256))?;

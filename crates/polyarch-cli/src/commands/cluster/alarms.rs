@@ -3,15 +3,17 @@
 //! Nodes report most alarms themselves. This command adds those that no single node can detect, such as a member that
 //! does not respond.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use clap::builder::styling::{AnsiColor, Style};
-use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, Refusal, StatusView};
+use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, PlacementName, Refusal, StatusView};
 
 use crate::advice::{explain_command, section};
 use crate::alarm_guide::{self, AlarmGuide, GUIDES};
+use crate::commands::cluster::placement::open_placements;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, should_run};
@@ -29,13 +31,14 @@ const BEHIND_MS_MAX: u64 = 60_000;
 /// Show the active alarms of all members, with the action to take
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Queries every member, or only the node given with --node. A member that does not respond is also an alarm.
+Queries every member, or only the node given with --node. A member that does not respond is also an alarm. Without \
+--placement, the command covers the root and all placements.
 
 An alarm is active while its cause persists. Alarms about one-time events, such as the rollback of a machine, are listed \
 as past for 24 hours and do not affect the exit status. `polyarch events` shows alarms that have ended.
 
 With --json, one line per alarm:
-  {\"server_id\", \"name\", \"since_ms\", \"holds\", \"text\", \"section\", \"to_do\"}
+  {\"server_id\", \"name\", \"since_ms\", \"holds\", \"text\", \"section\", \"to_do\", \"placement\" (unless it is the root)}
 \"holds\" is true for an active alarm. \"since_ms\" is when the node last reported the alarm, or null if unknown. \
 \"section\" refers to the manual. With --explain, the object is {\"name\", \"meaning\", \"risk\", \"to_do\"}.
 
@@ -72,7 +75,11 @@ impl Alarms {
                     )),
                 }
             }
-            alarms.sort_by_key(|(server_id, alarm)| (!alarm.holds, *server_id));
+            let selected = connection.client.placement_name();
+            let mut alarms: Vec<Found> =
+                alarms.into_iter().map(|(server_id, alarm)| (server_id, selected.cloned(), alarm)).collect();
+            alarms.extend(of_placements(&fan_out).await?);
+            alarms.sort_by_key(|(server_id, _, alarm)| (!alarm.holds, *server_id));
             self.print(&fan_out, &alarms)
         })
     }
@@ -87,19 +94,23 @@ impl Alarms {
         output.flush()
     }
 
-    fn print(&self, fan_out: &FanOut, alarms: &[(u32, AlarmView)]) -> Result<(), Failure> {
+    fn print(&self, fan_out: &FanOut, alarms: &[Found]) -> Result<(), Failure> {
         let style = match has_colours(&io::stdout()) {
             true => Style::new().bold().fg_color(Some(AnsiColor::Red.into())),
             false => Style::new(),
         };
         let mut output = Output::stdout();
-        for (server_id, alarm) in alarms {
-            match self.json {
-                true => output.json(&AlarmObject::of(*server_id, alarm))?,
-                false => output.styled_line(described(*server_id, alarm, style))?,
+        for (server_id, placement, alarm) in alarms {
+            let placement = placement.as_ref().map(PlacementName::as_str);
+            if self.json {
+                let mut object = AlarmObject::of(*server_id, alarm);
+                object.placement = placement;
+                output.json(&object)?;
+            } else {
+                output.styled_line(described(*server_id, placement, alarm, style))?;
             }
         }
-        let holding = alarms.iter().filter(|(_, alarm)| alarm.holds).count();
+        let holding = alarms.iter().filter(|(.., alarm)| alarm.holds).count();
         if holding == 0 && !self.json {
             let asked: Vec<String> = fan_out.answered.keys().map(u32::to_string).collect();
             output.line(format_args!("no active alarms; members queried: {}", asked.join(", ")))?;
@@ -112,7 +123,7 @@ impl Alarms {
     }
 }
 
-fn described(server_id: u32, alarm: &AlarmView, style: Style) -> String {
+fn described(server_id: u32, placement: Option<&str>, alarm: &AlarmView, style: Style) -> String {
     let AlarmView { name, since_ms, text, holds } = alarm;
     let (head, when) = match holds {
         true => (format!("{style}ALARM {name}{style:#}"), "since"),
@@ -123,7 +134,43 @@ fn described(server_id: u32, alarm: &AlarmView, style: Style) -> String {
         Some(guide) => format!("action: {}\n  details: {}", guide.action, explain_command(name)),
         None => format!("details: {} in the manual of the node's version", section(name)),
     };
-    format!("{head}  node {server_id}{when}\n  {text}\n  {advice}")
+    match placement {
+        Some(placement) => format!(
+            "{head}  node {server_id}, placement {placement}{when}\n  {text}\n  {advice}\n  note: add `--placement {placement}` to these commands"
+        ),
+        None => format!("{head}  node {server_id}{when}\n  {text}\n  {advice}"),
+    }
+}
+
+/// An alarm, with its node and its placement.
+type Found = (u32, Option<PlacementName>, AlarmView);
+
+/// The alarms of the placements on the nodes that responded. Each placement authorizes the request itself, because the text
+/// of an alarm can name a key.
+async fn of_placements(fan_out: &FanOut) -> Result<Vec<Found>, Failure> {
+    let mut alarms = Vec::new();
+    let mut statuses: BTreeMap<PlacementName, Vec<StatusView>> = BTreeMap::new();
+    for (server_id, placement, client) in open_placements(fan_out).await? {
+        match tokio::try_join!(client.status(), client.alarms()) {
+            Ok((status, reported)) => {
+                alarms.extend(reported.into_iter().flatten().map(|alarm| (server_id, Some(placement.clone()), alarm)));
+                statuses.entry(placement).or_default().push(status);
+            }
+            Err(error) if error.is_refusal() => {
+                note(&format!("placement `{placement}` on node {server_id} is not covered: {error}"));
+            }
+            Err(error) => alarms.push((
+                server_id,
+                Some(placement),
+                alarm(NO_ANSWER, format!("the placement does not respond: {error}")),
+            )),
+        }
+    }
+    for (placement, statuses) in statuses {
+        let found = compared(&statuses.iter().collect::<Vec<_>>());
+        alarms.extend(found.into_iter().map(|(server_id, alarm)| (server_id, Some(placement.clone()), alarm)));
+    }
+    Ok(alarms)
 }
 
 /// The alarms that no node reports itself.
@@ -245,13 +292,13 @@ mod tests {
     #[test]
     fn an_alarm_refers_to_its_documentation() {
         let full = AlarmView { since_ms: Some(1_764_950_400_000), ..alarm("disk-full", "the disk is full".to_owned()) };
-        let text = described(2, &full, Style::new());
+        let text = described(2, None, &full, Style::new());
         let start =
             "ALARM disk-full  node 2 since 2025-12-05T16:00:00.000Z\n  the disk is full\n  action: Free disk space";
         assert!(text.starts_with(start) && text.ends_with("details: polyarch alarms --explain disk-full"), "{text}");
-        let unknown = described(2, &alarm("newer", String::new()), Style::new());
+        let unknown = described(2, None, &alarm("newer", String::new()), Style::new());
         assert!(unknown.contains("docs/operations/alarms.md#newer"), "{unknown}");
         let passed = AlarmView { holds: false, ..full };
-        assert!(described(2, &passed, Style::new()).starts_with("past  disk-full  node 2 at 2025-"));
+        assert!(described(2, None, &passed, Style::new()).starts_with("past  disk-full  node 2 at 2025-"));
     }
 }

@@ -5,14 +5,19 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use polyarch_client::{Client, Error, MemberChange, MemberStatus, PeerView, RangesView, Refusal, StatusView};
+use polyarch_client::{
+    Client, Error, MemberChange, MemberStatus, PeerView, PlacementName, PlacementView, RangesView, Refusal, StatusView,
+    Written,
+};
 use tokio::time::sleep;
 
+use crate::advice::placement_option;
 use crate::commands::serve::Initialize;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};
-use crate::terminal::Output;
+use crate::terminal::{Output, note};
+use crate::waiting::wait_until;
 
 /// How often a drain polls the member's status.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -58,7 +63,7 @@ Example:
         #[command(flatten)]
         member: Which,
         /// Do not wait for the handoff
-        #[arg(long)]
+        #[arg(long, conflicts_with = "all_placements")]
         no_wait: bool,
     },
     /// Remove a drained member from the cluster
@@ -94,6 +99,9 @@ pub(crate) struct Which {
     /// The member's server id
     #[arg(value_name = "SERVER_ID", value_parser = clap::value_parser!(u32).range(1..))]
     server_id: u32,
+    /// Apply the change in each placement that the member holds, and in the root
+    #[arg(long)]
+    all_placements: bool,
     /// Print one JSON object: {"gtid", "hlc", "token"}
     #[arg(long)]
     json: bool,
@@ -114,20 +122,90 @@ impl NodeCommand {
 impl Which {
     fn change(self, connection: ConnectionArguments, change: MemberChange, waits: bool) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let client = match change {
-                MemberChange::Rejoin => rejoin_client(connection, self.server_id).await?,
-                _ => connection.client.clone(),
-            };
-            let written = client.change_member(self.server_id, change).await.map_err(not_changed)?;
-            if waits {
-                until_down(&client, self.server_id).await?;
+            // A removed member opens no placement, so it rejoins the root first and leaves the root last.
+            let is_root_first = change == MemberChange::Rejoin;
+            if self.all_placements {
+                connection.require_root()?;
+            }
+            if self.all_placements && !is_root_first {
+                self.change_in_placements(connection, change).await?;
+            } else if change == (MemberChange::Remove { force: true }) && connection.client.placement_name().is_none() {
+                self.note_placements(&connection.client).await;
+            }
+            let written = self.change_in(connection, change, waits).await?;
+            if self.all_placements && is_root_first {
+                self.change_in_placements(connection, change).await?;
             }
             let mut output = Output::stdout();
-            if self.json {
+            if let Some(written) = written.filter(|_| self.json) {
                 output.json(&WrittenObject::from(&written))?;
             }
             output.flush()
         })
+    }
+
+    /// Returns `None` if an earlier run with `--all-placements` has made the change.
+    async fn change_in(
+        &self,
+        connection: &Connection,
+        change: MemberChange,
+        waits: bool,
+    ) -> Result<Option<Written>, Failure> {
+        let client = match change {
+            MemberChange::Rejoin => rejoin_client(connection, self.server_id).await?,
+            _ => connection.client.clone(),
+        };
+        let is_done = |status| match change {
+            MemberChange::Rejoin => accepts_writes(status),
+            _ => status == MemberStatus::Removed,
+        };
+        let written = match client.change_member(self.server_id, change).await {
+            Err(Error::Refused(Refusal::MemberChange { status, .. })) if self.all_placements && is_done(status) => {
+                return Ok(None);
+            }
+            result => result.map_err(not_changed)?,
+        };
+        if waits {
+            until_down(&client, self.server_id).await?;
+        }
+        Ok(Some(written))
+    }
+
+    async fn change_in_placements(&self, connection: &Connection, change: MemberChange) -> Result<(), Failure> {
+        let is_drain = change == MemberChange::Drain;
+        for (placement, status) in self.held(connection.placements().await?) {
+            if status == MemberStatus::Removed && change != MemberChange::Rejoin {
+                continue;
+            }
+            let changed = self.change_in(&connection.in_placement(Some(&placement)), change, is_drain).await;
+            changed.map_err(|failure| failure.after(format_args!("placement `{placement}`")))?;
+        }
+        if is_drain {
+            // The root rejects the drain until the member's records have reached it.
+            let has_left = |views| self.held(views).iter().all(|(_, status)| status.has_left());
+            wait_until(connection.timeout, async || Ok(has_left(connection.client.placements().await?))).await?;
+        }
+        Ok(())
+    }
+
+    /// After its removal from the root, no listing shows the member as a holder.
+    async fn note_placements(&self, client: &Client) {
+        let server_id = self.server_id;
+        for (placement, _) in self.held(client.placements().await.unwrap_or_default()) {
+            note(&format!(
+                "placement `{placement}` keeps member {server_id} until you run `polyarch node remove {server_id} --force \
+                 --placement {placement}`"
+            ));
+        }
+    }
+
+    /// The member's placements, each with its status there.
+    fn held(&self, views: Vec<PlacementView>) -> Vec<(PlacementName, MemberStatus)> {
+        let own = |view: PlacementView| {
+            let holder = view.holders.iter().find(|holder| holder.server_id == self.server_id)?;
+            Some((view.name.parse().ok()?, holder.status))
+        };
+        views.into_iter().filter_map(own).collect()
     }
 }
 
@@ -165,7 +243,7 @@ async fn until_down(client: &Client, server_id: u32) -> Result<(), Failure> {
                 return Err(Failure::refused(format_args!("member {server_id} was readmitted during the drain")));
             }
             _ if polls % POLLS_PER_MESSAGE == POLLS_PER_MESSAGE - 1 => {
-                let _ = writeln!(io::stderr(), "{}", waited_for(&status, server_id));
+                let _ = writeln!(io::stderr(), "{}", waited_for(&status, server_id, &placement_option(client)));
             }
             _ => {}
         }
@@ -184,7 +262,7 @@ fn accepts_writes(status: MemberStatus) -> bool {
     matches!(status, MemberStatus::Active | MemberStatus::Joining)
 }
 
-fn waited_for(status: &StatusView, server_id: u32) -> String {
+fn waited_for(status: &StatusView, server_id: u32, placement: &str) -> String {
     let is_reached = |peer: &PeerView| peer.server_id == server_id && peer.reachable;
     match status.server_id == server_id || status.peers.iter().any(is_reached) {
         true => format!(
@@ -194,7 +272,7 @@ fn waited_for(status: &StatusView, server_id: u32) -> String {
         false => format!(
             "waiting for member {server_id}, which is unreachable and hands off its write sets when it reconnects; \
              Ctrl-C stops waiting, and the drain continues. If the member is permanently lost, run `polyarch node \
-             remove {server_id} --force`"
+             remove {server_id} --force{placement}`"
         ),
     }
 }

@@ -7,6 +7,7 @@ pub(crate) mod diff;
 pub(crate) mod events;
 pub(crate) mod link;
 pub(crate) mod members;
+pub(crate) mod placement;
 pub(crate) mod quarantine;
 pub(crate) mod quiesce;
 pub(crate) mod status;

@@ -4,8 +4,9 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use clap::Args;
-use polyarch_client::{Client, Dot, QuiesceProof, Release, Session, WriteConcern};
+use polyarch_client::{Dot, QuiesceProof, Release, Session, WriteConcern};
 
+use crate::advice::placement_option;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, parse_duration};
 use crate::failure::Failure;
@@ -61,7 +62,7 @@ impl Quiesce {
             let (mut stop_signals, begun) = (StopSignals::listen()?.and_hang_up()?, Cell::new(None));
             let quiesce = session.quiesce_with(self.keyspace.as_deref(), self.time, |gtid| begun.set(Some(gtid)));
             tokio::select! {
-                proof = quiesce => self.print(&proof?),
+                proof = quiesce => self.print(&proof?, &placement_option(&connection.client)),
                 signal = stop_signals.next() => Err(interrupted(signal, begun.get(), &session, &for_release).await),
             }
         })
@@ -79,7 +80,7 @@ impl Quiesce {
         print_written(&written, self.json)
     }
 
-    fn print(&self, proof: &QuiesceProof) -> Result<(), Failure> {
+    fn print(&self, proof: &QuiesceProof, placement: &str) -> Result<(), Failure> {
         let (object, mut output) = (ProofObject::new(self.keyspace.as_deref(), proof), Output::stdout());
         if self.json {
             return output.json(&object).and_then(|()| output.flush());
@@ -90,7 +91,7 @@ impl Quiesce {
         }
         let scope = self.keyspace.as_ref().map_or("all keyspaces".to_owned(), |name| format!("keyspace `{name}`"));
         output.line(format_args!(
-            "quiesced {scope}: equal on {}. Writes resume after `polyarch quiesce --release`, or within {} s",
+            "quiesced {scope}: equal on {}. Writes resume after `polyarch quiesce --release{placement}`, or within {} s",
             counted(object.members.len() as u64, "member"),
             self.time.as_millis().div_ceil(1_000)
         ))?;
@@ -111,7 +112,7 @@ async fn interrupted(
     };
     // On the first connection, the response would wait behind that of the abandoned proof.
     let release = async {
-        let client = Client::connect(arguments.profile().ok()?).ok()?.with_timeout(RELEASE_WAIT);
+        let client = arguments.settings().ok()?.connect().ok()?.with_timeout(RELEASE_WAIT);
         client.resume(&session.token()).ok()?.release(Release::One(gtid)).await.ok()
     };
     match release.await {

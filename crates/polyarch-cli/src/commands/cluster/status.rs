@@ -7,8 +7,8 @@ use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use polyarch_client::{
     CertificatesView, Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, DiskView, Dot, Error,
-    FeedView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, Refusal, RegainedView, StatusView,
-    of_all_buckets,
+    FeedView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, PlacementView, Refusal, RegainedView,
+    StatusView, of_all_buckets,
 };
 
 use crate::advice::quarantine_remedy;
@@ -44,7 +44,7 @@ With --json, one line per node:
    \"disk\": {\"backend\", \"used_bytes\", \"state_bytes\", \"log_bytes\", \"free_bytes\"},
    \"upgrade_finished\", \"confirmed\", \"excused\": [ID..], \"quiesces\": [{\"gtid\", \"keyspace\", \"until_ms\"}],
    \"certificates\": {\"key_sha256\", \"not_after_ms\", \"ca_sha256\", \"ca_not_after_ms\", \"trusted_sha256\": [..],
-   \"revoked_keys\"}}
+   \"revoked_keys\"}, \"placements\": [{as `polyarch placement list --json`}] (if there are any)}
 
 \"node\" is the address that responded. \"skipped\" counts write sets that were received more than once, and \
 \"returned\" those among them that the node wrote itself. \"paused\" has the format of `polyarch quarantine list`. \
@@ -86,6 +86,7 @@ impl Status {
 
     async fn of_all(&self, connection: &Connection) -> Result<(), Failure> {
         let FanOut { answered, silent, attempts } = FanOut::attempt(connection).await;
+        let has_holder = !answered.is_empty();
         let answers = answered.into_iter().map(async |(id, node)| (id, Answer::with(node.status, &node.client).await));
         let mut answers: BTreeMap<u32, _> = join_all(answers).await.into_iter().collect();
         let (mut statuses, mut missing, mut first_error) = (Vec::new(), Vec::new(), None);
@@ -100,6 +101,8 @@ impl Status {
                 }
                 // The node responded at an earlier address too.
                 Ok((_, None)) => continue,
+                // Another node of the profile holds the placement.
+                Err(error) if has_holder && error.obstacle() == Some(Obstacle::NotHeld) => continue,
                 Ok((server_id, Some(Err(error)))) => (Some(server_id), error),
                 Err(error) => match silent.iter().find(|member| member.addresses.contains(&node)) {
                     Some(member) => (Some(member.server_id), error),
@@ -169,9 +172,10 @@ impl Status {
     }
 
     fn print(&self, node: &NodeAddress, answer: &Answer, output: &mut Output) -> Result<(), Failure> {
-        let Answer { status, condition, conflict_rates, coordination, certificates, disk } = answer;
+        let Answer { status, condition, conflict_rates, coordination, certificates, disk, placements } = answer;
         if self.json {
             let object = StatusObject::of(node, status, condition.as_ref(), conflict_rates.as_deref());
+            let object = object.with_placements(placements.iter().map(Into::into).collect());
             let object = object.with_disk(disk.as_ref().map(Into::into));
             let object = object.with_certificates(certificates.as_ref().map(CertificatesObject::from));
             return output.json(&object.with(coordination.as_ref().map(CoordinationObject::from)));
@@ -211,6 +215,9 @@ impl Status {
         ))?;
         certificates.iter().try_for_each(|view| output.line(described_certificates(view)))?;
         disk.iter().try_for_each(|disk| output.line(format_args!("  disk      {}", described_disk(disk))))?;
+        placements
+            .iter()
+            .try_for_each(|view| output.line(format_args!("  placement {}", described_placement(view))))?;
         status.peers.iter().try_for_each(|peer| output.line(format_args!("  member {}", described(peer))))?;
         status.feeds.iter().try_for_each(|feed| output.line(format_args!("  feed   {}", described_feed(feed))))?;
         if let Some(condition) = condition {
@@ -248,12 +255,13 @@ struct Answer {
     coordination: Option<CoordinationView>,
     certificates: Option<CertificatesView>,
     disk: Option<DiskView>,
+    placements: Vec<PlacementView>,
 }
 
 impl Answer {
     /// Requests the rest, given the node's status.
     async fn with(status: StatusView, client: &Client) -> Result<Self, Error> {
-        let conflict_rates = client.conflict_rates().await?;
+        let (conflict_rates, placements) = tokio::try_join!(client.conflict_rates(), client.placements())?;
         let Some(condition) = if_permitted(client.condition().await)? else {
             note(&format!(
                 "node {}: not permitted to show quarantines, quiesces, certificates and disk use; they need the role \
@@ -267,12 +275,22 @@ impl Answer {
                 coordination: None,
                 certificates: None,
                 disk: None,
+                placements,
             });
         };
         let (coordination, certificates, disk) =
             tokio::try_join!(client.coordination(), client.certificates(), client.disk())?;
-        Ok(Self { status, condition, conflict_rates, coordination, certificates, disk })
+        Ok(Self { status, condition, conflict_rates, coordination, certificates, disk, placements })
     }
+}
+
+fn described_placement(view: &PlacementView) -> String {
+    let state = match &view.closed_because {
+        Some(reason) => format!("CLOSED: {reason}"),
+        None if view.is_open => "open".to_owned(),
+        None => "not held here".to_owned(),
+    };
+    format!("{}  {}, {state}", view.name, counted(view.holders.len() as u64, "holder"))
 }
 
 fn described_disk(disk: &DiskView) -> String {

@@ -4,12 +4,13 @@
 //! most conflicts is used. Only the node that accepted a write knows which context the client sent with it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use polyarch_client::{ConflictCause, ConflictRateView, HotKey};
+use polyarch_client::{Client, ConflictCause, ConflictRateView, Error, HotKey, MemberStatus, StatusView};
 
 use crate::advice::explain_command;
+use crate::commands::cluster::placement::open_placements;
 use crate::connection::ConnectionArguments;
 use crate::diagnosis::Diagnosis;
 use crate::failure::Failure;
@@ -26,7 +27,10 @@ const HOT_KEYS_SHOWN: usize = 3;
 /// Diagnose conflicts: the affected keyspaces, the likely cause and the remedy
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Queries all members that are reachable through the profile, or only --node. Two writes to a field conflict if \
+Queries all members that are reachable through the profile, or only --node. Without --placement, the command covers the \
+root and all placements. It also warns of more members than the topology supports.
+
+Two writes to a field conflict if \
 neither superseded the other and their values differ. Concurrent writes of equal values are benign and are counted \
 separately.
 
@@ -35,7 +39,7 @@ the likely cause with its evidence, and the remedy. The numbers are those of the
 the last minute and since that node started. With --json, one line per node and keyspace:
   {\"server_id\", \"keyspace\", \"kind\", \"alarm\", \"minute\": {\"writes\", \"conflicts\", \"benign\"},
    \"total\": {\"writes\", \"conflicts\", \"benign\"}, \"hot_keys\": [{\"key\", \"conflicts\"}],
-   \"cause\", \"evidence\", \"to_do\": [..]}
+   \"cause\", \"evidence\", \"to_do\": [..], \"placement\" (unless it is the root)}
 \"cause\" is misrouted, hot-key, skewed-clock, without-context, stale-context, without-or-stale-context, missing-rule \
 or unclear. A write is misrouted if another member than the key's owner accepted it.
 
@@ -55,19 +59,23 @@ impl Doctor {
         connection.run(async |connection| {
             let fan_out = FanOut::of(connection).await?;
             let mut rates = Vec::new();
-            for (server_id, answered) in &fan_out.answered {
-                match answered.client.conflict_rates().await? {
-                    Some(told) => {
-                        for rate in told.into_iter().filter(|rate| rate.total.conflicts > 0) {
-                            rates.push(Diagnosis::fetch(&answered.client, *server_id, rate).await);
-                        }
-                    }
-                    None => note(&format!(
-                        "node {server_id} runs version {}, which does not report conflict rates",
-                        answered.status.version
-                    )),
+            let mut warnings = BTreeSet::new();
+            for answered in fan_out.answered.values() {
+                warnings.extend(size_warning(&answered.client, &answered.status));
+                rates.extend(diagnose(&answered.client, &answered.status).await?);
+            }
+            for (server_id, placement, client) in open_placements(&fan_out).await? {
+                let of_placement = async {
+                    let status = client.status().await?;
+                    warnings.extend(size_warning(&client, &status));
+                    diagnose(&client, &status).await
+                };
+                match of_placement.await {
+                    Ok(found) => rates.extend(found),
+                    Err(error) => note(&format!("placement `{placement}` on node {server_id} is not covered: {error}")),
                 }
             }
+            warnings.iter().for_each(|warning| note(warning));
             for silent in &fan_out.silent {
                 note(&format!("member {} does not respond: {}", silent.server_id, silent.why));
             }
@@ -99,11 +107,38 @@ impl Doctor {
     }
 }
 
+/// One node's reports on its keyspaces with conflicts.
+async fn diagnose(client: &Client, status: &StatusView) -> Result<Vec<Diagnosis>, Error> {
+    let StatusView { server_id, version, .. } = status;
+    let rates = client.conflict_rates().await?;
+    if rates.is_none() {
+        note(&format!("node {server_id} runs version {version}, which does not report conflict rates"));
+    }
+    let mut reports = Vec::new();
+    for rate in rates.into_iter().flatten().filter(|rate| rate.total.conflicts > 0) {
+        reports.push(Diagnosis::fetch(client, *server_id, rate).await);
+    }
+    Ok(reports)
+}
+
+fn size_warning(client: &Client, status: &StatusView) -> Option<String> {
+    let members = 1 + status.peers.iter().filter(|peer| peer.status != MemberStatus::Removed).count();
+    let (topology, max) = (&status.topology, status.topology.members_max());
+    let subject =
+        client.placement_name().map_or_else(|| "the cluster".to_owned(), |name| format!("placement `{name}`"));
+    (members > max).then(|| {
+        format!(
+            "{subject} has {members} members, and the topology `{topology}` supports {max}. Beyond that, control traffic can \
+             overload the nodes after a failure; see docs/topologies.md"
+        )
+    })
+}
+
 /// For each keyspace in order of names, the report of the node that counted the most conflicts.
 fn diagnosed(reports: &[Diagnosis]) -> Vec<Diagnosis> {
-    let mut keyspaces: BTreeMap<&str, Vec<&Diagnosis>> = BTreeMap::new();
+    let mut keyspaces: BTreeMap<(Option<&str>, &str), Vec<&Diagnosis>> = BTreeMap::new();
     for report in reports {
-        keyspaces.entry(&report.rate.keyspace).or_default().push(report);
+        keyspaces.entry((report.placement.as_deref(), &report.rate.keyspace)).or_default().push(report);
     }
     let counted = |Diagnosis { server_id, rate, .. }: &&Diagnosis| {
         (rate.is_alarm, rate.minute.conflicts, rate.total.conflicts, Reverse(*server_id))
@@ -126,8 +161,9 @@ fn diagnosed(reports: &[Diagnosis]) -> Vec<Diagnosis> {
 fn described(diagnosis: &Diagnosis) -> String {
     let Diagnosis { server_id, rate, .. } = diagnosis;
     let ConflictRateView { keyspace, minute, total, hot_keys, .. } = rate;
+    let placement = diagnosis.placement.as_ref().map(|name| format!(" of placement {name}")).unwrap_or_default();
     let mut lines = vec![
-        format!("keyspace {keyspace}, on node {server_id}"),
+        format!("keyspace {keyspace}{placement}, on node {server_id}"),
         format!("  conflicts     {minute} in the last minute, {total} since the node started"),
     ];
     if rate.is_alarm {
@@ -140,6 +176,9 @@ fn described(diagnosis: &Diagnosis) -> String {
     }
     lines.push(format!("  likely cause  {}", diagnosis.evidence()));
     lines.extend(diagnosis.remedies().iter().map(|remedy| format!("  to do         {remedy}")));
+    lines.extend(
+        diagnosis.placement.iter().map(|name| format!("  note          add `--placement {name}` to these commands")),
+    );
     lines.join("\n") + "\n"
 }
 
@@ -166,7 +205,14 @@ mod tests {
 
     fn report(server_id: u32, rate: ConflictRateView) -> Diagnosis {
         let rule = FieldRule { pattern: "/tags/*".to_owned(), rule: "union".to_owned(), is_unlawful: false };
-        Diagnosis { server_id, rate, is_redis: false, routing: Routing::default(), rules: Some(vec![rule]) }
+        Diagnosis {
+            server_id,
+            placement: None,
+            rate,
+            is_redis: false,
+            routing: Routing::default(),
+            rules: Some(vec![rule]),
+        }
     }
 
     #[test]

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use polyarch_client::{Client, MemberStatus, NodeAddress, SnapshotStream, StatusView};
+use polyarch_client::{Client, MemberStatus, NodeAddress, Obstacle, PlacementName, SnapshotStream, StatusView};
 use polyarch_protocol::{SnapshotPart, plural};
 use polyarch_store::files::Directory;
-use polyarch_store::{BackupDirectory, BackupManifest, BackupOrigin, SnapshotReceiver};
+use polyarch_store::{BackupDirectory, BackupDirectoryError, BackupManifest, BackupOrigin, SnapshotReceiver};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
@@ -38,6 +38,9 @@ to resume an interrupted backup. The backup starts over if the node has restarte
 With `-`, the backup goes to standard output as a tar archive, which `restore` and `verify` read. It is first \
 completed and verified in a temporary directory under $TMPDIR, so a failed transfer prints nothing. It cannot be resumed.
 
+A backup covers the root or one placement. --all-placements writes DIRECTORY/root, and DIRECTORY/placements/NAME for each \
+placement that a node of the profile holds. These backups are of different moments.
+
 The backup contains the cluster key, which can be used to forge contexts. Its files are readable only by their \
 owner. Protect it like a node's data directory.
 
@@ -53,7 +56,10 @@ Examples:
 pub(crate) struct Backup {
     /// The directory to create, or - for standard output
     directory: PathBuf,
-    /// Print one JSON object
+    /// Back up the root and each placement, into subdirectories
+    #[arg(long)]
+    all_placements: bool,
+    /// Print one JSON object for each backup
     #[arg(long)]
     json: bool,
 }
@@ -68,19 +74,78 @@ impl Backup {
         }
         connection.run(async |connection| {
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
-            let directory = BackupDirectory::open(&self.directory)?;
-            let progress = progress_bar();
-            let ended = tokio::select! {
-                ended = back_up(connection, directory, &progress) => ended,
-                signal = stop_signals.next() => Err(Failure::stopped(signal, signal.name())),
-            };
-            progress.finish_and_clear();
-            let manifest = ended.map_err(|failure| not_complete(failure, &self.directory))?;
-            print(&self.directory, &manifest, self.json)
+            if self.all_placements {
+                return self.back_up_all(connection, &mut stop_signals).await;
+            }
+            self.back_up_into(connection, &self.directory, &mut stop_signals).await?;
+            note_key_and_placements(connection, !self.json).await;
+            Ok(())
         })
     }
 
+    async fn back_up_into(
+        &self,
+        connection: &Connection,
+        path: &Path,
+        stop_signals: &mut StopSignals,
+    ) -> Result<(), Failure> {
+        let directory = BackupDirectory::open(path)?;
+        let progress = progress_bar();
+        let ended = tokio::select! {
+            ended = back_up(connection, directory, &progress) => ended,
+            signal = stop_signals.next() => Err(Failure::stopped(signal, signal.name())),
+        };
+        progress.finish_and_clear();
+        let manifest = ended.map_err(|failure| not_complete(failure, path, &self.directory))?;
+        print(path, &manifest, self.json)
+    }
+
+    /// A placement that fails does not keep the others from being backed up. The root is last, and marks the end.
+    async fn back_up_all(&self, connection: &Connection, stop_signals: &mut StopSignals) -> Result<(), Failure> {
+        connection.require_root()?;
+        let root = self.directory.join("root");
+        if BackupManifest::is_in(&root) || BackupManifest::is_in(&self.directory) {
+            return Err(BackupDirectoryError::Complete(self.directory.clone()).into());
+        }
+        let views = connection.placements().await?;
+        let parent = self.directory.join("placements");
+        for directory in [&self.directory, &parent] {
+            Directory::open(directory).map_err(|error| Failure::file(directory, &error))?;
+        }
+        let mut failed = Vec::new();
+        for placement in views.iter().filter_map(|view| view.name.parse::<PlacementName>().ok()) {
+            let path = parent.join(placement.as_str());
+            let connection = connection.in_placement(Some(&placement));
+            if BackupManifest::is_in(&path) {
+                note(&format!("kept the backup of placement `{placement}` from an earlier run"));
+            } else if connection.client.status().await.is_err_and(|error| error.obstacle() == Some(Obstacle::NotHeld)) {
+                note(&format!("omitted placement `{placement}`, which none of these nodes holds"));
+            } else if let Err(failure) = self.back_up_into(&connection, &path, stop_signals).await {
+                if failure.is_stop() {
+                    return Err(failure);
+                }
+                failure.after(format_args!("placement `{placement}`")).report();
+                failed.push(placement.to_string());
+            }
+        }
+        self.back_up_into(connection, &root, stop_signals).await?;
+        if !self.json {
+            note(KEY_WARNING);
+        }
+        if failed.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::refused(format_args!("these placements were not backed up: {}", failed.join(", ")))
+            .hint(format_args!("repeat each with `polyarch backup {}/NAME --placement NAME`", shell_word(&parent))))
+    }
+
     fn run_to_stdout(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        if self.all_placements {
+            return Err(Failure::usage(
+                "--all-placements cannot be used with `-`, because an archive holds one backup",
+            )
+            .hint("back up each placement with --placement"));
+        }
         if self.json {
             return Err(Failure::usage("--json cannot be used with `-`, because the backup is the output")
                 .hint("`polyarch verify - --json` describes the archive"));
@@ -100,9 +165,35 @@ impl Backup {
             progress.finish_and_clear();
             let manifest = ended.map_err(|failure| failure.after("the backup is incomplete"))?;
             note(&summary("to standard output", &manifest));
-            note(KEY_WARNING);
+            note_key_and_placements(connection, true).await;
             Ok(())
         })
+    }
+}
+
+/// Fails for the directory of `--all-placements`, which is no backup itself.
+pub(super) fn reject_collection(directory: &Path) -> Result<(), Failure> {
+    if !BackupManifest::is_in(&directory.join("root")) {
+        return Ok(());
+    }
+    let word = shell_word(directory);
+    Err(Failure::usage(format_args!("{} has several backups", directory.display())).hint(format_args!(
+        "use {word}/root, and then each {word}/placements/NAME; a restore of those needs --placement NAME"
+    )))
+}
+
+/// After a backup of the root, names the placements that it omits.
+async fn note_key_and_placements(connection: &Connection, warns_of_key: bool) {
+    if warns_of_key {
+        note(KEY_WARNING);
+    }
+    if connection.client.placement_name().is_some() {
+        return;
+    }
+    // The backup is complete, whatever this request returns.
+    let names: Vec<String> = connection.client.placements().await.into_iter().flatten().map(|view| view.name).collect();
+    if !names.is_empty() {
+        note(&format!("the backup omits these placements: {}; use --placement or --all-placements", names.join(", ")));
     }
 }
 
@@ -124,16 +215,16 @@ async fn back_up_to_stdout(
 }
 
 /// Keeps the received data for another attempt. If nothing was received, the directory is removed.
-fn not_complete(failure: Failure, directory: &Path) -> Failure {
+fn not_complete(failure: Failure, directory: &Path, argument: &Path) -> Failure {
     // The directory may not have been empty before, or may be a mount point.
     let _ = BackupDirectory::remove_unbegun(directory);
     if !directory.exists() {
         return failure;
     }
-    let word = shell_word(directory);
-    failure
-        .after("the backup is incomplete")
-        .or_hint(format_args!("run `polyarch backup {word}` to resume it, or remove {word} to discard it"))
+    let word = shell_word(argument);
+    failure.after("the backup is incomplete").or_hint(format_args!(
+        "run `polyarch backup {word}` with the same options to resume it, or remove {word} to discard it"
+    ))
 }
 
 async fn back_up(
@@ -261,7 +352,6 @@ fn print(directory: &Path, manifest: &BackupManifest, json: bool) -> Result<(), 
         output.json(&BackupObject::of(directory, manifest))?;
     } else {
         output.line(summary(&format!("into {}", directory.display()), manifest))?;
-        note(KEY_WARNING);
     }
     output.flush()
 }

@@ -225,7 +225,7 @@ impl Keep {
         if !connection.is_picked {
             return Err(Failure::usage("use --node to choose a member that has the branch to keep"));
         }
-        let config = self.config.load()?;
+        let config = self.config.load_for(connection.client.placement_name())?;
         if resume_repair(&config)?.is_some() {
             let mut output = Output::stdout();
             output.line("completed an interrupted run, whose --left-out file is complete; start the node")?;

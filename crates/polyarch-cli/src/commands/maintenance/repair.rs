@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use polyarch_node::{NodeConfig, RepairDataError, abandon_salvage, repair, survey};
+use polyarch_node::{NodeConfig, PlacementName, RepairDataError, abandon_salvage, repair, survey};
 use polyarch_protocol::plural;
 use polyarch_store::{Problem, RepairError, RepairReport};
 use tokio::runtime::Builder;
@@ -33,6 +33,8 @@ removes the waiting write sets and writes them to FILE as JSON lines for review:
   {\"gtid\", \"hlc\", \"dependencies\",
    \"changes\": [{\"op\", \"keyspace\", \"key\", \"field\", \"supersedes\", \"value\"}]}
 
+The command repairs the root, or with --placement one placement.
+
 If a repair is interrupted, run the same command again. With --json:
   {\"problems\": [{\"place\", \"what\"}], \"repaired\", \"resumed\", \"segments\", \"write_sets\",
    \"damaged_places\", \"waiting\", \"state_lost\", \"set_aside\": [..]}
@@ -57,8 +59,8 @@ pub(crate) struct Repair {
 }
 
 impl Repair {
-    pub(crate) fn run(self) -> Result<(), Failure> {
-        let config = self.config.load()?;
+    pub(crate) fn run(self, placement: Option<&PlacementName>) -> Result<(), Failure> {
+        let config = self.config.load_for(placement)?;
         match &self.abandon {
             Some(file) => self.discard_salvage(&config, file),
             None => self.repair(config),

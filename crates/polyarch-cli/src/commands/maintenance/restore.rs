@@ -5,8 +5,12 @@ use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use polyarch_node::{NodeConfig, RestoreError, RestoreSource, Restored, check_restore_target, restore};
+use polyarch_node::{
+    NodeSettings, PlacementName, RestoreError, RestoreSource, Restored, check_restore_target, restore,
+    restore_placement,
+};
 use polyarch_protocol::plural;
+use polyarch_store::JoinProgress;
 use tokio::runtime::Builder;
 
 use super::archive;
@@ -30,6 +34,8 @@ run `polyarch id skip`.
 A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
 the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.
 
+A restore of the root leaves the placements as they are. After it, --placement restores one placement.
+
 An archive from `polyarch backup -` is first unpacked into a temporary directory under $TMPDIR.
 
 If a restore is interrupted, run the same command again. Until then, the node does not start with the directory.
@@ -52,12 +58,13 @@ pub(crate) struct Restore {
 }
 
 impl Restore {
-    pub(crate) fn run(self) -> Result<(), Failure> {
-        let config = self.config.load()?;
+    pub(crate) fn run(self, placement: Option<PlacementName>) -> Result<(), Failure> {
+        super::backup::reject_collection(&self.backup)?;
+        let settings = self.config.load_with(|warning| note(&warning))?;
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
         let progress = progress_bar();
-        let restored = runtime.block_on(self.restore(config, &progress));
+        let restored = runtime.block_on(self.restore(settings, placement, &progress));
         progress.finish_and_clear();
         // After a signal, a thread can still be waiting for standard input.
         runtime.shutdown_background();
@@ -66,21 +73,31 @@ impl Restore {
 
     /// Runs the restore until it is done or a signal stops it. After a signal it waits for the restore, which leaves
     /// the directory consistent.
-    async fn restore(&self, config: NodeConfig, progress: &ProgressBar) -> Result<Restored, Failure> {
+    async fn restore(
+        &self,
+        settings: NodeSettings,
+        placement: Option<PlacementName>,
+        progress: &ProgressBar,
+    ) -> Result<Restored, Failure> {
         let archive = archive::named_by(&self.backup);
         let mut unpacked = None;
         if let Some(archive) = &archive {
-            check_restore_target(&config)?;
+            let target = placement.as_ref().map(|placement| settings.for_placement(placement));
+            check_restore_target(&target.as_ref().unwrap_or(&settings).config)?;
             unpacked = Some(archive::unpack(archive.clone(), |_| Ok(())).await?.0);
         }
         let backup = unpacked.as_ref().map_or(self.backup.as_path(), |directory| directory.path()).to_owned();
         let source = RestoreSource { backup, of_any_authority: self.other_ca };
         let shown = progress.clone();
         let (ended, signal) = stoppable("restore", move |is_stopped| {
-            restore(&config, &source, |so_far| {
+            let may_continue = |so_far: &JoinProgress| {
                 shown.set_position(so_far.records);
                 !is_stopped.load(Ordering::Relaxed)
-            })
+            };
+            match &placement {
+                Some(placement) => restore_placement(&settings, placement, &source, may_continue),
+                None => restore(&settings.config, &source, may_continue),
+            }
         })
         .await?;
         match (ended, signal) {
@@ -107,6 +124,9 @@ impl Restore {
                 manifest.time,
                 plural(manifest.records, "record")
             ))?;
+            if self.backup.ends_with("root") && self.backup.with_file_name("placements").is_dir() {
+                note("restore each placement with --placement before you start the node");
+            }
             output.line(format_args!("now run `{}`", self.config.serve_command()))?;
             note("if all members are restored, sequence ids can repeat; see `polyarch id skip --help`");
         }
@@ -118,6 +138,7 @@ impl Restore {
 fn with_backup_name(mut error: RestoreError, name: String) -> RestoreError {
     if let RestoreError::Backup { backup, .. }
     | RestoreError::OtherCluster { backup, .. }
+    | RestoreError::OtherPlacement { backup, .. }
     | RestoreError::OtherAuthority { backup, .. } = &mut error
     {
         *backup = name.into();

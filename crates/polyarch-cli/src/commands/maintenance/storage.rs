@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
-use polyarch_node::{ConvertDataError, NodeConfig, StartError, StateBackend, convert};
+use polyarch_node::{ConvertDataError, NodeConfig, NodeSettings, PlacementName, StartError, StateBackend, convert};
 use polyarch_store::state::StateError;
 use polyarch_store::{ConvertError, ConvertPhase, ConvertProgress, Converted};
 use tokio::runtime::Builder;
@@ -33,7 +33,8 @@ the user that runs the node.
 
 If the command is interrupted or killed, the node has either the old or the new state store. Run it again to finish.
 
-A configuration without `storage.state_backend` needs no change afterwards.
+A configuration without `storage.state_backend` needs no change afterwards. The command converts the root, or with \
+--placement one placement.
 
 With --json: {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"bytes_after\"}
 
@@ -59,16 +60,16 @@ enum Backend {
 }
 
 impl Storage {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self, placement: Option<&PlacementName>) -> Result<(), Failure> {
         match self {
-            Self::Convert(convert) => convert.run(),
+            Self::Convert(convert) => convert.run(placement),
         }
     }
 }
 
 impl Convert {
-    fn run(&self) -> Result<(), Failure> {
-        let config = self.config.load()?;
+    fn run(&self, placement: Option<&PlacementName>) -> Result<(), Failure> {
+        let config = self.config.load_for(placement)?;
         check_owner(&config.data_dir)?;
         let to = match self.to {
             Backend::Fjall => StateBackend::Fjall,
@@ -83,7 +84,10 @@ impl Convert {
             false => output.line(summary(&converted, to))?,
         }
         output.flush()?;
-        if self.config.source().load().is_ok_and(|settings| settings.config.storage.state_backend != to) {
+        let of_target =
+            |root: NodeSettings| placement.map_or_else(|| root.clone(), |placement| root.for_placement(placement));
+        if self.config.source().load().map(of_target).is_ok_and(|settings| settings.config.storage.state_backend != to)
+        {
             let file = self.config.name();
             note(&format!("before you start the node, remove `state_backend` from {file} or set it to \"{to}\""));
         }

@@ -53,6 +53,7 @@ impl Verify {
         if let Some(archive) = archive::named_by(&self.dir) {
             return self.report_backup(&verify_archive(archive)?);
         }
+        super::backup::reject_collection(&self.dir)?;
         match BackupManifest::is_in(&self.dir) {
             true => self.report_backup(&verify_backup(&self.dir)?),
             false => self.verify_data(),

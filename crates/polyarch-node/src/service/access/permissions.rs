@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, Request, RequestClass, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
@@ -112,6 +113,7 @@ impl Permissions {
                 (None, _) => Ok(()),
             },
             Request::Status | Request::ListKeyspaces | Request::ConflictRates => Ok(()),
+            Request::Administer { command: Command::ListPlacements, .. } => Ok(()),
             _ if is_operation => self.demand(self.role().is_some(), || {
                 "inspect or operate the cluster, which needs the role `operate`".to_owned()
             }),

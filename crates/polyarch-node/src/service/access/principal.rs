@@ -6,20 +6,22 @@ use std::sync::Arc;
 
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::users::{Access, PasswordHash};
+use polyarch_transport::PlacementName;
 use tokio::sync::watch;
 
 use super::permissions::Permissions;
 use crate::service::Service;
 use crate::service::admission::Client;
+use crate::service::scope::Scope;
 
 /// An authenticated client, from a [`Connector`](crate::Connector). Its permissions follow changes of users and roles.
 ///
-/// Principals are equal if they have the same name and logged in with the same credential.
+/// Principals are equal if they have the same name and placement, and logged in with the same credential.
 #[derive(Clone)]
 pub struct Principal {
     pub(crate) client: Arc<Client>,
     pub(crate) credential: Credential,
-    pub(crate) catalog: watch::Receiver<Arc<Catalog>>,
+    pub(crate) scope: Arc<Scope>,
 }
 
 /// The proof of a principal's name.
@@ -37,12 +39,17 @@ pub(crate) enum Credential {
 
 impl Principal {
     pub(crate) fn trusted(client: Arc<Client>, service: &Service) -> Self {
-        Self { client, credential: Credential::Trusted, catalog: service.view.catalog() }
+        Self { client, credential: Credential::Trusted, scope: service.scope.clone() }
     }
 
     /// The name of the user or client, or `anonymous`.
     pub fn name(&self) -> &str {
         &self.client.name
+    }
+
+    /// The placement that the client logged in to, or `None` for the root.
+    pub fn placement(&self) -> Option<&PlacementName> {
+        self.scope.placement.as_ref()
     }
 
     /// Whether the client presented no credential.
@@ -52,19 +59,20 @@ impl Principal {
 
     /// Whether the credential is still valid. If not, all requests fail with `Refusal::Unauthenticated`.
     pub fn is_valid(&self) -> bool {
-        self.is_valid_in(&self.catalog.borrow())
+        let catalog = self.scope.catalog.borrow().clone();
+        self.is_valid_in(&catalog) && !self.scope.is_closed()
     }
 
     /// What the client may do now.
     pub fn permissions(&self) -> Permissions {
-        let catalog = self.catalog.borrow().clone();
+        let catalog = self.scope.catalog.borrow().clone();
         Permissions::new(&self.client, self.is_valid_in(&catalog), catalog)
     }
 
     fn is_valid_in(&self, catalog: &Catalog) -> bool {
         match &self.credential {
             Credential::Trusted | Credential::Anonymous(_) => true,
-            Credential::Certificate(key) => !catalog.schema().revoked().contains_key(key),
+            Credential::Certificate(key) => !self.scope.root_catalog.borrow().schema().revoked().contains_key(key),
             Credential::Token(hash) => catalog.users().token_holder(hash) == Some(self.name()),
             Credential::Password(hash) => {
                 catalog.users().get(self.name()).is_some_and(|user| user.password == Some(*hash))
@@ -75,7 +83,7 @@ impl Principal {
 
 impl PartialEq for Principal {
     fn eq(&self, other: &Self) -> bool {
-        (self.name(), self.credential) == (other.name(), other.credential)
+        (self.name(), self.credential) == (other.name(), other.credential) && Arc::ptr_eq(&self.scope, &other.scope)
     }
 }
 
@@ -96,20 +104,23 @@ impl fmt::Debug for Principal {
 /// A connection's permissions, which are computed again only when the catalog or `[roles]` has changed.
 pub(crate) struct CachedPermissions {
     principal: Principal,
+    /// The catalogs of the principal's scope and of the root.
+    catalogs: [watch::Receiver<Arc<Catalog>>; 2],
     cached: Option<Permissions>,
 }
 
 impl CachedPermissions {
     pub(crate) fn new(principal: Principal) -> Self {
-        Self { principal, cached: None }
+        let catalogs = [principal.scope.catalog.clone(), principal.scope.root_catalog.clone()];
+        Self { principal, catalogs, cached: None }
     }
 
     pub(crate) fn current(&mut self) -> &Permissions {
-        let Self { principal, cached } = self;
-        let has_changed = principal.catalog.has_changed().unwrap_or(true);
+        let Self { principal, catalogs, cached } = self;
+        let has_changed = catalogs.iter().any(|catalog| catalog.has_changed().unwrap_or(true));
         cached.take_if(|cached| has_changed || cached.listed != principal.client.role());
         cached.get_or_insert_with(|| {
-            principal.catalog.mark_unchanged();
+            catalogs.iter_mut().for_each(watch::Receiver::mark_unchanged);
             principal.permissions()
         })
     }

@@ -17,7 +17,15 @@ impl Service {
                 return Err(refusal);
             }
         }
-        permissions.check(request)
+        permissions.check(request)?;
+        match (request, &self.scope.placement) {
+            (Request::Administer { command, .. }, Some(placement)) if command.needs_root() => {
+                Err(Refusal::Placement(format!(
+                    "this request concerns the whole cluster, so send it to the root and not to placement `{placement}`"
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Authorizes a backup. That of a loading node would be incomplete. That of a removed node can rescue its writes.

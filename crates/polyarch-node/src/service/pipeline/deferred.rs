@@ -1,7 +1,9 @@
 //! The evaluation of deferred requests: reads, watches, reports and some of the administration.
 
 use polyarch_protocol::Input;
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{Execution, Refusal, Request, RequestClass, Response, WatchRequest};
+use polyarch_protocol::placements::PlacementView;
 use polyarch_protocol::users::NewToken;
 use tokio::time::Instant;
 
@@ -96,9 +98,16 @@ impl<T: Transport> Pipeline<T> {
             Request::ConflictRates => Input::ConflictRates(tag).into(),
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
             Request::Events { limit } => ToDriver::Events(tag, limit as usize),
-            Request::Alarms => ToDriver::Alarms(tag, service.certificates.alarms()),
+            Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, Vec::new()),
+            Request::Alarms => {
+                ToDriver::Alarms(tag, [service.certificates.alarms(), service.placements.alarms()].concat())
+            }
+            Request::Administer { command: Command::ListPlacements, .. } => {
+                return Ok(PlacementView::response(&service.placements.views()));
+            }
+            Request::Administer { command, .. } => return service.placements.change(command).await,
             Request::Certificates => {
-                let view = service.certificates.view(&service.view.published().catalog);
+                let view = service.certificates.view(&service.scope.root_catalog.borrow());
                 return Ok(Response::Certificates(Box::new(view)));
             }
             _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),

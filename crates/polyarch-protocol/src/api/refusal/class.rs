@@ -224,6 +224,12 @@ impl Refusal {
             Self::ConversionRunning { .. } => class("conversion-running", Kind::Timeout).outcome(Outcome::Partial),
             Self::ConversionCancelled(_) => class("conversion-cancelled", Kind::Conflict),
             Self::CertifiedDeleteTooLarge => class("certified-delete-too-large", Kind::TooLarge),
+            Self::Placement(_) => class("placement", Kind::Conflict),
+            Self::PlacementNotPermitted(_) => {
+                class("placement-not-permitted", Kind::Misdirected).retry(Retry::Elsewhere)
+            }
+            Self::NotHeld { .. } => class("not-held", Kind::Misdirected).retry(Retry::Elsewhere),
+            Self::PlacementClosed(_) => class("placement-closed", Kind::Unavailable).retry(Retry::AnyNode),
         }
     }
 }
@@ -246,7 +252,7 @@ mod tests {
         no-voters mixed-transaction not-for-certified invalid-voters voter-change unauthenticated no-such-user
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
-        conversion-cancelled certified-delete-too-large";
+        conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

@@ -12,7 +12,7 @@ use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
 use crate::ledger::review::Claim;
 use crate::text::plural;
 pub use class::{RefusalKind, RefusalOutcome, RetryAdvice};
-use text::{current, echoed, exhausted, no_quorum, not_local, without_link};
+use text::{current, echoed, exhausted, no_quorum, not_held, not_local, without_link};
 pub(crate) use text::{listed, unconfirmed};
 
 /// The reason that a node rejected a request. Nothing was written, unless [`Refusal::outcome`] states otherwise.
@@ -568,6 +568,25 @@ pub enum Refusal {
         "the request removes too many elements for one certified write; nothing was written. Remove smaller ranges, or send DEL or FLUSHDB as a command of its own"
     )]
     CertifiedDeleteTooLarge,
+    /// A placement cannot be created, erased or changed in this way.
+    #[error("{0}; nothing was changed")]
+    Placement(String),
+    /// The node's certificate does not permit a placement. Retryable on another node.
+    #[error(
+        "the certificate of this node does not permit placement `{0}`; add it to the `--placement` list of `polyarch certs node`, and give the node a few seconds to reload the file"
+    )]
+    PlacementNotPermitted(String),
+    /// The node does not hold a placement. Retryable on another node.
+    #[error("{}", not_held(.placement, .holders))]
+    NotHeld {
+        /// The name.
+        placement: String,
+        /// The addresses at which the holders accept native clients.
+        holders: Vec<String>,
+    },
+    /// The node should hold a placement, and does not serve it now. Retryable.
+    #[error("placement `{0}` is not open on this node; `polyarch placement list` shows why")]
+    PlacementClosed(String),
 }
 
 impl Refusal {

@@ -89,6 +89,12 @@ pub(super) fn echoed(name: &str) -> String {
     }
 }
 
+pub(super) fn not_held(placement: &str, holders: &[String]) -> String {
+    if holders.is_empty() {
+        return format!("this node knows no placement `{placement}`");
+    }
+    format!("this node does not hold placement `{placement}`; its holders are at {}", holders.join(", "))
+}
 #[cfg(test)]
 mod tests {
     use crate::api::Refusal;

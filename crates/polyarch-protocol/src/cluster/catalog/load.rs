@@ -89,6 +89,7 @@ impl Catalog {
                     catalog.schema.revoked.insert(revocation.key_sha256, revocation);
                 }
                 Ok(SystemRecord::User(_)) if catalog.users.read(key.key(), siblings).is_some() => {}
+                Ok(SystemRecord::Holder(status)) if catalog.directory.read(key.key(), status).is_some() => {}
                 Ok(SystemRecord::Quiesce(quiesce)) if let Some(gtid) = named_by(key, "quiesce/") => {
                     catalog.schema.quiesces.insert(gtid, quiesce);
                 }

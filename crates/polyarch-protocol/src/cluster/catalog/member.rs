@@ -58,6 +58,11 @@ pub enum MemberChange {
 }
 
 impl MemberStatus {
+    /// Whether the member is down or removed, so that the cluster does not depend on it.
+    pub fn has_left(self) -> bool {
+        matches!(self, Self::Down | Self::Removed)
+    }
+
     /// The name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {

@@ -18,6 +18,7 @@ use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
 use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
+use crate::cluster::directory::Directory;
 use crate::cluster::ownership::Ownership;
 use crate::cluster::schema::Schema;
 use crate::cluster::topology::Topology;
@@ -45,6 +46,7 @@ pub struct Catalog {
     bases: Bases,
     schema: Schema,
     users: Users,
+    directory: Directory,
     certification: Certification,
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
@@ -87,6 +89,11 @@ impl Catalog {
     /// The users.
     pub fn users(&self) -> &Users {
         &self.users
+    }
+
+    /// The advertised placements.
+    pub fn directory(&self) -> &Directory {
+        &self.directory
     }
 
     /// Whether any keyspace has ever had an owner or a routing policy.

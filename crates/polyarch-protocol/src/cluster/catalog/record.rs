@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
-use super::{FieldRules, KeyspaceDefinition, Member, MemberRules};
+use super::{FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus};
 use crate::cluster::certification::Leader;
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
@@ -69,6 +69,8 @@ pub enum SystemRecord {
     SizeLimit(u64),
     /// Only a certified Redis database may have the name in the record's key.
     CertifiedDatabase,
+    /// The server in the record's key holds the placement in that key, and has this status in it.
+    Holder(MemberStatus),
 }
 
 /// A published base, as the difference from its parent.

@@ -84,6 +84,10 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, self.size_limit_response(&keyspace));
                 Ok(None)
             }
+            Command::Advertise { placement, status } => self.advertise(&placement, status, now).map(Some),
+            Command::CreatePlacement(_) | Command::ErasePlacement { .. } | Command::ListPlacements => {
+                Err(Refusal::Malformed("the node runs this command, not its replica".to_owned()))
+            }
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),

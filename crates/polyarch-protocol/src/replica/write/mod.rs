@@ -5,6 +5,7 @@ mod conditions;
 pub(super) mod coordinator;
 pub(super) mod databases;
 mod deadlines;
+mod directory;
 mod epoch;
 mod ids;
 pub(super) mod ranges;

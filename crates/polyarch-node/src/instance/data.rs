@@ -9,6 +9,7 @@ use tracing::{error, info, warn};
 use crate::config::derived::{now, replica_config, store_config};
 use crate::config::settings::{NodeSettings, RestartCheck};
 use crate::error::StartError;
+use crate::host::descriptors;
 use crate::lifecycle::availability_files::AvailabilityFiles;
 use crate::lifecycle::init::NodeIdentity;
 use crate::lifecycle::markers::Markers;
@@ -16,7 +17,7 @@ use crate::view::Published;
 use crate::{LogReader, Reader};
 
 /// An open data directory.
-pub(super) struct Data {
+pub(crate) struct Data {
     pub(super) cluster_id: ClusterId,
     pub(super) replica: Replica<DiskStore>,
     pub(super) log: LogReader,
@@ -28,19 +29,21 @@ pub(super) struct Data {
 
 impl Data {
     /// Locks the directory and recovers its data.
-    pub(super) fn open(
+    pub(crate) fn open(
         settings: &NodeSettings,
         identity: NodeIdentity,
         rules: &MergeRules,
     ) -> Result<Self, StartError> {
         let config = &settings.config;
         let server_id = identity.server_id;
-        let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
+        let cluster_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
+        let mut store_config = store_config(config);
+        store_config.state.open_files_max = cluster_id.is_of_placement().then_some(descriptors::PLACEMENT_TABLES);
+        let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config)?;
         log_report(&report);
         store.begin_log_check(log_finding).map_err(StartError::Thread)?;
         let log = store.log_reader();
         let records = store.reader();
-        let cluster_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
         let own_rules = rules.registered().map(|(name, version)| (name.to_owned(), version)).collect();
         let mut markers = Markers::open(&config.data_dir, identity, settings.cluster.restart_check)?;
         let coordination = CoordinationConfig {
@@ -65,7 +68,7 @@ impl Data {
     }
 
     /// The recovered state, as readers first see it.
-    pub(super) fn published(&self) -> Published {
+    pub(crate) fn published(&self) -> Published {
         let replica = &self.replica;
         Published::new(replica.durable_applied().clone(), replica.catalog().clone(), replica.storage().durable_end())
     }

@@ -1,0 +1,204 @@
+//! The start of an instance whose data is open.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak, mpsc};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use polyarch_lua::{Interpreter, ScriptCache};
+use polyarch_store::state::StateBackend;
+use polyarch_transport::{Alpn, CloseCode, Connection, PlacementName};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::watch;
+use tracing::{Instrument, Span};
+
+use super::data::Data;
+use super::{Instance, Process};
+use crate::channels::link::Targets;
+use crate::channels::{ToDriver, ToDriverSender};
+use crate::config::NodeConfig;
+use crate::config::settings::NodeSettings;
+use crate::driver::{Committer, Driver, LinkTable};
+use crate::error::StartError;
+use crate::events::EventLog;
+use crate::host::Host;
+use crate::latency::Latencies;
+use crate::metrics::Collector;
+use crate::peers::dialling::{Seed, Seeds};
+use crate::peers::links::{DialConfig, Links};
+use crate::peers::snapshots::Donor;
+use crate::pubsub::Broker;
+use crate::service::Service;
+use crate::service::admission::Clients;
+use crate::service::merge::Merging;
+use crate::service::scope::Scope;
+use crate::view::View;
+
+/// The longest time between two reports that a feed's group is still arriving.
+const FEED_PROGRESS_INTERVAL_MAX: Duration = Duration::from_millis(100);
+
+impl Instance {
+    /// Starts the root, or after it a placement. `channel` leads to the new driver. Threads and tasks log in the current span.
+    pub(crate) fn start(
+        process: &Process,
+        placement: Option<PlacementName>,
+        settings: &NodeSettings,
+        data: Data,
+        seeds: Vec<Seed>,
+        (driver, inbox): (ToDriverSender, mpsc::Receiver<ToDriver>),
+    ) -> Result<Self, StartError> {
+        let config = &settings.config;
+        let server_id = process.server_id;
+        let published = data.published();
+        let Data { cluster_id, mut replica, log, records, markers, salvage, mut availability_files } = data;
+        let scripts = Arc::<ScriptCache>::default();
+        replica.set_interpreter(Box::new(Interpreter::new(settings.script_time_max(), scripts.clone())));
+
+        let availability = availability_files.update(&replica);
+        let view = Arc::new(View::new(records, published, availability, process.scan_permits.clone()));
+        let broker = Arc::new(Broker::new(server_id, view.clone()));
+        replica.set_audience(broker.subscriptions.clone());
+        let (targets_sender, targets) = watch::channel(Targets::default());
+        let link_table = LinkTable::new(targets_sender, broker.clone());
+        let latencies = Arc::new(Latencies::default());
+        let events = EventLog::open(&config.data_dir);
+        let alarms = events.alarm_count();
+        let committer = Committer::new(
+            replica,
+            view.clone(),
+            events,
+            driver.clone(),
+            config.durability(),
+            latencies.clone(),
+            markers,
+        );
+        let mut runs = Driver::new(committer, inbox, link_table, cluster_id, settings, salvage, availability_files);
+        // With sled, the root always watches the memory of the process.
+        if placement.is_some() && process.settings.config.storage.state_backend == StateBackend::Sled {
+            runs.disable_memory_alarm();
+        }
+        let (driver_thread, running) = spawn_driver(runs)?;
+
+        let seeds = Seeds::new(seeds);
+        let dial = dial_config(config, seeds.clone());
+        let donor = Arc::new(Donor::new(view.clone(), log, driver.clone(), cluster_id, server_id, dial.compression));
+        let endpoint = process.endpoint.for_placement(placement.clone());
+        let links =
+            Arc::new(Links::new(endpoint, server_id, driver.clone(), targets, dial, donor.clone(), broker.clone()));
+        let root = placement.as_ref().map(|_| process.placements.root());
+        let clients =
+            Arc::new(Clients::new(root.map_or_else(|| config.roles.clone(), |root| root.clients.placement_roles())));
+        let (incoming, connections) = unbounded_channel();
+        let service = Arc::new_cyclic(|service: &Weak<Service>| Service {
+            merging: Merging::new(process.rules.clone(), driver.clone()),
+            host: Host {
+                data_dir: config.data_dir.clone(),
+                backend: config.storage.state_backend,
+                dropped_log_lines: process.dropped_log_lines.clone(),
+            },
+            scope: Arc::new(Scope {
+                placement,
+                service: service.clone(),
+                clients: clients.clone(),
+                catalog: view.catalog(),
+                root_catalog: root.map_or_else(|| view.catalog(), |root| root.catalog.clone()),
+                availability: view.availability.clone(),
+                incoming,
+            }),
+            placements: process.placements.clone(),
+            view,
+            driver,
+            cluster_id,
+            server_id,
+            requests_max: config.limits.requests_max,
+            stall_max: Duration::from_millis(config.limits.client_stall_ms),
+            clients,
+            passwords: process.passwords.clone(),
+            scripts,
+            cursor_key: crate::random_bytes(),
+            certificates: process.certificates.clone(),
+            next_stream: AtomicU64::new(1),
+            open_streams: watch::Sender::new(0),
+            donor,
+            gateways: process.gateways.clone(),
+            broker: broker.clone(),
+            latencies,
+            contested_reads: AtomicU64::new(0),
+            waiting_watches: AtomicUsize::new(0),
+            read_barrier: Default::default(),
+        });
+        let collector =
+            config.metrics.listen.map(|_| Arc::new(Collector::new(service.clone(), process.cluster.clone(), alarms)));
+        let open = watch::Sender::new(());
+        let tasks = vec![
+            tokio::spawn(links.clone().dial().in_current_span()),
+            tokio::spawn(accept(connections, links, service.clone(), open.subscribe()).in_current_span()),
+            tokio::spawn(broker.deliver_held()),
+        ];
+        Ok(Self {
+            service,
+            seeds,
+            collector,
+            running,
+            settings: settings.clone(),
+            driver_thread: Some(driver_thread),
+            tasks,
+            _open: open,
+        })
+    }
+}
+
+/// Runs the driver on its own thread. The channel closes when that thread ends.
+fn spawn_driver(driver: Driver) -> Result<(JoinHandle<()>, watch::Receiver<()>), StartError> {
+    let (running_sender, running) = watch::channel(());
+    let span = Span::current();
+    let thread = std::thread::Builder::new().name("driver".to_owned()).spawn(move || {
+        // Also dropped by a panic.
+        let _running = running_sender;
+        span.in_scope(|| driver.run());
+    });
+    Ok((thread.map_err(StartError::Thread)?, running))
+}
+
+fn dial_config(config: &NodeConfig, seeds: Seeds) -> DialConfig {
+    DialConfig {
+        seeds,
+        backoff_min: Duration::from_millis(config.gossip.dial_backoff_ms_min),
+        backoff_max: Duration::from_millis(config.gossip.dial_backoff_ms_max),
+        feed_group_bytes: config.replica_limits().feed_group_bytes,
+        feed_coalesce: Duration::from_millis(config.gossip.feed_coalesce_ms),
+        feed_progress_interval: FEED_PROGRESS_INTERVAL_MAX.min(Duration::from_millis(config.gossip.feed_stall_ms / 4)),
+        compression: config.gossip.compression,
+    }
+}
+
+/// Serves each connection until it ends, or `open` is closed.
+async fn accept(
+    mut connections: UnboundedReceiver<Connection>,
+    links: Arc<Links>,
+    service: Arc<Service>,
+    open: watch::Receiver<()>,
+) {
+    while let Some(connection) = connections.recv().await {
+        let serving = serve(connection.clone(), links.clone(), service.clone());
+        let mut open = open.clone();
+        let task = async move {
+            let mut serving = pin!(serving);
+            tokio::select! {
+                () = &mut serving => return,
+                _ = open.changed() => connection.close(CloseCode::NONE, "the node is stopping"),
+            }
+            serving.await;
+        };
+        tokio::spawn(task.in_current_span());
+    }
+}
+
+async fn serve(connection: Connection, links: Arc<Links>, service: Arc<Service>) {
+    match (connection.alpn(), connection.identity().server_id()) {
+        (Alpn::Peer, Some(server_id)) => _ = links.run(connection, server_id, false).await,
+        (Alpn::Client, _) => service.serve(connection).await,
+        (Alpn::Peer, None) => connection.close(CloseCode::NONE, "not a node certificate"),
+    }
+}

@@ -1,0 +1,102 @@
+//! The creation and erasure of a placement.
+
+use std::time::Duration;
+
+use polyarch_protocol::Feature;
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::placements::PlacementView;
+use polyarch_transport::PlacementName;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+use super::supervisor::{POLL_INTERVAL, Supervisor};
+use crate::lifecycle::placements::{Beginning, erase, is_drained};
+
+/// How long an erasure waits for the last users of the store.
+const RELEASE_MAX: Duration = Duration::from_secs(10);
+
+impl Supervisor {
+    pub(super) async fn change(&mut self, command: Command) -> Result<Response, Refusal> {
+        let parse = |name: &str| name.parse().map_err(|error| Refusal::Malformed(format!("{error}")));
+        match command {
+            Command::CreatePlacement(name) => self.create(&parse(&name)?).await,
+            Command::ErasePlacement { placement, force } => self.erase(&parse(&placement)?, force).await,
+            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+        }
+    }
+
+    /// Responds with the write of this node's record, or with `Done` if the placement exists.
+    async fn create(&mut self, placement: &PlacementName) -> Result<Response, Refusal> {
+        let catalog = self.catalog();
+        if !catalog.schema().supports(Feature::Placements) {
+            return Err(Refusal::UpgradeNotFinished { feature: Feature::Placements.name().to_owned() });
+        }
+        let facts = self.facts(placement);
+        if !facts.is_permitted {
+            return Err(Refusal::PlacementNotPermitted(placement.to_string()));
+        }
+        match catalog.member(self.process.server_id).map(|own| own.status) {
+            Some(MemberStatus::Active) => {}
+            // Its directory may be incomplete.
+            None | Some(MemberStatus::Joining) => return Err(Refusal::Joining),
+            Some(status) => return Err(Refusal::MemberIs(status)),
+        }
+        if facts.is_stored || !PlacementView::of(placement.as_str(), &catalog).holders.is_empty() {
+            self.follow(placement).await;
+            return Ok(Response::Done);
+        }
+        let opened = self.open(placement, Some(Beginning::Create)).await;
+        opened.map_err(|reason| Refusal::Placement(format!("cannot create placement `{placement}`: {reason}")))?;
+        info!(%placement, "created a placement");
+        self.advertise(placement, Some(MemberStatus::Active)).await
+    }
+
+    async fn erase(&mut self, placement: &PlacementName, force: bool) -> Result<Response, Refusal> {
+        // The certificate may just have changed.
+        self.reconcile().await;
+        let facts = self.facts(placement);
+        if facts.is_stored && facts.is_permitted && facts.has_source {
+            return Err(Refusal::Placement(format!(
+                "this node's certificate permits placement `{placement}`, so the node would join it again. Drain and remove \
+                 the node in the placement, install a certificate without it, and give the node a few seconds to reload that"
+            )));
+        }
+        let directory = self.directory_of(placement);
+        if facts.is_stored && !force && !is_drained(&directory) {
+            return Err(Refusal::Placement(format!(
+                "this node was not drained from placement `{placement}`, so it may have the only copy of some writes. \
+                 --force erases them"
+            )));
+        }
+        if facts.is_open {
+            self.close(placement, "it is being erased").await;
+        }
+        self.until_released(placement).await?;
+        let erased = spawn_blocking(move || erase(&directory)).await.map_err(|_| Refusal::Stopping)?;
+        erased.map_err(|error| {
+            Refusal::Unreadable(format!("cannot delete the directory of placement `{placement}`: {error}"))
+        })?;
+        if self.stored.remove(placement) {
+            info!(%placement, "erased a placement");
+        }
+        self.forget(placement);
+        self.advertise(placement, None).await
+    }
+
+    async fn until_released(&mut self, placement: &PlacementName) -> Result<(), Refusal> {
+        let deadline = Instant::now() + RELEASE_MAX;
+        while self.retired.contains_key(placement) {
+            if Instant::now() >= deadline {
+                return Err(Refusal::Placement(format!(
+                    "a subscriber or an interrupted backup still uses placement `{placement}`; try again later, or restart the node"
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+            self.release_retired().await;
+        }
+        Ok(())
+    }
+}

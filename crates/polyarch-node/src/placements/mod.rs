@@ -1,0 +1,66 @@
+//! The placements of a node. One task opens those that the node stores, joins those that its certificate permits,
+//! advertises them in the root, and creates and erases them on request.
+
+mod commands;
+mod opening;
+mod plan;
+mod supervisor;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use polyarch_transport::PlacementName;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinHandle;
+
+use crate::instance::Process;
+use crate::metrics::Collector;
+use crate::service::Service;
+use crate::service::placements::Change;
+use supervisor::Supervisor;
+
+/// The handle of that task. Dropped without [`Placements::stop`], the placements stop without waiting.
+pub(crate) struct Placements {
+    task: JoinHandle<()>,
+    stop: Arc<Notify>,
+    /// Closed when the task has ended.
+    running: watch::Receiver<()>,
+}
+
+impl Placements {
+    /// Opens the `stored` placements before it returns, so that a gateway knows all tokens from its start.
+    pub(crate) fn start(
+        process: Arc<Process>,
+        root: Arc<Service>,
+        stored: BTreeSet<PlacementName>,
+        changes: mpsc::Receiver<Change>,
+        collectors: watch::Sender<Vec<Arc<Collector>>>,
+    ) -> Self {
+        let mut supervisor = Supervisor::new(process, root, stored, collectors);
+        supervisor.open_stored();
+        let stop = Arc::new(Notify::new());
+        let (is_running, running) = watch::channel(());
+        let stopped = stop.clone();
+        let task = tokio::spawn(async move {
+            let _is_running = is_running;
+            supervisor.run(changes, &stopped).await;
+        });
+        Self { task, stop, running }
+    }
+
+    /// Completes when the driver of a placement has ended without a stop. The other placements are then stopped.
+    pub(crate) async fn failed(&self) {
+        let _ = self.running.clone().changed().await;
+    }
+
+    pub(crate) async fn stop(&self) {
+        self.stop.notify_one();
+        self.failed().await;
+    }
+}
+
+impl Drop for Placements {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

@@ -1,0 +1,8 @@
+//! Placements with real processes. See `docs/placements.md`.
+
+mod capacity;
+mod gateways;
+mod lifecycle;
+mod maintenance;
+mod residency;
+mod shops;
