@@ -87,6 +87,11 @@ pub(crate) fn changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializ
     deserializer.deserialize_seq(AtMost { max: wire::CHANGES_MAX, items: PhantomData })
 }
 
+/// Reads any number of large items. Serde would allocate for their announced number before it reads the first.
+pub(crate) fn large_items<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    deserializer.deserialize_seq(AtMost { max: usize::MAX, items: PhantomData })
+}
+
 /// Reads the addresses of a member. More than [`wire::ADDRESSES_MAX`] are rejected before they are read.
 pub(crate) fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::ADDRESSES_MAX, items: PhantomData })

@@ -138,6 +138,17 @@ fn a_claim_of_2_to_the_60_items_costs_nothing_at_any_position() {
     }
 }
 
+#[test]
+fn a_claim_of_as_many_items_as_there_are_bytes_costs_little_in_any_response() {
+    for variant in 0..64 {
+        for zeros in 0..8 {
+            let bytes =
+                [&[b'A', 1, 0, 0, variant], &vec![0; zeros][..], &postcard_number(2_000), &[0xff; 2_000]].concat();
+            check(&bytes).unwrap_or_else(|error| panic!("variant {variant}, after {zeros} fields: {error}"));
+        }
+    }
+}
+
 /// The densest messages: a million items of minimal size.
 #[test]
 fn many_small_items_cost_a_small_multiple_of_what_was_sent() {

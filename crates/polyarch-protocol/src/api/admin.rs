@@ -235,6 +235,7 @@ pub struct CoordinationView {
     /// The members that confirmation does not wait for.
     pub excused: Vec<u32>,
     /// The quiesces that are in force on this node.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub quiesces: Vec<QuiesceView>,
     /// Totals since the process started.
     pub counters: CoordinationCounters,

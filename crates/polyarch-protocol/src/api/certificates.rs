@@ -19,5 +19,6 @@ pub struct CertificatesView {
     /// The fingerprints of all CAs that the node trusts.
     pub trusted_sha256: Vec<String>,
     /// The revocations that the node has applied, in order of keys.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub revoked: Vec<Revocation>,
 }

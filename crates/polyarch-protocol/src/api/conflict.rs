@@ -108,6 +108,7 @@ impl ConflictState {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictPage {
     /// The conflicts, in the requested order.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub conflicts: Vec<ConflictView>,
     /// Whether more conflicts match than the limit allows. They are older than all returned conflicts.
     pub has_more: bool,
@@ -173,8 +174,10 @@ pub struct ConflictView {
     /// The merge rule that applies, if any.
     pub rule: Option<String>,
     /// The values, ordered by dot.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub values: Vec<ConflictValue>,
     /// The reviewers' claims. Concurrent claims give more than one.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub claims: Vec<Claim>,
     /// The write that superseded all values.
     pub settled_by: Option<Settler>,

@@ -116,6 +116,7 @@ pub struct Explanation {
     /// The keyspace's kind.
     pub kind: KeyspaceKind,
     /// The fields, in order. A value that is not a document has one field with an empty path.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub fields: Vec<ExplainedField>,
     /// The session token that covers this response.
     pub token: Bytes,

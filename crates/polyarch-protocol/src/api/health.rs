@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConditionView {
     /// The origins whose feed is quarantined on this node, in order.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub paused: Vec<PausedView>,
     /// The epochs of this server from which this node lost its own write sets, in order.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub regained: Vec<RegainedView>,
     /// The number of those write sets that were recovered since the process started.
     pub regained_write_sets: u64,
@@ -20,6 +22,7 @@ pub struct ConditionView {
     /// Write sets recovered by a repair that are not yet applied.
     pub salvage: Option<SalvageView>,
     /// Merge rules that are disabled, or that were set although they fail the convergence check.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub merge_rules: Vec<MergeRuleView>,
 }
 

@@ -311,6 +311,7 @@ pub enum Response {
     /// To [`Request::Scan`].
     Page {
         /// Keys with live values, in order.
+        #[serde(deserialize_with = "codec::large_items")]
         records: Vec<(Bytes, RecordView)>,
         /// The [`ScanRequest::after`] of the next page; `None` at the end.
         next: Option<Bytes>,
@@ -318,13 +319,13 @@ pub enum Response {
         token: Bytes,
     },
     /// To [`Request::ListKeyspaces`].
-    Keyspaces(Vec<KeyspaceView>),
+    Keyspaces(#[serde(deserialize_with = "codec::large_items")] Vec<KeyspaceView>),
     /// To [`Request::Status`].
     Status(Box<StatusView>),
     /// Success, without a result.
     Done,
     /// To [`Request::Events`].
-    Events(Vec<EventView>),
+    Events(#[serde(deserialize_with = "codec::large_items")] Vec<EventView>),
     /// To [`Request::Condition`].
     Condition(Box<ConditionView>),
     /// To [`Request::RetryOrigin`]: the origins whose feed resumed, in order.
@@ -341,7 +342,7 @@ pub enum Response {
     /// To [`Request::GetFieldRules`].
     FieldRules(Box<FieldRulesView>),
     /// To [`Request::Alarms`].
-    Alarms(Vec<AlarmView>),
+    Alarms(#[serde(deserialize_with = "codec::large_items")] Vec<AlarmView>),
     /// To [`Request::Conflicts`].
     Conflicts(Box<ConflictPage>),
     /// To [`Request::ConflictRates`]: the keyspaces that had writes, ordered by id.
@@ -388,7 +389,7 @@ pub enum Response {
     /// To [`Request::Disk`].
     Disk(Box<DiskView>),
     /// To [`Request::Users`], in order of names.
-    Users(Vec<UserView>),
+    Users(#[serde(deserialize_with = "codec::large_items")] Vec<UserView>),
     /// To [`UserChange::CreateToken`].
     Token(Box<NewToken>),
     /// To [`Request::Commands`].

@@ -20,6 +20,7 @@ pub struct RangesView {
     /// What a node does with a write to another member's key.
     pub policy: RoutingPolicy,
     /// In order, with equal neighbours merged. Empty if the keyspace never had an owner.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub ranges: Vec<(KeyRange, Owner)>,
     /// Totals of this keyspace on this node since its process started.
     pub counts: RoutingCounts,

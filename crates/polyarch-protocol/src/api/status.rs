@@ -30,8 +30,10 @@ pub struct StatusView {
     /// The digest at that applied-set.
     pub digest: String,
     /// All other members in order, including removed members.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub peers: Vec<PeerView>,
     /// The origins of which this node may be missing write sets, in order.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub feeds: Vec<FeedView>,
     /// Totals since the process started.
     pub counters: CountersView,

@@ -87,10 +87,12 @@ pub struct UserView {
     /// Its role.
     pub role: Option<Role>,
     /// Its grants.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub grants: Vec<Grant>,
     /// Whether it has a password.
     pub has_password: bool,
     /// Its tokens, oldest first.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub tokens: Vec<TokenView>,
 }
 

@@ -28,6 +28,7 @@ pub struct WatchRequest {
 #[non_exhaustive]
 pub struct WatchPage {
     /// In causal order. Empty if the wait ended without a change.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub events: Vec<WriteEvent>,
     /// Where to continue. It also advances past writes that do not match.
     pub cursor: Cursor,
@@ -44,6 +45,7 @@ pub struct WriteEvent {
     /// Its HLC timestamp.
     pub hlc: Hlc,
     /// At least one.
+    #[serde(deserialize_with = "crate::codec::large_items")]
     pub changes: Vec<KeyChange>,
 }
 
