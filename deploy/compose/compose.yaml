@@ -56,6 +56,7 @@ services:
     network_mode: none
     environment:
       NODES: "3"
+      PLACEMENTS: ${PLACEMENTS:-}
       HOSTS: localhost,127.0.0.1,node-1,node-2,node-3,node-4,node-5${GATEWAY_HOSTS:+,$GATEWAY_HOSTS}
     entrypoint: [sh, -ec]
     command:
@@ -66,7 +67,7 @@ services:
           exit 0
         fi
         polyarch certs cluster --cluster polyarch --dir . --nodes "$$NODES" --host "$$HOSTS" \
-          --address node-1:7400,node-2:7400,node-3:7400
+          --address node-1:7400,node-2:7400,node-3:7400 $${PLACEMENTS:+--placement "$$PLACEMENTS"}
         for file in ca.pem node-* gateway.* client-admin.* client.toml admin-password; do
           cmp -s "$$file" "/etc/polyarch/certs/$$file" || cp -p "$$file" /etc/polyarch/certs/
         done

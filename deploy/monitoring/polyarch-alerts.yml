@@ -16,7 +16,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} rejects writes; /readyz gives the reason"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} rejects writes; `polyarch status` gives the reason"
 
       - alert: PolyarchAlarm
         expr: polyarch_active_alarms{alarm!~"certificate-expiring|certificate-expired"} > 0
@@ -24,14 +24,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has the alarm {{ $labels.alarm }}; run `polyarch alarms`"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} has the alarm {{ $labels.alarm }}; run `polyarch alarms`"
 
       - alert: PolyarchDataDiffers
         expr: polyarch_member_digest_equal == 0 or polyarch_active_alarms{alarm="digest-mismatch"} > 0
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} and another member have different data; run `polyarch alarms`"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} and another member have different data; run `polyarch alarms`"
 
       - alert: PolyarchMemberUnreachable
         expr: polyarch_member_reachable == 0
@@ -39,27 +39,28 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} cannot reach member {{ $labels.member }}"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} cannot reach member {{ $labels.member }}"
 
       - alert: PolyarchFallsBehind
-        expr: max by (job, instance) (polyarch_feed_behind_seconds) > 30
+        expr: max by (job, instance, placement) (polyarch_feed_behind_seconds) > 30
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has a replication lag above 30 s"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} has a replication lag above 30 s"
 
       - alert: PolyarchSlowDisk
         expr: >-
-          histogram_quantile(0.99, sum by (job, instance, le) (rate(polyarch_log_sync_duration_seconds_bucket[5m]))) > 0.5
+          histogram_quantile(0.99,
+          sum by (job, instance, placement, le) (rate(polyarch_log_sync_duration_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has a p99 fsync latency above 500 ms"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} has a p99 fsync latency above 500 ms"
 
       - alert: PolyarchDiskFillsUp
-        expr: polyarch_disk_free_bytes < polyarch_disk_used_bytes / 4
+        expr: polyarch_disk_free_bytes{placement=""} < polyarch_disk_used_bytes / 4
         for: 10m
         labels:
           severity: warning
@@ -72,7 +73,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} cannot serve certified keyspaces; run `polyarch certify status`"
+          summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} cannot serve certified keyspaces; run `polyarch certify status`"
 
       - alert: PolyarchCertificateExpiring
         expr: polyarch_active_alarms{alarm="certificate-expiring"} > 0

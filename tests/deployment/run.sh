@@ -21,7 +21,8 @@ mount -t tmpfs tmpfs /run
 cp -r "$here/bin" /run/bin
 ln -s "$(realpath "$2")"/prom{etheus,tool} /run/bin/
 export PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin
-unset POLYARCH_PROFILE RUST_LOG http_proxy HTTP_PROXY all_proxy ALL_PROXY
+# A node rejects the variables of the tests as unknown settings.
+unset "${!POLYARCH_@}" RUST_LOG http_proxy HTTP_PROXY all_proxy ALL_PROXY
 trap '[ $? -eq 0 ] || tail -n 20 /run/machine-*/*.log' EXIT
 
 # make_machine ID: the machine 10.0.0.ID.
@@ -103,7 +104,7 @@ check_monitoring() {
     eventually on "$workstation" 'polyarch alarms'
     on "$workstation" "promtool test rules $here/alerts.yml"
     sed -n 's/^ *"expr": "\(.*\)",$/\1/p' "$here/../../deploy/monitoring/polyarch-dashboard.json" |
-        sed 's/\\"/"/g; s/[$]instance/.+/g; s/[$]__rate_interval/1m/g' > /run/expressions
+        sed 's/\\"/"/g; s/[$]instance/.+/g; s/[$]placement//g; s/[$]__rate_interval/1m/g' > /run/expressions
     [ -s /run/expressions ]
     while read -r expression; do
         query "$expression" > /dev/null

@@ -28,7 +28,15 @@ spec:
           initContainers:
             - name: backup
               {{- include "polyarch.container" . | nindent 14 }}
-              command: [sh, -c, "umask 077; exec polyarch backup - > /tmp/backup.tar"]
+              command:
+                - sh
+                - -ec
+                - |
+                  umask 077
+                  placements=$(polyarch placement list)
+                  if [ -z "$placements" ]; then exec polyarch backup - > /tmp/backup.tar; fi
+                  polyarch backup /tmp/backup --all-placements
+                  tar -C /tmp/backup -cf /tmp/backup.tar root placements
               env:
                 - {name: POLYARCH_PROFILE, value: /etc/polyarch/client/client.toml}
               volumeMounts:
