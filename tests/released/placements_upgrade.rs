@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use crate::redis_upgrade::older_with_gateway;
 use crate::support::{BINARY, Cluster, EQUAL_MAX};
-use crate::upgrade::older;
 
 #[test]
 fn an_older_node_never_serves_its_root_to_a_client_of_a_placement() {
-    let older = older();
+    // Release 0.2.0 rejects a certificate that lists placements.
+    let older = older_with_gateway();
     let mut cluster = Cluster::start_of(&older, 2, "");
     cluster.at(1, "keyspace create k --kind mv").ok();
     cluster.node(1).stop();
@@ -16,7 +17,7 @@ fn an_older_node_never_serves_its_root_to_a_client_of_a_placement() {
     cluster.node(1).serve();
     cluster.wait_until_linked(EQUAL_MAX);
     if older != Path::new(BINARY) {
-        cluster.at(1, "placement create eu").exits(4).says("upgrade finish");
+        cluster.at(1, "placement create eu").exits(3).says("upgrade finish");
     }
     let root = cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     assert_ne!(cluster.at(2, "put k key value --placement eu --timeout 2s").code, Some(0));

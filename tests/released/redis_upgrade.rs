@@ -34,7 +34,7 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
 }
 
 /// Release 0.2.0 reports the version 0.1.0, and has no Redis gateway.
-fn older_with_gateway() -> PathBuf {
+pub(crate) fn older_with_gateway() -> PathBuf {
     let older = older();
     let mut version = Command::new(&older);
     version.arg("--version");
