@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Compares Polyarch with Redis, MariaDB Galera and etcd on this machine. All systems get the same number of connections and
-# the same durability. They run one after the other for each load, so that a slow period of the machine affects all.
+# Compares Polyarch with Redis, Valkey, MariaDB Galera and etcd on this machine. All systems get the same number of
+# connections and the same durability. They take turns for each load, so that a slow period of the machine affects all.
 set -euo pipefail
 export LC_ALL=C PATH="$PATH:/usr/sbin"
 
@@ -16,35 +16,43 @@ Usage: benches/compare.sh [OPTIONS]
   --sustained        the same as --seconds 60 --checkpoints 2
   --load LOAD        operation, clients and pipeline, such as 'set 64 1', each number at
                      most 256; can be repeated
-                     [default: set and get, each with '1 1', '16 1', '64 1' and '16 16']
+                     [default: set and get, each with '1 1', '16 1', '64 1' and '16 16';
+                     lpush, zadd and script with '64 1'; 'jobs 16 1']
   --system NAME      compare Redis only with this system; can be repeated
   --durability MODE  sync (appendfsync always) or interval (everysec) [default: sync]
   --polyarch FILE    the binary [default: target/dist/polyarch]
+  --install          first install the missing programs, and build the default binary; needs
+                     root on Debian, and micromamba if that Debian has no Valkey
+
+Operations:
+
+  set, get     strings
+  lpush        one list
+  zadd         one sorted set
+  script       a rate limiter in Lua
+  jobs         BullMQ, with as many producers and concurrent jobs as clients; no pipeline
 
 Systems:
 
+  valkey       one Valkey
   polyarch     one node, under redis-benchmark
   redis-3      Redis with two replicas
   polyarch-3   three nodes, under redis-benchmark
+  certified-3  the same with a certified database
   native       three nodes, under `polyarch bench`
   multiplexed  the same with 16 clients per connection; needs more than one client
   certified    three nodes and a certified keyspace
   galera       three nodes of MariaDB Galera
   etcd         three nodes of etcd
 
-The last three run only set loads with a pipeline of 1, and only with sync.
+The last five run only set and get. The last three run only set with a pipeline of 1, and only
+with sync. Without --install, a default system or load whose programs are missing is skipped.
 
-Needs `cargo build --profile dist` and these Debian packages:
-
-  apt-get install redis-server redis-tools jq
-  apt-get install mariadb-server sysbench                   # for Galera
-  apt-get install etcd-server etcd-client nghttp2-client    # for etcd
-
-A round of all loads takes about 30 minutes, during which nothing else should run. Progress goes to
+A round of all loads takes about 45 minutes, during which nothing else should run. Progress goes to
 stderr, and the table to stdout. CPU time is per operation, summed over all servers. The data is
 stored in TMPDIR, which must be on a disk.
 
-A quick trial: benches/compare.sh --rounds 1 --seconds 1 --checkpoints 0 --load 'set 64 1'
+A quick trial: benches/compare.sh --install --rounds 1 --seconds 1 --checkpoints 0 --load 'set 64 1'
 END
 }
 
@@ -63,17 +71,20 @@ seconds=10
 checkpoints_min=1
 durability=sync
 polyarch=$here/../target/dist/polyarch
+installs=
 loads=()
 systems=()
 
 declare -A labels=(
     [redis]='Redis'
+    [valkey]='Valkey'
     [polyarch]='Polyarch, 1 node'
     [redis-3]='Redis with 2 replicas'
     [polyarch-3]='Polyarch, 3 nodes'
+    [certified-3]='Polyarch, 3 nodes, certified database'
     [native]='Polyarch, 3 nodes, native client'
     [multiplexed]='Polyarch, 3 nodes, native, 16 clients per connection'
-    [certified]='Polyarch, 3 nodes, certified'
+    [certified]='Polyarch, 3 nodes, native, certified'
     [galera]='Galera, 3 nodes'
     [etcd]='etcd, 3 nodes'
 )
@@ -82,6 +93,7 @@ declare -A labels=(
 # `settle_NAME`, which waits until all nodes have applied all writes.
 # shellcheck source-path=SCRIPTDIR
 {
+    source "$here/compare/programs.sh"
     source "$here/compare/servers.sh"
     source "$here/compare/resp.sh"
     source "$here/compare/galera.sh"
@@ -120,7 +132,7 @@ await_checkpoint() {
 # count_requests OPERATION CLIENTS PIPELINE: the length of a measurement, given `per_s` and `checkpoints` of a short run.
 count_requests() {
     local rate=${per_s%.*} least=0
-    if [[ $1 != get && $checkpoints -ge 0 ]]; then
+    if [[ $1 != get && $1 != jobs && $checkpoints -ge 0 ]]; then
         least=$((rate * checkpoint_seconds_max))
         least=$((checkpoints_min * (least < checkpoint_writes ? least : checkpoint_writes)))
     fi
@@ -169,7 +181,9 @@ load_native() {
 # applies SYSTEM OPERATION CLIENTS PIPELINE
 applies() {
     case $1 in
-        multiplexed) [ "$3" -gt 1 ] ;;
+        certified-3) [ "$durability" = sync ] ;;
+        native) [[ $2 == [gs]et ]] ;;
+        multiplexed) [[ $2 == [gs]et && $3 -gt 1 ]] ;;
         # These always sync, and SQL has no pipelines.
         certified | galera | etcd) [ "$2 $4 $durability" = 'set 1 sync' ] ;;
     esac
@@ -178,8 +192,8 @@ applies() {
 # measure SYSTEM OPERATION CLIENTS PIPELINE: Redis must come first.
 measure() {
     case $1 in
-        redis | polyarch) measure_servers "$1" 1 "${@:2}" ;;
-        redis-3 | polyarch-3 | galera | etcd) measure_servers "${1%-3}" 3 "${@:2}" ;;
+        redis | valkey | polyarch) measure_servers "$1" 1 "${@:2}" ;;
+        redis-3 | polyarch-3 | certified-3 | galera | etcd) measure_servers "${1%-3}" 3 "${@:2}" ;;
         native) measure_native "${2/set/put}" "$3" "$4" "$3" ;;
         multiplexed) measure_native "${2/set/put}" "$3" "$4" "$((($3 + 15) / 16))" ;;
         certified) measure_native certified "$3" "$4" "$3" ;;
@@ -235,9 +249,11 @@ while [ $# -gt 0 ]; do
             seconds=60
             ;;
         --load)
-            [[ ${2-} =~ ^(set|get)( [1-9][0-9]{0,3}){2}$ ]] || fail "--load takes a load such as 'set 64 1'"
+            [[ ${2-} =~ ^(set|get|lpush|zadd|script|jobs)( [1-9][0-9]{0,3}){2}$ ]] \
+                || fail "--load takes a load such as 'set 64 1'"
             read -ra words <<< "$2"
             ((words[1] <= 256 && words[2] <= 256)) || fail '--load takes at most 256 clients and a pipeline of 256'
+            [[ $2 != jobs* || ${words[2]} == 1 ]] || fail 'jobs has no pipeline, so its last number must be 1'
             [[ " ${loads[*]} " == *" $2 "* ]] || loads+=("$2")
             shift
             ;;
@@ -256,6 +272,7 @@ while [ $# -gt 0 ]; do
             polyarch=$(realpath --canonicalize-missing -- "$2")
             shift
             ;;
+        --install) installs=1 ;;
         -h | --help)
             usage
             exit
@@ -265,23 +282,28 @@ while [ $# -gt 0 ]; do
     shift
 done
 
-is_installed() {
-    case $1 in
-        redis) have redis-server redis-cli redis-benchmark jq ;;
-        galera) have mariadbd sysbench && [ -e /usr/lib/galera/libgalera_smm.so ] ;;
-        etcd) have etcd etcdctl h2load ;;
-    esac
-}
-
-[ ${#loads[@]} -gt 0 ] || loads=({set,get}' '{'1 1','16 1','64 1','16 16'})
+default_loads=({set,get}' '{'1 1','16 1','64 1','16 16'} {lpush,zadd,script}' 64 1' 'jobs 16 1')
+default_systems=(valkey polyarch redis-3 polyarch-3 certified-3 native multiplexed certified galera etcd)
+if [ -n "$installs" ]; then
+    wanted=("${loads[@]:-${default_loads[@]}}")
+    install_missing redis "${systems[@]:-${default_systems[@]}}" "${wanted[@]%% *}"
+    if [ "$polyarch" = "$here/../target/dist/polyarch" ]; then
+        cargo build --locked --profile dist --manifest-path "$here/../Cargo.toml"
+    fi
+fi
+if [ ${#loads[@]} -eq 0 ]; then
+    for load in "${default_loads[@]}"; do
+        if is_installed "${load%% *}"; then loads+=("$load"); else echo "skipping $load: not installed" >&2; fi
+    done
+fi
 if [ ${#systems[@]} -eq 0 ]; then
-    for system in polyarch redis-3 polyarch-3 native multiplexed certified galera etcd; do
+    for system in "${default_systems[@]}"; do
         if is_installed "$system"; then systems+=("$system"); else echo "skipping $system: not installed" >&2; fi
     done
 fi
 systems=(redis "${systems[@]}")
-for system in "${systems[@]}"; do
-    is_installed "$system" || fail "packages for $system are missing; --help lists them"
+for name in "${systems[@]}" "${loads[@]%% *}"; do
+    is_installed "$name" || fail "the programs for $name are missing; pass --install, or install ${packages[$name]}"
 done
 [[ $("$polyarch" --version 2> /dev/null) == 'polyarch '* ]] \
     || fail "'$polyarch' is not a Polyarch binary; run cargo build --profile dist"

@@ -1,7 +1,10 @@
-# Redis and Polyarch under redis-benchmark. Sourced by compare.sh.
+# Redis, Valkey and Polyarch under redis-benchmark or BullMQ. Sourced by compare.sh.
 # shellcheck shell=bash
 
-# start_redis NODES: a primary on `port`, and its replicas.
+# A rate limiter with a fixed window.
+limiter='local n = redis.call("INCR", KEYS[1]) if n == 1 then redis.call("EXPIRE", KEYS[1], 600) end return n'
+
+# start_redis NODES [PROGRAM]: a primary on `port`, and its replicas.
 start_redis() {
     local node primary=() fsync=always
     # The threshold includes the data that the last rewrite stored.
@@ -9,7 +12,7 @@ start_redis() {
     [ "$durability" = sync ] || fsync=everysec
     for ((node = 0; node < $1; node++)); do
         mkdir "$data/$node"
-        serve "$node" redis-server --port "$((port + node))" --bind 127.0.0.1 --dir "$data/$node" --save '' \
+        serve "$node" "${2:-redis-server}" --port "$((port + node))" --bind 127.0.0.1 --dir "$data/$node" --save '' \
             --appendonly yes --appendfsync "$fsync" --auto-aof-rewrite-min-size "$rewrite_bytes" \
             --repl-diskless-sync-delay 0 "${primary[@]}"
         wait_for redis-cli -p "$((port + node))" ping
@@ -18,8 +21,24 @@ start_redis() {
     fill_resp
 }
 
-# start_polyarch NODES: node 1 has its gateway on `port`.
+start_valkey() { start_redis "$1" valkey-server; }
+
 start_polyarch() {
+    start_nodes "$1"
+    fill_resp
+}
+
+# Node 1 is the first leader, as the primary is for Redis.
+start_certified() {
+    local profile=(--profile "$data/client.toml" --node "127.0.0.1:$port")
+    start_nodes "$1"
+    wait_for "$polyarch" certify voters "$(seq -s , "$1")" "${profile[@]}"
+    wait_for "$polyarch" keyspace certify redis-0 "${profile[@]}"
+    fill_resp
+}
+
+# start_nodes NODES: node 1 has its gateway on `port`.
+start_nodes() {
     local node
     "$polyarch" certs dev --quiet --nodes "$1" --base-port "$port" --dir "$data"
     printf '\n[redis]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$port" >> "$data/node-1.toml"
@@ -31,7 +50,6 @@ start_polyarch() {
         serve "$node" "$polyarch" serve --config "$data/node-$node.toml"
         wait_for grep 'listening on' "$data/$node.log"
     done
-    fill_resp
 }
 
 # Writes every key that redis-benchmark uses.
@@ -47,14 +65,32 @@ is_replicated() {
 
 # redis-benchmark fails on an error reply.
 load_redis() {
-    run redis-benchmark -h 127.0.0.1 -p "$port" -t "$1" -c "$2" -P "$3" -n "$4" -r "$keys" -d "$value_bytes" --csv \
+    local command=(-t "$1")
+    case $1 in
+        zadd) command=(ZADD scores __rand_int__ member:__rand_int__) ;;
+        script) command=(EVALSHA "$(redis-cli -p "$port" script load "$limiter")" 1 rate:__rand_int__) ;;
+        jobs)
+            run node "$here/compare/jobs.cjs" "$port" "$2" "$4" > "$data/result"
+            read -r per_s p99_ms < "$data/result"
+            return
+            ;;
+    esac
+    run redis-benchmark -h 127.0.0.1 -p "$port" -c "$2" -P "$3" -n "$4" -r "$keys" -d "$value_bytes" --csv "${command[@]}" \
         > "$data/result"
     IFS=, read -r _ per_s _ _ _ _ p99_ms _ < <(tail -n 1 "$data/result" | tr -d '"')
 }
 
+load_valkey() { load_redis "$@"; }
 load_polyarch() { load_redis "$@"; }
+load_certified() { load_redis "$@"; }
 settle_redis() { wait_for is_replicated; }
+settle_valkey() { wait_for is_replicated; }
 settle_polyarch() { wait_for is_replicated; }
+settle_certified() { wait_for is_replicated; }
+checkpoints_valkey() { checkpoints_redis; }
+checkpoints_certified() { checkpoints_polyarch; }
+is_idle_valkey() { is_idle_redis; }
+is_idle_certified() { is_idle_polyarch; }
 
 checkpoints_redis() {
     redis-cli -p "$port" info persistence | sed -n 's/^aof_rewrites:\([0-9]*\).*/\1/p'
