@@ -6,7 +6,7 @@ use std::sync::Once;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::voter::{FromVoter, VoterRole};
+use polyarch_protocol::voter::{FromVoter, VoterRole, VoterStatus};
 use polyarch_protocol::{Event, KeyspaceId, WriteSet};
 use polyarch_store::state::{ScanBudget, ScanRange};
 
@@ -27,6 +27,8 @@ pub const NO_CONFLICTS: &str = "no_conflicts";
 pub const COMMITS_FORM_ONE_SEQUENCE: &str = "commits_form_one_sequence";
 /// No two nodes lead in one term.
 pub const ONE_LEADER_PER_TERM: &str = "one_leader_per_term";
+/// No voter, restored or not, runs in an earlier term than that of a leader that it has followed or been.
+pub const VOTERS_NEVER_RETURN_TO_A_TERM: &str = "voters_never_return_to_a_term";
 /// A voter fails only if its disk does.
 pub const NO_VOTER_FAILS: &str = "no_voter_fails";
 /// Without faults every node commits, the voters can be changed, and every voter catches up.
@@ -76,6 +78,8 @@ pub(super) struct Observations {
     pub(super) empty_starts: u64,
     /// The machine that led in each term, and since when.
     pub(super) leaders: BTreeMap<u64, (usize, u64)>,
+    /// For each machine: the greatest term in which its voter had a leader.
+    followed: BTreeMap<usize, u64>,
     /// For each machine: when the last write set that its voter committed was proposed.
     pub(super) reached_ms: BTreeMap<usize, u64>,
 }
@@ -100,6 +104,18 @@ impl Observations {
     pub(super) fn committed(&self) -> impl Iterator<Item = (WriteSet, u64)> {
         let dots = std::iter::successors(self.successors.get(&None), |dot| self.successors.get(&Some(**dot)));
         dots.map(|dot| (WriteSet::decode(&self.payloads[dot]).expect("a node encoded it"), self.proposals[dot].1))
+    }
+
+    /// A voter in an earlier term would acknowledge the entries of a deposed leader.
+    fn note_status(&mut self, at: usize, status: &VoterStatus) -> Checked {
+        let followed = self.followed.entry(at).or_default();
+        if status.has_leader {
+            *followed = status.term.max(*followed);
+        }
+        let is_running = matches!(status.role, VoterRole::Leader | VoterRole::Follower);
+        require(VOTERS_NEVER_RETURN_TO_A_TERM, !is_running || status.term >= *followed, || {
+            format!("voter {} runs in term {} after it had a leader in term {followed}", server_id(at), status.term)
+        })
     }
 
     fn note_commit(&mut self, at: usize, dot: Dot) -> Checked {
@@ -139,6 +155,7 @@ impl Cluster {
                         status.role, status.term, status.awaited
                     ));
                 }
+                self.observations.note_status(at, status)?;
                 let is_sound = status.failure.is_none() || self.machines[at].is_losing_power;
                 require(NO_VOTER_FAILS, is_sound, || format!("voter {id}: {:?}", status.failure))?;
             }
