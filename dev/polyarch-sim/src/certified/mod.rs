@@ -116,6 +116,8 @@ pub struct Counts {
     pub replies: u64,
     /// Those of them that are watched transactions, and were not aborted.
     pub watched: u64,
+    /// Those of them that share a write set with the one before.
+    pub shared: u64,
     /// Transactions, reads and Redis requests that failed.
     pub failed: u64,
     /// Transactions and Redis requests with an unknown outcome.
@@ -138,6 +140,7 @@ impl AddAssign for Counts {
         self.reads += other.reads;
         self.replies += other.replies;
         self.watched += other.watched;
+        self.shared += other.shared;
         self.failed += other.failed;
         self.unknown += other.unknown;
         self.faults += other.faults;
@@ -153,7 +156,8 @@ impl fmt::Display for Counts {
         let Self { commits, reads, failed, unknown, faults, restores, leaderships, configurations, snapshots, .. } =
             self;
         if self.replies > 0 {
-            write!(f, "{} Redis replies, {} watched transactions; ", self.replies, self.watched)?;
+            let Self { replies, watched, shared, .. } = self;
+            write!(f, "{replies} Redis replies, {watched} watched transactions, {shared} in shared write sets; ")?;
         }
         write!(f, "{commits} commits, {reads} reads, {failed} failed, {unknown} unknown; {faults} faults, ")?;
         write!(

@@ -38,7 +38,7 @@ fn the_first_redis_seeds_break_no_invariant() {
         assert!(run.violation.is_none(), "polyarch-sim certify --redis --replay {seed}: {:?}", run.violation);
         counts += run.counts;
     }
-    assert!(counts.replies > 0 && counts.watched > 0 && counts.leaderships > 2, "{counts}");
+    assert!(counts.replies > 0 && counts.watched > 0 && counts.shared > 0 && counts.leaderships > 2, "{counts}");
 }
 
 #[test]

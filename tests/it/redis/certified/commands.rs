@@ -50,3 +50,50 @@ fn only_flushall_spans_both_kinds_of_databases() {
     redis.expect("FLUSHALL; DBSIZE; SELECT 1; DBSIZE; SELECT 0; DBSIZE", "OK; 0; OK; 0; OK; 0");
     assert_eq!(["redis-0", "redis-1", "redis-2"].map(|name| is_certified(&cluster, name)), [true, false, true]);
 }
+
+#[test]
+fn pipelined_writes_of_different_keys_share_proposals() {
+    const KEYS: usize = 200;
+    let cluster = cluster(3, "");
+    let [follower, other] = other_voters(cluster.wait_for_voters(&VOTERS));
+    let received = || {
+        cluster.wait_until_equal(&VOTERS, WITHIN);
+        cluster.status(other).unwrap()["counters"]["received"].as_u64().unwrap()
+    };
+    let before = received();
+    let mut redis = cluster.redis(follower);
+    redis.expect(
+        &each(0..KEYS, "; ", |key| format!("SET k{key} {key} NX; RPUSH l{key} a b")),
+        &each(0..KEYS, "; ", |_| "OK; 2".to_owned()),
+    );
+    assert!(received() - before < KEYS as u64, "most commands have a write set of their own");
+    redis.expect(
+        &each(0..KEYS, "; ", |key| format!("INCR k{key}; LPOP l{key}; INCR k{key}; LLEN l{key}")),
+        &each(0..KEYS, "; ", |key| format!("{}; a; {}; 1", key + 1, key + 2)),
+    );
+}
+
+#[test]
+fn a_large_or_rejected_write_does_not_change_the_others_in_its_pipeline() {
+    let cluster = cluster(3, "");
+    let [mut redis, mut other] = [1, 2].map(|id| cluster.redis(id));
+    let numbers = |count| each(0..count, " ", |number| number.to_string());
+    let replies = redis.run(&format!(
+        "SET first 1; SET a 1; RPUSH long {}; SET b 1; RPUSH rejected {}; SET c 1; LPUSH a x; SET d 1",
+        numbers(2_000),
+        numbers(5_000)
+    ));
+    let kinds: Vec<_> = replies.split("; ").filter_map(|reply| reply.split(' ').next()).collect();
+    assert!(replies.starts_with("OK; OK; 2000; OK; ERR ") && kinds.ends_with(&["OK", "WRONGTYPE", "OK"]), "{replies}");
+    other.expect("MGET a b c d; LLEN long; LINDEX long -1; EXISTS rejected", "[1 1 1 1]; 2000; 1999; 0");
+}
+
+#[test]
+fn a_transaction_without_net_changes_aborts_a_watch() {
+    let cluster = cluster(3, "");
+    let [mut watcher, mut writer] = [1, 2].map(|id| cluster.redis(id));
+    watcher.expect("WATCH k", "OK");
+    writer.expect("MULTI; SET k 1; DEL k; EXEC", "OK; QUEUED; QUEUED; [OK 1]");
+    watcher.run("MULTI; SET done 1; EXEC");
+    watcher.expect("EXISTS done", "0");
+}

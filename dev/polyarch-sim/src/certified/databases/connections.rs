@@ -161,6 +161,7 @@ impl Cluster {
         if !response.is_plain() {
             let is_watched = self.connections.history.request(id).mode == Mode::Watched;
             self.counts.replies += 1;
+            self.counts.shared += u64::from(self.connections.history.names_last_write_set(&response));
             self.counts.watched += u64::from(is_watched && !response.replies.is_empty());
             return Ok(Outcome::Replied(response));
         }

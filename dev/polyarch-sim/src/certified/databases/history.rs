@@ -1,7 +1,8 @@
 //! What the Redis clients were told, and its comparison with the committed states.
 //!
 //! Raft gives the order of the writes, and a reply names its write set, so no order has to be searched for. A request that
-//! wrote nothing takes the earliest state that explains its reply, which leaves the most room for later requests.
+//! wrote nothing takes the earliest state that explains its reply, which leaves the most room for later requests. A
+//! write set that several requests share counts as one step for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -46,6 +47,20 @@ struct Operation {
     /// How many responses preceded it.
     responses_before: usize,
     outcome: Outcome,
+}
+
+impl Operation {
+    fn may_share_with(&self, other: &Self) -> bool {
+        self.connection == other.connection && self.request.keys().is_disjoint(&other.request.keys())
+    }
+
+    /// The state `before`, with this request's keys as they are `after` a shared write set.
+    fn part_of_step(&self, before: &State, after: &State) -> State {
+        let keys = self.request.keys();
+        let others = before.iter().filter(|(key, _)| !keys.contains(*key));
+        let own = after.iter().filter(|(key, _)| keys.contains(*key));
+        others.chain(own).map(|(key, entry)| (key.clone(), entry.clone())).collect()
+    }
 }
 
 #[derive(Debug)]
@@ -96,6 +111,12 @@ impl History {
         self.operations[id].outcome = outcome;
     }
 
+    /// Whether a response has the write set of the last one that had any.
+    pub(super) fn names_last_write_set(&self, response: &Response) -> bool {
+        let mut dots = self.responses.iter().rev().filter_map(|id| self.response(*id)?.dot);
+        response.dot.is_some() && response.dot == dots.next()
+    }
+
     fn response(&self, id: usize) -> Option<&Response> {
         if let Outcome::Replied(response) = &self.operations[id].outcome { Some(response) } else { None }
     }
@@ -106,9 +127,40 @@ impl History {
 
     pub(super) fn check(&self, steps: &[Step]) -> Checked {
         let copied = self.check_conversion(&steps[0].state)?;
-        let mut checker = Checker { history: self, steps, claimed: BTreeSet::new(), floors: vec![0] };
+        let (steps, places) = self.split_shared(steps)?;
+        let mut checker = Checker { history: self, steps: &steps, places, floors: vec![0] };
         checker.place_responses()?;
         checker.explain_other_steps(&copied)
+    }
+
+    /// Returns the steps with one for each reply that names a write set, and the index of the step of each such request.
+    fn split_shared(&self, steps: &[Step]) -> Result<(Vec<Step>, BTreeMap<usize, usize>), Violation> {
+        let mut writers: BTreeMap<Dot, Vec<usize>> = BTreeMap::new();
+        for &id in &self.responses {
+            if let Some(dot) = self.response(id).and_then(|response| response.dot) {
+                writers.entry(dot).or_default().push(id);
+            }
+        }
+        let mut split: Vec<Step> = Vec::new();
+        let mut places = BTreeMap::new();
+        for step in steps {
+            let ids = writers.remove(&step.dot).unwrap_or_default();
+            for (position, &id) in ids.iter().enumerate() {
+                let operation = &self.operations[id];
+                let may_share =
+                    ids[..position].iter().all(|earlier| operation.may_share_with(&self.operations[*earlier]));
+                require(ONE_EFFECT_PER_REQUEST, may_share, || {
+                    format!("{} names another's write set", self.describe(id))
+                })?;
+                places.insert(id, split.len());
+                if let Some(before) = split.last().filter(|_| position + 1 < ids.len()) {
+                    let state = operation.part_of_step(&before.state, &step.state);
+                    split.push(Step { state, ..*step });
+                }
+            }
+            split.push(step.clone());
+        }
+        Ok((split, places))
     }
 
     /// Returns the requests whose elements were copied.
@@ -139,8 +191,8 @@ impl History {
 struct Checker<'a> {
     history: &'a History,
     steps: &'a [Step],
-    /// The steps that a reply names.
-    claimed: BTreeSet<usize>,
+    /// The step of each request whose reply names a committed write set.
+    places: BTreeMap<usize, usize>,
     /// For each number of responses, the greatest place among those.
     floors: Vec<usize>,
 }
@@ -148,7 +200,6 @@ struct Checker<'a> {
 impl Checker<'_> {
     fn place_responses(&mut self) -> Checked {
         let history = self.history;
-        let places: BTreeMap<Dot, usize> = self.steps.iter().enumerate().map(|(at, step)| (step.dot, at)).collect();
         // The last request of each connection, and its place.
         let mut last: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
         for &id in &history.responses {
@@ -159,7 +210,7 @@ impl Checker<'_> {
             let floor = self.floors[operation.responses_before].max(previous_place);
             let place = match response.dot {
                 _ if response.is_plain() || response.replies.is_empty() => floor,
-                Some(dot) => self.place_write(id, response, places.get(&dot).copied(), floor)?,
+                Some(_) => self.place_write(id, response, floor)?,
                 None => self.place_read(id, response, floor)?,
             };
             if !response.replies.is_empty() {
@@ -171,17 +222,10 @@ impl Checker<'_> {
         Ok(())
     }
 
-    fn place_write(
-        &mut self,
-        id: usize,
-        response: &Response,
-        place: Option<usize>,
-        floor: usize,
-    ) -> Result<usize, Violation> {
+    fn place_write(&self, id: usize, response: &Response, floor: usize) -> Result<usize, Violation> {
         let described = || self.history.describe(id);
+        let place = self.places.get(&id).copied();
         let place = place.ok_or_else(|| Violation::new(LINEARIZABLE, format!("{} is not committed", described())))?;
-        let is_first = self.claimed.insert(place);
-        require(ONE_EFFECT_PER_REQUEST, is_first, || format!("{} names another's write set", described()))?;
         let Operation { request, sent_ms, .. } = &self.history.operations[id];
         let step = &self.steps[place];
         let is_in_order = place > floor && step.proposed_ms >= *sent_ms;
@@ -239,7 +283,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// Requires that each step without a reply only expires keys, or is the effect of one request with an unknown outcome.
+    /// Requires that each step without a reply only expires keys, or is the effect of requests with unknown outcomes.
     fn explain_other_steps(&self, copied: &BTreeSet<usize>) -> Checked {
         let operations = self.history.operations.iter().enumerate();
         let mut unknown: Vec<&Operation> = operations
@@ -247,28 +291,47 @@ impl Checker<'_> {
             .map(|(_, one)| one)
             .filter(|one| one.request.mode != Mode::Watch)
             .collect();
-        for place in (1..self.steps.len()).filter(|place| !self.claimed.contains(place)) {
+        let claimed: BTreeSet<usize> = self.places.values().copied().collect();
+        for place in (1..self.steps.len()).filter(|place| !claimed.contains(place)) {
             let before = &self.steps[place - 1].state;
             let Step { dot, proposed_ms, state } = &self.steps[place];
             let times = times_between(*proposed_ms, *proposed_ms);
             if only_expires(before, state, *times.end()) {
                 continue;
             }
-            let explains = |one: &&Operation| {
-                one.sent_ms <= *proposed_ms
-                    && self.floors[one.responses_before] < place
-                    && results(before, &one.request, state, &times).any(|(next, _)| next == *state)
-            };
-            let Some(found) = unknown.iter().position(explains) else {
+            let is_in_time = |one: &Operation| one.sent_ms <= *proposed_ms && self.floors[one.responses_before] < place;
+            let candidates: Vec<_> = unknown.iter().copied().enumerate().filter(|(_, one)| is_in_time(one)).collect();
+            let Some(found) = explain(before, state, &times, &candidates) else {
                 let is_early = only_expires(before, state, u64::MAX);
                 let invariant = if is_early { LEASES_KEEP_THE_CLOCK_BOUND } else { ONE_EFFECT_PER_REQUEST };
                 let problem = format!("no request explains {dot} at {proposed_ms} ms, from {before:?} to {state:?}");
                 return Err(Violation::new(invariant, problem));
             };
-            unknown.remove(found);
+            found.into_iter().for_each(|position| _ = unknown.remove(position));
         }
         Ok(())
     }
+}
+
+/// Finds one request, or else several that may share a write set, whose effect is a step. Returns their numbers, the greatest
+/// first.
+fn explain(before: &State, after: &State, times: &Times, candidates: &[(usize, &Operation)]) -> Option<Vec<usize>> {
+    let leads_to =
+        |one: &Operation, state: &State| results(before, &one.request, state, times).any(|(next, _)| next == *state);
+    if let Some((number, _)) = candidates.iter().find(|(_, one)| leads_to(one, after)) {
+        return Some(vec![*number]);
+    }
+    candidates.iter().enumerate().find_map(|(position, (number, first))| {
+        let middle = first.part_of_step(before, after);
+        if middle == *before || !leads_to(first, &middle) {
+            return None;
+        }
+        let later = candidates[position + 1..].iter().copied();
+        let later: Vec<_> = later.filter(|(_, one)| one.may_share_with(first)).collect();
+        let mut numbers = explain(&middle, after, times, &later)?;
+        numbers.push(*number);
+        Some(numbers)
+    })
 }
 
 fn times_between(first_ms: u64, last_ms: u64) -> Times {

@@ -20,13 +20,14 @@ use faults::Fault;
 use requests::Request;
 
 /// The seeded bugs that these scenarios detect.
-pub const BUGS: [Bug; 12] = [
+pub const BUGS: [Bug; 13] = [
     Bug { name: "answer-before-basis", what: "the leader responds to a batch without writes before it is confirmed" },
     Bug { name: "scan-ignores-proposals", what: "a scan at the leader reads only committed records" },
     Bug { name: "receipt-omits-earlier-replies", what: "a receipt lacks the replies of requests that wrote nothing" },
     Bug { name: "retry-without-receipt", what: "a repeated batch runs again" },
     Bug { name: "idle-retry-leaves-no-receipt", what: "a delayed copy runs after a retry that wrote nothing" },
     Bug { name: "outdated-batch-runs", what: "a delayed copy runs after a later batch has replaced its receipt" },
+    Bug { name: "shared-keys-overlap", what: "a request does not see the earlier changes of its shared write set" },
     Bug { name: "watch-not-aborted", what: "a write of a watched key does not abort the transaction" },
     Bug { name: "expiry-not-recorded", what: "a command that finds a key expired leaves it for the next leader" },
     Bug { name: "deadline-from-hlc", what: "the leader's time follows any member whose clock is ahead" },

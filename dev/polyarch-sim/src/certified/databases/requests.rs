@@ -2,6 +2,8 @@
 //!
 //! Two different requests never make the same change, so a change shows which kind of request made it.
 
+use std::collections::BTreeSet;
+
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::Invocation;
 
@@ -84,6 +86,11 @@ impl Request {
 
     pub(super) fn commands(&self) -> impl Iterator<Item = &str> {
         self.text.split("; ")
+    }
+
+    pub(super) fn keys(&self) -> BTreeSet<String> {
+        let invocations: Vec<Invocation> = self.commands().map(invocation).collect();
+        invocations.iter().flat_map(Invocation::keys).map(|key| String::from_utf8_lossy(key).into_owned()).collect()
     }
 
     pub(super) fn first_key(&self) -> &str {

@@ -15,6 +15,7 @@ use super::requests::{invocation, read_of};
 use crate::certified::checks::Observations;
 
 /// A committed write set, and the state after it.
+#[derive(Clone)]
 pub(super) struct Step {
     pub(super) dot: Dot,
     pub(super) proposed_ms: u64,

@@ -2,6 +2,7 @@
 
 pub(super) mod clock;
 pub(super) mod conversion;
+pub(super) mod draft;
 pub(super) mod receipts;
 pub(super) mod sweep;
 

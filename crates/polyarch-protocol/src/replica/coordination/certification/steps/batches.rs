@@ -7,10 +7,12 @@ use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
 
 use crate::api::batch::{Batch, Ticket, WatchId};
-use crate::api::redis::{Commands, Mode, Replies};
+use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Written, forward};
 use crate::limits::wire;
 use crate::model::keyspace::RecordKey;
+use crate::model::write_set::Change;
+use crate::replica::coordination::certification::databases::draft::{Draft, Part};
 use crate::replica::coordination::certification::databases::receipts::Receipt;
 use crate::replica::redis::{Decision, Effects, Watches};
 use crate::replica::{Now, Replica, StreamId};
@@ -27,6 +29,7 @@ struct Run {
     /// The number of receipts, and of the outcomes in them.
     receipts: u16,
     recorded: usize,
+    draft: Option<Draft>,
 }
 
 impl<S: Storage> Replica<S> {
@@ -43,7 +46,7 @@ impl<S: Storage> Replica<S> {
             self.coordination.counters.replayed_writes += 1;
             return Ok(Some(outcomes));
         }
-        let mut run = Run { stream, ticket: batch.ticket, outcomes: Vec::new(), receipts: 0, recorded: 0 };
+        let mut run = Run { stream, ticket: batch.ticket, outcomes: Vec::new(), receipts: 0, recorded: 0, draft: None };
         self.with_leader_watches(|this, watches| {
             batch.ended_watches.drain(..).for_each(|id| watches.remove(id));
             this.run_requests(&mut run, &mut batch.requests, watches, now);
@@ -106,19 +109,26 @@ impl<S: Storage> Replica<S> {
     ) {
         let mut bytes = 0;
         for (request, watch) in requests {
+            if run.draft.as_ref().is_some_and(|draft| !draft.is_independent_of(request)) {
+                self.propose_draft(run, watches, now);
+            }
             if bytes >= OUTCOME_BYTES_MAX || !self.coordination.certifier.has_room() {
-                return;
+                break;
             }
             let result = self.run_request(run, request, *watch, watches, now);
-            self.refresh_indexes(&[]);
-            let Some(result) = result.transpose() else { return };
+            // The proposal refreshes the indexes for the requests in the draft.
+            if !run.draft.as_ref().is_some_and(|draft| draft.last_index() == run.outcomes.len()) {
+                self.refresh_indexes(&[]);
+            }
+            let Some(result) = result.transpose() else { break };
             if let Some(id) = watch.filter(|_| request.mode == Mode::Watched) {
                 watches.remove(id);
             }
-            let outcome = result.unwrap_or_else(|refusal| forward::encode(&Err::<Replies, _>(refusal)));
+            let outcome = result.unwrap_or_else(rejection);
             bytes += outcome.len();
             run.outcomes.push(outcome);
         }
+        self.propose_draft(run, watches, now);
     }
 
     /// Returns the outcome, or `None` if the request has to run again later.
@@ -143,53 +153,92 @@ impl<S: Storage> Replica<S> {
             }
             Mode::Single | Mode::Transaction | Mode::Watched => {}
         }
-        match self.decide_commands(run.stream, request, now)? {
-            Decision::Later => Ok(None),
-            Decision::After(deletes) => self.propose(now, |_, _| deletes).map(|_| None),
-            Decision::Run(mut effects) => {
-                let modified = std::mem::take(&mut effects.modified);
-                let outcome = self.propose_effects(run, request, effects, now)?;
-                if !seeded_bug("watch-not-aborted") {
-                    modified.iter().for_each(|(database, keys)| watches.note_modified(*database, keys));
-                }
-                Ok(Some(outcome))
-            }
+        let outcome = match self.decide_commands(run.stream, request, now)? {
+            Decision::Later => return Ok(None),
+            Decision::After(deletes) if run.draft.is_none() => return self.propose(now, |_, _| deletes).map(|_| None),
+            Decision::After(_) => None,
+            Decision::Run(effects) => self.add_to_draft(run, request, effects, watches, now)?,
+        };
+        if outcome.is_some() {
+            return Ok(outcome);
         }
+        // It needs a write set of its own. Its changes can contain the dot of the draft, so it runs again.
+        self.propose_draft(run, watches, now);
+        self.run_request(run, request, watch, watches, now)
     }
 
-    /// Proposes the changes of a request with their receipt, and returns its outcome.
-    fn propose_effects(
+    /// Returns the outcome of a request, or `None` if the draft has no room for its changes.
+    fn add_to_draft(
         &mut self,
         run: &mut Run,
         request: &Commands,
-        Effects { values, mut changes, .. }: Effects,
+        Effects { values, changes, modified }: Effects,
+        watches: &mut Watches,
         now: Now,
-    ) -> Result<Bytes, Refusal> {
+    ) -> Result<Option<Bytes>, Refusal> {
         if changes.is_empty() {
-            return Ok(outcome(request.replies(values, unwritten())));
+            // It may have created a key and deleted it again.
+            abort_watches(watches, &modified);
+            return Ok(Some(outcome(request.replies(values, unwritten()))));
         }
         if changes.len() >= wire::CHANGES_MAX {
             return Err(Refusal::TooManyChanges { len: changes.len() as u64 + 1, max: wire::CHANGES_MAX as u64 });
         }
-        // The changes of a read only record expiries, so it can run again.
-        let ticket = run.ticket.filter(|_| request.writes());
-        let held = ticket.map(|ticket| self.held_receipt(ticket, run.receipts)).transpose()?;
-        let mut own = Bytes::new();
-        self.propose(now, |dot, hlc| {
-            own = outcome(request.replies(values, Written { dot: Some(dot), hlc: Some(hlc), ..unwritten() }));
-            if let Some((ticket, (key, held))) = ticket.zip(held) {
-                let first = if seeded_bug("receipt-omits-earlier-replies") { run.outcomes.len() } else { run.recorded };
-                let outcomes = run.outcomes[first..].iter().chain([&own]).cloned().collect();
-                changes.push(Receipt { number: ticket.number, outcomes }.change(&key, &held));
+        let hlc = match &run.draft {
+            Some(draft) => draft.hlc,
+            None => self.writes.next_timestamp(now),
+        };
+        let written = Written { dot: Some(self.next_certified_dot()), hlc: Some(hlc), ..unwritten() };
+        let own = outcome(request.replies(values, written));
+        let part = Part { index: run.outcomes.len(), changes, modified };
+        if let Some(draft) = &mut run.draft {
+            return Ok(draft.add(request, part, own.len()).then_some(own));
+        }
+        run.draft = Some(Draft::new(hlc, request, part, own.len(), self.config.limits.write_set_bytes_max));
+        Ok(Some(own))
+    }
+
+    /// Proposes the draft, if there is one. If that fails, the error becomes the outcome of its requests.
+    fn propose_draft(&mut self, run: &mut Run, watches: &mut Watches, now: Now) {
+        let Some(mut draft) = run.draft.take() else { return };
+        match self.propose_with_receipt(run, &mut draft, now) {
+            Ok(()) => draft.parts.iter().for_each(|part| abort_watches(watches, &part.modified)),
+            Err(refusal) => {
+                let outcome = rejection(refusal);
+                draft.parts.iter().for_each(|part| run.outcomes[part.index] = outcome.clone());
+                self.refresh_indexes(&[]);
             }
-            changes
-        })?;
+        }
+    }
+
+    fn propose_with_receipt(&mut self, run: &mut Run, draft: &mut Draft, now: Now) -> Result<(), Refusal> {
+        let mut changes: Vec<Change> = draft.parts.iter_mut().flat_map(|part| part.changes.drain(..)).collect();
+        let last = draft.last_index();
+        // The changes of a read only record expiries, so it can run again.
+        let ticket = run.ticket.filter(|_| draft.writes);
+        if let Some(ticket) = ticket {
+            let (key, held) = self.held_receipt(ticket, run.receipts)?;
+            let first = if seeded_bug("receipt-omits-earlier-replies") { draft.parts[0].index } else { run.recorded };
+            let receipt = Receipt { number: ticket.number, outcomes: run.outcomes[first..=last].to_vec() };
+            changes.push(receipt.change(&key, &held));
+        }
+        self.propose_at(draft.hlc, now, |_, _| changes)?;
         if ticket.is_some() {
             run.receipts += 1;
-            run.recorded = run.outcomes.len() + 1;
+            run.recorded = last + 1;
         }
-        Ok(own)
+        Ok(())
     }
+}
+
+fn abort_watches(watches: &mut Watches, modified: &[(DatabaseId, Vec<Bytes>)]) {
+    if !seeded_bug("watch-not-aborted") {
+        modified.iter().for_each(|(database, keys)| watches.note_modified(*database, keys));
+    }
+}
+
+fn rejection(refusal: Refusal) -> Bytes {
+    forward::encode(&Err::<Replies, _>(refusal))
 }
 
 fn outcome(replies: Replies) -> Bytes {

@@ -132,6 +132,17 @@ impl<S: Storage> Replica<S> {
         now: Now,
         changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
     ) -> Result<Written, Refusal> {
+        let hlc = self.writes.next_timestamp(now);
+        self.propose_at(hlc, now, changes)
+    }
+
+    /// The same with a timestamp that was taken since the last proposal.
+    pub(super) fn propose_at(
+        &mut self,
+        hlc: Hlc,
+        now: Now,
+        changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
+    ) -> Result<Written, Refusal> {
         let Some(Leadership { id, origin, head, .. }) = self.coordination.certifier.leadership else {
             return Err(Refusal::LeaderChanged);
         };
@@ -139,7 +150,6 @@ impl<S: Storage> Replica<S> {
             Some((origin, head)) => (Dot::new(origin, head.seq + 1), Dependencies::Changed(AppliedSet::new())),
             None => (Dot::new(self.unused_origin(CERTIFIED_SERVER_ID, now), 1), self.first_dependencies(head)),
         };
-        let hlc = self.writes.next_timestamp(now);
         let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()));
         let bytes = write_set.encode();
