@@ -51,7 +51,11 @@ struct Operation {
 
 impl Operation {
     fn may_share_with(&self, other: &Self) -> bool {
-        self.connection == other.connection && self.request.keys().is_disjoint(&other.request.keys())
+        self.connection == other.connection && self.has_other_keys_than(other)
+    }
+
+    fn has_other_keys_than(&self, other: &Self) -> bool {
+        self.request.keys().is_disjoint(&other.request.keys())
     }
 
     /// The state `before`, with this request's keys as they are `after` a shared write set.
@@ -313,7 +317,7 @@ impl Checker<'_> {
     }
 }
 
-/// Finds one request, or else several that may share a write set, whose effect is a step. Returns their numbers, the greatest
+/// Finds one request, or else several with disjoint keys, whose effect is a step. Returns their numbers, the greatest
 /// first.
 fn explain(before: &State, after: &State, times: &Times, candidates: &[(usize, &Operation)]) -> Option<Vec<usize>> {
     let leads_to =
@@ -327,7 +331,8 @@ fn explain(before: &State, after: &State, times: &Times, candidates: &[(usize, &
             return None;
         }
         let later = candidates[position + 1..].iter().copied();
-        let later: Vec<_> = later.filter(|(_, one)| one.may_share_with(first)).collect();
+        // The connection does not count, because an earlier step may have taken an equal request of another one.
+        let later: Vec<_> = later.filter(|(_, one)| one.has_other_keys_than(first)).collect();
         let mut numbers = explain(&middle, after, times, &later)?;
         numbers.push(*number);
         Some(numbers)
