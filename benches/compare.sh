@@ -219,7 +219,7 @@ range() {
 
 table() {
     local load system file
-    printf '| clients × pipeline | system | operations/s | relative to Redis | p99, ms | CPU, µs | checkpoints |\n'
+    printf '| operation, clients × pipeline | system | operations/s | relative to Redis | p99, ms | CPU, µs | checkpoints |\n'
     printf '|---|---|---:|---:|---:|---:|---:|\n'
     for load in "${loads[@]}"; do
         for system in "${systems[@]}"; do
@@ -250,7 +250,7 @@ while [ $# -gt 0 ]; do
             ;;
         --load)
             [[ ${2-} =~ ^(set|get|lpush|zadd|script|jobs)( [1-9][0-9]{0,3}){2}$ ]] \
-                || fail "--load takes a load such as 'set 64 1'"
+                || fail "--load takes set, get, lpush, zadd, script or jobs and two numbers, such as 'set 64 1'"
             read -ra words <<< "$2"
             ((words[1] <= 256 && words[2] <= 256)) || fail '--load takes at most 256 clients and a pipeline of 256'
             [[ $2 != jobs* || ${words[2]} == 1 ]] || fail 'jobs has no pipeline, so its last number must be 1'
@@ -305,6 +305,7 @@ systems=(redis "${systems[@]}")
 for name in "${systems[@]}" "${loads[@]%% *}"; do
     is_installed "$name" || fail "the programs for $name are missing; pass --install, or install ${packages[$name]}"
 done
+[ -e "$polyarch" ] || fail "'$polyarch' does not exist; run cargo build --profile dist, or pass --polyarch"
 [[ $("$polyarch" --version 2> /dev/null) == 'polyarch '* ]] \
     || fail "'$polyarch' is not a Polyarch binary; run cargo build --profile dist"
 

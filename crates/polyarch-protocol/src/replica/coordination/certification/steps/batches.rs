@@ -117,7 +117,7 @@ impl<S: Storage> Replica<S> {
             }
             let result = self.run_request(run, request, *watch, watches, now);
             // The proposal refreshes the indexes for the requests in the draft.
-            if !run.draft.as_ref().is_some_and(|draft| draft.last_index() == run.outcomes.len()) {
+            if run.draft.as_ref().is_none_or(|draft| draft.last_index() != run.outcomes.len()) {
                 self.refresh_indexes(&[]);
             }
             let Some(result) = result.transpose() else { break };
