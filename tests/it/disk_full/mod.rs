@@ -279,9 +279,8 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
 }
 
 /// sled rewrites a leaf of many records when one of them changes, which uses more space than a checkpoint estimates.
-/// How much more depends on the timing of the checkpoints, so a fast machine may not fill the disk.
 #[test]
-#[ignore = "takes 14 s, and depends on how the state came to lie"]
+#[ignore = "long; .ci/long runs it"]
 fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
     run_isolated("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
         let (seed, mut rng) = Rng::from_environment();
@@ -291,6 +290,14 @@ fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
         let client = fixture.cluster.client_of(1);
         for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
             spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;
+        }
+        // A checkpoint with the rest of the load would fit, and leave too little room for the next one to start. Each of
+        // these writes makes a checkpoint due, and the first wait can end with one that was already running.
+        for _ in 0..2 {
+            let mut checkpoints = || fixture.node_log().matches("checkpoint position=").count();
+            let before = checkpoints();
+            replace(&client, "large", "x".repeat(1 << 20), &mut history).await.expect("node 1 takes writes");
+            eventually("a checkpoint", WITHIN, || (checkpoints() > before).then_some(()));
         }
         let log = fixture.cluster.node(1).data_dir().join("log");
         eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
