@@ -32,8 +32,8 @@ async fn a_fjall_node_scans_large_values_in_bounded_memory_and_serves_other_clie
     let pid = cluster.node(1).pid().unwrap();
     let before = peak_bytes(pid);
     let check_memory = |what: &str| {
-        let growth = peak_bytes(pid) - before;
-        assert!(growth < GROWTH_BYTES_MAX, "peak memory has grown by {} MiB after {what}", growth >> 20);
+        let peak = peak_bytes(pid);
+        assert!(peak < before + GROWTH_BYTES_MAX, "peak memory has grown from {before} to {peak} bytes after {what}");
     };
 
     let mut scan = client.scan("large", "");
@@ -97,7 +97,8 @@ async fn count_large_by_buckets(client: &Client) -> usize {
     count
 }
 
-/// The peak resident memory of a process.
+/// The peak resident memory of a process. It can fall a little: Linux reports the greater of the current size and a
+/// mark that it updates only when memory is unmapped, from counters that lag behind.
 fn peak_bytes(pid: u32) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
