@@ -188,7 +188,9 @@ fn print(report: &VerifyReport, output: &mut Output) -> Result<(), Failure> {
                 plural(report.state_records, "record")
             ))?;
         }
-        None => output.line("state   none; the next start rebuilds it from the log")?,
+        None if report.from_the_beginning => output.line("state   none; the next start rebuilds it from the log")?,
+        None if report.segments == 0 => output.line("state   none")?,
+        None => output.line("state   missing or unreadable, and the log cannot rebuild it")?,
     }
     if let Some(frontier) = &report.frontier {
         let applied: Vec<String> = frontier.heads.applied().iter().map(|dot| dot.to_string()).collect();
