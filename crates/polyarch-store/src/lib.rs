@@ -35,6 +35,7 @@ pub use maintenance::backup::{
     verify_backup,
 };
 pub use maintenance::convert::{ConvertError, ConvertPhase, ConvertProgress, Converted, convert};
+pub use maintenance::rebuild::Rebuild;
 pub use maintenance::repair::{
     LeftOut, Parting, RepairError, RepairPart, RepairParts, RepairReport, Repaired, make_repair, repair, resume_repair,
     settle, whole_checkpoint, write_marks,

@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use polyarch_crdt::{Record, seeded_bug};
+use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_protocol::{
     Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, Storage, StorageError,
 };
@@ -282,6 +282,19 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Why no checkpoint can succeed until the store is reopened, if that is the case.
     pub fn state_failure(&self) -> Option<StateError> {
         self.staged_records.published().memtable.state().failure()
+    }
+
+    /// The damage of the state store that a read or a checkpoint has met, if any.
+    pub fn state_damage(&self) -> Option<String> {
+        self.staged_records.published().memtable.state().damage()
+    }
+
+    /// The write sets that a replay of the log cannot restore: those before its start, or before the end of its last
+    /// snapshot gap. If there are none, the log can rebuild the state store.
+    pub fn unlogged(&self) -> AppliedSet {
+        let after_gap = self.log.boundaries().pop().map(|boundary| boundary.heads);
+        let heads = after_gap.or_else(|| self.segments().into_iter().next().map(|first| first.heads));
+        heads.map(|heads| heads.applied().clone()).unwrap_or_default()
     }
 
     /// Reads the published records, on any thread.

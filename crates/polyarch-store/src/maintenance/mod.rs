@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod convert;
+pub(crate) mod rebuild;
 pub(crate) mod repair;
 pub(crate) mod salvage;
 pub(crate) mod usage;

@@ -1,5 +1,6 @@
 //! The records that are visible to readers: the memtable layered over the state store.
 
+use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
@@ -93,6 +94,19 @@ pub struct StateReader<S> {
 impl<S: StateStore> StateReader<S> {
     pub(crate) fn new(published: Arc<Published<S>>) -> Self {
         Self { published }
+    }
+
+    /// Runs [`StateStore::check`] on the current state store. `may_continue` is called between its steps, and may pause.
+    ///
+    /// # Errors
+    /// As [`StateStore::check`]. The error is of the kind [`io::ErrorKind::Interrupted`] if `may_continue` returned false,
+    /// or the state store was replaced.
+    pub fn check_state(&self, may_continue: &mut dyn FnMut() -> bool) -> Result<(), StateError> {
+        let state = self.published.memtable.state();
+        let interrupted = || Err(StateError::io("checked")(io::ErrorKind::Interrupted.into()));
+        let is_current = || Arc::ptr_eq(&state, &self.published.memtable.state());
+        let checked = state.check(&mut || if may_continue() && is_current() { Ok(()) } else { interrupted() });
+        if is_current() { checked } else { interrupted() }
     }
 
     /// The record, which is empty if there is none. One reader's reads are monotonic.

@@ -6,6 +6,7 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{Digest, RecordKey};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::check::add_to_digest;
 use super::{BatchRecord, Checkpoint, Provenance, ScanBudget, ScanRange, StateError, StateStore, encode, paged};
 
 /// The records that are read, and then written, at a time.
@@ -50,7 +51,7 @@ pub(crate) fn copy<E: From<StateError>>(
     }
     progress(CopyProgress::Written(written.records))?;
     if digest != checkpoint.frontier.digest {
-        return Err(StateError::Damaged("its records do not match its checkpoint".into()).into());
+        return Err(StateError::digest_mismatch().into());
     }
     // Twice, because recovery lets a state store roll back by one flush.
     for _ in 0..2 {
@@ -89,14 +90,5 @@ impl Fingerprint {
         }
         self.records += 1;
         bytes
-    }
-}
-
-/// The digest does not cover the conflict ledger.
-fn add_to_digest(digest: &mut Digest, key: &RecordKey, record: &Record) {
-    if ScanRange::everything().reaches(key.as_bytes()) {
-        for field in record.fields() {
-            field.siblings().iter().for_each(|sibling| digest.add(key, field.path(), sibling));
-        }
     }
 }

@@ -119,12 +119,8 @@ impl<S: StateStore> StateDirectory<S> {
     /// The marker is removed, because a stalled disk may have caused it.
     pub(crate) fn open_suspect(&mut self) -> Result<S, StateError> {
         let number = self.location.current().map_err(StateError::io("found"))?;
-        match fs::remove_file(self.location.directory(number).join(SUSPECT)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(StateError::io("cleared of its damage marker")(error))
-            }
-            _ => self.open(),
-        }
+        clear_suspicion(&self.location.directory(number))?;
+        self.open()
     }
 }
 
@@ -176,6 +172,10 @@ impl<S: StateStore> StateLocation<S> {
     fn open(&self, number: u64) -> Result<S, StateError> {
         let dir = self.directory(number);
         self.create(&dir).map_err(StateError::io("created"))?;
+        if suspicion(&dir).is_some() {
+            // The marker may be due to a fault of sled that can be repaired.
+            super::sled::repair(&dir)?;
+        }
         if let Some(why) = suspicion(&dir) {
             return Err(StateError::Damaged(why));
         }
@@ -274,6 +274,11 @@ fn set_aside_count(data: &Path) -> io::Result<u64> {
     Ok(numbers.collect::<io::Result<Vec<u64>>>()?.into_iter().max().unwrap_or(0))
 }
 
+/// How many state stores that were set aside are still in a data directory.
+pub(crate) fn set_aside_stores(data: &Path) -> io::Result<usize> {
+    Ok((1..=set_aside_count(data)?).filter(|count| data.join(set_aside_name(*count)).exists()).count())
+}
+
 fn set_aside_name(count: u64) -> String {
     format!("{SET_ASIDE}{count}")
 }
@@ -350,7 +355,17 @@ pub(super) fn suspect(dir: &Path, why: &str) {
     }
 }
 
-fn suspicion(dir: &Path) -> Option<String> {
+/// Durably removes the marker of damage, if there is one.
+pub(super) fn clear_suspicion(dir: &Path) -> Result<(), StateError> {
+    match fs::remove_file(dir.join(SUSPECT)).and_then(|()| File::open(dir)?.sync_all()) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(StateError::io("cleared of its damage marker")(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn suspicion(dir: &Path) -> Option<String> {
     fs::read(dir.join(SUSPECT)).ok().map(|why| String::from_utf8_lossy(&why).into_owned())
 }
 

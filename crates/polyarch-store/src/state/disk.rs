@@ -9,7 +9,7 @@ use serde::Deserialize;
 #[cfg(feature = "fjall")]
 use super::fjall::FjallState;
 use super::sled::SledState;
-use super::{BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateError, StateStore, WeightVisitor};
+use super::{BatchEntry, Checkpoint, Pace, ScanBudget, ScanPage, ScanRange, StateError, StateStore, WeightVisitor};
 use crate::files::exists;
 
 /// The storage engine of a state store on disk.
@@ -148,6 +148,14 @@ impl StateStore for DiskState {
 
     fn failure(&self) -> Option<StateError> {
         self.0.failure()
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.0.damage()
+    }
+
+    fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
+        self.0.check(pace)
     }
 
     fn is_atomic(&self) -> bool {

@@ -23,7 +23,7 @@
 
 use std::error::Error;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,15 +32,17 @@ use fjall::compaction::Leveled;
 use fjall::config::{CompressionPolicy, PartitioningPolicy};
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo};
 use lsm_tree::AbstractTree;
+use parking_lot::Mutex;
 use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
+use super::check::check_records;
 use super::directory::caught;
 use super::health::Health;
 use super::layout::Layout;
 use super::{
-    BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
+    BatchEntry, Checkpoint, Pace, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
 };
 use crate::files::{Directory, Files, exists};
 use crate::host::{HostFault, descriptor_limit};
@@ -71,6 +73,8 @@ const METADATA_KEY: &[u8] = b"z";
 const VERSION_FILE: &str = "version";
 const JOURNAL: &str = "0.jnl";
 const TREES: &str = "keyspaces";
+/// The bytes of a table that a check reads at a time.
+const CHECK_BYTES: usize = 1 << 20;
 
 /// A [`StateStore`] in fjall.
 pub(super) struct FjallState {
@@ -78,6 +82,10 @@ pub(super) struct FjallState {
     handles: Option<Handles>,
     health: Health,
     memtable_bytes: u64,
+    /// Held during a write, the only time at which the manifest changes.
+    writing: Mutex<()>,
+    /// The checksums of the files that do not change after the open.
+    constant_files: Vec<(PathBuf, u128)>,
 }
 
 struct Handles {
@@ -102,7 +110,13 @@ impl FjallState {
         // fjall does not sync the directory of its trees. Later writes would be lost with its entries.
         sync(&dir.join(TREES))?;
         let handles = Handles { records, _database: database, directory: Directory::unopened(dir) };
-        Ok(Self { handles: Some(handles), health: Health::of(dir), memtable_bytes: config.memtable_bytes })
+        Ok(Self {
+            handles: Some(handles),
+            health: Health::of(dir),
+            memtable_bytes: config.memtable_bytes,
+            writing: Mutex::default(),
+            constant_files: constant_files(dir)?,
+        })
     }
 
     /// A panic disables this state store. Damage is recorded for the next open.
@@ -114,8 +128,39 @@ impl FjallState {
 
     /// Writes, unless the state store has failed.
     fn write(&self, work: impl FnOnce(&Handles) -> Result<(), StateError>) -> Result<(), StateError> {
+        let _writing = self.writing.lock();
         self.health.check_write()?;
         self.read(work)
+    }
+
+    /// The files that a restart needs, apart from the records' manifest, with the checksums that they must have.
+    fn needed_files(&self) -> Result<Vec<(PathBuf, u128)>, StateError> {
+        let version = self.read(|handles| Ok(handles.records.tree.current_version()))?;
+        let tables = version.iter_tables().map(|table| (table.path.to_path_buf(), table.checksum().into_u128()));
+        Ok(tables.chain(self.constant_files.iter().cloned()).collect())
+    }
+
+    /// Reads the files without fjall, whose cache would hide damage.
+    fn check_checksums(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
+        let tree = self.read(|handles| Ok(handles.records.path().to_path_buf()))?;
+        {
+            let _writing = self.writing.lock();
+            self.health.check_write()?;
+            check_manifest(&tree)?;
+        }
+        for needed in self.needed_files()? {
+            let (path, expected) = &needed;
+            let error = match checksum(path, pace) {
+                Ok(found) if found == *expected => continue,
+                Ok(_) => StateError::Damaged(format!("its file {} has a wrong checksum", path.display())),
+                Err(error) => error,
+            };
+            // A compaction may have removed the table.
+            if !error.is_damage() || self.needed_files()?.contains(&needed) {
+                return Err(error);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -225,6 +270,15 @@ impl StateStore for FjallState {
     fn failure(&self) -> Option<StateError> {
         self.health.check_write().err()
     }
+
+    fn damage(&self) -> Option<String> {
+        self.health.damage()
+    }
+
+    fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
+        self.check_checksums(pace)?;
+        check_records(self, pace)
+    }
 }
 
 impl Drop for FjallState {
@@ -263,21 +317,43 @@ fn check_files(dir: &Path) -> Result<(), StateError> {
             return Err(StateError::Damaged(format!("its file {name} is missing")));
         }
     }
-    trees.iter().try_for_each(|tree| check_manifest(tree))
+    trees.iter().try_for_each(|tree| sync(tree).and_then(|()| check_manifest(tree)))
+}
+
+/// The version file and the files of the first tree, which lists the others, with their checksums.
+fn constant_files(dir: &Path) -> Result<Vec<(PathBuf, u128)>, StateError> {
+    let first = dir.join(TREES).join("0");
+    let paths = [vec![dir.join(VERSION_FILE)], entries(&first)?, entries(&first.join("tables"))?].concat();
+    let with_checksum = |path: PathBuf| checksum(&path, &mut || Ok(())).map(|checksum| (path, checksum));
+    paths.into_iter().filter(|path| path.is_file()).map(with_checksum).collect()
+}
+
+/// The checksum of a file, as fjall computes it for a table.
+fn checksum(path: &Path, pace: &mut Pace<'_>) -> Result<u128, StateError> {
+    let mut file = File::open(path).map_err(StateError::unreadable(path))?;
+    let mut hasher = Xxh3Default::new();
+    let mut buffer = vec![0; CHECK_BYTES];
+    loop {
+        pace()?;
+        match file.read(&mut buffer).map_err(StateError::unreadable(path))? {
+            0 => return Ok(hasher.digest128()),
+            read => hasher.update(&buffer[..read]),
+        }
+    }
 }
 
 /// `current` names the manifest by its number (8 bytes), and its checksum (16), both little-endian.
 fn check_manifest(tree: &Path) -> Result<(), StateError> {
-    sync(tree)?;
     let damaged = || StateError::Damaged("its manifest is not the one that was written".into());
     let current = match fs::read(tree.join("current")) {
         // A tree that was never finished, which fjall removes.
         Err(error) if error.kind() == io::ErrorKind::NotFound && !has_tables(tree)? => return Ok(()),
-        current => current.map_err(StateError::io("read"))?,
+        current => current.map_err(StateError::unreadable(&tree.join("current")))?,
     };
     let (number, rest) = current.split_first_chunk().ok_or_else(damaged)?;
     let checksum = rest.first_chunk().ok_or_else(damaged)?;
-    let manifest = fs::read(tree.join(format!("v{}", u64::from_le_bytes(*number)))).map_err(StateError::io("read"))?;
+    let path = tree.join(format!("v{}", u64::from_le_bytes(*number)));
+    let manifest = fs::read(&path).map_err(StateError::unreadable(&path))?;
     match xxh3_128(&manifest) == u128::from_le_bytes(*checksum) {
         true => Ok(()),
         false => Err(damaged()),

@@ -1,4 +1,3 @@
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,6 +11,8 @@ pub(super) struct Health {
     dir: PathBuf,
     // The first failure: a write, a read or a panic.
     stopped: OnceLock<Stop>,
+    // The first failure that was damage.
+    damage: OnceLock<String>,
     panicked: AtomicBool,
 }
 
@@ -24,11 +25,20 @@ struct Stop {
 impl Health {
     /// The health of the state store that is opened in `dir`.
     pub(super) fn of(dir: &Path) -> Self {
-        Self { dir: dir.to_path_buf(), stopped: OnceLock::new(), panicked: AtomicBool::new(false) }
+        Self {
+            dir: dir.to_path_buf(),
+            stopped: OnceLock::new(),
+            damage: OnceLock::new(),
+            panicked: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn has_failed(&self) -> bool {
         self.stopped.get().is_some()
+    }
+
+    pub(super) fn damage(&self) -> Option<String> {
+        self.damage.get().cloned()
     }
 
     /// Checks that the state store can be read.
@@ -48,28 +58,20 @@ impl Health {
         }
     }
 
-    /// Records a failure. Damage marks the state store for a rebuild, and a panic that the host did not cause counts as
-    /// damage.
+    /// Records a failure. Damage marks the state store for a rebuild.
     pub(super) fn note(&self, error: &StateError) {
         let stop = Stop { cause: error.to_string(), is_full: error.is_full() };
         if self.stopped.set(stop).is_ok() {
             tracing::error!(
                 directory = %self.dir.display(),
                 %error,
-                "the state store failed and accepts no checkpoints until the node restarts; the missing records \
-                 are in the log"
+                "the state store failed and accepts no checkpoints until the node restarts; the log has the writes \
+                 since the last checkpoint"
             );
         }
         self.panicked.fetch_or(matches!(error, StateError::Panicked(_)), Ordering::AcqRel);
-        let is_damage = match error {
-            StateError::Damaged(_) | StateError::Panicked(_) => true,
-            // The second kind indicates a truncated file.
-            StateError::Io { source, .. } => {
-                matches!(source.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
-            }
-            _ => false,
-        };
-        if is_damage && error.host_fault().is_none() {
+        if error.is_damage() {
+            let _ = self.damage.set(error.to_string());
             suspect(&self.dir, &error.to_string());
         }
     }

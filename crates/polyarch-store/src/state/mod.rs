@@ -8,6 +8,7 @@
 //! All backends pass the same test suite (`tests/it/storage_suite.rs`), which checks the trait's contract.
 
 mod bundle;
+mod check;
 mod checkpoint;
 mod copy;
 mod directory;
@@ -25,6 +26,7 @@ mod watch;
 use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter};
@@ -36,9 +38,10 @@ use polyarch_protocol::{Digest, KeyspaceId, RecordKey};
 use crate::files::is_full;
 use crate::host::HostFault;
 
+pub use check::Pace;
 pub use checkpoint::{Checkpoint, Provenance};
 pub(crate) use copy::{BATCH_DISK_BYTES, CopyProgress, copy};
-pub(crate) use directory::{STATE, panic_message};
+pub(crate) use directory::{STATE, panic_message, set_aside_stores};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
 pub(crate) use footprint::{footprint, record_footprint};
@@ -134,6 +137,21 @@ pub trait StateStore: Send + Sync + 'static {
     /// Why the state store rejects batches until it is reopened, if it does. Default: `None`.
     fn failure(&self) -> Option<StateError> {
         None
+    }
+
+    /// The damage that a read or write has met since the open, if any. Default: `None`.
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
+    /// Reads everything back from the disk, and checks all checksums and encodings. It also compares the records with the
+    /// checkpoint's digest, unless a batch is written meanwhile. The state store stays in use, also after a finding. The
+    /// default implementation checks nothing, for a backend without a disk.
+    ///
+    /// # Errors
+    /// An error that [is damage](StateError::is_damage) is a finding. Any other, such as one of `pace`, ends the check.
+    fn check(&self, _pace: &mut Pace<'_>) -> Result<(), StateError> {
+        Ok(())
     }
 
     /// Whether a crash leaves all of a batch or none of it. Without that guarantee, the records can be newer than the
@@ -274,11 +292,10 @@ pub enum StateError {
     #[error("the state store did not respond within {}", seconds(*.0))]
     Hung(Duration),
     /// The state store failed earlier with this message. It accepts no more writes, and reads from disk can fail too.
-    /// The log has the missing data.
     #[error("the state store accepts no more writes because it failed ({0}); check the disk and restart the node")]
     Stopped(String),
     /// The state store ran out of disk space earlier with this message. It accepts no more writes, and reads from disk
-    /// can fail too. The log has the missing data.
+    /// can fail too.
     #[error(
         "the state store accepts no more writes because the disk was full ({0}); free disk space and restart the node"
     )]
@@ -303,6 +320,31 @@ impl StateError {
             Self::StoppedFull(_) => Some(HostFault::NoSpace),
             Self::Hung(_) => Some(HostFault::Timeout),
             Self::Damaged(_) | Self::Version(_) | Self::OtherBackend { .. } | Self::NotBuilt(_) => None,
+        }
+    }
+
+    /// Whether the error shows that the stored data is damaged. A panic that the host did not cause counts as damage.
+    pub fn is_damage(&self) -> bool {
+        let is_of_the_data = match self {
+            Self::Damaged(_) | Self::Panicked(_) => true,
+            // The second kind indicates a truncated file.
+            Self::Io { source, .. } => {
+                matches!(source.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+            }
+            _ => false,
+        };
+        is_of_the_data && self.host_fault().is_none()
+    }
+
+    fn digest_mismatch() -> Self {
+        Self::Damaged("its records do not match its checkpoint".into())
+    }
+
+    /// Converts the error of reading a file that must exist.
+    fn unreadable(file: &Path) -> impl FnOnce(io::Error) -> Self {
+        move |source| match HostFault::of(&source) {
+            None => Self::Damaged(format!("its file {} is missing or truncated", file.display())),
+            Some(_) => Self::Io { doing: "read", source },
         }
     }
 

@@ -11,7 +11,9 @@ use std::time::Duration;
 use polyarch_protocol::{Frontier, RecordKey};
 use polyarch_store::files::Directory;
 use polyarch_store::log::LogConfig;
-use polyarch_store::state::{DiskState, StateBackend, StateConfig, StateDirectory, StateError, StateOpener};
+use polyarch_store::state::{
+    DiskState, StateBackend, StateConfig, StateDirectory, StateError, StateOpener, StateStore,
+};
 use polyarch_store::{
     CompactionLimits, DiskStore, LockError, OpenError, OpenReport, StateReport, Store, StoreConfig, StoreFiles,
     VerifyConfig, VerifyError, dump, verify,
@@ -272,6 +274,90 @@ fn a_reader_meets_a_flipped_byte(backend: StateBackend) {
     };
     assert!(met, "some reader meets it");
     data.assert_recovers(&config);
+}
+
+/// The files that the next open needs, each with the position of a byte in use.
+fn bytes_in_use(state: &Path) -> Vec<(PathBuf, usize)> {
+    let in_use = |path: PathBuf| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let is_old_manifest = name
+            .strip_prefix('v')
+            .and_then(|number| number.parse::<u64>().ok())
+            .is_some_and(|number| fs::read(path.with_file_name("current")).unwrap()[..8] != number.to_le_bytes());
+        let len = fs::metadata(&path).unwrap().len() as usize;
+        (len > 0 && !is_old_manifest && !name.ends_with(".jnl")).then_some((path, len / 2))
+    };
+    files_below(state).into_iter().filter_map(in_use).collect()
+}
+
+#[test]
+fn the_check_of_an_open_state_finds_a_flipped_bit_in_each_file_and_a_missing_file() {
+    for backend in BACKENDS {
+        let dir = tempfile::tempdir().unwrap();
+        let mut node = open(dir.path(), &config_in(backend)).unwrap();
+        write(&mut node, 0..RECORDS, 0);
+        // With one checkpoint, no slot of sled is free. sled's first snapshot is empty, but needed.
+        node.checkpoint();
+        let (reader, live) = (node.store.reader(), node.live());
+        let check = || reader.check_state(&mut || true);
+        let files = bytes_in_use(&dir.path().join("state"));
+        assert!(files.len() >= 5, "{files:?}");
+        for (path, at) in files.iter().cloned() {
+            check().unwrap();
+            change(&path, |bytes| bytes[at] ^= 4);
+            assert!(check().is_err_and(|error| error.is_damage()), "{}", path.display());
+            change(&path, |bytes| bytes[at] ^= 4);
+        }
+        let largest = files.iter().max_by_key(|(_, at)| at).unwrap();
+        fs::remove_file(&largest.0).unwrap();
+        assert!(check().unwrap_err().to_string().ends_with("is missing or truncated"));
+        assert_eq!(node.live(), live, "a finding does not stop the state store");
+        node.checkpoint();
+    }
+}
+
+#[test]
+fn the_check_finds_records_that_do_not_match_the_digest_although_all_checksums_do() {
+    for backend in BACKENDS {
+        let data = Data::new_in(backend);
+        let state = StateDirectory::on_disk(data.path(), StateConfig::default()).open().unwrap();
+        state.check(&mut || Ok(())).unwrap();
+        state.apply_sorted(vec![(key(100), None)], &state.checkpoint().unwrap().unwrap()).unwrap();
+        state.flush().unwrap();
+        let error = state.check(&mut || Ok(())).unwrap_err();
+        assert_eq!(error.to_string(), "the state store is damaged: its records do not match its checkpoint");
+    }
+}
+
+#[test]
+fn checkpoints_during_a_check_cause_no_finding_and_hide_no_damage() {
+    for backend in BACKENDS {
+        let data = Data::new_in(backend);
+        let mut node = open(&data.path(), &config_in(backend)).unwrap();
+        let reader = node.store.reader();
+        let mut checkpoints = 0;
+        let mut write_a_checkpoint = || {
+            checkpoints += 1;
+            let first = RECORDS - checkpoints * 300 % 1_500;
+            write(&mut node, first..first + 300, 0);
+            node.checkpoint();
+            true
+        };
+        reader.check_state(&mut write_a_checkpoint).unwrap();
+        // No checkpoint rewrites the first half of sled's leaves. fjall would compact a damaged table.
+        if backend == StateBackend::Sled {
+            let flip = |bytes: &mut Vec<u8>| bytes.iter_mut().step_by(64).for_each(|byte| *byte ^= 1);
+            let mut steps = 0;
+            let checked = reader.check_state(&mut || {
+                steps += 1;
+                if steps == 1 && write_a_checkpoint() {
+                    records(&data, backend).iter().for_each(|path| change(path, flip));
+                }
+                true
+            });
+            assert!(checked.unwrap_err().is_damage());
+        }
+    }
 }
 
 #[test]

@@ -225,7 +225,7 @@ fn is_present(path: &Path) -> Result<bool, RepairError> {
     exists(path).map_err(io_error(path))
 }
 
-fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RepairError {
+pub(super) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> RepairError {
     let path = path.to_owned();
     move |source| RepairError::Io { path, source }
 }
@@ -383,7 +383,7 @@ impl DataDirectory<'_> {
     }
 }
 
-fn remove_directory(path: &Path) -> Result<(), RepairError> {
+pub(super) fn remove_directory(path: &Path) -> Result<(), RepairError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(path)(error)),
         _ => Ok(()),

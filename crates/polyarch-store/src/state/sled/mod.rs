@@ -23,12 +23,23 @@
 //!   not dropped either, because the last one flushes, and aborts the process when that fails.
 //! - Its own comments mention a deadlock between node merges and batches. Batches merge nothing, and
 //!   [`Tree::remove`](sled::Tree::remove), which does, is not called.
+//! - It damages some of its own files, which `repair.rs` undoes before each open.
+//! - It treats every invalid frame of its index as the end of a torn log, and continues with older locations of leaves.
+//!   `check.rs` finds the frame, or the records that no longer match the digest.
+
+mod check;
+mod files;
+mod leaf;
+mod repair;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::mem;
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -37,15 +48,16 @@ use polyarch_crdt::Record;
 use polyarch_protocol::{KeyspaceId, RecordKey};
 use sled::{Batch, InlineArray};
 
-use super::directory::caught;
-use super::health::Health;
-use super::layout::{Layout, RECORD_PREFIX};
-use super::run_files::{Pointer, RUNS, RunFiles, RunWriter, is_long_run, is_of_a_run};
-use super::watch::{Beat, Watch};
-use super::{
-    BatchEntry, Checkpoint, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
-};
 use crate::files::Directory;
+use crate::state::directory::caught;
+use crate::state::health::Health;
+use crate::state::layout::{Layout, RECORD_PREFIX};
+use crate::state::run_files::{Pointer, RUNS, RunFiles, RunWriter, is_long_run, is_of_a_run};
+use crate::state::watch::{Beat, Watch};
+use crate::state::{
+    BatchEntry, Checkpoint, Pace, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
+};
+pub(super) use repair::repair;
 
 /// Entries in a leaf: small enough that a changed record does not rewrite much.
 const LEAF_FANOUT: usize = 128;
@@ -56,6 +68,7 @@ const PART_RECORDS: usize = 256;
 const FLUSH_BYTES: u64 = 8 << 20;
 /// A flush period that never ends; see the module's documentation.
 const NEVER_MS: usize = usize::MAX;
+const COMPRESSION_LEVEL: i32 = 1;
 const METADATA_KEY: &[u8] = b"m";
 const LAYOUT: Layout = Layout { key_bytes_max: usize::MAX };
 
@@ -65,6 +78,9 @@ type Tree = sled::Tree<LEAF_FANOUT>;
 pub(super) struct SledState {
     // `None` only during the drop.
     handles: Option<Handles>,
+    dir: PathBuf,
+    /// The number of flushes since the open. It is locked during a flush, the only time at which leaves change on disk.
+    flushes: Mutex<u64>,
     runs: RunFiles<Directory>,
     /// Whether some run files may be unused, because runs were removed or a crash left unreferenced files.
     may_reclaim: AtomicBool,
@@ -127,13 +143,18 @@ impl BorrowedHandle<'_> {
 impl SledState {
     /// Opens or creates the state store in `dir`. May hang or panic on a damaged directory.
     pub(super) fn open(dir: &Path, config: &StateConfig) -> Result<Self, StateError> {
+        repair(dir)?;
         let sled = sled::Config::new()
             .path(dir)
             .cache_capacity_bytes(config.cache_bytes)
-            .zstd_compression_level(1)
+            .zstd_compression_level(COMPRESSION_LEVEL)
             .flush_every_ms(Some(NEVER_MS));
         let db = sled.open().map_err(failed("opened"))?;
+        // sled does not sync this file, and does not open if a power failure has left it empty.
+        File::open(dir.join(files::COOKIE)).and_then(|file| file.sync_all()).map_err(StateError::io("synced"))?;
         Ok(Self {
+            dir: dir.to_path_buf(),
+            flushes: Mutex::new(0),
             runs: RunFiles(Directory::open(dir.join(RUNS)).map_err(StateError::io("opened"))?),
             may_reclaim: AtomicBool::new(true),
             handles: Some(Handles { db: Mutex::new(db), idle: Mutex::default() }),
@@ -236,6 +257,8 @@ impl SledState {
     }
 
     fn flush_tree(&self) -> Result<(), StateError> {
+        let mut flushes = self.flushes.lock();
+        *flushes += 1;
         // This waits for the disk without a timeout.
         self.write(|lent| lent.tree.flush().map(drop).map_err(failed("flushed")))
     }
@@ -332,6 +355,14 @@ impl StateStore for SledState {
         self.health.check_write().err().or_else(hung)
     }
 
+    fn damage(&self) -> Option<String> {
+        self.health.damage()
+    }
+
+    fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
+        self.check_files(pace)
+    }
+
     fn size(&self) -> Result<u64, StateError> {
         self.handles().db.lock().size_on_disk().map_err(failed("measured"))
     }
@@ -373,20 +404,3 @@ const _: () = {
     const fn shared<T: Send + Sync>() {}
     shared::<SledState>();
 };
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_omit_the_locations_in_sleds_source() {
-        let said = |text: &str| failed("read")(io::Error::new(io::ErrorKind::InvalidData, text)).to_string();
-        assert_eq!(
-            said(
-                "sled:/home/u/.cargo/sled-1.0.0/src/heap.rs:875 -> sled:/home/u/.cargo/src/heap.rs:523 -> crc mismatch"
-            ),
-            "the state store cannot be read: crc mismatch"
-        );
-        assert_eq!(said("a -> b"), "the state store cannot be read: a -> b");
-    }
-}

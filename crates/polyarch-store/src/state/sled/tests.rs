@@ -1,0 +1,296 @@
+//! Leaves of exact sizes, written by sled itself and read after a reopen.
+
+use std::fs;
+
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin};
+use tempfile::TempDir;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::files::{Entry, Index};
+use super::leaf::{CLIPPED_BYTES, Leaf};
+use super::*;
+use crate::state::check::add_to_digest;
+use crate::state::directory::{suspect, suspicion};
+use crate::state::{DiskState, StateBackend, StateDirectory, StateOpener, for_each_record};
+
+/// A state store, and what it must contain.
+struct Fixture {
+    data: TempDir,
+    state: Option<DiskState>,
+    records: BTreeMap<RecordKey, Record>,
+    checkpoint: Checkpoint,
+}
+
+fn key(number: usize) -> RecordKey {
+    RecordKey::new(KeyspaceId::SYSTEM, format!("{number:08}").as_bytes())
+}
+
+/// Bytes that do not compress. A longer value begins with a shorter one of the same seed.
+fn random(seed: usize, len: usize) -> Vec<u8> {
+    let words =
+        (0..len.div_ceil(8) as u64).flat_map(|at| xxh3_64(&((seed as u64) << 32 | at).to_le_bytes()).to_le_bytes());
+    words.take(len).collect()
+}
+
+/// Random bytes between repeated ones. In long runs of random bytes zstd skips ahead, and some sizes cannot be reached.
+fn random_in_parts(seed: usize, len: usize) -> Vec<u8> {
+    random(seed, len).chunks(100).flat_map(|part| [&b"................"[..], part]).flatten().copied().collect()
+}
+
+/// A block of zstd with `len` random bytes, and a second one with JSON.
+fn random_and_json(seed: usize, len: usize) -> Vec<u8> {
+    let order = |byte: &u8| format!(r#"{{"customer": "c-{byte}", "state": "shipped", "items": [{}]}}"#, byte % 7);
+    let json: String = random(seed, 20 + 7 * (seed % 60)).iter().map(order).collect();
+    let mut value = random_in_parts(seed, len);
+    value.resize(128 << 10, b'.');
+    [value, json.into_bytes()].concat()
+}
+
+fn record(value: Vec<u8>) -> Record {
+    let mut record = Record::default();
+    let path = FieldPath::opaque();
+    let change = FieldChange { path: &path, supersedes: &[], put: Some(&value.into()) };
+    let _ = record.apply(Dot::new(Origin::new(1, 1), 1), Hlc::new(1, 0), &change, &Default::default());
+    record
+}
+
+impl Fixture {
+    fn new(backend: StateBackend) -> Self {
+        let data = tempfile::tempdir().unwrap();
+        let config = StateConfig { backend: Some(backend), ..StateConfig::default() };
+        let state = Some(StateDirectory::on_disk(data.path(), config).open().unwrap());
+        Self { data, state, records: BTreeMap::new(), checkpoint: Checkpoint::default() }
+    }
+
+    /// A sled whose returned keys are each alone in a leaf.
+    fn with_leaves(count: usize) -> (Self, Vec<RecordKey>) {
+        let mut fixture = Self::new(StateBackend::Sled);
+        let numbers = 0..count * 2 * LEAF_FANOUT;
+        fixture.write(numbers.clone().map(|number| (key(number), Some(record(vec![0])))));
+        let is_kept = |number: &usize| number % (2 * LEAF_FANOUT) == LEAF_FANOUT;
+        fixture.write(numbers.clone().filter(|number| !is_kept(number)).map(|number| (key(number), None)));
+        (fixture, numbers.filter(is_kept).map(key).collect())
+    }
+
+    fn with_clipped_leaves(count: usize) -> Self {
+        let (mut fixture, keys) = Self::with_leaves(count);
+        fixture.fit(&keys, &vec![CLIPPED_BYTES; count], random_and_json);
+        fixture
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.data.path().join("state/0001")
+    }
+
+    fn write(&mut self, changes: impl Iterator<Item = (RecordKey, Option<Record>)>) {
+        let mut batch = Vec::new();
+        for (key, record) in changes {
+            let digest = &mut self.checkpoint.frontier.digest;
+            for field in self.records.remove(&key).unwrap_or_default().fields() {
+                digest.remove(&key, field.path(), &field.siblings()[0]);
+            }
+            if let Some(record) = &record {
+                add_to_digest(digest, &key, record);
+                self.records.insert(key.clone(), record.clone());
+            }
+            batch.push((key, record.map(|record| Arc::new(record).into())));
+        }
+        let state = self.state.as_ref().unwrap();
+        state.apply_sorted(batch, &self.checkpoint).unwrap();
+        state.flush().unwrap();
+    }
+
+    /// The leaves with these keys of sled.
+    fn leaves(&self, places: impl Iterator<Item = Vec<u8>>) -> Vec<Entry> {
+        let entries = Index::read(&self.dir()).unwrap().entries;
+        places.map(|place| entries.iter().rfind(|entry| entry.low_key <= place).unwrap().clone()).collect()
+    }
+
+    /// Rewrites each key with `value(seed, len)` until its leaf has exactly the wanted size on disk.
+    fn fit(&mut self, keys: &[RecordKey], sizes: &[usize], value: fn(usize, usize) -> Vec<u8>) {
+        let mut lens: BTreeMap<usize, usize> = sizes.iter().copied().enumerate().collect();
+        for attempt in 0..100 {
+            // One more byte can add two on disk, so some sizes need another ending.
+            let value = |at, len| [value(at, len), vec![b' '; attempt / 3]].concat();
+            self.write(lens.iter().map(|(at, len)| (keys[*at].clone(), Some(record(value(*at, *len))))));
+            let leaves = self.leaves(keys.iter().map(|key| LAYOUT.place(key)));
+            lens.retain(|at, len| {
+                let size = leaves[*at].location.leaf_bytes(&self.dir()).unwrap();
+                *len = (*len + sizes[*at]).saturating_sub(size);
+                size != sizes[*at]
+            });
+            if lens.is_empty() {
+                return;
+            }
+        }
+        panic!("no values give these leaves their sizes: {lens:?}");
+    }
+
+    fn close(&mut self) {
+        self.state = None;
+    }
+
+    fn reopen(&mut self) -> Result<(), StateError> {
+        self.close();
+        self.state = Some(StateDirectory::on_disk(self.data.path(), StateConfig::default()).open()?);
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), StateError> {
+        self.state.as_ref().unwrap().check(&mut || Ok(()))
+    }
+
+    #[track_caller]
+    fn assert_survives_a_reopen(&mut self) {
+        self.reopen().unwrap();
+        let state = self.state.as_ref().unwrap();
+        let mut found = BTreeMap::new();
+        for_each_record(state, |key, record| drop(found.insert(key.clone(), record.clone()))).unwrap();
+        assert!(found == self.records, "the records differ");
+        assert!(state.checkpoint().unwrap().as_ref() == Some(&self.checkpoint), "the checkpoint differs");
+        self.check().unwrap();
+    }
+}
+
+/// Writes a leaf of each size around the largest that fits in each of these slabs, and the same records to fjall.
+fn sweep(slot_bytes: std::ops::RangeInclusive<usize>) {
+    let empty = Fixture::new(StateBackend::Sled);
+    let slots = fs::read_dir(empty.dir().join("slabs"))
+        .unwrap()
+        .map(|slab| slab.unwrap().file_name().to_str().unwrap().parse().unwrap());
+    let sizes: Vec<usize> =
+        slots.filter(|slot| slot_bytes.contains(slot)).flat_map(|slot| slot - 9..=slot - 4).collect();
+    assert!(!sizes.is_empty());
+    let (mut sled, keys) = Fixture::with_leaves(sizes.len());
+    sled.fit(&keys, &sizes, random_in_parts);
+    sled.check().unwrap();
+    sled.assert_survives_a_reopen();
+    let mut fjall = Fixture::new(StateBackend::Fjall);
+    fjall.write(sled.records.iter().map(|(key, record)| (key.clone(), Some(record.clone()))));
+    fjall.assert_survives_a_reopen();
+}
+
+/// A leaf with a record fits in no smaller slab.
+#[test]
+fn leaves_at_the_boundaries_of_the_slabs_survive_a_reopen() {
+    sweep(160..=1 << 20);
+}
+
+#[test]
+#[ignore = "writes 3 GB; .ci/long runs it"]
+fn leaves_at_the_boundaries_of_the_large_slabs_survive_a_reopen() {
+    sweep((1 << 20) + 1..=32 << 20);
+}
+
+#[test]
+fn records_of_many_sizes_survive_checkpoints_and_reopens_in_both_backends() {
+    for backend in [StateBackend::Sled, StateBackend::Fjall] {
+        let mut fixture = Fixture::new(backend);
+        for round in 0..12 {
+            let change = |number: usize| {
+                let seed = round * 10_000 + number;
+                let sample = xxh3_64(&seed.to_le_bytes()) as usize;
+                let len = (sample >> 32) % (1 << (sample % 16));
+                let value = match (sample >> 8) % 400 {
+                    0 => Some(random_and_json(seed, len)),
+                    1..100 => Some(random(seed, len)),
+                    100..160 => Some(vec![b'x'; len]),
+                    160..200 => None,
+                    _ => return None,
+                };
+                Some((key(number), value.map(record)))
+            };
+            fixture.write((round * 100..2_000 + round * 100).filter_map(change));
+            if round % 4 == 3 {
+                fixture.assert_survives_a_reopen();
+            }
+        }
+    }
+}
+
+#[test]
+fn clipped_leaves_are_restored_exactly_even_if_several_last_bytes_give_a_valid_leaf() {
+    let mut fixture = Fixture::with_clipped_leaves(60);
+    let leaves = fixture.leaves(fixture.records.keys().map(|key| LAYOUT.place(key)));
+    let balances =
+        |entry| Leaf::read(&fixture.dir(), entry).unwrap().iter().map(Leaf::balance).collect::<BTreeSet<_>>();
+    assert!(leaves.iter().any(|entry| balances(entry).len() > 1), "some leaf is ambiguous");
+    fixture.check().unwrap();
+    fixture.assert_survives_a_reopen();
+    fixture.assert_survives_a_reopen();
+}
+
+#[test]
+fn a_clipped_leaf_with_the_checkpoint_is_restored() {
+    let mut fixture = Fixture::new(StateBackend::Sled);
+    fixture.write((0..6_000).map(|number| (key(number), Some(record(random(number, 20))))));
+    let mut len = 0;
+    for attempt in 0.. {
+        let size = fixture.leaves([METADATA_KEY.to_vec()].into_iter())[0].location.leaf_bytes(&fixture.dir()).unwrap();
+        if size == CLIPPED_BYTES {
+            break;
+        }
+        assert!(attempt < 100);
+        len = len + CLIPPED_BYTES - size;
+        fixture.checkpoint.absorbing = [RecordKey::new(KeyspaceId::SYSTEM, &random(0, len))].into();
+        fixture.write([].into_iter());
+    }
+    fixture.assert_survives_a_reopen();
+}
+
+#[test]
+fn a_marker_of_damage_is_removed_only_if_the_clipped_leaves_explain_it() {
+    let mut fixture = Fixture::with_clipped_leaves(2);
+    suspect(&fixture.dir(), "Data corruption detected");
+    fixture.assert_survives_a_reopen();
+    assert_eq!(suspicion(&fixture.dir()), None);
+
+    let mut fixture = Fixture::with_clipped_leaves(2);
+    add_to_digest(&mut fixture.checkpoint.frontier.digest, &key(0), &record(b"lost".to_vec()));
+    fixture.write([].into_iter());
+    suspect(&fixture.dir(), "Data corruption detected");
+    assert!(matches!(fixture.reopen(), Err(StateError::Damaged(_))));
+}
+
+#[test]
+fn a_repair_that_a_crash_has_interrupted_is_repeated() {
+    let mut fixture = Fixture::with_clipped_leaves(3);
+    fixture.close();
+    let dir = fixture.dir();
+    let truncate = |path: &Path, by: u64| {
+        let file = File::options().write(true).open(path).unwrap();
+        file.set_len(file.metadata().unwrap().len().saturating_sub(by)).unwrap();
+    };
+    // A torn log, an empty log, and an empty log after a torn slot.
+    for (log_by, slab_by) in [(1, 0), (u64::MAX, 0), (u64::MAX, 4_096)] {
+        let before = Index::read(&dir).unwrap().entries;
+        repair(&dir).unwrap();
+        let after = Index::read(&dir).unwrap();
+        assert_eq!(after.entries.difference(&before).count(), 3);
+        truncate(&dir.join(after.logs.last().unwrap()), log_by);
+        truncate(&dir.join("slabs/98304"), slab_by);
+    }
+    fixture.assert_survives_a_reopen();
+}
+
+#[test]
+fn a_crash_before_an_open_has_created_its_log_loses_nothing() {
+    let (mut fixture, _) = Fixture::with_leaves(3);
+    fixture.reopen().unwrap();
+    fixture.close();
+    let [log] = &Index::read(&fixture.dir()).unwrap().logs[..] else { panic!("an open leaves one log") };
+    assert!(fs::read(fixture.dir().join(log)).unwrap().is_empty());
+    fs::remove_file(fixture.dir().join(log)).unwrap();
+    fixture.reopen().unwrap();
+    fixture.assert_survives_a_reopen();
+}
+
+#[test]
+fn errors_omit_the_locations_in_sleds_source() {
+    let said = |text: &str| failed("read")(io::Error::new(io::ErrorKind::InvalidData, text)).to_string();
+    assert_eq!(
+        said("sled:/home/u/.cargo/sled-1.0.0/src/heap.rs:875 -> sled:/home/u/.cargo/src/heap.rs:523 -> crc mismatch"),
+        "the state store cannot be read: crc mismatch"
+    );
+    assert_eq!(said("a -> b"), "the state store cannot be read: a -> b");
+}
