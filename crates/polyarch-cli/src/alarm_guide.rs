@@ -348,13 +348,22 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Correct the clock of the member whose server id begins the GTID.",
     },
     AlarmGuide {
+        name: "state-damaged",
+        meaning: "The background check or a read found corruption in the state store. If its log or another member has \
+            the data, the node restarts by itself and rebuilds the state store.",
+        risk: "Nothing if the node can rebuild. Otherwise the damaged records, and the node may not start again.",
+        action: "The alarm's text has the next step. If no other member has the data, try `polyarch backup` before any \
+            restart, because sled may still have the records in memory. After a rebuild, check the disk and delete \
+            `state.damaged-N` and `log.damaged-N`.",
+    },
+    AlarmGuide {
         name: "state-failed",
         meaning: "The state store met a full disk, an I/O error or corruption, and accepts no checkpoints until the \
             node restarts. Reads of records that are not in memory may fail.",
-        risk: "No acknowledged write, because the log has them all. The node rejects writes once four times \
-            `memtable_mib` are in memory.",
-        action: "The alarm's text has the error. Free disk space or fix the disk, then restart the node. If it does \
-            not start, run `polyarch repair --config FILE`.",
+        risk: "No write since the last checkpoint, because the log has those. Corruption can affect older records. \
+            The node rejects writes once four times `memtable_mib` are in memory.",
+        action: "If state-damaged is also active, follow that alarm. Otherwise free disk space or fix the disk, then \
+            restart the node. If it does not start, run `polyarch repair --config FILE`.",
     },
     AlarmGuide {
         name: "storage-failed",

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use polyarch_protocol::StorageError;
-use polyarch_store::OpenError;
 use polyarch_store::log::LogError;
+use polyarch_store::{OpenError, RepairError};
 use polyarch_transport::{BindError, CredentialsError};
 
 /// Why a node does not start. Nothing was lost.
@@ -138,4 +138,7 @@ pub enum StartError {
         /// What is wrong.
         problem: String,
     },
+    /// A damaged state store cannot be replaced. The next start tries again.
+    #[error("cannot rebuild the damaged state store: {0}; nothing was lost, and the next start tries again")]
+    Rebuild(RepairError),
 }

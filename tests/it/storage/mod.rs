@@ -1,6 +1,7 @@
-//! Storage on real hosts, through the real binary: faults of the host, disk space after deletes, and `storage convert`.
+//! Storage on real hosts, through the real binary: faults of the host, damage, disk space after deletes, and `storage convert`.
 
 mod convert;
+mod damage;
 mod host;
 mod space;
 

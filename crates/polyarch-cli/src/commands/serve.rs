@@ -1,9 +1,12 @@
 //! `polyarch init`, `join`, `serve` and `start`: initialize a data directory and run a node.
 
 use std::convert::Infallible;
+use std::env;
 use std::future::Future;
 use std::io::{self, Write};
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::time::Duration;
 
 use clap::Args;
@@ -189,17 +192,36 @@ impl Run {
         let ended = runtime.block_on(serve(node, settings, self, if_empty));
         // An interrupted start continues on its thread until the process exits. The write-ahead log tolerates that.
         runtime.shutdown_background();
-        ended
+        match ended? {
+            Ended::Stopped => Ok(()),
+            Ended::ToRestart => Err(restart()),
+        }
     }
 }
 
-async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empty: IfEmpty) -> Result<(), Failure> {
+/// Why a node has stopped without an error.
+enum Ended {
+    Stopped,
+    ToRestart,
+}
+
+/// Replaces this process with a new run of the same program. It keeps its id, so a supervisor notices nothing.
+fn restart() -> Failure {
+    log_queue::flush();
+    // An upgrade may have replaced the file. The link leads to the running program, but gives the process its own name.
+    let program = env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut arguments = env::args_os();
+    let error = Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    Failure::system("restart the node", &error).hint("start the node again; it then rebuilds its state store")
+}
+
+async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empty: IfEmpty) -> Result<Ended, Failure> {
     let (mut stop_signals, hang_up) = (StopSignals::listen()?, reload_signal()?);
     let mut supervisor_ended = std::pin::pin!(options.supervision.ended());
     let node = tokio::select! {
         node = start(node, settings, if_empty) => node?,
-        _ = stop_signals.next() => return Ok(()),
-        () = &mut supervisor_ended => return Ok(()),
+        _ = stop_signals.next() => return Ok(Ended::Stopped),
+        () = &mut supervisor_ended => return Ok(Ended::Stopped),
     };
     let mut gateways = match gateways::start(&node.connector()) {
         Ok(gateways) => gateways,
@@ -209,7 +231,6 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empt
         }
     };
     let mut stop = async |node: Node| {
-        systemd::stopping();
         node.stop().await;
         while gateways.join_next().await.is_some() {}
     };
@@ -219,18 +240,29 @@ async fn serve(node: NodeBuilder, settings: NodeSettings, options: &Run, if_empt
     // Standard output may be blocked too.
     spawn_blocking(move || announce(address));
     tokio::select! {
+        () = node.restart_needed() => {
+            warn!("restarting to rebuild a damaged state store");
+            let mut stopping = std::pin::pin!(stop(node));
+            tokio::select! {
+                () = &mut stopping => Ok(Ended::ToRestart),
+                _ = stop_signals.next() => stop_unless_hurried(stopping, &mut stop_signals).await,
+            }
+        }
         () = node.ended() => {
+            systemd::stopping();
             stop(node).await;
             Err(Failure::refused("the node stopped unexpectedly; acknowledged writes are in the write-ahead log")
                 .hint("the last log lines have the cause; restart the node, and report this as a bug"))
         }
         signal = stop_signals.next() => {
             info!(signal = signal.name(), "stopping");
+            systemd::stopping();
             stop_unless_hurried(stop(node), &mut stop_signals).await
         }
         () = supervisor_ended => {
             info!("stopping: standard input was closed");
-            let stopped = timeout(ORPHAN_STOP_MAX, stop(node)).await;
+            systemd::stopping();
+            let stopped = timeout(ORPHAN_STOP_MAX, stop(node)).await.map(|()| Ended::Stopped);
             stopped.map_err(|_| Failure::refused(format_args!("the node did not stop within {ORPHAN_STOP_MAX:?}")))
         }
     }
@@ -319,9 +351,9 @@ fn announce(address: SocketAddr) {
     }
 }
 
-async fn stop_unless_hurried(stop: impl Future<Output = ()>, stop_signals: &mut StopSignals) -> Result<(), Failure> {
+async fn stop_unless_hurried(stop: impl Future<Output = ()>, stop_signals: &mut StopSignals) -> Result<Ended, Failure> {
     tokio::select! {
-        () = stop => Ok(()),
+        () = stop => Ok(Ended::Stopped),
         signal = stop_signals.next() => {
             Err(Failure::stopped(signal, format_args!("stopped immediately by a second signal, {}", signal.name())))
         }

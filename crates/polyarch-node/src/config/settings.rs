@@ -75,7 +75,7 @@ impl Default for CertificatesConfig {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ClusterConfig {
-    /// How a process that has just started rules out that its disk is an old image. Default `"all-members"`.
+    /// How a process that has just started rules out that its disk is an old image. Default `"majority"`.
     pub restart_check: RestartCheck,
     /// How long an expired value is kept while a member is unreachable, in hours. Default 24.
     pub expiry_grace_hours: u32,
@@ -83,6 +83,8 @@ pub struct ClusterConfig {
     /// Default 500.
     #[serde(deserialize_with = "voter_heartbeat_ms")]
     pub voter_heartbeat_ms: u64,
+    /// Whether a node with a damaged state store prepares a rebuild and requests a restart. Default true.
+    pub auto_rebuild: bool,
 }
 
 impl Default for ClusterConfig {
@@ -91,6 +93,7 @@ impl Default for ClusterConfig {
             restart_check: RestartCheck::default(),
             expiry_grace_hours: (CoordinationConfig::default().expiry_grace_ms / 3_600_000) as u32,
             voter_heartbeat_ms: VoterConfig::DEFAULT_HEARTBEAT_MS,
+            auto_rebuild: true,
         }
     }
 }

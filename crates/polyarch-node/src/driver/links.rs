@@ -7,7 +7,7 @@ use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{LinkId, Replica};
 use polyarch_store::DiskStore;
-use polyarch_transport::CloseCode;
+use polyarch_transport::{CloseCode, Connection};
 use tokio::sync::watch;
 
 use crate::channels::link::{Control, LinkHandle, Targets};
@@ -37,6 +37,14 @@ impl LinkTable {
 
     pub(super) fn remove(&mut self, link: LinkId) {
         self.closed_bytes = self.handles.remove(&link).iter().fold(self.closed_bytes, add_bytes);
+    }
+
+    /// The connections of the links that the replica has accepted, with their members' server ids.
+    pub(super) fn established(&self, replica: &Replica<DiskStore>) -> Vec<(u32, Connection)> {
+        let handles = self.handles.iter().filter(|(link, _)| replica.is_established(**link));
+        handles
+            .filter_map(|(_, link)| Some((link.connection.identity().server_id()?, link.connection.clone())))
+            .collect()
     }
 
     /// Bytes sent and received on all links since the start.

@@ -15,6 +15,7 @@ mod digest_scan;
 mod links;
 mod memory_alarm;
 mod reclamation;
+mod recovery;
 mod retention;
 mod salvage;
 mod snapshots;
@@ -30,6 +31,7 @@ use polyarch_protocol::peer::{ClusterId, PeerMessage};
 use polyarch_protocol::{Durability, Event, Input, Output, RequestTag};
 use polyarch_store::Salvage;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
 use crate::availability::Availability;
 use crate::channels::ToDriver;
@@ -45,6 +47,7 @@ use digest_scan::DigestScan;
 pub(crate) use links::LinkTable;
 use memory_alarm::MemoryAlarm;
 use reclamation::Reclamation;
+use recovery::StateRecovery;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
@@ -65,6 +68,7 @@ pub(crate) struct Driver {
     checkpoints: Checkpoints,
     retention: LogPruner,
     reclamation: Reclamation,
+    recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
     snapshots: Snapshots,
     salvage: SalvageReplay,
@@ -74,15 +78,25 @@ pub(crate) struct Driver {
     availability_files: AvailabilityFiles,
 }
 
+/// What earlier repairs have left, and how to request the next one.
+pub(crate) struct Repairs {
+    /// What a repair recovered, or the reason why that cannot be read.
+    pub(crate) salvage: Result<Option<Salvage>, String>,
+    /// The damage of a state store that this start has set aside.
+    pub(crate) rebuilt: Option<String>,
+    /// Set when the process is to restart.
+    pub(crate) restart: watch::Sender<bool>,
+}
+
 impl Driver {
-    /// Must be called on a tokio runtime. `salvage` is what a repair left, or the reason why that cannot be read.
+    /// Must be called on a tokio runtime.
     pub(crate) fn new(
         mut committer: Committer,
         inbox: mpsc::Receiver<ToDriver>,
         links: LinkTable,
         cluster_id: ClusterId,
         settings: &NodeSettings,
-        salvage: Result<Option<Salvage>, String>,
+        repairs: Repairs,
         availability_files: AvailabilityFiles,
     ) -> Self {
         let storage = &settings.config.storage;
@@ -91,13 +105,14 @@ impl Driver {
         // The log stops at the reserve, and is to find room after a snapshot has stopped.
         let floor_bytes = storage.disk_reserve_mib << 21;
         Self {
-            salvage: SalvageReplay::new(&mut committer, salvage),
+            salvage: SalvageReplay::new(&mut committer, repairs.salvage),
             voter: Voter::new(settings, committer.replica.server_id(), committer.inbox.clone()),
             reclamation: Reclamation::new(
                 committer.replica.storage_mut(),
                 retention != Retention::All,
                 storage.disk_reserve_mib << 20,
             ),
+            recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
             memory: Some(MemoryAlarm::new(storage.state_backend)),
             committer,
             inbox,
@@ -157,6 +172,7 @@ impl Driver {
         self.checkpoints.watch_state(&mut self.committer);
         self.retention.tick(&mut self.committer);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
+        self.recovery.tick(&mut self.committer, &self.links);
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
@@ -351,6 +367,7 @@ impl Driver {
         alarms.extend(self.retention.alarms(&self.committer));
         alarms.extend(self.salvage.alarms());
         alarms.extend(self.checkpoints.alarm());
+        alarms.extend(self.recovery.alarm());
         alarms.extend(self.memory.as_ref().and_then(MemoryAlarm::alarm));
         alarms
     }
@@ -367,5 +384,6 @@ impl Driver {
         self.snapshots.stop();
         self.reclamation.stop();
         self.checkpoints.stop();
+        self.recovery.stop(&self.committer);
     }
 }

@@ -13,6 +13,7 @@ use crate::host::descriptors;
 use crate::lifecycle::availability_files::AvailabilityFiles;
 use crate::lifecycle::init::NodeIdentity;
 use crate::lifecycle::markers::Markers;
+use crate::lifecycle::rebuild::rebuild_if_requested;
 use crate::view::Published;
 use crate::{LogReader, Reader};
 
@@ -24,6 +25,8 @@ pub(crate) struct Data {
     pub(super) records: Reader,
     pub(super) markers: Markers,
     pub(super) salvage: Result<Option<Salvage>, String>,
+    /// The damage of a state store that this start has set aside.
+    pub(super) rebuilt: Option<String>,
     pub(super) availability_files: AvailabilityFiles,
 }
 
@@ -39,8 +42,9 @@ impl Data {
         let cluster_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
         let mut store_config = store_config(config);
         store_config.state.open_files_max = cluster_id.is_of_placement().then_some(descriptors::PLACEMENT_TABLES);
+        let rebuilt = rebuild_if_requested(&config.data_dir, &store_config)?;
         let (mut store, frontier, report) = DiskStore::open_directory(&config.data_dir, &store_config)?;
-        log_report(&report);
+        log_report(&report, rebuilt.is_some());
         store.begin_log_check(log_finding).map_err(StartError::Thread)?;
         let log = store.log_reader();
         let records = store.reader();
@@ -64,7 +68,7 @@ impl Data {
         let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
         let has_salvage = !matches!(salvage, Ok(None));
         let availability_files = AvailabilityFiles::open(&config.data_dir, &mut replica, has_salvage)?;
-        Ok(Self { cluster_id, replica, log, records, markers, salvage, availability_files })
+        Ok(Self { cluster_id, replica, log, records, markers, salvage, rebuilt, availability_files })
     }
 
     /// The recovered state, as readers first see it.
@@ -74,10 +78,12 @@ impl Data {
     }
 }
 
-fn log_report(report: &OpenReport) {
+fn log_report(report: &OpenReport, is_rebuilt: bool) {
     info!(replayed = report.replayed, from = %report.replayed_from, "opened the data directory");
     match &report.state {
         StateReport::New | StateReport::Intact => {}
+        // The state store is empty, and the cause is logged already.
+        StateReport::Behind { .. } if is_rebuilt => {}
         StateReport::Behind { held, mark } => {
             warn!(%held, %mark, "the state store had rolled back to before its checkpoint; recovered it from the log");
         }

@@ -43,6 +43,8 @@ pub(crate) struct Process {
     pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) scan_permits: Arc<Semaphore>,
     pub(crate) rules: MergeRules,
+    /// Set by a driver whose damaged state store a restart would rebuild.
+    pub(crate) restart: watch::Sender<bool>,
     pub(crate) dropped_log_lines: Option<LineCounter>,
 }
 

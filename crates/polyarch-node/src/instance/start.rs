@@ -19,7 +19,7 @@ use crate::channels::link::Targets;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
-use crate::driver::{Committer, Driver, LinkTable};
+use crate::driver::{Committer, Driver, LinkTable, Repairs};
 use crate::error::StartError;
 use crate::events::EventLog;
 use crate::host::Host;
@@ -51,7 +51,7 @@ impl Instance {
         let config = &settings.config;
         let server_id = process.server_id;
         let published = data.published();
-        let Data { cluster_id, mut replica, log, records, markers, salvage, mut availability_files } = data;
+        let Data { cluster_id, mut replica, log, records, markers, salvage, rebuilt, mut availability_files } = data;
         let scripts = Arc::<ScriptCache>::default();
         replica.set_interpreter(Box::new(Interpreter::new(settings.script_time_max(), scripts.clone())));
 
@@ -73,7 +73,8 @@ impl Instance {
             latencies.clone(),
             markers,
         );
-        let mut runs = Driver::new(committer, inbox, link_table, cluster_id, settings, salvage, availability_files);
+        let repairs = Repairs { salvage, rebuilt, restart: process.restart.clone() };
+        let mut runs = Driver::new(committer, inbox, link_table, cluster_id, settings, repairs, availability_files);
         // With sled, the root always watches the memory of the process.
         if placement.is_some() && process.settings.config.storage.state_backend == StateBackend::Sled {
             runs.disable_memory_alarm();

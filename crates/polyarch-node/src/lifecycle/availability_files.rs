@@ -33,17 +33,21 @@ impl AvailabilityFiles {
         replica: &mut Replica<DiskStore>,
         has_salvage: bool,
     ) -> Result<Self, StartError> {
-        let path = directory.join(LOADING_FILE);
         if replica.durable_applied().is_empty() && !has_salvage {
-            let created = create(directory, LOADING_FILE);
-            created.map_err(|error| StartError::Identity { path: path.clone(), problem: error.to_string() })?;
+            Self::begin_loading(directory)?;
         }
-        let is_loading = path.exists();
+        let is_loading = directory.join(LOADING_FILE).exists();
         if is_loading {
             info!("loading the cluster's data; the node serves no data until it has caught up with a member");
             replica.begin_loading();
         }
         Ok(Self { directory: directory.to_owned(), is_loading, is_removed: directory.join(REMOVED_FILE).exists() })
+    }
+
+    /// Makes this and later starts serve no data until the node has caught up with a member.
+    pub(crate) fn begin_loading(directory: &Path) -> Result<(), StartError> {
+        let created = create(directory, LOADING_FILE);
+        created.map_err(|error| StartError::Identity { path: directory.join(LOADING_FILE), problem: error.to_string() })
     }
 
     /// Updates the files from the replica's state, and returns the node's availability.

@@ -9,5 +9,6 @@ mod discovery;
 pub(crate) mod init;
 pub(crate) mod markers;
 pub(crate) mod placements;
+pub(crate) mod rebuild;
 pub(crate) mod repair;
 pub(crate) mod restore;

@@ -171,6 +171,13 @@ impl Node {
         }
     }
 
+    /// Waits until the state store of the root or of a placement is damaged, and a restart would rebuild it. Call
+    /// [`Node::stop`] then, and start the node in a new process: a backend that has failed keeps its memory and files.
+    pub async fn restart_needed(&self) {
+        // The sender lives as long as this node.
+        let _ = self.process.restart.subscribe().wait_for(|is_needed| *is_needed).await;
+    }
+
     /// Stops the node: it accepts no new connections, makes accepted writes durable, and notifies peers and clients.
     /// A Raft leader first hands over to another voter.
     pub async fn stop(mut self) {

@@ -63,6 +63,7 @@ impl Node {
             gateways: Arc::default(),
             scan_permits: scan_permits(),
             rules,
+            restart: watch::Sender::new(false),
             dropped_log_lines,
         });
 

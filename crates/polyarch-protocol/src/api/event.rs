@@ -494,6 +494,13 @@ pub enum Event {
         /// The cause.
         reason: String,
     },
+    /// Alarm: the state store is damaged, or was damaged and its replacement is not checked yet.
+    StateDamaged {
+        /// The damage.
+        reason: String,
+        /// What the node does about it, or why it does nothing.
+        remedy: String,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -558,6 +565,7 @@ impl Event {
             Self::SalvageUnreadable { .. } => "salvage-unreadable",
             Self::StorageFailed { .. } => "storage-failed",
             Self::StateFailed { .. } => "state-failed",
+            Self::StateDamaged { .. } => "state-damaged",
             Self::MemoryLow { .. } => "memory-low",
             Self::DatabaseOverLimit { .. } => "database-over-limit",
             Self::PlacementClosed { .. } => "placement-closed",

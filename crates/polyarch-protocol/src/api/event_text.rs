@@ -342,6 +342,7 @@ impl fmt::Display for Event {
             Self::StorageFailed { reason } => {
                 write!(f, "storage failed, and this node rejects writes until it is restarted: {reason}")
             }
+            Self::StateDamaged { reason, remedy } => write!(f, "{reason}. {remedy}"),
             Self::StateFailed { reason } => {
                 write!(f, "the state store failed; restart this node, or writes will stop: {reason}")
             }

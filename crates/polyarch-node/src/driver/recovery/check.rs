@@ -1,0 +1,130 @@
+//! The background check of the state store on disk: when a pass begins, its thread, and its pace.
+
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use polyarch_store::DiskStore;
+use polyarch_store::state::StateError;
+use tracing::{debug, warn};
+
+/// The time before the first pass, and between two passes.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// A pass works for this long, and then pauses. Time that it waits for the disk counts as work.
+const SLICE: Duration = Duration::from_millis(10);
+/// A longer slice was stalled by something else, and causes no longer pause.
+const SLICE_MAX: Duration = Duration::from_secs(1);
+/// A pause is this many times as long as its slice, which keeps the check at 1.5 % of a core.
+const PAUSE_FACTOR: u32 = 64;
+
+/// The passes of the root and of all placements, which share that limit.
+static PASSES: AtomicU32 = AtomicU32::new(0);
+
+/// Runs one pass at a time.
+pub(super) struct StateCheck {
+    next: Instant,
+    running: Option<Running>,
+}
+
+struct Running {
+    thread: JoinHandle<Result<(), StateError>>,
+    /// Dropped to end the thread; nothing is ever sent.
+    stop: mpsc::Sender<()>,
+}
+
+/// The result of a pass that reached its end.
+pub(super) enum Finding {
+    Intact,
+    Damage(String),
+}
+
+impl StateCheck {
+    pub(super) fn new() -> Self {
+        Self { next: Instant::now() + INTERVAL, running: None }
+    }
+
+    /// Begins a pass if one is due, and returns the result of one that has ended.
+    pub(super) fn tick(&mut self, store: &DiskStore) -> Option<Finding> {
+        if self.running.is_none() && Instant::now() >= self.next && store.state_failure().is_none() {
+            self.next = Instant::now() + INTERVAL;
+            self.running = begin(store).inspect_err(|error| warn!(%error, "cannot check the state store")).ok();
+        }
+        let running = self.running.take_if(|running| running.thread.is_finished())?;
+        self.next = Instant::now() + INTERVAL;
+        match running.thread.join().ok()? {
+            Ok(()) => Some(Finding::Intact),
+            Err(error) if error.is_damage() => Some(Finding::Damage(error.to_string())),
+            Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::Interrupted => None,
+            Err(error) => {
+                warn!(%error, "cannot check the state store; retrying");
+                None
+            }
+        }
+    }
+
+    /// Ends the running pass, whose thread must not outlive the store's lock on the directory.
+    pub(super) fn stop(&mut self) {
+        if let Some(Running { thread, stop }) = self.running.take() {
+            drop(stop);
+            drop(thread.join());
+        }
+    }
+}
+
+fn begin(store: &DiskStore) -> io::Result<Running> {
+    let reader = store.reader();
+    let (stop, stopped) = mpsc::channel();
+    let run = move || {
+        let began = Instant::now();
+        let mut pacer = Pacer::new(stopped);
+        reader.check_state(&mut || pacer.may_continue())?;
+        debug!(seconds = began.elapsed().as_secs_f32(), "checked the state store");
+        Ok(())
+    };
+    Ok(Running { thread: thread::Builder::new().name("state-check".to_owned()).spawn(run)?, stop })
+}
+
+/// Slows one pass down.
+struct Pacer {
+    slice_began: Instant,
+    stopped: mpsc::Receiver<()>,
+}
+
+impl Pacer {
+    fn new(stopped: mpsc::Receiver<()>) -> Self {
+        PASSES.fetch_add(1, Ordering::Relaxed);
+        Self { slice_began: Instant::now(), stopped }
+    }
+
+    fn may_continue(&mut self) -> bool {
+        let Some(pause) = pause_after(self.slice_began.elapsed(), PASSES.load(Ordering::Relaxed)) else { return true };
+        let may_continue = self.stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
+        self.slice_began = Instant::now();
+        may_continue
+    }
+}
+
+impl Drop for Pacer {
+    fn drop(&mut self) {
+        PASSES.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn pause_after(worked: Duration, passes: u32) -> Option<Duration> {
+    (worked >= SLICE).then(|| worked.min(SLICE_MAX) * PAUSE_FACTOR * passes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_passes_together_work_for_less_than_two_percent_of_the_time() {
+        assert_eq!(pause_after(SLICE / 2, 1), None);
+        for (worked, passes) in [(SLICE, 1), (SLICE, 65), (SLICE_MAX, 3)] {
+            assert!(worked * passes * 50 < worked + pause_after(worked, passes).unwrap());
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! What follows damage of the state store: an alarm, and a restart that rebuilds the state store.
+//!
+//! **Architecture Invariant:** a node that still works keeps its state store until everything that replaces it is on its
+//! own disk. Several members can be damaged at once, and each may be the only source for the others.
+//!
+//! (Rejected: a rebuild without a restart. After one failed read, sled fails all reads from disk and cannot be closed,
+//! and the replica stops at the first record that it cannot read.)
+
+mod check;
+mod replacement;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use polyarch_crdt::AppliedSet;
+use polyarch_protocol::Event;
+use polyarch_protocol::peer::ClusterId;
+use polyarch_store::{DiskUsage, Rebuild};
+use polyarch_transport::Connection;
+use tokio::sync::watch;
+use tracing::error;
+
+use super::committer::Committer;
+use super::links::LinkTable;
+use crate::config::settings::NodeSettings;
+use check::{Finding, StateCheck};
+use replacement::Replacement;
+
+/// With this many state stores set aside, the disk keeps failing, and more copies would only fill it.
+const EARLIER_STORES_MAX: usize = 3;
+/// The time between two reviews of the check and of a damaged node's options.
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
+
+/// The driver's part that finds damage of the state store and has it rebuilt.
+pub(super) struct StateRecovery {
+    check: StateCheck,
+    directory: PathBuf,
+    is_enabled: bool,
+    /// The disk space that a rebuild leaves free.
+    floor_bytes: u64,
+    /// Set when the process is to restart.
+    restart: watch::Sender<bool>,
+    /// The damage of the state store that is in use.
+    damage: Option<String>,
+    alarm: Option<Event>,
+    reviewed: Option<Instant>,
+    /// The last member that had what the log was missing, and its applied-set. The replica forgets both with the link.
+    source: Option<(u32, AppliedSet)>,
+    replacement: Replacement,
+}
+
+/// What decides whether a damaged state store can be rebuilt.
+#[derive(Debug, Clone, Copy)]
+struct Facts {
+    is_enabled: bool,
+    earlier_stores: usize,
+    has_space: bool,
+    is_log_complete: bool,
+    /// Whether a snapshot on this disk has what the log is missing.
+    has_snapshot: bool,
+    /// Whether another member is known to have what the log is missing.
+    has_source: bool,
+    /// Whether the replica has stopped, and has closed its links.
+    has_failed: bool,
+}
+
+/// The next step for a damaged state store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Restart,
+    Fetch,
+    /// Nothing can be done, for this reason.
+    Wait(&'static str),
+}
+
+impl Facts {
+    fn step(self) -> Step {
+        if !self.is_enabled {
+            Step::Wait("It is not rebuilt automatically, because `cluster.auto_rebuild` is false")
+        } else if self.earlier_stores >= EARLIER_STORES_MAX {
+            Step::Wait("Check the disk. The node rebuilds it once the old directories state.damaged-N are deleted")
+        } else if !self.has_space {
+            Step::Wait("The node rebuilds it once the disk has space for a copy of the state store and the log")
+        } else if self.is_log_complete || self.has_snapshot || (self.has_source && self.has_failed) {
+            Step::Restart
+        } else if self.has_source {
+            Step::Fetch
+        } else {
+            Step::Wait(
+                "It cannot be rebuilt while no other member is known to have the writes before the start of the log. \
+                 Do not restart the node before you have tried `polyarch backup`",
+            )
+        }
+    }
+}
+
+impl StateRecovery {
+    /// Must be called on a tokio runtime. `rebuilt` is the damage of a state store that this start has set aside.
+    pub(super) fn new(
+        settings: &NodeSettings,
+        cluster_id: ClusterId,
+        floor_bytes: u64,
+        restart: watch::Sender<bool>,
+        rebuilt: Option<String>,
+    ) -> Self {
+        let remedy = "The node has set it aside, and this alarm ends once the new state store has passed its check";
+        Self {
+            check: StateCheck::new(),
+            directory: settings.config.data_dir.clone(),
+            is_enabled: settings.cluster.auto_rebuild,
+            floor_bytes,
+            restart,
+            damage: None,
+            alarm: rebuilt.map(|reason| Event::StateDamaged { reason, remedy: remedy.to_owned() }),
+            reviewed: None,
+            source: None,
+            replacement: Replacement::new(cluster_id),
+        }
+    }
+
+    pub(super) fn alarm(&self) -> Option<Event> {
+        self.alarm.clone()
+    }
+
+    pub(super) fn tick(&mut self, committer: &mut Committer, links: &LinkTable) {
+        if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_EVERY) {
+            return;
+        }
+        self.reviewed = Some(Instant::now());
+        self.note_source(committer);
+        if self.damage.is_none() {
+            self.damage = self.find_damage(committer);
+        }
+        let Some(reason) = self.damage.clone() else { return };
+        self.check.stop();
+        let step = self.facts(committer).step();
+        let remedy = match step {
+            Step::Restart => "The node restarts to rebuild it",
+            Step::Fetch => "The node fetches a snapshot from a linked member, and then restarts to rebuild it",
+            Step::Wait(reason) => reason,
+        };
+        let alarm = Event::StateDamaged { reason, remedy: remedy.to_owned() };
+        if self.alarm.as_ref() != Some(&alarm) {
+            committer.events.log(&alarm);
+            self.alarm = Some(alarm);
+        }
+        match step {
+            Step::Restart => _ = self.restart.send_replace(true),
+            Step::Fetch => self.replacement.fetch(&self.directory, self.floor_bytes, &donors(committer, links)),
+            Step::Wait(_) => {}
+        }
+    }
+
+    /// Requests the rebuild if it is still possible. Call it when the log no longer changes.
+    pub(super) fn stop(mut self, committer: &Committer) {
+        self.check.stop();
+        self.replacement.stop();
+        let Some(reason) = self.damage.clone() else { return };
+        let facts = self.facts(committer);
+        if facts.step() == Step::Restart
+            && let Err(error) = Rebuild::new(reason, !facts.is_log_complete).request(&self.directory)
+        {
+            error!(%error, "cannot request the rebuild of the state store");
+        }
+    }
+
+    fn note_source(&mut self, committer: &Committer) {
+        let replica = &committer.replica;
+        let unlogged = replica.storage().unlogged();
+        let mut members = replica.catalog().present().into_iter();
+        if let Some(server_id) = members.find(|server_id| is_source(committer, *server_id, &unlogged)) {
+            self.source = replica.applied_of(server_id).map(|applied| (server_id, applied.into_owned()));
+        }
+    }
+
+    fn find_damage(&mut self, committer: &Committer) -> Option<String> {
+        let store = committer.replica.storage();
+        // A state store that is still loading is about to be replaced.
+        let finding = if committer.replica.is_loading() { None } else { self.check.tick(store) };
+        match finding {
+            Some(Finding::Damage(reason)) => return Some(reason),
+            Some(Finding::Intact) => self.alarm = None,
+            None => {}
+        }
+        store.state_damage()
+    }
+
+    fn facts(&mut self, committer: &Committer) -> Facts {
+        let unlogged = committer.replica.storage().unlogged();
+        let usage = DiskUsage::of(&self.directory);
+        let needed_bytes = usage.state_bytes + usage.log_bytes + self.floor_bytes;
+        let members = committer.replica.catalog().present();
+        Facts {
+            is_enabled: self.is_enabled,
+            earlier_stores: Rebuild::earlier_stores(&self.directory).unwrap_or(usize::MAX),
+            has_space: usage.free_bytes.is_none_or(|free_bytes| free_bytes >= needed_bytes),
+            is_log_complete: unlogged.is_empty(),
+            has_snapshot: self.replacement.has_all(&unlogged),
+            has_source: self
+                .source
+                .as_ref()
+                .is_some_and(|(id, has)| members.contains(id) && has.includes_all(&unlogged)),
+            has_failed: committer.failed,
+        }
+    }
+}
+
+fn is_source(committer: &Committer, server_id: u32, unlogged: &AppliedSet) -> bool {
+    let replica = &committer.replica;
+    server_id != replica.server_id() && replica.applied_of(server_id).is_some_and(|has| has.includes_all(unlogged))
+}
+
+/// The linked members that have what the log is missing, by server id.
+fn donors(committer: &Committer, links: &LinkTable) -> Vec<(u32, Connection)> {
+    let unlogged = committer.replica.storage().unlogged();
+    let mut donors = links.established(&committer.replica);
+    donors.retain(|(server_id, _)| is_source(committer, *server_id, &unlogged));
+    donors.sort_by_key(|(server_id, _)| *server_id);
+    donors
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WITH_A_PEER: Facts = Facts {
+        is_enabled: true,
+        earlier_stores: 0,
+        has_space: true,
+        is_log_complete: false,
+        has_snapshot: false,
+        has_source: true,
+        has_failed: false,
+    };
+
+    #[test]
+    fn a_node_that_works_restarts_only_with_all_data_on_its_own_disk() {
+        assert_eq!(WITH_A_PEER.step(), Step::Fetch);
+        assert_eq!(Facts { has_snapshot: true, has_source: false, ..WITH_A_PEER }.step(), Step::Restart);
+        assert_eq!(Facts { is_log_complete: true, has_source: false, ..WITH_A_PEER }.step(), Step::Restart);
+        assert!(matches!(Facts { has_source: false, ..WITH_A_PEER }.step(), Step::Wait(_)));
+    }
+
+    #[test]
+    fn a_failed_node_restarts_only_if_a_member_has_its_data() {
+        assert_eq!(Facts { has_failed: true, ..WITH_A_PEER }.step(), Step::Restart);
+        assert!(matches!(Facts { has_failed: true, has_source: false, ..WITH_A_PEER }.step(), Step::Wait(_)));
+    }
+
+    #[test]
+    fn the_setting_a_failing_disk_and_a_full_disk_each_prevent_the_rebuild() {
+        let ready = Facts { has_snapshot: true, ..WITH_A_PEER };
+        let failing = Facts { earlier_stores: EARLIER_STORES_MAX, ..ready };
+        for facts in [Facts { is_enabled: false, ..ready }, failing, Facts { has_space: false, ..ready }] {
+            assert!(matches!(facts.step(), Step::Wait(_)), "{facts:?}");
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! The start of a node whose previous process found its state store damaged and requested a rebuild.
+
+use std::path::Path;
+
+use polyarch_store::{Rebuild, StoreConfig};
+use tracing::warn;
+
+use super::availability_files::AvailabilityFiles;
+use super::markers::discard_confirmation;
+use crate::error::StartError;
+
+/// Prepares the rebuild, if one was requested, and returns the damage that caused it.
+pub(crate) fn rebuild_if_requested(directory: &Path, config: &StoreConfig) -> Result<Option<String>, StartError> {
+    let Some(rebuild) = Rebuild::requested(directory).map_err(StartError::Rebuild)? else { return Ok(None) };
+    warn!(reason = %rebuild.reason, "setting the damaged state store aside and rebuilding it");
+    if rebuild.needs_members {
+        discard_confirmation(directory)?;
+        AvailabilityFiles::begin_loading(directory)?;
+    }
+    rebuild.run(directory, config).map_err(StartError::Rebuild)?;
+    Ok(Some(rebuild.reason))
+}
