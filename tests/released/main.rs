@@ -84,7 +84,7 @@ fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_gated_features(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (3, 3));
+    assert_eq!(formats(&mut cluster, "after"), (4, 4));
 }
 
 fn use_gated_features(cluster: &Cluster, name: &str) {

@@ -235,7 +235,7 @@ fn founding(config: &BootstrapConfig) -> Result<Founding, StartError> {
     Ok(Founding {
         admin: hash.map(|hash| (config.admin_user.clone(), hash)),
         has_voters: !config.voters.is_empty(),
-        cluster_id: None,
+        ..Founding::default()
     })
 }
 

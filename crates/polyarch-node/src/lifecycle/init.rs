@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use polyarch_crdt::ClusterKey;
-use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::users::{PasswordHash, Role, UserChange, UserUpdate};
@@ -133,6 +132,8 @@ pub(super) struct Founding {
     pub(super) has_voters: bool,
     /// The id of a placement. A cluster has a random one.
     pub(super) cluster_id: Option<ClusterId>,
+    /// The upgrade level of a placement. A cluster has the newest, because it has no member of an older release.
+    pub(super) level: Option<Level>,
 }
 
 /// Creates a cluster in a vacant directory. If this is interrupted, the directory stays vacant.
@@ -148,7 +149,8 @@ pub(super) fn found(
         return Err(StartError::NotVacant { directory: directory.clone(), holds });
     }
     let cluster_id = founding.cluster_id.unwrap_or_else(|| ClusterId(random_u128()));
-    let identity = NodeIdentity { format: NEWEST_FORMAT, ..identity(cluster, cluster_id, server_id) };
+    let level = founding.level.unwrap_or(Level::NEWEST);
+    let identity = NodeIdentity { format: level.data_format(), ..identity(cluster, cluster_id, server_id) };
     let lock = lock_vacant(directory)?;
     identity.write_as(FOUNDING_FILE, directory)?;
     // The store takes the lock itself.
@@ -156,7 +158,7 @@ pub(super) fn found(
     let (store, frontier, _) = DiskStore::open_directory(directory, &store_config(config))?;
     let replica_config = replica_config(config, server_id, cluster_id);
     let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
-    write_first_records(&mut replica, founding.admin)?;
+    write_first_records(&mut replica, level, founding.admin)?;
     let committed = Directory::existing(directory).and_then(|files| {
         if founding.has_voters {
             files.write_atomically(first_voters::MARKER_FILE, b"")?;
@@ -171,13 +173,13 @@ pub(super) fn found(
 
 fn write_first_records(
     replica: &mut Replica<DiskStore>,
+    level: Level,
     admin: Option<(String, PasswordHash)>,
 ) -> Result<(), StartError> {
     let failed = |refusal: Refusal| StartError::Storage(StorageError::Failed(refusal.to_string()));
     let tag = |request| RequestTag { connection: 0, request };
     replica.handle(Input::Found(ClusterKey { id: 1, secret: random_secret() }), now());
-    // A new cluster has no member of an older release.
-    replica.handle(Input::Administer(tag(0), Command::FinishUpgrade, 1), now());
+    replica.handle(Input::RaiseLevel(level), now());
     if let Some((name, password)) = admin {
         let add = UserUpdate::Change(UserChange::Add { role: Some(Role::Admin), grants: Vec::new() });
         replica.handle(Input::UpdateUser(tag(1), name.clone(), add.into()), now());

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use polyarch_protocol::Level;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_store::files::{Directory, Files};
 use polyarch_transport::PlacementName;
@@ -23,7 +24,8 @@ const DRAINED_FILE: &str = "drained";
 /// How a node that does not store a placement begins to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Beginning {
-    Create,
+    /// With the upgrade level of the root, so that every member can hold the placement.
+    Create(Level),
     Join,
 }
 
@@ -51,8 +53,9 @@ pub(crate) fn begin(config: &NodeConfig, cluster_id: ClusterId, beginning: Begin
     let (_, cluster, server_id) = credentials(config)?;
     create_directories(&config.data_dir)?;
     match beginning {
-        Beginning::Create => {
-            found(config, cluster, server_id, Founding { cluster_id: Some(cluster_id), ..Founding::default() })?
+        Beginning::Create(level) => {
+            let founding = Founding { cluster_id: Some(cluster_id), level: Some(level), ..Founding::default() };
+            found(config, cluster, server_id, founding)?
         }
         Beginning::Join => adopt(config, identity(cluster, cluster_id, server_id))?,
     };

@@ -395,7 +395,10 @@ mod tests {
     #[test]
     fn every_version_that_the_transport_negotiates_is_known_to_the_replica() {
         let versions: Vec<_> = Alpn::Peer.versions().map(PeerVersion::of).collect();
-        assert_eq!(versions, [PeerVersion::V4, PeerVersion::V3, PeerVersion::V2, PeerVersion::V1].map(Some));
+        assert_eq!(
+            versions,
+            [PeerVersion::V5, PeerVersion::V4, PeerVersion::V3, PeerVersion::V2, PeerVersion::V1].map(Some)
+        );
         assert_eq!(versions[0], Some(PeerVersion::NEWEST));
     }
 }

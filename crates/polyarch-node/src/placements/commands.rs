@@ -48,7 +48,7 @@ impl Supervisor {
             self.follow(placement).await;
             return Ok(Response::Done);
         }
-        let opened = self.open(placement, Some(Beginning::Create)).await;
+        let opened = self.open(placement, Some(Beginning::Create(catalog.schema().level()))).await;
         opened.map_err(|reason| Refusal::Placement(format!("cannot create placement `{placement}`: {reason}")))?;
         info!(%placement, "created a placement");
         self.advertise(placement, Some(MemberStatus::Active)).await

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_protocol::Event;
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{Catalog, MemberStatus};
 use polyarch_protocol::client::{Refusal, Request, Response, Verb};
 use polyarch_protocol::placements::{HolderView, PlacementView};
+use polyarch_protocol::{Event, Input};
 use polyarch_transport::PlacementName;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
@@ -218,19 +218,30 @@ impl Supervisor {
         }
     }
 
-    /// Gives an open placement the current holders, and advertises this node's status in it.
+    /// Gives an open placement the current holders and upgrade level, and advertises this node's status in it.
     pub(super) async fn follow(&self, placement: &PlacementName) {
         let Some(instance) = self.open.get(placement) else { return };
         let seeds = self.seeds(placement);
         if *instance.seeds.borrow() != seeds {
             instance.seeds.send_replace(seeds);
         }
+        self.follow_level(instance);
         let status = Some(own_status(instance));
         self.record_drain(placement, instance).await;
         if status != self.advertised(placement)
             && let Err(refusal) = self.advertise(placement, status).await
         {
             debug!(%placement, %refusal, "cannot advertise a placement; retrying");
+        }
+    }
+
+    /// Every holder is a member of the root, so the barrier that raised the root's level covers the placement too.
+    fn follow_level(&self, instance: &Instance) {
+        let level = self.catalog().schema().level();
+        let is_behind = instance.service.scope.catalog.borrow().schema().level() < level;
+        if is_behind && own_status(instance) == MemberStatus::Active {
+            // If the driver has ended, the node stops.
+            let _ = instance.service.driver.send(Input::RaiseLevel(level).into());
         }
     }
 

@@ -13,8 +13,10 @@ impl Level {
     pub const V3: Self = Self(3);
     /// Every member runs 0.4 or later.
     pub const V4: Self = Self(4);
+    /// Every member runs 0.5 or later.
+    pub const V5: Self = Self(5);
     /// The level that `polyarch upgrade finish` sets.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// The level with this number in the system record `Level`.
     pub const fn from_number(number: u32) -> Self {
@@ -32,7 +34,8 @@ impl Level {
         match self.0 {
             ..3 => 1,
             3 => 2,
-            4.. => 3,
+            4 => 3,
+            5.. => 4,
         }
     }
 }

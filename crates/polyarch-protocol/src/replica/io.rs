@@ -14,6 +14,7 @@ use crate::api::voter::{FromVoter, ToVoter};
 use crate::api::{Refusal, Response, WriteRequest};
 use crate::background_scan::{BackgroundScan, Scanned};
 use crate::cluster::catalog::{FieldRules, KeyspaceKind, MemberChange};
+use crate::cluster::level::Level;
 use crate::cluster::topology::Topology;
 use crate::codec::CodecError;
 use crate::replication::LinkId;
@@ -45,6 +46,9 @@ pub struct Now {
 pub enum Input {
     /// Initializes the cluster on an empty node. The cluster key is the first record.
     Found(ClusterKey),
+    /// Raises the upgrade level without a barrier, because every member is known to support it. A node that cannot write
+    /// ignores it.
+    RaiseLevel(Level),
     /// A client's write.
     Write(RequestTag, WriteRequest),
     /// A client's changes of any kind.

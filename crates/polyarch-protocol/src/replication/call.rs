@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Kind;
 use crate::model::keyspace::KeyspaceId;
+use crate::replication::peer::PeerVersion;
 
 /// The first frame of the stream that carries a link's calls in one direction. Each further frame is a
 /// [`PeerMessage::Call`](crate::peer::PeerMessage::Call).
@@ -65,8 +66,13 @@ impl Call {
             && self.id != ORDERED_RAFT_ID
     }
 
-    pub(crate) fn needs_protocol_4(&self) -> bool {
-        matches!(self.body, CallBody::Reach { report: Report::NodeOfLevel4, .. })
+    /// The first peer protocol that has the call.
+    pub(crate) fn since(&self) -> PeerVersion {
+        match self.body {
+            CallBody::Reach { report: Report::NodeOfLevel5, .. } => PeerVersion::V5,
+            CallBody::Reach { report: Report::NodeOfLevel4, .. } => PeerVersion::V4,
+            _ => PeerVersion::V3,
+        }
     }
 
     pub(crate) fn is_raft(&self) -> bool {
@@ -86,6 +92,8 @@ pub enum Report {
     /// As [`Report::Node`], but only links of peer protocol 4 carry the call. A response therefore proves that the
     /// member runs 0.4 or later.
     NodeOfLevel4,
+    /// The same for peer protocol 5 and release 0.5.
+    NodeOfLevel5,
 }
 
 /// A member's state in a membership barrier.

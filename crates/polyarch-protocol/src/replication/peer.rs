@@ -56,7 +56,7 @@ impl std::fmt::Display for ClusterId {
 }
 
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
-/// `polyarch-peer/1` to `polyarch-peer/4`).
+/// `polyarch-peer/1` to `polyarch-peer/5`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
@@ -67,11 +67,13 @@ pub enum PeerVersion {
     V3,
     /// Version 3, the barrier of level 4, pub/sub, and [`HeartbeatDelta`].
     V4,
+    /// Version 4, and the barrier of level 5.
+    V5,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
 
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
@@ -80,6 +82,7 @@ impl PeerVersion {
             2 => Some(Self::V2),
             3 => Some(Self::V3),
             4 => Some(Self::V4),
+            5 => Some(Self::V5),
             _ => None,
         }
     }
@@ -283,8 +286,7 @@ impl PeerMessage {
             | Self::BasedHeartbeat(_)
             | Self::Returned(_) => PeerVersion::V2,
             Self::ClockProbe(_) | Self::ClockReply(_) => PeerVersion::V3,
-            Self::Call(call) if call.needs_protocol_4() => PeerVersion::V4,
-            Self::Call(_) => PeerVersion::V3,
+            Self::Call(call) => call.since(),
             Self::HeartbeatDelta(_) => PeerVersion::V4,
         }
     }

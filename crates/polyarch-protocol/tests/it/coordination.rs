@@ -9,7 +9,7 @@ use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::peer::PeerVersion;
 use polyarch_protocol::range::RoutingPolicy;
 use polyarch_protocol::sequence::Sequence;
-use polyarch_protocol::{Durability, Event, Input};
+use polyarch_protocol::{Durability, Event, Input, Level};
 
 use crate::support::{Cluster, Node, TIMEOUT_MS, move_of, pin, put_of, with_ttl};
 
@@ -240,7 +240,31 @@ fn gated_features_are_rejected_until_the_upgrade_is_finished() {
 
 #[test]
 fn an_older_member_prevents_the_upgrade_and_gets_no_link_after_it() {
-    [PeerVersion::V1, PeerVersion::V2, PeerVersion::V3].into_iter().for_each(check_older_member);
+    [PeerVersion::V1, PeerVersion::V2, PeerVersion::V3, PeerVersion::V4].into_iter().for_each(check_older_member);
+}
+
+#[test]
+fn a_cluster_of_level_4_keeps_its_features_and_its_members_of_0_4_until_the_upgrade_is_finished() {
+    let mut cluster = Cluster::of(3);
+    cluster.older_version = PeerVersion::V4;
+    cluster.older.insert(2);
+    cluster.heal();
+    cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
+    cluster.heal();
+    let limit = Command::SetSizeLimit { keyspace: "redis-0".into(), bytes: Some(1 << 20) };
+    cluster.command(1, limit).expect("level 4 has size limits");
+    assert_eq!(cluster.command(0, Command::FinishUpgrade), Err(Refusal::MembersMissing { missing: vec![3] }));
+    assert_eq!(cluster.links_up(), 3);
+
+    cluster.older.clear();
+    cluster.crash(2);
+    cluster.heal();
+    cluster.command(0, Command::FinishUpgrade).expect("all members are current");
+    cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
+    cluster.heal();
+    for node in &cluster.nodes {
+        assert_eq!(node.replica.catalog().schema().level(), Level::V5, "a level only rises");
+    }
 }
 
 fn check_older_member(version: PeerVersion) {

@@ -219,6 +219,17 @@ fn calls_since_peer_protocol_3() {
 }
 
 #[test]
+fn only_links_of_its_level_carry_the_barrier_of_an_upgrade() {
+    // A call from member 1 to member 2, whose body is `Reach` with an empty set. The last byte is the report.
+    for (frozen, version) in [("50010f0102030405000003", PeerVersion::V4), ("50010f0102030405000004", PeerVersion::V5)]
+    {
+        let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
+        assert_eq!(call.since(), version);
+        assert_eq!(hex(&call.encode()), frozen);
+    }
+}
+
+#[test]
 fn system_records_since_peer_protocol_4() {
     // The user has one grant, and the GTID 1-00000002:3 has withdrawn everything, the role and that grant.
     let history = "5301 14 02 03 00 01 0161 00 01 03 010203 00 010203 01 010203 02 0161 00 01";

@@ -12,6 +12,7 @@ use super::RESEND_MS;
 use crate::api::admin::BarrierView;
 use crate::api::redis::DatabaseId;
 use crate::api::{Refusal, Response};
+use crate::cluster::level::Level;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::{CallBody, MemberReport, Report};
 use crate::storage::Storage;
@@ -159,7 +160,7 @@ impl<S: Storage> Replica<S> {
                 self.answer_when_durable(tag, Ok(Response::Barrier(Box::new(view))));
             }
             Purpose::FinishUpgrade(tag) => {
-                let result = self.raise_level(now);
+                let result = self.raise_level(Level::NEWEST, now);
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
             Purpose::StartGroup(tag) => self.continue_start(tag, missing, now),

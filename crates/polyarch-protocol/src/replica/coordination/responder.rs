@@ -89,7 +89,9 @@ impl<S: Storage> Replica<S> {
         for (caller, waiting) in reached {
             match waiting.report {
                 Report::Nothing => self.reply(caller, CallBody::Reached(None)),
-                Report::Node | Report::NodeOfLevel4 => self.report(caller, None, self.frontier.digest.total()),
+                Report::Node | Report::NodeOfLevel4 | Report::NodeOfLevel5 => {
+                    self.report(caller, None, self.frontier.digest.total())
+                }
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),
             }
         }

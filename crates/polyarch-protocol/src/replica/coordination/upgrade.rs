@@ -28,12 +28,12 @@ impl<S: Storage> Replica<S> {
         check_feature(&self.catalog, feature)
     }
 
-    pub(super) fn raise_level(&mut self, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn raise_level(&mut self, level: Level, now: Now) -> Result<Written, Refusal> {
         self.check_administrable()?;
-        if self.catalog.schema().is_upgrade_finished() {
+        if self.catalog.schema().level() >= level {
             return Ok(self.nothing_written());
         }
-        self.write_system_at(level_key(), &SystemRecord::Level(Level::NEWEST.number()), now)
+        self.write_system_at(level_key(), &SystemRecord::Level(level.number()), now)
     }
 
     pub(super) fn follow_level(&mut self, before: &Catalog, after: &Catalog) {
@@ -55,7 +55,7 @@ impl<S: Storage> Replica<S> {
         let level = self.catalog.schema().level();
         let is_outdated = version < oldest_version(level);
         if is_outdated {
-            let release = if level >= Level::V4 { "0.4" } else { "0.3" };
+            let release = oldest_release(level);
             let reason =
                 format!("the cluster's upgrade is finished, so every member must run polyarch {release} or later");
             self.event(Event::Refused { server_id, reason: reason.clone() });
@@ -70,6 +70,16 @@ fn oldest_version(level: Level) -> PeerVersion {
     match level.number() {
         ..3 => PeerVersion::V1,
         3 => PeerVersion::V3,
-        4.. => PeerVersion::V4,
+        4 => PeerVersion::V4,
+        5.. => PeerVersion::V5,
+    }
+}
+
+/// The oldest release that a member may run once an upgrade was finished.
+fn oldest_release(level: Level) -> &'static str {
+    match level.number() {
+        ..4 => "0.3",
+        4 => "0.4",
+        5.. => "0.5",
     }
 }
