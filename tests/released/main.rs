@@ -8,6 +8,7 @@
 mod support;
 
 mod certified_upgrade;
+mod level_upgrade;
 mod messages;
 mod openapi;
 mod placements_upgrade;
