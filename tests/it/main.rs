@@ -10,6 +10,7 @@ mod backup_stream;
 mod certified;
 mod cli;
 mod client_api;
+mod client_protocols;
 mod clock;
 mod commands;
 mod convergence;

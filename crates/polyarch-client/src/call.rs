@@ -12,6 +12,8 @@
 //! Retries continue until the deadline, with a backoff after each pass over all nodes. A session's call ends sooner if
 //! every node is behind the session, because each node has already waited for its share of the time.
 
+mod v3;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Response};
+use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
 use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
 use polyarch_transport::{CloseCode, CloseReason, Connection, ConnectionStats, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -38,6 +38,9 @@ const ANSWERS_PER_BATCH: usize = 256;
 /// The close code for an invalid response.
 const CLOSE_PROTOCOL: CloseCode = CloseCode::new(1);
 
+/// The cause of closing a link after a response of the wrong type.
+pub(crate) const MISMATCH: &str = "the response does not match the request";
+
 /// One connection to a node, on which requests are pipelined. Dropping the link closes the connection.
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -46,7 +49,7 @@ pub(crate) struct Link {
 }
 
 /// A node's response to a request.
-pub(crate) type Answer = Result<Response, Refusal>;
+pub(crate) type Answer<R = Response> = Result<R, Refusal>;
 
 /// Why a request has no response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,11 +90,43 @@ impl Link {
         deadline: &mut Deadline,
     ) -> Result<Answer, Unanswered> {
         request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
-        let frame = request.encode();
+        let codec = ClientCodec::new(self.version());
+        match self.exchange(request.id, codec.encode_frozen(request), deadline).await? {
+            Ok(response) => codec.response_to_frozen(&request.request, response).map(Ok).ok_or_else(|| self.mismatch()),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    /// Like [`call`](Self::call), for a request of client protocol 3.
+    pub(crate) async fn call_v3(
+        &self,
+        request: &mut ClientRequest<RequestV3>,
+        deadline: &mut Deadline,
+    ) -> Result<Answer<ResponseV3>, Unanswered> {
+        request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
+        let codec = ClientCodec::new(self.version());
+        match self.exchange(request.id, codec.encode(request), deadline).await? {
+            Ok(response) => codec.response_to(&request.request, response).map(Ok).ok_or_else(|| self.mismatch()),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    /// Closes the link after a response of the wrong type.
+    fn mismatch(&self) -> Unanswered {
+        self.end_garbled(MISMATCH);
+        Unanswered::Garbled(MISMATCH.into())
+    }
+
+    async fn exchange(
+        &self,
+        id: u64,
+        frame: Vec<u8>,
+        deadline: &mut Deadline,
+    ) -> Result<Answer<ResponseV3>, Unanswered> {
         if frame.len() > FRAME_BYTES_MAX {
             return Err(Unanswered::TooLong(frame.len()));
         }
-        let (id, permits) = (request.id, self.requests.permits_for(frame.len()));
+        let permits = self.requests.permits_for(frame.len());
         let permit = match self.requests.permits.try_acquire_many(permits) {
             Ok(permit) => permit,
             Err(_) => match deadline.wait(self.requests.permits.acquire_many(permits), || self.sample(id)).await {
@@ -104,7 +139,7 @@ impl Link {
         self.requests.push(Queued { entry: Entry { id, permits, bytes: frame.len(), caller }, frame })?;
         // The permits are released when the response arrives or the request is cancelled.
         permit.forget();
-        let mut waiting = Waiting { requests: &self.requests, id: request.id, is_answered: false };
+        let mut waiting = Waiting { requests: &self.requests, id, is_answered: false };
         match deadline.wait(answer, || self.sample(id)).await {
             Some(answer) => {
                 waiting.is_answered = true;
@@ -112,7 +147,7 @@ impl Link {
             }
             None => {
                 waiting.is_answered = true;
-                Err(match self.requests.take_back(request.id) {
+                Err(match self.requests.take_back(id) {
                     true => Unanswered::TimedOutUnsent,
                     false => Unanswered::TimedOutSent,
                 })
@@ -219,7 +254,7 @@ struct Entry {
     id: u64,
     permits: u32,
     bytes: usize,
-    caller: oneshot::Sender<Result<Answer, Unanswered>>,
+    caller: oneshot::Sender<Result<Answer<ResponseV3>, Unanswered>>,
 }
 
 /// How a link ended.
@@ -299,7 +334,7 @@ impl Requests {
     }
 
     /// Delivers responses to their callers. Fails if a response is out of order.
-    fn answer(&self, answers: &mut Vec<ClientResponse>) -> Result<(), Arc<str>> {
+    fn answer(&self, answers: &mut Vec<ClientResponse<ResponseV3>>) -> Result<(), Arc<str>> {
         let mut callers = Vec::with_capacity(answers.len());
         let mut failure = None;
         {
@@ -401,10 +436,11 @@ async fn write_requests(mut writer: FrameWriter, requests: Arc<Requests>) {
 
 /// Reads responses, and wakes their callers in batches.
 async fn read_answers(mut reader: FrameReader, ender: Ender) {
+    let codec = ClientCodec::new(ender.1.version());
     let mut answers = Vec::new();
     let end = loop {
         let next = reader.next(FRAME_BYTES_MAX).await;
-        let failure = read_batch(&mut reader, next, &mut answers);
+        let failure = read_batch(&mut reader, codec, next, &mut answers);
         // Responses that arrived before the failure are still delivered.
         let answered = ender.0.answer(&mut answers);
         match answered.map_err(End::Garbled).and(failure) {
@@ -420,14 +456,14 @@ async fn read_answers(mut reader: FrameReader, ender: Ender) {
 
 fn read_batch(
     reader: &mut FrameReader,
+    codec: ClientCodec,
     first: Result<Option<bytes::Bytes>, StreamError>,
-    answers: &mut Vec<ClientResponse>,
+    answers: &mut Vec<ClientResponse<ResponseV3>>,
 ) -> Result<(), End> {
     let mut frame =
         first.map_err(|error| stream_end(&error))?.ok_or_else(|| End::Lost("the node closed the stream".into()))?;
     loop {
-        let answer = ClientResponse::decode(&frame)
-            .map_err(|error| End::Garbled(format!("invalid response: {error}").into()))?;
+        let answer = codec.decode(&frame).map_err(|error| End::Garbled(format!("invalid response: {error}").into()))?;
         answers.push(answer);
         if answers.len() >= ANSWERS_PER_BATCH {
             return Ok(());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, Response};
+use polyarch_protocol::client::{Refusal, RequestV3, Response, ResponseV3};
 use polyarch_protocol::placements::PlacementView;
 use polyarch_transport::PlacementName;
 
@@ -49,7 +49,11 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`].
     pub async fn placements(&self) -> Result<Vec<PlacementView>, Error> {
-        match self.administer(Command::ListPlacements, PlacementView::list_of).await {
+        let views = |response| match response {
+            ResponseV3::Placements(views) => Some(views),
+            _ => None,
+        };
+        match self.read_v3(RequestV3::Placements, views).await {
             Err(Error::Refused(Refusal::Malformed(_) | Refusal::UpgradeNotFinished { .. })) => Ok(Vec::new()),
             result => result,
         }

@@ -41,7 +41,7 @@ impl Client {
         commands: impl IntoIterator<Item = Invocation>,
     ) -> Result<Replies, Error> {
         let request = Commands::in_database(database, commands).map_err(Error::Refused)?;
-        self.call(Request::Commands(request), replies).await.map(Replies::with_decoded_values)
+        self.call(Request::Commands(request), replies).await
     }
 
     /// Runs one typed Redis command, or several as `MULTI` and `EXEC` do. Sessions, write concern and key owners apply as to

@@ -1,7 +1,7 @@
 //! The size limits of Redis databases.
 
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Response, Written};
+use polyarch_protocol::client::{RequestV3, ResponseV3, Written};
 
 use crate::batch::written;
 use crate::client::Client;
@@ -24,10 +24,9 @@ impl Client {
     /// As for [`Client::get`]. The keyspace must be a Redis database.
     pub async fn size_limit(&self, keyspace: &str) -> Result<Option<u64>, Error> {
         let limit = |response| match response {
-            Response::KeyspaceStats { stats, .. } => Some(stats.bytes),
+            ResponseV3::SizeLimit(bytes) => Some(bytes),
             _ => None,
         };
-        let bytes = self.administer(Command::GetSizeLimit { keyspace: keyspace.to_owned() }, limit).await?;
-        Ok((bytes > 0).then_some(bytes))
+        self.read_v3(RequestV3::SizeLimit { keyspace: keyspace.to_owned() }, limit).await
     }
 }

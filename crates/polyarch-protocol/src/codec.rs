@@ -42,6 +42,10 @@ pub enum Kind {
     Calls = b'C',
     /// A [`crate::pubsub::Packet`], or the start of a stream of them.
     PubSub = b'M',
+    /// A request that only client protocol 3 has.
+    RequestV3 = b'q',
+    /// A response that only client protocol 3 has.
+    ResponseV3 = b'a',
 }
 
 /// Why a frame cannot be decoded.

@@ -64,7 +64,7 @@ pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError
 pub use model::{range, sequence};
 pub use replica::{
     CoordinationConfig, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica,
-    ReplicaConfig, RequestTag, Timings, context_scope,
+    ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
 };
 pub use replication::LinkId;
 pub use replication::call;
@@ -91,6 +91,8 @@ pub mod client {
     //! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
     //! Responses come in the order of the requests, and a read waits for the writes before it.
 
+    pub use crate::api::codecs::{ClientCodec, NodeCodec};
+    pub use crate::api::v3::{RequestV3, ResponseV3};
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{
         AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, Execution, FeedView,

@@ -139,7 +139,7 @@ pub fn close_code(error: &quinn::ConnectionError) -> Option<u64> {
     }
 }
 
-/// A caller with a valid certificate that sends arbitrary bytes and reads nothing.
+/// A caller with a valid certificate that sends arbitrary bytes, and reads only in [`RawCaller::call`].
 pub struct RawCaller {
     connection: quinn::Connection,
     /// Streams that it keeps open.
@@ -170,6 +170,15 @@ impl RawCaller {
         self.streams.push(stream);
         let (send, _) = self.streams.last_mut().expect("it was just added");
         send.write_all(bytes).await.map_err(|error| error.to_string())
+    }
+
+    /// Sends one frame on a new stream, ends the stream, and returns the only frame of the response.
+    pub async fn call(&self, frame: &[u8]) -> Vec<u8> {
+        let (mut send, mut receive) = self.connection.open_bi().await.expect("the connection is open");
+        let header = (frame.len() as u32).to_le_bytes();
+        send.write_all(&[&header, frame].concat()).await.expect("the server reads");
+        send.finish().expect("the stream is open");
+        receive.read_to_end(1 << 20).await.expect("the server responds").split_off(header.len())
     }
 
     /// Waits until the connection is closed, and returns the reason.

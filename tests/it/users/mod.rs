@@ -1,7 +1,7 @@
 //! Users: the commands, the grants in the request pipeline, logins, and the listener of the gateways.
 
 mod commands;
-mod embedded;
+pub(crate) mod embedded;
 mod grants;
 mod listener;
 mod logins;

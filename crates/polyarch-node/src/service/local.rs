@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Execution, Refusal, Request, Response};
+use polyarch_protocol::client::{
+    ClientRequest, ClientResponse, Execution, Refusal, Request, RequestV3, Response, ResponseV3,
+};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_redis::Invocation;
@@ -162,7 +164,7 @@ impl LocalConnection {
                 if let (None, 0..=wire::CHANGES_MAX, bytes @ 0..=wire::WRITE_SET_BYTES_MAX) =
                     (&request.token, commands.invocations().len(), commands.encoded_bytes()) =>
             {
-                Received::Request(request, self.client.reserve(bytes).await)
+                Received::Request(request.map(RequestV3::Frozen), self.client.reserve(bytes).await)
             }
             _ => self.admit(&request.encode()).await,
         };
@@ -181,7 +183,7 @@ impl LocalConnection {
         }
         let permit = self.client.reserve(frame.len()).await;
         match ClientRequest::decode(frame) {
-            Ok(request) => Received::Request(request, permit),
+            Ok(request) => Received::Request(request.map(RequestV3::from), permit),
             Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
         }
     }
@@ -234,10 +236,10 @@ impl Transport for Channel {
         Ok(self.requests.try_recv().ok().map(|request| self.accept(request)))
     }
 
-    fn queue(&mut self, response: ClientResponse) {
+    fn queue(&mut self, response: ClientResponse<ResponseV3>) {
         if let Some(caller) = self.callers.pop_front() {
             // The caller may have dropped its future.
-            let _ = caller.send(response.result);
+            let _ = caller.send(response.result.map(ResponseV3::into_frozen));
         }
     }
 

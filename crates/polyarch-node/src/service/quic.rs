@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_protocol::SnapshotRequest;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, NodeCodec, Refusal, ResponseV3};
 use polyarch_protocol::limits::wire;
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
 use tracing::warn;
@@ -55,7 +55,11 @@ impl Service {
                 self.back_up(&client, &frame, writer).await;
                 Ok(())
             }
-            first => Pipeline::new(self, client, QuicStream { first, requests, writer }).run().await,
+            first => {
+                let codec =
+                    NodeCodec::new(writer.connection().version(), self.scope.placement.is_some(), self.server_id);
+                Pipeline::new(self, client, QuicStream { first, requests, writer, codec }).run().await
+            }
         }
     }
 
@@ -88,25 +92,24 @@ struct QuicStream {
     first: Option<(Bytes, RequestPermit)>,
     requests: RequestReader,
     writer: FrameWriter,
+    codec: NodeCodec,
 }
 
 impl Transport for QuicStream {
     async fn next(&mut self) -> Result<Option<Received>, String> {
-        self.requests.next().await?.map(decode).transpose()
+        self.requests.next().await?.map(|frame| decode(&mut self.codec, frame)).transpose()
     }
 
     fn try_next(&mut self) -> Result<Option<Received>, String> {
-        match self.first.take() {
-            Some(first) => decode(first).map(Some),
-            None => self.requests.try_next().map_err(|error| error.to_string())?.map(decode).transpose(),
-        }
+        let frame = match self.first.take() {
+            None => self.requests.try_next().map_err(|error| error.to_string())?,
+            first => first,
+        };
+        frame.map(|frame| decode(&mut self.codec, frame)).transpose()
     }
 
-    fn queue(&mut self, mut response: ClientResponse) {
-        if response.result.is_err() && self.writer.connection().version() == 1 {
-            response.result = response.result.map_err(Refusal::for_version_1);
-        }
-        self.writer.queue(&response.encode());
+    fn queue(&mut self, response: ClientResponse<ResponseV3>) {
+        self.writer.queue(&self.codec.encode(response));
     }
 
     fn is_full(&self) -> bool {
@@ -135,8 +138,8 @@ impl Transport for QuicStream {
 }
 
 /// Decodes a request. A malformed one gets an error response if its id is readable, and otherwise ends the connection.
-fn decode((frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
-    match ClientRequest::decode(&frame) {
+fn decode(codec: &mut NodeCodec, (frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
+    match codec.decode(&frame) {
         Ok(request) => Ok(Received::Request(request, permit)),
         Err(error) => {
             let id = ClientRequest::peek_id(&frame).ok_or_else(|| error.to_string())?;

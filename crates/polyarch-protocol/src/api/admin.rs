@@ -241,18 +241,20 @@ pub struct CoordinationView {
     pub counters: CoordinationCounters,
     /// The Raft group and the certified keyspaces.
     pub certification: CertificationView,
-    /// The size limits. The released wire format has no room for them, so only an in-process connection fills this.
+    /// The size limits. Empty if the node is of an older release than 0.5.
     #[serde(skip)]
     pub eviction: EvictionView,
 }
 
 /// The size limits of Redis databases, and this node's evictions.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct EvictionView {
     /// The limit of each database that has one, in bytes, by the name of its keyspace.
+    #[serde(deserialize_with = "codec::large_items")]
     pub limits: Vec<(String, u64)>,
     /// The last measured size of each. Only the member that evicts has them.
+    #[serde(deserialize_with = "codec::large_items")]
     pub sizes: Vec<(String, u64)>,
     /// Keys that this node has evicted since the process started.
     pub evicted_keys: u64,

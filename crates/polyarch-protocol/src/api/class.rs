@@ -5,6 +5,7 @@ use std::fmt;
 use crate::api::Request;
 use crate::api::admin::Command;
 use crate::api::redis::Commands;
+use crate::api::v3::RequestV3;
 use crate::model::grant::Access;
 
 /// The permission that a request needs. Each includes the earlier ones.
@@ -84,6 +85,9 @@ pub struct RequestClass {
 }
 
 impl RequestClass {
+    const PLACEMENTS: Self = Self::new(2, Verb::Read, Execution::Deferred).without_data();
+    const SIZE_LIMIT: Self = Self::new(2, Verb::Read, Execution::Deferred).operation();
+
     const fn new(since: u8, verb: Verb, execution: Execution) -> Self {
         Self {
             since,
@@ -188,8 +192,8 @@ impl Request {
             Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin { .. } => {
                 class(1, Administer, Direct).operation()
             }
-            Self::Administer { command: Command::GetSizeLimit { .. }, .. } => class(2, Read, Direct).operation(),
-            Self::Administer { command: Command::ListPlacements, .. } => class(2, Read, Deferred).without_data(),
+            Self::Administer { command: Command::GetSizeLimit { .. }, .. } => RequestClass::SIZE_LIMIT,
+            Self::Administer { command: Command::ListPlacements, .. } => RequestClass::PLACEMENTS,
             Self::Administer { command: Command::CreatePlacement(_) | Command::ErasePlacement { .. }, .. } => {
                 class(2, Administer, Deferred)
             }
@@ -212,6 +216,27 @@ impl Request {
             Self::Write(write) => Self::Edit(write.into()),
             Self::StaleGet { keyspace, key } => Self::Get { keyspace, key },
             Self::StaleScan(scan) => Self::Scan(scan),
+            request => request,
+        }
+    }
+}
+
+impl RequestV3 {
+    /// The request's class. Its `since` is 2 if protocol 2 can carry the request in another form.
+    #[inline]
+    pub fn class(&self) -> RequestClass {
+        match self {
+            Self::Frozen(request) => request.class(),
+            Self::Placements => RequestClass::PLACEMENTS,
+            Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
+        }
+    }
+
+    /// As [`Request::normalized`].
+    #[must_use]
+    pub fn normalized(self) -> Self {
+        match self {
+            Self::Frozen(request) => Self::Frozen(request.normalized()),
             request => request,
         }
     }

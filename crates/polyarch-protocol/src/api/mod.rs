@@ -1,9 +1,11 @@
 //! The client API: requests, responses, errors and events.
 
+pub(crate) mod adapter;
 pub mod admin;
 pub(crate) mod batch;
 pub mod certificates;
 mod class;
+pub(crate) mod codecs;
 pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
@@ -19,6 +21,7 @@ pub mod redis;
 mod refusal;
 mod status;
 pub mod users;
+pub(crate) mod v3;
 pub mod voter;
 pub(crate) mod watch;
 
@@ -49,9 +52,9 @@ pub use class::{Execution, RequestClass, Verb};
 pub use refusal::{Refusal, RefusalKind, RefusalOutcome, RetryAdvice};
 pub use status::{AlarmView, CountersView, EventView, FeedView, PeerView, StatusView};
 
-/// One request, numbered by the client.
+/// One request, numbered by the client. `R` is [`Request`] or [`RequestV3`](v3::RequestV3).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientRequest {
+pub struct ClientRequest<R = Request> {
     /// The request id, which the response repeats.
     pub id: u64,
     /// How long the node may wait for [`ClientRequest::token`], and for an unreachable owner or leader, in milliseconds.
@@ -59,10 +62,10 @@ pub struct ClientRequest {
     /// The session token. The response must reflect everything that the session has seen.
     pub token: Option<Bytes>,
     /// The request.
-    pub request: Request,
+    pub request: R,
 }
 
-/// A client request. Variants are appended only.
+/// A request of client protocols 1 and 2. The variants are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Reads one record.
@@ -287,16 +290,16 @@ pub struct BucketScan {
     pub limit: u32,
 }
 
-/// The response to one request.
+/// The response to one request. `R` is [`Response`] or [`ResponseV3`](v3::ResponseV3).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientResponse {
+pub struct ClientResponse<R = Response> {
     /// The request id.
     pub id: u64,
     /// The result.
-    pub result: Result<Response, Refusal>,
+    pub result: Result<R, Refusal>,
 }
 
-/// A node's response. Variants are appended only.
+/// A response of client protocols 1 and 2. The variants are frozen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     /// To [`Request::Get`]. A record without siblings means that the key does not exist on this node.
@@ -532,6 +535,21 @@ impl SiblingOutline {
     }
 }
 
+impl<R> ClientRequest<R> {
+    /// The same id, wait and token with a converted request.
+    pub fn map<S>(self, convert: impl FnOnce(R) -> S) -> ClientRequest<S> {
+        ClientRequest { id: self.id, wait_ms: self.wait_ms, token: self.token, request: convert(self.request) }
+    }
+
+    fn checked(self) -> Result<Self, CodecError> {
+        if self.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
+            Err(CodecError::Malformed)
+        } else {
+            Ok(self)
+        }
+    }
+}
+
 impl ClientRequest {
     /// Encodes the request as a frame.
     pub fn encode(&self) -> Vec<u8> {
@@ -540,7 +558,7 @@ impl ClientRequest {
 
     /// Reads only the request id, so that a request of an unknown kind can be rejected.
     pub fn peek_id(bytes: &[u8]) -> Option<u64> {
-        let body = codec::body(Kind::Request, bytes).ok()?;
+        let body = codec::body(Kind::Request, bytes).or_else(|_| codec::body(Kind::RequestV3, bytes)).ok()?;
         postcard::take_from_bytes(body).ok().map(|(id, _)| id)
     }
 
@@ -549,12 +567,14 @@ impl ClientRequest {
     /// # Errors
     /// If the bytes are not a request that this version supports.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let request: Self = codec::decode(Kind::Request, bytes)?;
-        if request.token.as_ref().is_some_and(|token| token.len() > wire::TOKEN_BYTES_MAX) {
-            Err(CodecError::Malformed)
-        } else {
-            Ok(request)
-        }
+        codec::decode::<Self>(Kind::Request, bytes)?.checked()
+    }
+}
+
+impl<R> ClientResponse<R> {
+    /// The same id with a converted response.
+    pub fn map<S>(self, convert: impl FnOnce(R) -> S) -> ClientResponse<S> {
+        ClientResponse { id: self.id, result: self.result.map(convert) }
     }
 }
 

@@ -1,11 +1,9 @@
-//! The placements that a node knows: the response to [`Command::ListPlacements`](crate::admin::Command::ListPlacements).
+//! The placements that a node knows: the response to [`RequestV3::Placements`](crate::client::RequestV3::Placements).
 
-use polyarch_crdt::SessionToken;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{RecordView, Response};
 use crate::cluster::catalog::{Catalog, MemberStatus};
-use crate::codec::{self, Kind};
+use crate::codec;
 
 /// A placement, as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,18 +42,5 @@ impl PlacementView {
         };
         let holders = root.directory().holders(name).filter_map(holder).collect();
         Self { name: name.to_owned(), holders, is_open: false, closed_because: None }
-    }
-
-    /// The response with these placements. [`Response`] cannot gain a variant, so each is encoded as a key of a page.
-    pub fn response(views: &[Self]) -> Response {
-        let record = |view: &Self| (codec::encode(Kind::Response, view).into(), RecordView::default());
-        let token = SessionToken::default().to_bytes().into();
-        Response::Page { records: views.iter().map(record).collect(), next: None, token }
-    }
-
-    /// Reads what [`response`](Self::response) returned. `None` for any other response.
-    pub fn list_of(response: Response) -> Option<Vec<Self>> {
-        let Response::Page { records, .. } = response else { return None };
-        records.iter().map(|(key, _)| codec::decode(Kind::Response, key).ok()).collect()
     }
 }

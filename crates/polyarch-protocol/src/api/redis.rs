@@ -1,15 +1,15 @@
 //! Requests for `redis` keyspaces.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
 use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, ReplyShape, SourcePage, Value, to_typed};
 use postcard::ser_flavors::Size;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
-use crate::api::{Refusal, Written, forward};
+use crate::api::adapter::EncodedCommands;
+use crate::api::{Refusal, Written};
 use crate::cluster::catalog::Catalog;
 use crate::codec;
 use crate::limits::wire::CHANGES_MAX;
@@ -111,20 +111,6 @@ enum Form {
     Translated(Vec<(DatabaseId, Command)>, Box<[ReplyShape]>),
 }
 
-/// The first five variants have the numbers of their modes.
-#[derive(Deserialize)]
-enum EncodedCommands {
-    Single(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
-    Transaction(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
-    Watched(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
-    Watch(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
-    WatchMore(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
-    Invocations(Mode, #[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Invocation)>),
-}
-
-/// The number of [`EncodedCommands::Invocations`].
-const INVOCATIONS_TAG: u32 = 5;
-
 /// How [`Commands`] run. Watches belong to a connection. Variants are appended only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -179,34 +165,8 @@ impl Replies {
         Self { replies, values: Vec::new(), is_aborted: false, written }
     }
 
-    fn of_values(values: Vec<Value>, written: Written) -> Self {
+    pub(super) fn of_values(values: Vec<Value>, written: Written) -> Self {
         Self { values, ..Self::new(Vec::new(), written) }
-    }
-
-    /// The replies as they are sent. A [`Value`] travels encoded in a [`Reply::Value`].
-    pub(crate) fn encoded(&self) -> Cow<'_, [Reply]> {
-        if self.values.is_empty() {
-            return Cow::Borrowed(&self.replies);
-        }
-        self.values.iter().map(|value| Reply::Value(Some(forward::encode(value)))).collect()
-    }
-
-    /// Restores [`Replies::values`] in the response to argument lists that came over the network.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_decoded_values(mut self) -> Self {
-        let decode = |reply| match reply {
-            Reply::Value(Some(bytes)) if let Some(value) = Value::decode(&bytes) => value,
-            _ => Value::Error(ErrorReply::fixed("ERR the reply is malformed, so the outcome is unknown")),
-        };
-        self.values = self.replies.drain(..).map(decode).collect();
-        self
-    }
-}
-
-impl Serialize for Replies {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        (self.encoded(), self.is_aborted, &self.written).serialize(serializer)
     }
 }
 
@@ -399,28 +359,6 @@ impl Commands {
     }
 }
 
-impl Serialize for Commands {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.typed() {
-            Some(commands) if self.mode != Mode::Unwatch => (self.mode, commands).serialize(serializer),
-            _ => (INVOCATIONS_TAG, self.mode, &self.invocations).serialize(serializer),
-        }
-    }
-}
-
-impl From<EncodedCommands> for Commands {
-    fn from(encoded: EncodedCommands) -> Self {
-        match encoded {
-            EncodedCommands::Single(commands) => Self::new(Mode::Single, commands),
-            EncodedCommands::Transaction(commands) => Self::new(Mode::Transaction, commands),
-            EncodedCommands::Watched(commands) => Self::new(Mode::Watched, commands),
-            EncodedCommands::Watch(commands) => Self::new(Mode::Watch, commands),
-            EncodedCommands::WatchMore(commands) => Self::new(Mode::WatchMore, commands),
-            EncodedCommands::Invocations(mode, invocations) => Self::of(mode, invocations),
-        }
-    }
-}
-
 /// Counts the replies to one request against [`REPLY_BYTES_MAX`].
 #[derive(Debug, Default)]
 pub struct ReplyBytes(usize);
@@ -442,4 +380,13 @@ impl From<ScanPage<Arc<Record>>> for SourcePage {
         let records = page.records.into_iter().map(|(key, record)| (key.key_bytes(), Arc::unwrap_or_clone(record)));
         Self { records: records.collect(), has_more }
     }
+}
+
+/// Decodes one reply. A malformed reply fails only its own command, and not the other requests of the connection.
+pub(super) fn decode_value(bytes: &[u8]) -> Value {
+    Value::decode(bytes).unwrap_or_else(malformed_value)
+}
+
+pub(super) fn malformed_value() -> Value {
+    Value::Error(ErrorReply::fixed("ERR the reply is malformed, so the outcome is unknown"))
 }

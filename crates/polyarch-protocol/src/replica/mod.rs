@@ -59,6 +59,7 @@ use requester::{Requester, StreamId};
 use ticks::Ticks;
 use write::WritePath;
 pub use write::coordinator::context_scope;
+pub use write::size_limit::size_limit_of;
 
 /// One node's state machine over its storage.
 #[derive(Debug)]

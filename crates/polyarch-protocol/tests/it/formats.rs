@@ -10,7 +10,7 @@ use polyarch_crdt::expiry::Expiry;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
 use polyarch_protocol::call::CALL_STREAM_HEADER;
 use polyarch_protocol::catalog::{KeyspaceKind, SystemRecord};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor, Refusal, Response};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor, Response};
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::Idempotency;
 use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage, PeerVersion};
@@ -21,7 +21,7 @@ use polyarch_protocol::{
 
 use crate::coordination_samples;
 use crate::samples::{
-    compressible_feed_group, feed_samples, peer_samples, refusals, request_samples, response_samples, review_samples,
+    compressible_feed_group, feed_samples, peer_samples, request_samples, response_samples, review_samples,
     snapshot_part_samples, snapshot_request_samples, system_samples, write_set_samples,
 };
 use crate::support::{Node, put_of};
@@ -36,7 +36,7 @@ fn unhex(text: &str) -> Vec<u8> {
 }
 
 /// Each line decodes to its sample and encodes to itself; each sample has a line.
-fn check<T: PartialEq + Debug, E: Debug>(
+pub(crate) fn check<T: PartialEq + Debug, E: Debug>(
     fixture: &str,
     samples: &[(&str, T)],
     encode: impl Fn(&T) -> Vec<u8>,
@@ -307,21 +307,4 @@ fn expiries() {
 fn cursors() {
     let (fixture, samples) = (include_str!("../fixtures/cursor.v1.hex"), [("cursor", coordination_samples::cursor())]);
     check(fixture, &samples, Cursor::to_bytes, |bytes| Cursor::from_bytes(bytes).ok_or("unreadable"));
-}
-
-#[test]
-fn a_client_of_protocol_1_gets_an_error_that_it_can_decode() {
-    for (name, old) in refusals() {
-        assert_eq!(old.clone().for_version_1(), old, "{name}");
-    }
-    for (name, new) in coordination_samples::refusals() {
-        match new.clone().for_version_1() {
-            Refusal::NotJoined => assert_eq!(new, Refusal::Joining),
-            Refusal::StorageFailed(_) => {
-                assert!(matches!(new, Refusal::OutcomeUnknown { .. } | Refusal::Undecided), "{name}");
-            }
-            old @ Refusal::Context(_) => assert_eq!(old.to_string(), new.to_string()),
-            other => panic!("{name} became {other:?}"),
-        }
-    }
 }

@@ -4,6 +4,8 @@
 mod coordination_samples;
 #[path = "../support/messages.rs"]
 mod messages;
+#[path = "../support/released_decoder.rs"]
+mod released_decoder;
 #[path = "../support/samples.rs"]
 mod samples;
 #[path = "../support/mod.rs"]
@@ -12,6 +14,7 @@ mod support;
 mod alarms;
 mod amnesia;
 mod bases;
+mod client_protocols;
 mod clocks;
 mod commits;
 mod conflict_rates;

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use polyarch_crdt::expiry::Expiry;
 use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Cursor};
+use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, Cursor, NodeCodec};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part};
@@ -81,6 +81,8 @@ pub(super) fn frame(bytes: &[u8]) {
         Some(b'F') => feed_group(bytes),
         Some(b'Q') => request(bytes),
         Some(b'A') => _ = read_again(bytes, ClientResponse::decode, ClientResponse::encode),
+        Some(b'q') => request_v3(bytes),
+        Some(b'a') => response_v3(bytes),
         Some(b'S') => _ = read_again(bytes, SystemRecord::decode, |record| record.encode().to_vec()),
         Some(b'R' | b'G') => snapshot_request(bytes),
         Some(b'N' | b'Y') => snapshot_part(bytes),
@@ -125,6 +127,19 @@ fn snapshot_part(bytes: &[u8]) {
 fn request(bytes: &[u8]) {
     let Some(request) = read_again(bytes, ClientRequest::decode, ClientRequest::encode) else { return };
     assert_eq!(ClientRequest::peek_id(bytes), Some(request.id));
+}
+
+fn request_v3(bytes: &[u8]) {
+    assert!(NodeCodec::new(2, false, 1).decode(bytes).is_err());
+    let decode = |bytes: &[u8]| NodeCodec::new(3, false, 1).decode(bytes);
+    let Some(request) = read_again(bytes, decode, |request| ClientCodec::new(3).encode(request)) else { return };
+    assert_eq!(ClientRequest::peek_id(bytes), Some(request.id));
+}
+
+fn response_v3(bytes: &[u8]) {
+    assert!(ClientCodec::new(2).decode(bytes).is_err());
+    let node = NodeCodec::new(3, false, 1);
+    read_again(bytes, |bytes| ClientCodec::new(3).decode(bytes), |response| node.encode(response.clone()));
 }
 
 fn feed_group(bytes: &[u8]) {

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::client::{Refusal, Request, RequestClass, WatchRequest};
+use polyarch_protocol::client::{Refusal, Request, RequestClass, RequestV3, WatchRequest};
 use polyarch_protocol::users::{Access, Account, Grant, Role};
 use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
@@ -113,12 +112,26 @@ impl Permissions {
                 (None, _) => Ok(()),
             },
             Request::Status | Request::ListKeyspaces | Request::ConflictRates => Ok(()),
-            Request::Administer { command: Command::ListPlacements, .. } => Ok(()),
-            _ if is_operation => self.demand(self.role().is_some(), || {
-                "inspect or operate the cluster, which needs the role `operate`".to_owned()
-            }),
+            _ if is_operation => self.require_operator(),
             _ => self.require_role(verb),
         }
+    }
+
+    /// Authorizes a request that only client protocol 3 has.
+    pub(crate) fn check_v3(&self, request: &RequestV3) -> Result<(), Refusal> {
+        let RequestClass { verb, is_operation, .. } = request.class();
+        match request {
+            _ if self.has(verb) || self.account.is_none() => self.require_role(verb),
+            RequestV3::Placements => Ok(()),
+            _ if is_operation => self.require_operator(),
+            _ => self.require_role(verb),
+        }
+    }
+
+    fn require_operator(&self) -> Result<(), Refusal> {
+        self.demand(self.role().is_some(), || {
+            "inspect or operate the cluster, which needs the role `operate`".to_owned()
+        })
     }
 
     fn check_command(&self, keyspace: &str, invocation: &Invocation) -> Result<(), Refusal> {

@@ -1,6 +1,6 @@
 //! The requests that a node accepts while it serves no data.
 
-use polyarch_protocol::client::{Refusal, Request};
+use polyarch_protocol::client::{Refusal, Request, RequestClass, RequestV3};
 
 use super::permissions::Permissions;
 use crate::availability::Availability;
@@ -8,15 +8,18 @@ use crate::service::Service;
 use crate::service::authorize::Verb;
 
 impl Service {
-    /// Authorizes a request. While the node serves no data, its users are incomplete or outdated too, so only the roles
-    /// from its configuration apply.
-    pub(crate) fn authorize(&self, permissions: &Permissions, request: &Request) -> Result<(), Refusal> {
-        if let Some(refusal) = self.view.availability.get().refusal() {
-            let class = request.class();
-            if !class.needs_no_data || permissions.listed < Some(class.verb) {
-                return Err(refusal);
-            }
+    /// Authorizes a request of any client protocol.
+    pub(crate) fn authorize_v3(&self, permissions: &Permissions, request: &RequestV3) -> Result<(), Refusal> {
+        if let Some(request) = request.frozen() {
+            return self.authorize(permissions, request);
         }
+        self.check_available(permissions, || request.class())?;
+        permissions.check_v3(request)
+    }
+
+    /// Authorizes a frozen request.
+    pub(crate) fn authorize(&self, permissions: &Permissions, request: &Request) -> Result<(), Refusal> {
+        self.check_available(permissions, || request.class())?;
         permissions.check(request)?;
         match (request, &self.scope.placement) {
             (Request::Administer { command, .. }, Some(placement)) if command.needs_root() => {
@@ -26,6 +29,14 @@ impl Service {
             }
             _ => Ok(()),
         }
+    }
+
+    /// While the node serves no data, its users are incomplete or outdated too, so only the roles from its configuration
+    /// apply.
+    fn check_available(&self, permissions: &Permissions, class: impl FnOnce() -> RequestClass) -> Result<(), Refusal> {
+        let Some(refusal) = self.view.availability.get().refusal() else { return Ok(()) };
+        let class = class();
+        if class.needs_no_data && permissions.listed >= Some(class.verb) { Ok(()) } else { Err(refusal) }
     }
 
     /// Authorizes a backup. That of a loading node would be incomplete. That of a removed node can rescue its writes.

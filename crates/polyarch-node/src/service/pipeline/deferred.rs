@@ -1,10 +1,10 @@
 //! The evaluation of deferred requests: reads, watches, reports and some of the administration.
 
-use polyarch_protocol::Input;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Execution, Refusal, Request, RequestClass, Response, WatchRequest};
-use polyarch_protocol::placements::PlacementView;
+use polyarch_protocol::client::{
+    Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, WatchRequest,
+};
 use polyarch_protocol::users::NewToken;
+use polyarch_protocol::{Input, size_limit_of};
 use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
@@ -58,6 +58,22 @@ impl<T: Transport> Pipeline<T> {
         Ok(result)
     }
 
+    /// Evaluates a request that only client protocol 3 has.
+    pub(super) fn evaluate_v3(&mut self, request: &RequestV3) -> Result<ResponseV3, Refusal> {
+        if self.answers.is_closed() {
+            return Err(Refusal::Stopping);
+        }
+        // Access may have been revoked while the request waited.
+        self.service.authorize_v3(self.permissions.current(), request)?;
+        match request {
+            RequestV3::Placements => Ok(ResponseV3::Placements(self.service.placements.views())),
+            RequestV3::SizeLimit { keyspace } => {
+                size_limit_of(&self.service.view.published().catalog, keyspace).map(ResponseV3::SizeLimit)
+            }
+            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+        }
+    }
+
     /// Evaluates a deferred request that needs the driver or a blocking thread.
     async fn report(&mut self, request: Request) -> Result<Response, Refusal> {
         let service = self.service.clone();
@@ -101,9 +117,6 @@ impl<T: Transport> Pipeline<T> {
             Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, Vec::new()),
             Request::Alarms => {
                 ToDriver::Alarms(tag, [service.certificates.alarms(), service.placements.alarms()].concat())
-            }
-            Request::Administer { command: Command::ListPlacements, .. } => {
-                return Ok(PlacementView::response(&service.placements.views()));
             }
             Request::Administer { command, .. } => return service.placements.change(command).await,
             Request::Certificates => {

@@ -13,7 +13,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Execution, Refusal, Request, RequestClass};
+use polyarch_protocol::client::{
+    ClientRequest, ClientResponse, Execution, Refusal, Request, RequestClass, RequestV3, ResponseV3,
+};
 use polyarch_protocol::{Input, RequestTag, Watcher};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -156,8 +158,8 @@ impl<T: Transport> Pipeline<T> {
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
         let class = request.request.class();
-        let request = ClientRequest { request: request.request.normalized(), ..request };
-        if let Err(refusal) = self.service.authorize(self.permissions.current(), &request.request) {
+        let request = request.map(RequestV3::normalized);
+        if let Err(refusal) = self.service.authorize_v3(self.permissions.current(), &request.request) {
             return self.reject(request.id, refusal);
         }
         match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
@@ -174,20 +176,21 @@ impl<T: Transport> Pipeline<T> {
         self.order.push_rejected(id, refusal);
     }
 
-    fn start(&mut self, mut request: ClientRequest, class: RequestClass, permit: RequestPermit) {
+    fn start(&mut self, mut request: ClientRequest<RequestV3>, class: RequestClass, permit: RequestPermit) {
         let id = request.id;
         if self.has_backlog() {
             request.wait_ms = 1;
         }
-        if let Request::Commands(commands) = &mut request.request
+        if let RequestV3::Frozen(Request::Commands(commands)) = &mut request.request
             && let Err(refusal) = self.prepare_commands(commands)
         {
             return self.reject(id, refusal);
         }
         let routes_writes = self.service.view.routes_writes();
-        let start = match &request.request {
-            Request::Commands(commands) if routes_writes => self.order_commands(&request.request, commands, class),
-            other => self.order.start(other, class, routes_writes),
+        let start = match request.request.frozen() {
+            Some(frozen @ Request::Commands(commands)) if routes_writes => self.order_commands(frozen, commands, class),
+            Some(frozen) => self.order.start(frozen, class, routes_writes),
+            None => Start::Defer,
         };
         match start {
             Start::Defer => {
@@ -250,10 +253,15 @@ impl<T: Transport> Pipeline<T> {
                 let Deferred { id, request, class, since, wait, permit } = match due {
                     Due::Ready(mut response) => {
                         self.publish_messages(&mut response.result);
-                        self.transport.queue(response);
+                        self.transport.queue(response.map(ResponseV3::Frozen));
                         continue;
                     }
                     Due::Deferred(deferred) => deferred,
+                };
+                let RequestV3::Frozen(request) = request else {
+                    let result = self.evaluate_v3(&request);
+                    self.transport.queue(ClientResponse { id, result });
+                    continue;
                 };
                 let result = match request {
                     Request::Watch(request) => {
@@ -276,7 +284,8 @@ impl<T: Transport> Pipeline<T> {
                     }
                     request => self.evaluate(request, class, since).await?,
                 };
-                let result = result.map(|response| self.permissions.current().filter_listing(response));
+                let result =
+                    result.map(|response| ResponseV3::Frozen(self.permissions.current().filter_listing(response)));
                 self.transport.queue(ClientResponse { id, result });
                 drop(permit);
             }
@@ -315,6 +324,6 @@ impl<T: Transport> Pipeline<T> {
 }
 
 /// How long a request may wait for its session token or for other members.
-fn wait_of(request: &ClientRequest) -> Duration {
+fn wait_of(request: &ClientRequest<RequestV3>) -> Duration {
     Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX)
 }

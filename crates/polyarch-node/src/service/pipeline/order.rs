@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use polyarch_protocol::client::{ClientResponse, Execution, Refusal, Request, RequestClass, Response};
+use polyarch_protocol::client::{ClientResponse, Execution, Refusal, Request, RequestClass, RequestV3, Response};
 use tokio::time::Instant;
 
 use super::pending_reads::{PendingReads, ReadScope};
@@ -64,7 +64,7 @@ pub(super) enum Due {
 /// A request that is evaluated when it is the first.
 pub(super) struct Deferred {
     pub(super) id: u64,
-    pub(super) request: Request,
+    pub(super) request: RequestV3,
     pub(super) class: RequestClass,
     pub(super) since: Instant,
     /// How long it may wait for other members.
@@ -191,7 +191,14 @@ mod tests {
             Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, _permit: None }),
             Start::Defer => {
                 let since = Instant::now();
-                order.push_deferred(Deferred { id, request, class, since, wait: Duration::ZERO, permit: None });
+                order.push_deferred(Deferred {
+                    id,
+                    request: request.into(),
+                    class,
+                    since,
+                    wait: Duration::ZERO,
+                    permit: None,
+                });
             }
             Start::Hold => {}
         }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use bytes::Bytes;
-use polyarch_protocol::client::Request;
+use polyarch_protocol::client::{Request, RequestV3};
 
 /// What a read can see.
 #[derive(Debug, Clone)]
@@ -19,9 +19,9 @@ pub(super) enum ReadScope {
 }
 
 impl ReadScope {
-    pub(super) fn of(request: &Request) -> Self {
-        match request {
-            Request::Get { key, .. } | Request::Explain { key, .. } | Request::Lifetime { key, .. } => {
+    pub(super) fn of(request: &RequestV3) -> Self {
+        match request.frozen() {
+            Some(Request::Get { key, .. } | Request::Explain { key, .. } | Request::Lifetime { key, .. }) => {
                 Self::Key(key.clone())
             }
             _ => Self::Everything,
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn every_write_waits_for_a_read_that_is_not_of_one_key() {
         let mut reads = PendingReads::default();
-        reads.add(&ReadScope::of(&Request::Digest));
+        reads.add(&ReadScope::of(&Request::Digest.into()));
         assert!(reads.would_see(&delete(&["b"])));
         reads.remove(ReadScope::Everything);
         assert!(!reads.would_see(&delete(&["b"])));

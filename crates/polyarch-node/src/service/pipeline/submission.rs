@@ -2,15 +2,17 @@
 
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
+use polyarch_protocol::client::{ClientRequest, Refusal, Request, RequestV3, Response};
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 
 /// The longest that a write may wait for an unreachable owner, in milliseconds.
 const WAIT_MS_MAX: u32 = 60_000;
 
 /// The input for a normalized request that is not deferred. A write that is never forwarded needs no session.
-pub(super) fn input(tag: RequestTag, request: ClientRequest, client: &str, routes_writes: bool) -> Input {
-    let ClientRequest { request, token, wait_ms, .. } = request;
+pub(super) fn input(tag: RequestTag, request: ClientRequest<RequestV3>, client: &str, routes_writes: bool) -> Input {
+    let ClientRequest { request: RequestV3::Frozen(request), token, wait_ms, .. } = request else {
+        unreachable!("all other requests are deferred")
+    };
     let work = match request {
         Request::Edit(edit) if !routes_writes => return Input::Edit(tag, edit),
         Request::Edit(edit) => Work::Commit(edit.edits.into()),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, RequestV3, ResponseV3};
 
 use crate::service::admission::RequestPermit;
 
@@ -12,7 +12,7 @@ pub(in crate::service) trait Transport {
     async fn next(&mut self) -> Result<Option<Received>, String>;
     /// The next request, if it has arrived already.
     fn try_next(&mut self) -> Result<Option<Received>, String>;
-    fn queue(&mut self, response: ClientResponse);
+    fn queue(&mut self, response: ClientResponse<ResponseV3>);
     /// Whether to flush before more responses are queued.
     fn is_full(&self) -> bool;
     /// Sends the queued responses, at the client's pace.
@@ -27,7 +27,7 @@ pub(in crate::service) trait Transport {
 
 /// A request as it comes from a transport.
 pub(in crate::service) enum Received {
-    Request(ClientRequest, RequestPermit),
+    Request(ClientRequest<RequestV3>, RequestPermit),
     /// The transport rejected the request with this id.
     Rejected(u64, Refusal),
 }

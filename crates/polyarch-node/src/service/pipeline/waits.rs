@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{ClientRequest, Execution, Refusal, Request, RequestClass};
+use polyarch_protocol::client::{ClientRequest, Execution, Refusal, Request, RequestClass, RequestV3};
 use tokio::time::{Instant, timeout_at};
 
 use super::{Pipeline, Transport};
@@ -17,7 +17,7 @@ pub(super) const BACKLOG_TIME: Duration = Duration::from_millis(200);
 
 /// A request that cannot start yet.
 pub(super) struct Held {
-    pub(super) request: ClientRequest,
+    pub(super) request: ClientRequest<RequestV3>,
     pub(super) class: RequestClass,
     pub(super) permit: RequestPermit,
     /// The session token that it waits for, and until when. Without one, it waits for earlier requests.
@@ -34,7 +34,7 @@ impl<T: Transport> Pipeline<T> {
     pub(super) fn release_held(&mut self) -> bool {
         let Some(mut held) = self.held.take() else { return false };
         match &held.token {
-            _ if let Err(refusal) = self.service.authorize(self.permissions.current(), &held.request.request) => {
+            _ if let Err(refusal) = self.service.authorize_v3(self.permissions.current(), &held.request.request) => {
                 self.reject(held.request.id, refusal);
             }
             Some((token, until)) if !self.has_reached(token) => {
@@ -46,7 +46,9 @@ impl<T: Transport> Pipeline<T> {
                 }
             }
             _ => {
-                if let Some(timeout_ms) = held.request.request.timeout_ms_mut() {
+                if let RequestV3::Frozen(request) = &mut held.request.request
+                    && let Some(timeout_ms) = request.timeout_ms_mut()
+                {
                     *timeout_ms =
                         timeout_ms.saturating_sub(u32::try_from(held.since.elapsed().as_millis()).unwrap_or(u32::MAX));
                 }

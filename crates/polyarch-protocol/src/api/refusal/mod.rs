@@ -589,28 +589,6 @@ pub enum Refusal {
     PlacementClosed(String),
 }
 
-impl Refusal {
-    /// The nearest error that a client of protocol 1 can decode.
-    #[must_use]
-    pub fn for_version_1(self) -> Self {
-        // The variant's index is its first byte, and protocol 1 ends with `Claimed`.
-        let index = |refusal: &Self| postcard::to_allocvec(refusal).ok().and_then(|bytes| bytes.first().copied());
-        match self {
-            Self::Joining => Self::NotJoined,
-            // The only older error that leaves the outcome unknown.
-            Self::OutcomeUnknown { owner } => {
-                Self::StorageFailed(format!("no response from the owner, member {owner}"))
-            }
-            Self::Undecided => Self::StorageFailed("no quorum confirmed the write".to_owned()),
-            // That variant prints its text unchanged.
-            newer if index(&newer) >= index(&Self::UpgradeNotFinished { feature: String::new() }) => {
-                Self::Context(newer.to_string())
-            }
-            known => known,
-        }
-    }
-}
-
 impl From<ContextError> for Refusal {
     fn from(error: ContextError) -> Self {
         Self::Context(error.to_string())

@@ -5,8 +5,10 @@ use polyarch_crdt::seeded_bug;
 use super::barrier::Purpose;
 use crate::api::admin::Command;
 use crate::api::forward::Work;
+use crate::api::v3::ResponseV3;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
+use crate::replica::size_limit_of;
 use crate::replica::write::schema::check_creation;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
@@ -81,7 +83,8 @@ impl<S: Storage> Replica<S> {
             Command::SkipIds { keyspace, count } => self.skip_ids(&keyspace, count, now).map(Some),
             Command::SetSizeLimit { keyspace, bytes } => self.set_size_limit(&keyspace, bytes, now).map(Some),
             Command::GetSizeLimit { keyspace } => {
-                self.answer(tag, self.size_limit_response(&keyspace));
+                let limit = size_limit_of(&self.catalog, &keyspace);
+                self.answer(tag, limit.map(|bytes| ResponseV3::SizeLimit(bytes).into_frozen()));
                 Ok(None)
             }
             Command::Advertise { placement, status } => self.advertise(&placement, status, now).map(Some),

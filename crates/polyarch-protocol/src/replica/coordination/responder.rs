@@ -90,7 +90,7 @@ impl<S: Storage> Replica<S> {
             match waiting.report {
                 Report::Nothing => self.reply(caller, CallBody::Reached(None)),
                 Report::Node | Report::NodeOfLevel4 | Report::NodeOfLevel5 => {
-                    self.report(caller, None, self.frontier.digest.total())
+                    self.report(caller, None, self.frontier.digest.total());
                 }
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),
             }

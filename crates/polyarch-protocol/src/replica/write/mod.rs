@@ -14,7 +14,7 @@ mod resolve;
 mod review;
 pub(super) mod rules;
 pub(super) mod schema;
-mod size_limit;
+pub(super) mod size_limit;
 pub(super) mod sizes;
 mod writable;
 

@@ -4,10 +4,9 @@ use polyarch_crdt::Dot;
 
 use super::coordinator::system_change;
 use super::schema::redis_creation;
-use crate::api::admin::KeyspaceStats;
 use crate::api::redis::DatabaseId;
-use crate::api::{Refusal, Response, Written};
-use crate::cluster::catalog::{SystemRecord, size_limit_key};
+use crate::api::{Refusal, Written};
+use crate::cluster::catalog::{Catalog, SystemRecord, size_limit_key};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
@@ -33,7 +32,7 @@ impl<S: Storage> Replica<S> {
         self.check_feature(Feature::SizeLimits)?;
         self.check_writable()?;
         self.check_not_certified(name, FEATURE)?;
-        match (self.limit_target(name)?, bytes) {
+        match (limit_target(&self.catalog, name)?, bytes) {
             (_, Some(_)) if self.catalog.certification().is_reserved(name) => Err(Refusal::Converting(name.to_owned())),
             (_, Some(0)) => Err(Refusal::InvalidRange("a size limit of 0 would evict every key".to_owned())),
             (Target::Existing(id), Some(bytes)) => {
@@ -56,27 +55,27 @@ impl<S: Storage> Replica<S> {
             (_, None) => Ok(self.nothing_written()),
         }
     }
+}
 
-    /// The response to [`Command::GetSizeLimit`](crate::admin::Command::GetSizeLimit).
-    pub(in crate::replica) fn size_limit_response(&self, name: &str) -> Result<Response, Refusal> {
-        let bytes = match self.limit_target(name)? {
-            Target::Existing(id) => self.catalog.size_limit(id).unwrap_or(0),
-            Target::Unused(_) => 0,
-        };
-        Ok(Response::KeyspaceStats { stats: KeyspaceStats { bytes, ..KeyspaceStats::default() }, next: None })
+/// The size limit of a Redis database in bytes, if it has one.
+///
+/// # Errors
+/// If `name` is not a Redis database.
+pub fn size_limit_of(catalog: &Catalog, name: &str) -> Result<Option<u64>, Refusal> {
+    match limit_target(catalog, name)? {
+        Target::Existing(id) => Ok(catalog.size_limit(id)),
+        Target::Unused(_) => Ok(None),
     }
+}
 
-    fn limit_target(&self, name: &str) -> Result<Target, Refusal> {
-        match self.catalog.keyspace(name) {
-            Some((id, _)) if id.is_redis() => Ok(Target::Existing(id)),
-            Some((_, definition)) => Err(Refusal::InvalidRange(format!(
-                "only a Redis database can have {FEATURE}, and keyspace `{name}` has the kind `{}`",
-                definition.kind.as_str()
-            ))),
-            None => {
-                DatabaseId::named(name).map(Target::Unused).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))
-            }
-        }
+fn limit_target(catalog: &Catalog, name: &str) -> Result<Target, Refusal> {
+    match catalog.keyspace(name) {
+        Some((id, _)) if id.is_redis() => Ok(Target::Existing(id)),
+        Some((_, definition)) => Err(Refusal::InvalidRange(format!(
+            "only a Redis database can have {FEATURE}, and keyspace `{name}` has the kind `{}`",
+            definition.kind.as_str()
+        ))),
+        None => DatabaseId::named(name).map(Target::Unused).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned())),
     }
 }
 

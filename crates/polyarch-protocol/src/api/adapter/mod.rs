@@ -1,0 +1,14 @@
+//! The adapter between client protocol 3 and the older protocols.
+//!
+//! [`Request`](crate::api::Request) and [`Response`](crate::api::Response) are frozen, so release 0.4 disguised its new
+//! messages as old ones. A node uses those disguises for older clients and for the frozen types of its in-process API,
+//! and a client uses them for older nodes.
+//!
+//! **Architecture Invariant:** no other module knows a disguise, and a new message gets none.
+
+mod errors;
+mod redis;
+mod reports;
+
+pub(super) use errors::KnownErrors;
+pub(super) use redis::EncodedCommands;

@@ -1,0 +1,86 @@
+//! Redis argument lists and their values, disguised as typed commands and replies. Members forward them in this form too.
+
+use std::borrow::Cow;
+
+use polyarch_redis::{Command, Invocation, Reply};
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value, malformed_value};
+use crate::api::{Request, Response, forward};
+use crate::codec;
+
+/// The first five variants have the numbers of their modes.
+#[derive(Deserialize)]
+pub(in crate::api) enum EncodedCommands {
+    Single(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Transaction(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Watched(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Watch(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    WatchMore(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
+    Invocations(Mode, #[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Invocation)>),
+}
+
+/// The number of [`EncodedCommands::Invocations`].
+const INVOCATIONS_TAG: u32 = 5;
+
+impl Serialize for Commands {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.typed() {
+            Some(commands) if self.mode != Mode::Unwatch => (self.mode, commands).serialize(serializer),
+            _ => (INVOCATIONS_TAG, self.mode, self.invocations()).serialize(serializer),
+        }
+    }
+}
+
+impl From<EncodedCommands> for Commands {
+    fn from(encoded: EncodedCommands) -> Self {
+        match encoded {
+            EncodedCommands::Single(commands) => Self::new(Mode::Single, commands),
+            EncodedCommands::Transaction(commands) => Self::new(Mode::Transaction, commands),
+            EncodedCommands::Watched(commands) => Self::new(Mode::Watched, commands),
+            EncodedCommands::Watch(commands) => Self::new(Mode::Watch, commands),
+            EncodedCommands::WatchMore(commands) => Self::new(Mode::WatchMore, commands),
+            EncodedCommands::Invocations(mode, invocations) => Self::of(mode, invocations),
+        }
+    }
+}
+
+impl Replies {
+    /// The replies as they are sent. A value travels encoded in a [`Reply::Value`].
+    pub(crate) fn encoded(&self) -> Cow<'_, [Reply]> {
+        if self.values.is_empty() {
+            return Cow::Borrowed(&self.replies);
+        }
+        self.values.iter().map(|value| Reply::Value(Some(forward::encode(value)))).collect()
+    }
+
+    /// Restores [`Replies::values`] in the response to argument lists that came over the network.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_decoded_values(mut self) -> Self {
+        let decode = |reply| match reply {
+            Reply::Value(Some(bytes)) => decode_value(&bytes),
+            _ => malformed_value(),
+        };
+        self.values = self.replies.drain(..).map(decode).collect();
+        self
+    }
+}
+
+impl Serialize for Replies {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.encoded(), self.is_aborted, &self.written).serialize(serializer)
+    }
+}
+
+impl Response {
+    /// Restores [`Replies::values`] in the response of protocol 2, if the request has argument lists.
+    pub(in crate::api) fn with_values_of(self, request: &Request) -> Self {
+        match (request, self) {
+            (Request::Commands(commands), Self::Replies(replies)) if commands.typed().is_none() => {
+                Self::Replies(replies.with_decoded_values())
+            }
+            (_, response) => response,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The two ends of a client's stream, in the version of the client protocol that its connection has negotiated.
+
+use crate::api::adapter::KnownErrors;
+use crate::api::v3::{self, RequestV3, ResponseV3};
+use crate::api::{ClientRequest, ClientResponse, Request, Response};
+use crate::codec::CodecError;
+
+const V3: u8 = 3;
+
+/// The node's end of one stream. It sends the client only what the client can decode.
+#[derive(Debug, Clone)]
+pub struct NodeCodec {
+    version: u8,
+    errors: KnownErrors,
+    server_id: u32,
+}
+
+impl NodeCodec {
+    /// The codec of the node `server_id`, for a connection to its root or to a placement.
+    pub fn new(version: u8, is_placed: bool, server_id: u32) -> Self {
+        Self { version, errors: KnownErrors::of(version, is_placed), server_id }
+    }
+
+    /// Decodes a client's frame.
+    ///
+    /// # Errors
+    /// If the bytes are not a request of the connection's protocol.
+    pub fn decode(&mut self, frame: &[u8]) -> Result<ClientRequest<RequestV3>, CodecError> {
+        if self.version >= V3 {
+            return v3::decode_request(frame);
+        }
+        let request = ClientRequest::decode(frame)?;
+        self.errors.learn(&request.request);
+        Ok(request.map(RequestV3::from))
+    }
+
+    /// Encodes a response as a frame.
+    pub fn encode(&self, response: ClientResponse<ResponseV3>) -> Vec<u8> {
+        let result = match response.result {
+            Ok(result) if self.version >= V3 => return v3::encode_response(response.id, result),
+            Ok(result) => Ok(result.into_frozen()),
+            Err(refusal) => Err(self.errors.adapt(refusal, self.server_id)),
+        };
+        ClientResponse { id: response.id, result }.encode()
+    }
+}
+
+/// The client's end of a stream.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientCodec {
+    version: u8,
+}
+
+impl ClientCodec {
+    /// The codec for a connection of this version.
+    pub fn new(version: u8) -> Self {
+        Self { version }
+    }
+
+    /// Encodes a request as a frame.
+    pub fn encode(self, request: &ClientRequest<RequestV3>) -> Vec<u8> {
+        if self.version >= V3 {
+            v3::encode_request(request)
+        } else {
+            request.clone().map(RequestV3::into_frozen).encode()
+        }
+    }
+
+    /// Like [`encode`](Self::encode), for [`RequestV3::Frozen`].
+    pub fn encode_frozen(self, request: &ClientRequest) -> Vec<u8> {
+        if self.version >= V3 { v3::encode_frozen_request(request, &request.request) } else { request.encode() }
+    }
+
+    /// Decodes a node's frame. The response of an older node is complete only after [`response_to`](Self::response_to).
+    ///
+    /// # Errors
+    /// If the bytes are not a response of the connection's protocol.
+    pub fn decode(self, frame: &[u8]) -> Result<ClientResponse<ResponseV3>, CodecError> {
+        if self.version >= V3 {
+            v3::decode_response(frame)
+        } else {
+            Ok(ClientResponse::decode(frame)?.map(ResponseV3::Frozen))
+        }
+    }
+
+    /// Interprets a decoded response by its request. `None` if it cannot be the response to that request.
+    pub fn response_to(self, request: &RequestV3, response: ResponseV3) -> Option<ResponseV3> {
+        match response {
+            ResponseV3::Frozen(response) if self.version < V3 => ResponseV3::from_frozen(request, response),
+            response => Some(response),
+        }
+    }
+
+    /// Like [`response_to`](Self::response_to), for [`RequestV3::Frozen`].
+    pub fn response_to_frozen(self, request: &Request, response: ResponseV3) -> Option<Response> {
+        match response {
+            ResponseV3::Frozen(response) if self.version < V3 => Some(response.with_values_of(request)),
+            ResponseV3::Frozen(response) => Some(response),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The messages of client protocol 3. Unlike [`Request`] and [`Response`], they can gain variants.
+//!
+//! A frozen message that needs no disguise keeps its frame. The others have frames of their own kinds.
+
+use std::borrow::Cow;
+use std::mem::take;
+
+use bytes::Bytes;
+use polyarch_redis::Invocation;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::api::admin::{CoordinationView, EvictionView};
+use crate::api::placements::PlacementView;
+use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
+use crate::api::{ClientRequest, ClientResponse, Request, Response, Written, forward};
+use crate::codec::{self, CodecError, Kind};
+
+/// A request of client protocol 3.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequestV3 {
+    /// A request that protocol 2 has too.
+    Frozen(Request),
+    /// Lists the placements that the node knows.
+    Placements,
+    /// Reads the size limit of a Redis database.
+    SizeLimit {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+    },
+}
+
+/// A response of client protocol 3.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ResponseV3 {
+    /// To [`RequestV3::Frozen`].
+    Frozen(Response),
+    /// To [`RequestV3::Placements`], in order of names.
+    Placements(Vec<PlacementView>),
+    /// To [`RequestV3::SizeLimit`]: the limit in bytes, if there is one.
+    SizeLimit(Option<u64>),
+}
+
+/// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
+#[derive(Serialize, Deserialize)]
+enum EncodedRequest<'a> {
+    Placements,
+    SizeLimit(Cow<'a, str>),
+    Invocations(Mode, #[serde(deserialize_with = "invocations")] Cow<'a, [(DatabaseId, Invocation)]>),
+}
+
+/// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
+#[derive(Serialize, Deserialize)]
+enum EncodedResponse {
+    Placements(#[serde(deserialize_with = "codec::large_items")] Vec<PlacementView>),
+    SizeLimit(Option<u64>),
+    Values {
+        #[serde(deserialize_with = "codec::changes")]
+        values: Vec<Bytes>,
+        is_aborted: bool,
+        written: Written,
+    },
+    Coordination(Box<CoordinationView>, EvictionView),
+}
+
+impl RequestV3 {
+    /// The request, if protocol 2 has it too.
+    pub fn frozen(&self) -> Option<&Request> {
+        if let Self::Frozen(request) = self { Some(request) } else { None }
+    }
+}
+
+pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
+    match &request.request {
+        RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
+        RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
+        RequestV3::SizeLimit { keyspace } => {
+            frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
+        }
+    }
+}
+
+/// Encodes `request` with the id, wait and token of `header`.
+pub(super) fn encode_frozen_request<R>(header: &ClientRequest<R>, request: &Request) -> Vec<u8> {
+    match request {
+        Request::Commands(commands) if commands.typed().is_none() || commands.mode == Mode::Unwatch => {
+            frame(Kind::RequestV3, header, &EncodedRequest::Invocations(commands.mode, commands.invocations().into()))
+        }
+        request => frame(Kind::Request, header, request),
+    }
+}
+
+pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, CodecError> {
+    if frame.first() != Some(&(Kind::RequestV3 as u8)) {
+        return Ok(ClientRequest::decode(frame)?.map(RequestV3::from));
+    }
+    let request: ClientRequest<EncodedRequest<'_>> = codec::decode(Kind::RequestV3, frame)?;
+    Ok(request.checked()?.map(|request| match request {
+        EncodedRequest::Placements => RequestV3::Placements,
+        EncodedRequest::SizeLimit(keyspace) => RequestV3::SizeLimit { keyspace: keyspace.into_owned() },
+        EncodedRequest::Invocations(mode, invocations) => {
+            RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
+        }
+    }))
+}
+
+pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
+    let encoded = match response {
+        ResponseV3::Placements(views) => EncodedResponse::Placements(views),
+        ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
+        ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
+            EncodedResponse::Values { values: values.iter().map(forward::encode).collect(), is_aborted, written }
+        }
+        ResponseV3::Frozen(Response::Coordination(mut view)) => {
+            let eviction = take(&mut view.eviction);
+            EncodedResponse::Coordination(view, eviction)
+        }
+        ResponseV3::Frozen(response) => return ClientResponse { id, result: Ok(response) }.encode(),
+    };
+    codec::encode(Kind::ResponseV3, &(id, encoded))
+}
+
+pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>, CodecError> {
+    if frame.first() != Some(&(Kind::ResponseV3 as u8)) {
+        return Ok(ClientResponse::decode(frame)?.map(ResponseV3::Frozen));
+    }
+    let (id, encoded): (u64, EncodedResponse) = codec::decode(Kind::ResponseV3, frame)?;
+    let response = match encoded {
+        EncodedResponse::Placements(views) => ResponseV3::Placements(views),
+        EncodedResponse::SizeLimit(bytes) => ResponseV3::SizeLimit(bytes),
+        EncodedResponse::Values { values, is_aborted, written } => {
+            let values = values.iter().map(|bytes| decode_value(bytes)).collect();
+            ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))
+        }
+        EncodedResponse::Coordination(mut view, eviction) => {
+            view.eviction = eviction;
+            ResponseV3::Frozen(Response::Coordination(view))
+        }
+    };
+    Ok(ClientResponse { id, result: Ok(response) })
+}
+
+fn frame<R>(kind: Kind, header: &ClientRequest<R>, request: &impl Serialize) -> Vec<u8> {
+    codec::encode(kind, &(header.id, header.wait_ms, &header.token, request))
+}
+
+fn invocations<'de, 'a, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Cow<'a, [(DatabaseId, Invocation)]>, D::Error> {
+    codec::changes(deserializer).map(Cow::Owned)
+}

@@ -1,0 +1,259 @@
+//! Client protocol 3, and what clients and nodes of older releases exchange with current ones.
+
+use std::collections::BTreeSet;
+
+use polyarch_protocol::admin::{Command, CoordinationView};
+use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::client::{
+    ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, RefusalOutcome, Request, RequestV3, Response,
+    ResponseV3, RetryAdvice, Written,
+};
+use polyarch_protocol::codec::CodecError;
+use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
+use polyarch_protocol::{Digest, PeerDigest};
+use polyarch_redis::{Invocation, Value};
+use serde_json::json;
+
+use crate::coordination_samples;
+use crate::formats::check;
+use crate::released_decoder::{Decoder, OF_0_2, OF_0_3, OF_0_4};
+use crate::samples::{refusals, request_samples, response_samples};
+
+const SERVER_ID: u32 = 7;
+
+/// Each released client with a node's end of its stream.
+fn released_clients() -> [(&'static str, Decoder, NodeCodec); 4] {
+    [
+        ("0.2.0", OF_0_2, node(1)),
+        ("0.3.0", OF_0_3, node(2)),
+        ("0.4.0", OF_0_4, node(2)),
+        ("0.4.0 in a placement", OF_0_4, NodeCodec::new(2, true, SERVER_ID)),
+    ]
+}
+
+fn node(version: u8) -> NodeCodec {
+    NodeCodec::new(version, false, SERVER_ID)
+}
+
+fn numbered<R>(request: R) -> ClientRequest<R> {
+    ClientRequest { id: 300, wait_ms: 5, token: Some("t".into()), request }
+}
+
+fn response<R>(result: Result<R, Refusal>) -> ClientResponse<R> {
+    ClientResponse { id: 300, result }
+}
+
+/// The samples, and one value of every variant, decoded from its number and filler bytes.
+fn every_refusal() -> Vec<Refusal> {
+    let decode = |variant: u8, filler: u8| {
+        let bytes = [&[variant][..], &[filler; 256]].concat();
+        postcard::take_from_bytes(&bytes).ok().map(|(refusal, _)| refusal)
+    };
+    let variants: Vec<Refusal> = (0..128).map_while(|variant| decode(variant, 1).or(decode(variant, 0))).collect();
+    assert!(variants.len() >= OF_0_4.variants("Refusal"));
+    let samples = refusals().into_iter().chain(coordination_samples::refusals());
+    samples.map(|(_, refusal)| refusal).chain(variants).collect()
+}
+
+/// The error that a client reads if the node rejects its request.
+fn received(node: &NodeCodec, refusal: &Refusal) -> Refusal {
+    let frame = node.encode(response(Err(refusal.clone())));
+    ClientResponse::decode(&frame).expect("it is a frozen frame").result.expect_err("it is an error")
+}
+
+fn argument_list() -> Request {
+    let invocation = Invocation::new(["LPOP", "k"]).expect("it is a command");
+    Request::Commands(Commands::in_database(DatabaseId::default(), [invocation]).expect("it is one command"))
+}
+
+/// The requests that protocol 2 disguises, each with a response.
+fn exchanges() -> Vec<(&'static str, RequestV3, ResponseV3)> {
+    let holders = [json!({ "server_id": 2, "status": MemberStatus::Active, "addresses": ["a:1"] })];
+    let view = json!([{ "name": "eu", "holders": holders, "is_open": false, "closed_because": "why" }]);
+    let views = serde_json::from_value(view).expect("the fields are those of the type");
+    let size_limit = || RequestV3::SizeLimit { keyspace: "redis-0".to_owned() };
+    let mut replies = Replies::new(Vec::new(), Written { dot: None, hlc: None, token: "t".into() });
+    replies.values = vec![Value::Array(vec![Value::Integer(1), Value::Null])];
+    vec![
+        ("placements", RequestV3::Placements, ResponseV3::Placements(views)),
+        ("size-limit", size_limit(), ResponseV3::SizeLimit(Some(300))),
+        ("no-size-limit", size_limit(), ResponseV3::SizeLimit(None)),
+        ("argument-lists", argument_list().into(), ResponseV3::Frozen(Response::Replies(replies))),
+    ]
+}
+
+fn coordination() -> ResponseV3 {
+    let mut view = Box::<CoordinationView>::default();
+    view.eviction.limits = vec![("redis-0".to_owned(), 300)];
+    view.eviction.sizes = vec![("redis-0".to_owned(), 200)];
+    view.eviction.evicted_keys = 4;
+    ResponseV3::Frozen(Response::Coordination(view))
+}
+
+/// The successful responses among samples.
+fn successes(samples: Vec<(&str, ClientResponse)>) -> impl Iterator<Item = ResponseV3> {
+    samples.into_iter().filter_map(|(_, sample)| sample.result.ok()).map(ResponseV3::Frozen)
+}
+
+#[test]
+fn each_released_decoder_accepts_exactly_the_errors_and_frames_of_its_release() {
+    for (decoder, errors) in [(OF_0_2, 37), (OF_0_3, 82), (OF_0_4, 91)] {
+        for refusal in every_refusal() {
+            let frame = ClientResponse { id: 1, result: Err(refusal) }.encode();
+            assert_eq!(decoder.accepts(&frame), frame[4] < errors, "{frame:?}");
+            assert!(!decoder.accepts(&frame[..frame.len() - 1]) && !decoder.accepts(&[&frame[..], &[0]].concat()));
+        }
+        assert!(!decoder.accepts(&node(3).encode(response(Ok(ResponseV3::SizeLimit(None))))));
+    }
+}
+
+#[test]
+fn every_released_client_decodes_every_error() {
+    for (client, decoder, node) in released_clients() {
+        for refusal in every_refusal() {
+            assert!(decoder.accepts(&node.encode(response(Err(refusal.clone())))), "{client}: {refusal:?}");
+        }
+    }
+}
+
+#[test]
+fn every_released_client_decodes_every_response_to_its_requests() {
+    for (client, decoder, node) in released_clients() {
+        let digest = PeerDigest { applied: Default::default(), digest: Digest::default() };
+        let mut responses: Vec<_> = successes(response_samples()).collect();
+        responses.push(ResponseV3::Frozen(Response::Digest(Box::new(digest))));
+        if client != "0.2.0" {
+            responses.extend(successes(coordination_samples::responses()));
+            responses.extend(exchanges().into_iter().map(|(.., response)| response).chain([coordination()]));
+        }
+        let mut variants = BTreeSet::new();
+        for result in responses {
+            let frame = node.encode(ClientResponse { id: 1, result: Ok(result.clone()) });
+            assert!(decoder.accepts(&frame), "{client}: {result:?}");
+            variants.insert(frame[4]);
+        }
+        assert_eq!(variants.len(), decoder.variants("Response"), "{client}: every variant has a sample");
+    }
+}
+
+#[test]
+fn an_error_is_replaced_only_if_a_client_of_the_connection_may_not_know_it() {
+    let placed = NodeCodec::new(2, true, SERVER_ID);
+    for refusal in every_refusal() {
+        let frame = response::<Response>(Err(refusal.clone())).encode();
+        for (node, decoder) in [(&node(1), OF_0_2), (&node(2), OF_0_3), (&placed, OF_0_4)] {
+            assert_eq!(received(node, &refusal) == refusal, decoder.accepts(&frame), "{refusal:?}");
+        }
+        assert_eq!(received(&node(3), &refusal), refusal);
+    }
+}
+
+#[test]
+fn a_substitute_on_protocol_2_has_the_outcome_and_the_retry_advice_of_the_original() {
+    for refusal in every_refusal() {
+        let substitute = received(&node(2), &refusal);
+        assert_eq!(substitute.outcome(), refusal.outcome(), "{refusal:?}");
+        assert_eq!(substitute.retry_advice(), refusal.retry_advice(), "{refusal:?}");
+        let has_no_text = matches!(substitute, Refusal::NotJoined | Refusal::DeleteTooLarge);
+        assert!(has_no_text || substitute.to_string().contains(&refusal.to_string()), "{substitute}");
+        assert!(substitute == refusal || !matches!(substitute, Refusal::Context(_)), "a transaction would restart");
+    }
+    let converting = received(&node(2), &Refusal::Converting("redis-0".to_owned()));
+    assert!(matches!(converting, Refusal::OwnerUnavailable { owner: SERVER_ID, .. }), "{converting:?}");
+}
+
+/// A client of protocol 1 knows only whether the outcome is unknown, and whether to try another node at once.
+#[test]
+fn a_substitute_on_protocol_1_hides_no_effect_and_keeps_the_failover() {
+    let has_no_effect = |refusal: &Refusal| refusal.outcome() == RefusalOutcome::NoEffect;
+    let fails_over = |refusal: &Refusal| !matches!(refusal.retry_advice(), RetryAdvice::Never | RetryAdvice::Later);
+    for refusal in every_refusal() {
+        let substitute = received(&node(1), &refusal);
+        assert_eq!(substitute, refusal.clone().for_version_1());
+        assert_eq!(has_no_effect(&substitute), has_no_effect(&refusal), "{refusal:?}");
+        assert_eq!(fails_over(&substitute), fails_over(&refusal), "{refusal:?}");
+        match (&refusal, &substitute) {
+            (Refusal::Joining | Refusal::PlacementClosed(_), _) => assert_eq!(substitute, Refusal::NotJoined),
+            (Refusal::OutcomeUnknown { .. } | Refusal::Undecided, _) => assert_eq!(substitute.code(), "storage-failed"),
+            (_, Refusal::Context(text)) => assert_eq!(*text, refusal.to_string()),
+            _ => assert!(substitute.to_string().contains(&refusal.to_string()), "{substitute}"),
+        }
+    }
+}
+
+#[test]
+fn only_a_request_of_0_4_makes_a_stream_of_protocol_2_carry_the_errors_of_0_4() {
+    let running = Refusal::ConversionRunning { keyspace: "redis-0".to_owned(), copied_keys: 1, awaited: vec![2] };
+    let mut old = node(2);
+    for (name, request) in request_samples().into_iter().chain(coordination_samples::requests()) {
+        old.decode(&request.encode()).expect(name);
+        assert_ne!(received(&old, &running), running, "0.3.0 sends {name}");
+    }
+    // The commands from 19 on, decoded from their numbers and zeros.
+    let command = |variant: u8| postcard::take_from_bytes::<Command>(&[variant, 0, 0]).expect("0.4.0 has it").0;
+    let commands = (19..=27).map(|variant| Request::Administer { command: command(variant), timeout_ms: 1 });
+    for request in commands.chain([argument_list()]) {
+        let mut node = node(2);
+        node.decode(&numbered(request.clone()).encode()).expect("it is a request");
+        assert_eq!(received(&node, &running), running, "{request:?}");
+    }
+}
+
+#[test]
+fn both_protocols_carry_the_same_requests_and_responses() {
+    for version in [2, 3] {
+        let client = ClientCodec::new(version);
+        let mut node = node(version);
+        for (name, request, result) in exchanges() {
+            let request = numbered(request);
+            assert_eq!(node.decode(&client.encode(&request)).as_ref(), Ok(&request), "{name} on {version}");
+            let decoded = client.decode(&node.encode(response(Ok(result.clone())))).expect(name).result.expect(name);
+            if let (Some(frozen), ResponseV3::Frozen(result)) = (request.request.frozen(), &result) {
+                assert_eq!(client.encode_frozen(&numbered(frozen.clone())), client.encode(&request));
+                assert_eq!(client.response_to_frozen(frozen, decoded.clone()).as_ref(), Some(result));
+            }
+            assert_eq!(client.response_to(&request.request, decoded), Some(result), "{name} on {version}");
+        }
+    }
+}
+
+#[test]
+fn protocol_3_keeps_the_frames_of_frozen_requests() {
+    for (name, request) in request_samples().into_iter().chain(coordination_samples::requests()) {
+        assert_eq!(ClientCodec::new(3).encode_frozen(&request), request.encode(), "{name}");
+        assert_eq!(node(3).decode(&request.encode()), Ok(request.map(RequestV3::Frozen)), "{name}");
+    }
+}
+
+#[test]
+fn the_frames_of_protocol_3_are_rejected_on_protocol_2() {
+    let request = ClientCodec::new(3).encode(&numbered(RequestV3::Placements));
+    assert_eq!(node(2).decode(&request), Err(CodecError::Kind(b'q')));
+    assert_eq!(ClientRequest::peek_id(&request), Some(300));
+    let frame = node(3).encode(response(Ok(ResponseV3::SizeLimit(None))));
+    assert_eq!(ClientCodec::new(2).decode(&frame), Err(CodecError::Kind(b'a')));
+}
+
+#[test]
+fn a_response_of_an_older_node_that_is_not_the_expected_disguise_is_rejected() {
+    for request in [RequestV3::Placements, RequestV3::SizeLimit { keyspace: "redis-0".to_owned() }] {
+        assert_eq!(ClientCodec::new(2).response_to(&request, ResponseV3::Frozen(Response::Done)), None);
+    }
+}
+
+#[test]
+fn requests_since_client_protocol_3() {
+    let requests = exchanges().into_iter().filter(|(name, ..)| *name != "no-size-limit");
+    let samples: Vec<_> = requests.map(|(name, request, _)| (name, numbered(request))).collect();
+    let fixture = include_str!("../fixtures/client_request.v3.hex");
+    check(fixture, &samples, |request| ClientCodec::new(3).encode(request), |frame| node(3).decode(frame));
+}
+
+#[test]
+fn responses_since_client_protocol_3() {
+    let results = exchanges().into_iter().map(|(name, _, result)| (name, result));
+    let results = results.chain([("coordination", coordination())]);
+    let samples: Vec<_> = results.map(|(name, result)| (name, response(Ok(result)))).collect();
+    let fixture = include_str!("../fixtures/client_response.v3.hex");
+    check(fixture, &samples, |sample| node(3).encode(sample.clone()), |frame| ClientCodec::new(3).decode(frame));
+}
