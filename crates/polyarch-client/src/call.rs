@@ -22,16 +22,19 @@ use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{
     BucketPage, ClientRequest, Refusal, Request, RequestClass, Response, RetryAdvice, Written,
 };
+use polyarch_protocol::commit::WriteConcern;
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
 use polyarch_protocol::redis::Replies;
 use tokio::time::{Instant, sleep_until};
 
+use crate::boxed::Boxed;
 use crate::client::Client;
 use crate::deadline::{Deadline, SHORT_TIMEOUT, Timeout};
 use crate::error::{Error, Tried};
 use crate::link::{Link, Unanswered};
 use crate::nodes::{Nodes, backoff};
+use crate::sink::{Sink, Slot};
 
 /// A node stops waiting for a session's writes this long before the client's deadline, so that its response arrives in
 /// time. The margin is at most a tenth of the remaining time, plus two round trips.
@@ -46,20 +49,41 @@ pub(crate) const UNTIL_DEADLINE: u32 = u32::MAX;
 
 impl Client {
     /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
-    pub(crate) async fn call<T>(&self, request: Request, extract: fn(Response) -> Option<T>) -> Result<T, Error> {
-        match self.concern.filter(|_| request.class().is_write) {
-            // Boxed, so that it does not enlarge the future of every call.
-            Some(concern) => Box::pin(self.call_replicated(request, concern, extract)).await,
-            None => self.call_any(request, extract).await.map(|(_, answer)| answer),
-        }
+    pub(crate) async fn call<T: Send + Sync>(
+        &self,
+        request: Request,
+        extract: fn(Response) -> Option<T>,
+    ) -> Result<T, Error> {
+        let mut slot = Slot::new(extract);
+        self.dispatch(request, self.concern, &mut slot).await?;
+        Ok(slot.into_value())
     }
 
-    /// Like [`call`](Self::call), and also returns the index of the node that responded.
-    pub(crate) async fn call_any<T>(
+    /// Like [`call`](Self::call) without the client's write concern, and also returns the index of the node that responded.
+    pub(crate) async fn call_any<T: Send + Sync>(
         &self,
         request: Request,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
+        let mut slot = Slot::new(extract);
+        let node = self.dispatch(request, None, &mut slot).await?;
+        Ok((node, slot.into_value()))
+    }
+
+    /// Sends a request, passes its response to `sink`, and returns the index of the node that responded.
+    pub(crate) fn dispatch<'a>(
+        &'a self,
+        request: Request,
+        concern: Option<WriteConcern>,
+        sink: &'a mut dyn Sink,
+    ) -> Boxed<'a, Result<usize, Error>> {
+        match concern.filter(|_| request.class().is_write) {
+            Some(concern) => Box::pin(self.call_replicated(request, concern, sink)),
+            None => Box::pin(self.call_plain(request, sink)),
+        }
+    }
+
+    async fn call_plain(&self, request: Request, sink: &mut dyn Sink) -> Result<usize, Error> {
         let request = self.as_sent(request);
         let class = request.class();
         let mut deadline = Deadline::start(if class.is_bulk { self.timeout.for_bulk() } else { self.timeout });
@@ -69,19 +93,20 @@ impl Client {
             None => None,
         };
         let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
-        match self.is_idempotent(&request.request) {
-            true => Box::pin(self.call_idempotent(request, &mut deadline, extract)).await,
-            false => self.send(&mut request, &mut deadline, extract).await,
+        if self.is_idempotent(&request.request) {
+            // Boxed, so that it does not enlarge the future of every call.
+            return Box::pin(self.call_idempotent(request, &mut deadline, sink)).await;
         }
+        self.send(&mut request, &mut deadline, sink).await
     }
 
     /// Sends a request until a node responds to it, or until another attempt could repeat its effect.
-    pub(crate) async fn send<T>(
+    pub(crate) async fn send(
         &self,
         request: &mut ClientRequest,
         deadline: &mut Deadline,
-        extract: fn(Response) -> Option<T>,
-    ) -> Result<(usize, T), Error> {
+        sink: &mut dyn Sink,
+    ) -> Result<usize, Error> {
         let RequestClass { is_write, since, .. } = request.request.class();
         let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
         let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
@@ -143,8 +168,8 @@ impl Client {
                 _ => {}
             }
             match answer {
-                Ok(Ok(response)) => match self.accept(request, response, extract) {
-                    Ok(answer) => return Ok((index, answer)),
+                Ok(Ok(response)) => match self.accept(request, response, sink) {
+                    Ok(()) => return Ok(index),
                     Err(cause) => {
                         link.end_garbled(cause);
                         course.setback(index, &link, Unanswered::Garbled(cause.into())).await?;
@@ -163,12 +188,7 @@ impl Client {
     }
 
     /// Checks that a response matches the request, and adds its token to the session.
-    fn accept<T>(
-        &self,
-        request: &ClientRequest,
-        response: Response,
-        extract: fn(Response) -> Option<T>,
-    ) -> Result<T, &'static str> {
+    fn accept(&self, request: &ClientRequest, response: Response, sink: &mut dyn Sink) -> Result<(), &'static str> {
         let token = match &response {
             Response::Record { token, .. } | Response::Page { token, .. } | Response::ConflictValue { token, .. } => {
                 Some(token.clone())
@@ -186,12 +206,14 @@ impl Client {
         if !moves_on(&request.request, &response) {
             return Err("the scan did not advance");
         }
-        let answer = extract(response).ok_or("the response does not match the request")?;
+        if !sink.put(response) {
+            return Err("the response does not match the request");
+        }
         if let (Some(seen), Some(token)) = (&self.seen, token) {
             seen.answered(request.token.as_deref(), &token)
                 .map_err(|_| "the session token in the response is invalid")?;
         }
-        Ok(answer)
+        Ok(())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Write concern.
 
-use polyarch_protocol::client::{Refusal, Request, Response};
+use polyarch_protocol::client::{Refusal, Request};
 use polyarch_protocol::commit::{Commit, WriteConcern};
 use polyarch_protocol::edit::EditRequest;
 
@@ -8,6 +8,7 @@ use crate::batch::written;
 use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;
 use crate::error::Error;
+use crate::sink::Sink;
 
 impl Client {
     /// Returns a clone whose writes are acknowledged only when enough members have them on disk.
@@ -28,37 +29,37 @@ impl Client {
     }
 
     /// Sends a write with a write concern.
-    pub(crate) async fn call_replicated<T>(
+    pub(crate) async fn call_replicated(
         &self,
         request: Request,
         concern: WriteConcern,
-        extract: fn(Response) -> Option<T>,
-    ) -> Result<T, Error> {
+        sink: &mut dyn Sink,
+    ) -> Result<usize, Error> {
         let commit = match request {
             Request::Write(write) => EditRequest::from(write).edits.into(),
             Request::Edit(edit) => edit.edits.into(),
             Request::Commit(commit) => *commit,
-            other => return self.call_then_await(other, concern, extract).await,
+            other => return self.call_then_await(other, concern, sink).await,
         };
-        self.call_any(with_concern(commit, concern, UNTIL_DEADLINE), extract).await.map(|(_, answer)| answer)
+        self.dispatch(with_concern(commit, concern, UNTIL_DEADLINE), None, sink).await
     }
 
     /// For writes that cannot carry a concern themselves, such as schema changes.
-    async fn call_then_await<T>(
+    async fn call_then_await(
         &self,
         request: Request,
         concern: WriteConcern,
-        extract: fn(Response) -> Option<T>,
-    ) -> Result<T, Error> {
+        sink: &mut dyn Sink,
+    ) -> Result<usize, Error> {
         let session = self.in_session();
         // A concern that can never be met must be rejected before anything is written.
         match session.call_any(with_concern(Commit::default(), concern, 0), written).await {
             Ok(_) | Err(Error::Refused(Refusal::Unreplicated { .. })) => {}
             Err(error) => return Err(error),
         }
-        let (node, answer) = session.call_any(request, extract).await?;
+        let node = session.dispatch(request, None, sink).await?;
         match session.await_replication(concern).await {
-            Ok(()) => Ok(answer),
+            Ok(()) => Ok(node),
             Err(error @ Error::Refused(Refusal::Unreplicated { .. })) => Err(error),
             // The other errors state that nothing was written.
             Err(error) => Err(Error::OutcomeUnknown {

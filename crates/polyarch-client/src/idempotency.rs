@@ -1,6 +1,6 @@
 //! Writes that take effect once, and are therefore retried when their response is lost.
 
-use polyarch_protocol::client::{ClientRequest, Refusal, Request, Response};
+use polyarch_protocol::client::{ClientRequest, Refusal, Request};
 use polyarch_protocol::commit::{Commit, Idempotency};
 use polyarch_protocol::edit::{Action, Edit};
 use tokio::time::{Instant, sleep_until};
@@ -12,6 +12,7 @@ use crate::client::Client;
 use crate::deadline::Deadline;
 use crate::error::Error;
 use crate::nodes::backoff;
+use crate::sink::Sink;
 
 impl Batch {
     /// Gives the batch a new idempotency key, so that the client retries it when the response is lost, and it takes effect
@@ -60,12 +61,12 @@ impl Client {
     }
 
     /// Sends a request for which [`Client::is_idempotent`] holds.
-    pub(crate) async fn call_idempotent<T>(
+    pub(crate) async fn call_idempotent(
         &self,
         mut plain: ClientRequest,
         deadline: &mut Deadline,
-        extract: fn(Response) -> Option<T>,
-    ) -> Result<(usize, T), Error> {
+        sink: &mut dyn Sink,
+    ) -> Result<usize, Error> {
         let mut commit = match &plain.request {
             Request::Commit(commit) => Commit::clone(commit),
             Request::Edit(edit) => edit.edits.clone().into(),
@@ -73,39 +74,39 @@ impl Client {
         };
         let is_optional = commit.idempotency.is_none();
         if is_optional && self.nodes.link(deadline).await?.1.version() < 2 {
-            return self.send(&mut plain, deadline, extract).await;
+            return self.send(&mut plain, deadline, sink).await;
         }
         commit.idempotency.get_or_insert_with(new_key);
         commit.timeout_ms = UNTIL_DEADLINE;
         let mut keyed =
             ClientRequest { id: 0, wait_ms: 0, token: plain.token.clone(), request: Request::Commit(commit.into()) };
-        match self.send(&mut keyed, deadline, extract).await {
+        match self.send(&mut keyed, deadline, sink).await {
             Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::IdempotencyUnavailable(_)))
                 if is_optional =>
             {
-                self.send(&mut plain, deadline, extract).await
+                self.send(&mut plain, deadline, sink).await
             }
-            Err(unknown) if unknown.is_outcome_unknown() => self.retry(keyed, unknown, deadline, extract).await,
+            Err(unknown) if unknown.is_outcome_unknown() => self.retry(keyed, unknown, deadline, sink).await,
             result => result,
         }
     }
 
     /// Repeats a request until its outcome is known. Otherwise returns `unknown`: an error of a retry does not show that
     /// the first attempt had no effect.
-    async fn retry<T>(
+    async fn retry(
         &self,
         mut request: ClientRequest,
         unknown: Error,
         deadline: &mut Deadline,
-        extract: fn(Response) -> Option<T>,
-    ) -> Result<(usize, T), Error> {
+        sink: &mut dyn Sink,
+    ) -> Result<usize, Error> {
         let mut failures = 0;
         while deadline.allows_retry() {
             if let Request::Commit(commit) = &mut request.request {
                 commit.idempotency.iter_mut().for_each(|key| key.is_retry = true);
                 commit.timeout_ms = UNTIL_DEADLINE;
             }
-            match self.send(&mut request, deadline, extract).await {
+            match self.send(&mut request, deadline, sink).await {
                 Err(Error::Refused(Refusal::RetryTooLate | Refusal::IdempotencyMismatch)) => break,
                 // The deciding member has no receipt and the condition fails, or the write stands.
                 result @ (Ok(_) | Err(Error::Refused(Refusal::Changed { .. } | Refusal::Unreplicated { .. }))) => {

@@ -68,6 +68,7 @@
 
 mod address;
 mod batch;
+mod boxed;
 mod builder;
 mod call;
 mod certificates;
@@ -98,6 +99,7 @@ mod scan;
 mod schema;
 mod session;
 mod settings;
+mod sink;
 mod size_limit;
 mod snapshot;
 mod transaction;

@@ -126,7 +126,11 @@ impl Client {
         }
     }
 
-    pub(crate) async fn administer<T>(&self, command: Command, extract: fn(Response) -> Option<T>) -> Result<T, Error> {
+    pub(crate) async fn administer<T: Send + Sync>(
+        &self,
+        command: Command,
+        extract: fn(Response) -> Option<T>,
+    ) -> Result<T, Error> {
         self.call(Request::Administer { command, timeout_ms: UNTIL_DEADLINE }, extract).await
     }
 }

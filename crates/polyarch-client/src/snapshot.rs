@@ -9,6 +9,7 @@ use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress
 use polyarch_transport::{CloseReason, FrameReader, StreamError};
 
 use crate::address::NodeAddress;
+use crate::boxed::Boxed;
 use crate::client::Client;
 use crate::deadline::Deadline;
 use crate::error::Error;
@@ -37,27 +38,29 @@ pub struct SnapshotStream {
 
 impl SnapshotStream {
     /// Requests a snapshot from the client's only node, and waits for the first frame.
-    pub(crate) async fn open(client: &Client, fetch: SnapshotFetch) -> Result<Self, Error> {
-        let (index, link) = client.nodes.link(&Deadline::start(client.timeout)).await?;
-        let node = client.nodes.address(index).clone();
-        let after = client.timeout.duration();
-        let opening = ask(&link, fetch, after).await;
-        let (first, reader) = match opening {
-            Ok(answered) => answered,
-            Err(StreamError::Stalled { .. }) => return Err(Error::TimedOut { node, after }),
-            Err(error) => return Err(unanswered(node, &error)),
-        };
-        let Some(first) = first else {
-            return Err(Error::SnapshotBrokeOff { node, cause: "the node sent no data".to_owned() });
-        };
-        match decode(first) {
-            Ok((SnapshotPart::GivenUp(reason), _)) => Err(Error::SnapshotGivenUp { node, reason }),
-            Ok((_, first)) => {
-                let (_link, _nodes) = (link, Arc::clone(&client.nodes));
-                Ok(Self { node, first: Some(first), reader, is_over: false, _link, _nodes })
+    pub(crate) fn open(client: &Client, fetch: SnapshotFetch) -> Boxed<'_, Result<Self, Error>> {
+        Box::pin(async move {
+            let (index, link) = client.nodes.link(&Deadline::start(client.timeout)).await?;
+            let node = client.nodes.address(index).clone();
+            let after = client.timeout.duration();
+            let opening = ask(&link, fetch, after).await;
+            let (first, reader) = match opening {
+                Ok(answered) => answered,
+                Err(StreamError::Stalled { .. }) => return Err(Error::TimedOut { node, after }),
+                Err(error) => return Err(unanswered(node, &error)),
+            };
+            let Some(first) = first else {
+                return Err(Error::SnapshotBrokeOff { node, cause: "the node sent no data".to_owned() });
+            };
+            match decode(first) {
+                Ok((SnapshotPart::GivenUp(reason), _)) => Err(Error::SnapshotGivenUp { node, reason }),
+                Ok((_, first)) => {
+                    let (_link, _nodes) = (link, Arc::clone(&client.nodes));
+                    Ok(Self { node, first: Some(first), reader, is_over: false, _link, _nodes })
+                }
+                Err(error) => Err(Error::Protocol { node, cause: format!("invalid snapshot frame: {error}") }),
             }
-            Err(error) => Err(Error::Protocol { node, cause: format!("invalid snapshot frame: {error}") }),
-        }
+        })
     }
 
     /// The node that sends the snapshot.
