@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
+use futures_util::future::LocalBoxFuture;
 use polyarch_client::{
     Client, ClientSettings, Error, MemberStatus, NodeAddress, PlacementName, PlacementView, Profile, ProfileError,
     Session, StatusView, WriteConcern,
@@ -21,6 +22,9 @@ use crate::local_cluster::files::{DEV_DIRECTORY, profile_path};
 const CLOSE_MAX: Duration = Duration::from_millis(5);
 /// How long a failed command waits for the details of a missing quorum.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The part of a command that uses a connection.
+type Work<'a> = Box<dyn FnOnce(Connection) -> LocalBoxFuture<'a, Result<(), Failure>> + 'a>;
 
 /// Connection options. Every command accepts them; commands that contact no node ignore them.
 #[derive(Debug, Clone, Default, Args)]
@@ -83,7 +87,13 @@ impl ReadArguments {
 impl ConnectionArguments {
     /// Runs `work` with a client.
     pub(crate) fn run(self, work: impl AsyncFnOnce(&Connection) -> Result<(), Failure>) -> Result<(), Failure> {
-        let (settings, is_picked) = (self.settings()?, self.node.is_some());
+        self.run_boxed(Box::new(|connection| Box::pin(async move { work(&connection).await })))
+    }
+
+    /// Not generic, so that the runtime is compiled once and not for each command.
+    fn run_boxed(self, work: Work<'_>) -> Result<(), Failure> {
+        let settings = self.settings()?;
+        let is_picked = self.node.is_some();
         // One thread: a command waits for nodes far more than it computes.
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
@@ -91,17 +101,17 @@ impl ConnectionArguments {
             let (nodes, timeout) = (settings.profile.nodes.clone(), Duration::from_millis(settings.profile.timeout_ms));
             let (client, write_concern) = (settings.connect()?, self.write_concern);
             let client = write_concern.map_or_else(|| client.clone(), |concern| client.with_write_concern(concern));
-            let connection = Connection { client, nodes, is_picked, timeout, write_concern };
-            let ended = match work(&connection).await {
+            let connection = Connection { client: client.clone(), nodes, is_picked, timeout, write_concern };
+            let ended = match work(connection).await {
                 Err(failure) => {
-                    let failure = with_quorum_advice(failure, &connection.client).await;
-                    Err(with_placement_advice(failure, &connection.client).await)
+                    let failure = with_quorum_advice(failure, &client).await;
+                    Err(with_placement_advice(failure, &client).await)
                 }
                 Ok(()) => Ok(()),
             };
             // The close is sent immediately, but its acknowledgement takes longer than most commands. A node that misses
             // it drops the connection after its idle timeout.
-            let _ = tokio::time::timeout(CLOSE_MAX, connection.client.close()).await;
+            let _ = tokio::time::timeout(CLOSE_MAX, client.close()).await;
             ended
         });
         // Names that are still being looked up are not waited for.
