@@ -13,6 +13,7 @@ mod parser;
 mod session;
 mod table;
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::time::Instant;
@@ -42,16 +43,23 @@ impl Gateway {
 
 /// Serves Redis clients until the node stops.
 pub async fn serve(listener: Listener) {
-    let gateway = Arc::new(Gateway {
-        connector: listener.connector().clone(),
-        connections: listener.connections(),
-        shutdown: listener.shutdown(),
-        cursors: Default::default(),
-        memory: Default::default(),
-        monitoring: monitor::Monitoring::new(listener.connector().stats(polyarch_node::Gateway::Redis)),
-        accepted: AtomicI64::new(0),
-        started: Instant::now(),
-    });
-    let busy = "-ERR max number of clients reached\r\n";
-    listener.serve(busy, move |accepted| connection::serve(gateway.clone(), accepted)).await;
+    serve_boxed(listener).await;
+}
+
+/// Boxed, so that the connection loop is compiled and optimized in this crate, and not in the one that awaits it.
+fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
+    Box::pin(async move {
+        let gateway = Arc::new(Gateway {
+            connector: listener.connector().clone(),
+            connections: listener.connections(),
+            shutdown: listener.shutdown(),
+            cursors: Default::default(),
+            memory: Default::default(),
+            monitoring: monitor::Monitoring::new(listener.connector().stats(polyarch_node::Gateway::Redis)),
+            accepted: AtomicI64::new(0),
+            started: Instant::now(),
+        });
+        let busy = "-ERR max number of clients reached\r\n";
+        listener.serve(busy, move |accepted| connection::serve(gateway.clone(), accepted)).await;
+    })
 }

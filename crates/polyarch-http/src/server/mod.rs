@@ -6,7 +6,7 @@ mod cors;
 mod stream;
 
 use std::convert::Infallible;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -49,22 +49,29 @@ struct Server {
 
 /// Serves the HTTP API and the console until the node stops.
 pub async fn serve(listener: Listener) {
-    let (router, document) = crate::routes::all();
-    let gateway = Gateway {
-        connector: listener.connector().clone(),
-        logins: Logins::new(&listener),
-        description: Description::new(&document),
-        shutdown: listener.shutdown(),
-    };
-    let server = Arc::new(Server {
-        gateway: Arc::new(gateway),
-        router: TowerToHyperService::new(router),
-        allowed_hosts: listener.settings().allowed_hosts.clone(),
-        allowed_origins: listener.settings().allowed_origins.clone(),
-        certificate: listener.certificate(),
-        bodies: Bodies::new(),
-    });
-    listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
+    serve_boxed(listener).await;
+}
+
+/// Boxed, so that the connection loop is compiled and optimized in this crate, and not in the one that awaits it.
+fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + Sync>> {
+    Box::pin(async move {
+        let (router, document) = crate::routes::all();
+        let gateway = Gateway {
+            connector: listener.connector().clone(),
+            logins: Logins::new(&listener),
+            description: Description::new(&document),
+            shutdown: listener.shutdown(),
+        };
+        let server = Arc::new(Server {
+            gateway: Arc::new(gateway),
+            router: TowerToHyperService::new(router),
+            allowed_hosts: listener.settings().allowed_hosts.clone(),
+            allowed_origins: listener.settings().allowed_origins.clone(),
+            certificate: listener.certificate(),
+            bodies: Bodies::new(),
+        });
+        listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
+    })
 }
 
 impl Server {
