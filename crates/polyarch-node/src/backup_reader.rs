@@ -26,6 +26,9 @@ use crate::service::render::{self, Renderer};
 const PAGE: ScanBudget = ScanBudget::new(1_000, PAGE_BYTES);
 const PAGE_BYTES: usize = 1 << 20;
 
+/// Receives a key, its record and the siblings' deadlines. It stops the scan by returning `false`.
+type Visitor<'a> = dyn FnMut(&[u8], &RecordView, &[Option<u64>]) -> bool + 'a;
+
 /// The records of a backup, as a node restored from it would return them. From [`NodeBuilder::read_backup`].
 pub struct BackupReader {
     store: DiskStore,
@@ -93,6 +96,16 @@ impl NodeBuilder {
         scratch: &Path,
         mut proceed: impl FnMut(&JoinProgress) -> bool,
     ) -> Result<BackupReader, BackupReadError> {
+        self.merge_backup(backup, scratch, &mut proceed)
+    }
+
+    /// Not generic, so that the store is not compiled again in the caller's crate.
+    fn merge_backup(
+        self,
+        backup: &Path,
+        scratch: &Path,
+        proceed: &mut dyn FnMut(&JoinProgress) -> bool,
+    ) -> Result<BackupReader, BackupReadError> {
         let damaged = |problems: String| BackupReadError::Damaged { backup: backup.to_owned(), problems };
         let changed = || damaged("it changed while it was being read".to_owned());
         let report = verify_backup(backup)?;
@@ -109,7 +122,7 @@ impl NodeBuilder {
         config.state.backend = Some(StateBackend::Fjall).filter(|backend| backend.is_built());
         let (mut store, frontier, _) = DiskStore::open_directory(scratch, &config)?;
         store.sync().map_err(OpenError::Log)?;
-        let joined = store.begin_join(snapshot, &frontier).map_err(|_| changed())?.run(&mut proceed)?;
+        let joined = store.begin_join(snapshot, &frontier).map_err(|_| changed())?.run(proceed)?;
         store.adopt(joined, &frontier)?;
         store.publish_staged();
 
@@ -149,6 +162,16 @@ impl BackupReader {
         keyspace: &str,
         mut visit: impl FnMut(&[u8], &RecordView, &[Option<u64>]) -> Result<(), E>,
     ) -> Result<(), E> {
+        let mut visited = Ok(());
+        self.scan_while(keyspace, &mut |key, record, deadlines| {
+            visited = visit(key, record, deadlines);
+            visited.is_ok()
+        })?;
+        visited
+    }
+
+    /// Not generic, so that the store is not compiled again in the caller's crate.
+    fn scan_while(&self, keyspace: &str, visit: &mut Visitor<'_>) -> Result<(), BackupReadError> {
         let renderer = self.renderer(keyspace)?;
         let now_ms = now_ms();
         for entry in self.store.reader().iter(ScanRange::prefix(renderer.keyspace, b""), PAGE) {
@@ -156,8 +179,8 @@ impl BackupReader {
             let (key, view) = rendered(&renderer, &key, &record.visible(now_ms), &record.expiry_dots());
             let deadlines: Vec<_> =
                 view.siblings.iter().map(|sibling| deadline_of(sibling, &record, renderer.kind, now_ms)).collect();
-            if !view.siblings.is_empty() {
-                visit(&key, &view, &deadlines)?;
+            if !view.siblings.is_empty() && !visit(&key, &view, &deadlines) {
+                break;
             }
         }
         Ok(())

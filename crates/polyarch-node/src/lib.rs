@@ -31,6 +31,7 @@
 mod availability;
 mod backup_reader;
 mod blocking;
+mod boxed;
 mod buckets;
 mod certificates;
 mod channels;

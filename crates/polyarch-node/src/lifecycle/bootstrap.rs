@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use polyarch_protocol::peer::ClusterId;
 use polyarch_transport::{CloseCode, Credentials, Endpoint, Obstacle, TransportConfig};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep};
 use tracing::info;
@@ -17,6 +18,7 @@ use tracing::info;
 use super::admin_password::admin_password;
 use super::discovery::{Problem, Report, Wait, ask, no_answer, report_empty};
 use super::init::{Founding, NodeIdentity, adopt, check_vacant, credentials, found, identity, lock_vacant};
+use crate::boxed::Boxed;
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
@@ -43,7 +45,25 @@ const PORT_POLL: Duration = Duration::from_millis(20);
 /// # Errors
 /// If the directory is in use or not empty, an address cannot be bound, the node and all peers reject each other's certificates, or
 /// the administrator's password is unusable. No cluster was created.
-pub async fn bootstrap(settings: &NodeSettings, progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
+pub async fn bootstrap(settings: &NodeSettings, mut progress: impl FnMut(&str)) -> Result<NodeIdentity, StartError> {
+    // `progress` may not be `Send`, so it stays outside of the boxed future.
+    let (sender, mut texts) = unbounded_channel::<String>();
+    let report = async {
+        while let Some(text) = texts.recv().await {
+            progress(&text);
+        }
+    };
+    tokio::join!(initialize_boxed(settings, sender), report).0
+}
+
+fn initialize_boxed(
+    settings: &NodeSettings,
+    progress: UnboundedSender<String>,
+) -> Boxed<'_, Result<NodeIdentity, StartError>> {
+    Box::pin(initialize(settings, progress))
+}
+
+async fn initialize(settings: &NodeSettings, progress: UnboundedSender<String>) -> Result<NodeIdentity, StartError> {
     let config = &settings.config;
     let (credentials, cluster, server_id) = credentials(config)?;
     check_vacant(&config.data_dir)?;
@@ -157,7 +177,7 @@ impl Peers {
 async fn decide(
     credentials: Credentials,
     mut peers: Peers,
-    mut progress: impl FnMut(&str),
+    progress: UnboundedSender<String>,
 ) -> Result<Decision, StartError> {
     let endpoint = Endpoint::client(credentials, TransportConfig::default())?;
     let mut queries = query_all(&endpoint, &peers);
@@ -183,7 +203,8 @@ async fn decide(
                 let text = peers.progress();
                 if text != reported.0 || reported.1.elapsed() >= REMINDER_INTERVAL {
                     info!("{text}");
-                    progress(&text);
+                    // The receiver outlives this future.
+                    let _ = progress.send(text.clone());
                     reported = (text, Instant::now());
                 }
             }

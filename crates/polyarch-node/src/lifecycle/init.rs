@@ -13,6 +13,7 @@ use polyarch_transport::Credentials;
 use serde::{Deserialize, Serialize};
 
 use super::discovery::{Wait, ask_any, no_answer};
+use crate::boxed::Boxed;
 use crate::config::NodeConfig;
 use crate::config::derived::{now, replica_config, store_config};
 use crate::config::placement::PLACEMENTS_DIRECTORY;
@@ -111,16 +112,22 @@ pub struct Founded {
 /// # Errors
 /// When the directory is not empty, or a configured peer already belongs to a cluster.
 pub async fn init(config: &NodeConfig) -> Result<Founded, StartError> {
-    let (credentials, cluster, server_id) = credentials(config)?;
-    check_vacant(&config.data_dir)?;
-    let unanswered = match ask_any(&credentials, &config.other_peers(), Wait::UntilPortClosed).await {
-        Ok((address, cluster_id)) => {
-            return Err(StartError::AlreadyFounded { address, cluster_id: cluster_id.to_string() });
-        }
-        Err(problems) => problems.iter().map(ToString::to_string).collect(),
-    };
-    let identity = found(config, cluster, server_id, Founding::default())?;
-    Ok(Founded { identity, unanswered })
+    init_boxed(config).await
+}
+
+fn init_boxed(config: &NodeConfig) -> Boxed<'_, Result<Founded, StartError>> {
+    Box::pin(async move {
+        let (credentials, cluster, server_id) = credentials(config)?;
+        check_vacant(&config.data_dir)?;
+        let unanswered = match ask_any(&credentials, &config.other_peers(), Wait::UntilPortClosed).await {
+            Ok((address, cluster_id)) => {
+                return Err(StartError::AlreadyFounded { address, cluster_id: cluster_id.to_string() });
+            }
+            Err(problems) => problems.iter().map(ToString::to_string).collect(),
+        };
+        let identity = found(config, cluster, server_id, Founding::default())?;
+        Ok(Founded { identity, unanswered })
+    })
 }
 
 /// What a new cluster has from its beginning.
@@ -203,16 +210,22 @@ fn write_first_records(
 /// # Errors
 /// When the directory is not empty or no peer responds.
 pub async fn join(config: &NodeConfig) -> Result<NodeIdentity, StartError> {
-    let (credentials, cluster, server_id) = credentials(config)?;
-    check_vacant(&config.data_dir)?;
-    let peers = config.other_peers();
-    if peers.is_empty() {
-        return Err(StartError::NoPeers);
-    }
-    // This waits for a member that is still starting.
-    let asked = ask_any(&credentials, &peers, Wait::Full).await;
-    let (_, cluster_id) = asked.map_err(|problems| no_answer(&problems))?;
-    adopt(config, identity(cluster, cluster_id, server_id))
+    join_boxed(config).await
+}
+
+fn join_boxed(config: &NodeConfig) -> Boxed<'_, Result<NodeIdentity, StartError>> {
+    Box::pin(async move {
+        let (credentials, cluster, server_id) = credentials(config)?;
+        check_vacant(&config.data_dir)?;
+        let peers = config.other_peers();
+        if peers.is_empty() {
+            return Err(StartError::NoPeers);
+        }
+        // This waits for a member that is still starting.
+        let asked = ask_any(&credentials, &peers, Wait::Full).await;
+        let (_, cluster_id) = asked.map_err(|problems| no_answer(&problems))?;
+        adopt(config, identity(cluster, cluster_id, server_id))
+    })
 }
 
 /// Makes a vacant directory that of a new member.

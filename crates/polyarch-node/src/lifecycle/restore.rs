@@ -141,9 +141,9 @@ pub struct RestoreSource {
 pub fn restore(
     config: &NodeConfig,
     source: &RestoreSource,
-    may_continue: impl FnMut(&JoinProgress) -> bool,
+    mut may_continue: impl FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
-    restore_as(config, None, source, may_continue)
+    restore_as(config, None, source, &mut may_continue)
 }
 
 /// [`restore`] for a placement. The root must be restored or joined first, and the certificate must permit the placement.
@@ -154,7 +154,7 @@ pub fn restore_placement(
     root: &NodeSettings,
     placement: &PlacementName,
     source: &RestoreSource,
-    may_continue: impl FnMut(&JoinProgress) -> bool,
+    mut may_continue: impl FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
     let (credentials, identity) = identified(&root.config)?;
     if !credentials.permits(placement) {
@@ -163,7 +163,7 @@ pub fn restore_placement(
     }
     let root_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
     let target = (placement, root_id.of_placement(placement.as_str()));
-    restore_as(&root.for_placement(placement).config, Some(target), source, may_continue)
+    restore_as(&root.for_placement(placement).config, Some(target), source, &mut may_continue)
 }
 
 /// `placement`: the name and the id of the target, unless it is the root.
@@ -171,7 +171,7 @@ fn restore_as(
     config: &NodeConfig,
     placement: Option<(&PlacementName, ClusterId)>,
     source: &RestoreSource,
-    mut may_continue: impl FnMut(&JoinProgress) -> bool,
+    may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
     let (credentials, cluster, server_id) = credentials(config)?;
     let directory = &config.data_dir;
@@ -196,7 +196,7 @@ fn restore_as(
         let _lock = lock_vacant(directory)?;
         identity.write_as(RESTORING_FILE, directory)?;
     }
-    build(config, &source.backup, &mut may_continue)?;
+    build(config, &source.backup, may_continue)?;
     commit(directory)?;
     Ok(Restored { identity, manifest })
 }

@@ -33,6 +33,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::boxed::Boxed;
 use crate::config::NodeConfig;
 use crate::error::StartError;
 use crate::host::descriptors;
@@ -68,10 +69,16 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 /// # Errors
 /// It completes only if the address cannot be bound.
 pub async fn serve_probes_while_joining(config: &NodeConfig) -> Result<Infallible, StartError> {
-    if let Some(address) = config.metrics.listen {
-        serve(listen(address)?, None).await;
-    }
-    std::future::pending().await
+    serve_probes(config).await
+}
+
+fn serve_probes(config: &NodeConfig) -> Boxed<'_, Result<Infallible, StartError>> {
+    Box::pin(async move {
+        if let Some(address) = config.metrics.listen {
+            serve(listen(address)?, None).await;
+        }
+        std::future::pending().await
+    })
 }
 
 /// Answers whoever connects, until its task is aborted, which ends all connections too.

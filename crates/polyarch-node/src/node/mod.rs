@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tracing::info;
 
+use crate::boxed::Boxed;
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
 use crate::connector::Connector;
@@ -180,11 +181,17 @@ impl Node {
 
     /// Stops the node: it accepts no new connections, makes accepted writes durable, and notifies peers and clients.
     /// A Raft leader first hands over to another voter.
-    pub async fn stop(mut self) {
-        tokio::join!(self.root.hand_over(), self.placements.stop());
-        self.tasks.drain(..).for_each(|task| task.abort());
-        self.root.stop().await;
-        self.process.endpoint.close(CloseCode::NONE, "the node is stopping").await;
-        info!("stopped");
+    pub async fn stop(self) {
+        self.stop_boxed().await;
+    }
+
+    fn stop_boxed(mut self) -> Boxed<'static, ()> {
+        Box::pin(async move {
+            tokio::join!(self.root.hand_over(), self.placements.stop());
+            self.tasks.drain(..).for_each(|task| task.abort());
+            self.root.stop().await;
+            self.process.endpoint.close(CloseCode::NONE, "the node is stopping").await;
+            info!("stopped");
+        })
     }
 }

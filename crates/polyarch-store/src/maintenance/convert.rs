@@ -84,6 +84,16 @@ pub fn convert(
     to: StateBackend,
     mut may_continue: impl FnMut(ConvertProgress) -> bool,
 ) -> Result<Converted, ConvertError> {
+    convert_directory(directory, config, to, &mut may_continue)
+}
+
+/// Not generic, so that the backends are not compiled again in the caller's crate.
+fn convert_directory(
+    directory: &Path,
+    config: &StateConfig,
+    to: StateBackend,
+    may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
+) -> Result<Converted, ConvertError> {
     if !to.is_built() {
         return Err(StateError::NotBuilt(to).into());
     }
@@ -95,7 +105,7 @@ pub fn convert(
     let source = opener(from.unwrap_or(to)).open()?;
     let (bytes_before, succession) = (DiskUsage::of(directory).state_bytes, opener(to).succession());
     let records = match from.is_some_and(|from| from != to) {
-        true => replace(&source, Arc::clone(&succession), &Directory::unopened(directory), &mut may_continue)?,
+        true => replace(&source, Arc::clone(&succession), &Directory::unopened(directory), may_continue)?,
         false => 0,
     };
     drop(source);
@@ -108,7 +118,7 @@ fn replace(
     source: &DiskState,
     succession: Arc<dyn Succession<DiskState>>,
     data: &Directory,
-    may_continue: &mut impl FnMut(ConvertProgress) -> bool,
+    may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
 ) -> Result<u64, ConvertError> {
     let total = count(source, may_continue)?;
     let mut check = |progress| {
@@ -128,7 +138,7 @@ fn replace(
     Ok(total)
 }
 
-fn count(state: &DiskState, may_continue: &mut impl FnMut(ConvertProgress) -> bool) -> Result<u64, ConvertError> {
+fn count(state: &DiskState, may_continue: &mut dyn FnMut(ConvertProgress) -> bool) -> Result<u64, ConvertError> {
     let (mut records, mut is_stopped) = (0, false);
     state.weigh(&ScanRange::with_ledger(), &mut |_, _| {
         records += 1;
