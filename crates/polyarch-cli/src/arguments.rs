@@ -52,14 +52,7 @@ use crate::connection::ConnectionArguments;
 use crate::demo::Demo;
 use crate::failure::Failure;
 use crate::logging;
-
-const VERSION: &str = match polyarch_node::HAS_SEEDED_BUGS {
-    true => concat!(
-        env!("CARGO_PKG_VERSION"),
-        " (TEST BUILD with seeded bugs: it can LOSE DATA; never use it in production)"
-    ),
-    false => env!("CARGO_PKG_VERSION"),
-};
+use crate::version::VERSION;
 
 /// A multi-master key-value store: every node accepts writes, and concurrent writes are kept
 #[derive(Debug, Parser)]

@@ -24,6 +24,7 @@
 //! - `alarm_guide`: the meaning of each alarm and the action to take.
 //! - `failure`: conversion of errors into an exit status and a message.
 //! - `terminal`: standard output, escaping, line input and colours.
+//! - `version`: the version, and the warning of an unoptimized build.
 //! - `logging`: log format and level.
 //! - `log_queue`: a node's non-blocking access to standard error.
 //!
@@ -59,6 +60,7 @@ mod permission;
 mod signals;
 mod systemd;
 mod terminal;
+mod version;
 mod waiting;
 
 use std::ffi::OsString;

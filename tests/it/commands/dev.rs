@@ -274,3 +274,23 @@ fn a_directory_with_other_files_is_left_alone() {
         fs::remove_dir_all(directory).unwrap();
     }
 }
+
+/// Tests are built without optimization unless they run with `--release`, which also turns debug assertions off.
+#[test]
+fn only_an_unoptimized_build_warns_against_benchmarks_and_production() {
+    let project = Project::new();
+    let dev = project.start("dev --nodes 1 --base-port PORT");
+    let log = project.path("polyarch-dev/node-1.log");
+    let bench = project.run("bench idle --seconds 1 --nodes 2 --json").ok();
+    assert!(bench.json()["idle"].is_object(), "the warning is not in the JSON output");
+    let version = project.run("--version").ok().text();
+    assert_eq!(version.split_whitespace().nth(1), Some(env!("CARGO_PKG_VERSION")));
+    let mut texts = vec![dev.text(), fs::read_to_string(log).unwrap(), bench.stderr];
+    // A build with seeded bugs has a stronger warning in its version.
+    if !cfg!(feature = "power-cut") {
+        texts.push(version);
+    }
+    for text in texts {
+        assert_eq!(text.contains("not for benchmarks or production"), cfg!(debug_assertions), "{text}");
+    }
+}

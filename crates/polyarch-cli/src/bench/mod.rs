@@ -38,6 +38,7 @@ use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{self, Output};
+use crate::version::UNOPTIMIZED_WARNING;
 
 /// Measure a cluster's throughput, latency and resource use.
 #[derive(Debug, Args)]
@@ -202,6 +203,9 @@ impl Bench {
         plan.iter().try_for_each(Step::check)?;
         if self.chart.is_some() && !plan.iter().any(|step| matches!(step, Step::Load(_))) {
             return Err(Failure::usage("--chart needs a benchmark that runs a workload"));
+        }
+        if let Some(warning) = UNOPTIMIZED_WARNING {
+            terminal::note(warning);
         }
         // One thread, so that the clients leave the cores to the nodes.
         let runtime = Builder::new_current_thread().enable_all().build();

@@ -28,6 +28,7 @@ use crate::logging::{self, LogFormat};
 use crate::node_config::ConfigArguments;
 use crate::signals::{StopSignals, reload_signal, stdin_closed};
 use crate::terminal::{Output, note};
+use crate::version::UNOPTIMIZED_WARNING;
 use crate::{log_queue, systemd};
 
 /// How long `init` waits for the peers' hosts to report closed ports.
@@ -279,6 +280,9 @@ async fn start(node: NodeBuilder, settings: NodeSettings, if_empty: IfEmpty) -> 
             Err(error) = polyarch_node::serve_probes_while_joining(&settings.config) => return Err(error.into()),
             joined = join(&settings.config) => joined?,
         }
+    }
+    if let Some(warning) = UNOPTIMIZED_WARNING {
+        warn!("{warning}");
     }
     // Opening the data reads the log and may take long.
     let started = spawn_blocking(move || node.start_with(&settings)).await;

@@ -19,6 +19,7 @@ use crate::local_cluster::LocalCluster;
 use crate::local_cluster::files::{ClusterFiles, DEV_DIRECTORY};
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::{Output, counted, note, shell_word};
+use crate::version::UNOPTIMIZED_WARNING;
 use databases::Databases;
 use directory::{DevDirectory, Manifest, Stage};
 use gateways::Urls;
@@ -156,6 +157,9 @@ impl Dev {
         urls.summary().try_for_each(|line| output.line(line))?;
         let certified = Databases::certified(&client).await?;
         urls.of_certified(&certified).try_for_each(|line| output.line(line))?;
+        if let Some(warning) = UNOPTIMIZED_WARNING {
+            output.line(format_args!("\nWarning: {warning}."))?;
+        }
         output.line(self.next_steps(&cluster.profile_path(), program, &urls.examples(program)))?;
         output.flush()
     }
