@@ -274,7 +274,7 @@ async fn edit(text: &[u8]) -> Result<Vec<u8>, Failure> {
     let editor = std::env::var("EDITOR").ok().filter(|editor| !editor.trim().is_empty());
     // Use a shell, because $EDITOR can include arguments.
     let script = format!("{} \"$1\"", editor.as_deref().unwrap_or("vi"));
-    let status = Command::new("sh").args(["-c", &script, "sh"]).arg(file.path()).status().await.map_err(failed)?;
+    let status = Command::new("/bin/sh").args(["-c", &script, "sh"]).arg(file.path()).status().await.map_err(failed)?;
     if !status.success() {
         return Ok(text.to_vec());
     }
