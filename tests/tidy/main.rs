@@ -4,7 +4,7 @@
 //! Each rule is a pure function from file contents to a list of violations, each one line with the location and the
 //! remedy. Each rule has a test over the tree, and a counterexample that shows that the rule can fail.
 //!
-//! No test needs a network. Git lists the files to check: tracked files, and new files that are not ignored.
+//! No test needs a network. The rules cover all files that no `.gitignore` excludes.
 
 mod alarms;
 mod code;
@@ -12,6 +12,8 @@ mod cycles;
 mod documents;
 mod exports;
 mod features;
+mod gitignore;
+mod ignored_tests;
 mod layers;
 mod licences;
 mod lockfile;

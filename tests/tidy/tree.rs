@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use crate::gitignore::IgnoreRules;
+
 /// A file of the repository.
 pub(crate) struct RepositoryFile {
     /// Relative to the repository root, with `/`.
@@ -32,24 +34,30 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// All files that are tracked, or new and not ignored.
+/// All files that no `.gitignore` excludes, ordered by path.
 pub(crate) fn files() -> Vec<RepositoryFile> {
-    let listed = output(Command::new("git").current_dir(root()).args([
-        "ls-files",
-        "-z",
-        "--cached",
-        "--others",
-        "--exclude-standard",
-    ]));
-    let mut paths: Vec<_> = listed.split('\0').filter(|path| !path.is_empty()).collect();
-    paths.sort_unstable();
-    paths.dedup();
-    let files: Vec<_> = paths
-        .into_iter()
-        // Git still lists a file whose deletion is not committed.
-        .filter_map(|path| Some(RepositoryFile { path: path.to_owned(), bytes: fs::read(root().join(path)).ok()? }))
-        .collect();
-    assert!(files.iter().any(|file| file.path == "Cargo.toml"), "git lists no files here: is this a clone?");
+    let mut files = files_in("", &IgnoreRules::default());
+    files.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+    files
+}
+
+/// `directory` is empty or ends with `/`.
+fn files_in(directory: &str, inherited: &IgnoreRules) -> Vec<RepositoryFile> {
+    let location = root().join(directory);
+    let rules = inherited.with_file(directory, &fs::read_to_string(location.join(".gitignore")).unwrap_or_default());
+    let mut files = Vec::new();
+    for entry in fs::read_dir(&location).unwrap_or_else(|error| panic!("{directory}: {error}")).flatten() {
+        let path = format!("{directory}{}", entry.file_name().display());
+        if entry.file_name() == ".git" || rules.ignores(&path) {
+            continue;
+        }
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            files.extend(files_in(&format!("{path}/"), &rules));
+        } else if entry.path().is_file() {
+            let bytes = fs::read(entry.path()).unwrap_or_else(|error| panic!("{path}: {error}"));
+            files.push(RepositoryFile { path, bytes });
+        }
+    }
     files
 }
 
