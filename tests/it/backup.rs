@@ -4,10 +4,11 @@
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use crate::support::history::WriteHistory;
+use crate::support::programs::send_signal;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually};
 use polyarch_client::KeyspaceKind;
@@ -163,8 +164,7 @@ async fn an_interrupted_backup_resumes() {
     eventually("some of the backup to be there", EQUAL_MAX, || {
         fs::metadata(&file).is_ok_and(|file| file.len() > LARGE_VALUE_BYTES as u64).then_some(())
     });
-    let sent = Command::new("kill").args(["-TERM", &interrupted.id().to_string()]).status();
-    assert!(sent.expect("every Unix has kill").success(), "it is there until it was waited for");
+    send_signal("TERM", interrupted.id());
     let code = interrupted.wait().expect("a child can be waited for").code();
     let mut said = String::new();
     interrupted.stderr.take().expect("stderr is piped").read_to_string(&mut said).expect("it is text");

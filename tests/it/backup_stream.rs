@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use crate::support::programs::send_signal;
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually, finish};
 
 /// One node with a value that does not fit into a pipe, and a `TMPDIR` of its own.
@@ -81,6 +82,7 @@ fn a_node_is_restored_from_the_output_of_a_backup_and_from_no_part_of_it() {
 }
 
 #[test]
+#[ignore = "needs tar; .ci/run runs it"]
 fn tar_converts_between_archives_and_backup_directories() {
     let site = Site::start();
     fs::create_dir(site.cluster.directory().join("unpacked")).unwrap();
@@ -111,7 +113,7 @@ fn a_signal_ends_the_wait_for_standard_input() {
     let mut verify = site.command("verify -").stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let _open_input = verify.stdin.take();
     eventually("the temporary directory", EQUAL_MAX, || site.has_temporary_files().then_some(()));
-    assert!(Command::new("kill").args(["-TERM", &verify.id().to_string()]).status().unwrap().success());
+    send_signal("TERM", verify.id());
     assert_eq!(verify.wait().unwrap().code(), Some(143));
     assert!(!site.has_temporary_files());
 }

@@ -21,7 +21,7 @@ const SKEWED_S: i64 = 300;
 const MEASURED_WITHIN_MS: u64 = 10_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
 async fn a_node_whose_clock_is_ahead_rejects_writes_until_it_is_corrected() {
     let (mut cluster, clock) = with_a_clock_at_the_last_of(3);
     let [other, client] = [1, 3].map(|server_id| cluster.client_of(server_id));
@@ -62,7 +62,7 @@ async fn a_node_whose_clock_is_ahead_rejects_writes_until_it_is_corrected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
 async fn doctor_names_the_clock_that_lets_one_side_win() {
     let (cluster, clock) = with_a_clock_at_the_last_of(2);
     let [right, ahead] = [1, 2].map(|server_id| cluster.client_of(server_id));

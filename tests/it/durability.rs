@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::support::history::Write;
+use crate::support::programs::SHELL;
 use crate::support::writers::{Rng, Writers};
 use crate::support::{Cluster, cpu_seconds, eventually};
 use polyarch_client::{Client, KeyspaceKind};
@@ -84,13 +85,13 @@ async fn an_interval_node_with_a_failed_disk_does_not_spin() {
     let mut cluster = Cluster::prepare(1);
     // A file size limit simulates a failing disk, provided that its signal does not end the process.
     let script = "trap '' XFSZ; exec \"$0\" \"$@\"";
-    cluster.node(1).run_under(["sh", "-c", script].map(str::to_owned).into());
+    cluster.node(1).run_under([SHELL, "-c", script].map(str::to_owned).into());
     cluster.begin(INTERVAL);
     let client = cluster.client_of(1);
     client.create_keyspace("k", KeyspaceKind::Lww).await.expect("node 1 takes writes");
     let pid = cluster.node(1).pid().expect("it runs");
     let limited = Command::new("prlimit").args(["--fsize=0", "--pid", &pid.to_string()]).status();
-    assert!(limited.expect("util-linux is installed").success());
+    assert!(limited.expect("this test needs prlimit").success());
     let deadline = Instant::now() + Duration::from_secs(20);
     while client.put("k", "k", "v").await.is_ok() {
         assert!(Instant::now() < deadline, "it takes writes that it cannot keep");

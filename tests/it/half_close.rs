@@ -49,7 +49,7 @@ fn http_requests_are_answered() {
 }
 
 #[test]
-#[ignore = "waits 20 s for two heartbeats"]
+#[ignore = "waits 20 s for two heartbeats; .ci/long runs it"]
 fn an_idle_change_stream_ends_after_its_client_is_gone() {
     let (_cluster, address) = http_node("connections_max = 1");
     let mut stream = send(address, &get("/v1/changes?keyspace=k"));

@@ -16,12 +16,15 @@
 // Each test binary uses only a part of this module.
 #![allow(dead_code)]
 
+pub(crate) mod archives;
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod gateways;
 pub(crate) mod history;
+pub(crate) mod http;
 mod image;
 pub(crate) mod placements;
+pub(crate) mod programs;
 pub(crate) mod records;
 pub(crate) mod redis;
 pub(crate) mod watcher;
@@ -113,7 +116,8 @@ impl Cluster {
         Self::prepare_of(Path::new(BINARY), nodes)
     }
 
-    fn prepare_of(binary: &Path, nodes: u32) -> Self {
+    /// Like `prepare`, with another binary than the one under test.
+    pub(crate) fn prepare_of(binary: &Path, nodes: u32) -> Self {
         let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
         // Reserve one more port for `unused_address`.
         let ports = ReservedPorts::reserve(nodes + 1).expect("there are free ports");
@@ -413,7 +417,7 @@ impl ClusterNode {
         let mut command = self.command();
         command.args(["serve", "--config"]).arg(self.config()).envs(self.environment.iter().cloned());
         let spawned = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn();
-        let mut process = spawned.expect("the binary can be started");
+        let mut process = spawned.unwrap_or_else(|error| cannot_start(&command, &error));
         let said = first_line(process.stdout.take().expect("stdout is piped"));
         self.process = Some(process);
         let expected = format!("listening on {}\n", self.address);
@@ -445,9 +449,7 @@ impl ClusterNode {
 
     /// Sends the process a signal, named without SIG. `STOP` pauses the process and `CONT` resumes it.
     pub(crate) fn signal(&self, signal: &str) {
-        let pid = self.pid().expect("the node runs").to_string();
-        let sent = Command::new("kill").args([&format!("-{signal}"), &pid]).status().expect("every Unix has kill");
-        assert!(sent.success(), "kill -{signal} {pid}");
+        programs::send_signal(signal, self.pid().expect("the node runs"));
     }
 
     /// Waits until its process has ended.
@@ -598,7 +600,7 @@ fn command_of(binary: &Path) -> Command {
 pub(crate) fn finish(mut command: Command, input: &[u8]) -> Finished {
     let shown = format!("{command:?}");
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = spawned.expect("the binary can be started");
+    let mut child = spawned.unwrap_or_else(|error| cannot_start(&command, &error));
     let mut stdin = child.stdin.take().expect("stdin is piped");
     let output = std::thread::scope(|scope| {
         // Write on a separate thread, because the command may print before it has read all input, or not read at all.
@@ -611,6 +613,10 @@ pub(crate) fn finish(mut command: Command, input: &[u8]) -> Finished {
         stdout: output.stdout,
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
+}
+
+fn cannot_start(command: &Command, error: &std::io::Error) -> ! {
+    panic!("this test needs the program `{}`, which cannot be started: {error}", command.get_program().display())
 }
 
 /// Reads the first line on a separate thread, so that the caller can wait with a deadline. The thread then discards the

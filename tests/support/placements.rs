@@ -87,7 +87,8 @@ impl Cluster {
     }
 }
 
-fn contains(path: &Path, marker: &str) -> bool {
+/// Whether a file, or any file below a directory, contains the marker.
+pub(crate) fn contains(path: &Path, marker: &str) -> bool {
     // A running node may delete files.
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().any(|entry| contains(&entry.path(), marker)),

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::certified::group::{FAST_ELECTIONS, VOTERS, member, monitored, other_voters};
 use crate::coordination::ring::WITHIN;
+use crate::support::programs::send_signal;
 use crate::support::{Cluster, eventually};
 
 /// A sample of a node's metrics.
@@ -44,12 +45,12 @@ fn a_paused_voter_delays_only_write_concern_all_and_its_lag_is_a_metric_and_an_a
     });
     cluster.wait_for_group(leader, "the lag", |status| member(status, paused)["lag_entries"].as_u64() >= Some(12));
 
-    let pid = cluster.node(paused).pid().unwrap().to_string();
+    let pid = cluster.node(paused).pid().unwrap();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| cluster.decided(follower, "put accounts d v --write-concern all --timeout 60s"));
         eventually("the commit", WITHIN, || (cluster.at(leader, "get accounts d").code == Some(0)).then_some(()));
         let has_waited = !waiting.is_finished();
-        assert!(std::process::Command::new("kill").args(["-CONT", &pid]).status().unwrap().success());
+        send_signal("CONT", pid);
         waiting.join().unwrap().ok();
         assert!(has_waited);
     });

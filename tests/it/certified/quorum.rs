@@ -7,7 +7,8 @@ use serde_json::json;
 
 use crate::certified::group::{FAST_ELECTIONS, VOTERS, certified, despite_elections, other_voters};
 use crate::coordination::ring::{ALL, WITHIN};
-use crate::support::{eventually, finish, gateways};
+use crate::support::http;
+use crate::support::{eventually, gateways};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_only_certified_writes_and_default_reads_fail() {
@@ -37,9 +38,7 @@ async fn without_a_quorum_only_certified_writes_and_default_reads_fail() {
     });
     eventually("the HTTP error to name them", WITHIN, || {
         let url = format!("http://{}/v1/keyspaces/accounts/keys/a", cluster.gateway(leader, "http"));
-        let mut curl = std::process::Command::new("curl");
-        curl.args(["--silent", "--header", "Polyarch-Timeout-Ms: 500", &url]);
-        finish(curl, b"").ok().text().contains(&advice).then_some(())
+        http::request("GET", &url, &["Polyarch-Timeout-Ms: 500"], b"").text().contains(&advice).then_some(())
     });
     let refused = cluster.at(4, "scan accounts --timeout 2s --json").exits(3).json();
     assert_eq!(refused, json!({"error": "no-quorum", "voters": VOTERS}));

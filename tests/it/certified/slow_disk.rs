@@ -15,7 +15,7 @@ impl SlowDisk {
         let mut strace = Command::new("strace");
         strace.args(["-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
         strace.args(["-e", &format!("inject=fsync,fdatasync:delay_exit={}", delay_ms * 1_000), "-p", &pid.to_string()]);
-        Self(strace.spawn().expect("strace is installed"))
+        Self(strace.spawn().expect("this test needs strace"))
     }
 }
 

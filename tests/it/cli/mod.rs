@@ -13,6 +13,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
+use crate::support::programs::SHELL;
+use crate::support::programs::send_signal;
 use crate::support::{Cluster, EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -235,10 +237,6 @@ fn failed_output_is_an_error_unless_the_pipe_is_closed(cluster: &Cluster) {
     let node = format!("--node {}", cluster.address(1));
     cluster.polyarch(["put", "settings", "printed", "v", "--node", &cluster.address(1)]).ok();
     shell(cluster, &format!("polyarch export bulk {node} | head -n 1 >/dev/null; echo ok")).ok().keeps_silent();
-    // Without this device there is no simple way to make a write fail.
-    if !Path::new("/dev/full").exists() {
-        return;
-    }
     for line in [
         "polyarch --help",
         &format!("polyarch get settings printed {node}"),
@@ -269,7 +267,7 @@ fn an_interrupted_import_reports_its_progress(cluster: &Cluster) {
         eventually("the record to be put", EQUAL_MAX, || {
             (cluster.polyarch(["get", "notes", &key, "--node", &cluster.address(1)]).code == Some(0)).then_some(())
         });
-        send(signal, import.id());
+        send_signal(signal, import.id());
         assert_eq!(code_of(&mut import), Some(status), "SIG{signal}");
         let mut said = String::new();
         import.stderr.take().expect("stderr is piped").read_to_string(&mut said).expect("it is text");
@@ -451,7 +449,7 @@ fn a_demo_that_is_interrupted_has_the_signals_exit_status(parent: &Path) {
         let mut lines = lines_of(&mut demo);
         // The first act is over, and the demo waits for an Enter that never comes.
         line_with(&mut lines, "  imported ");
-        send(signal, demo.id());
+        send_signal(signal, demo.id());
         assert_eq!(code_of(&mut demo), Some(status), "SIG{signal}");
         nothing_is_left(parent);
     }
@@ -462,7 +460,7 @@ fn a_benchmark_that_is_interrupted_has_the_signals_exit_status(parent: &Path) {
     eventually("its directory, which it makes once it listens for signals", START_MAX, || {
         (entries(parent) > 0).then_some(())
     });
-    send("TERM", bench.id());
+    send_signal("TERM", bench.id());
     assert_eq!(code_of(&mut bench), Some(143));
     nothing_is_left(parent);
 }
@@ -523,11 +521,6 @@ fn code_of(child: &mut Child) -> Option<i32> {
     eventually("the command to end", STOP_MAX, || child.try_wait().expect("a child can be waited for")).code()
 }
 
-fn send(signal: &str, pid: u32) {
-    let sent = Command::new("kill").args([&format!("-{signal}"), &pid.to_string()]).status();
-    assert!(sent.expect("every Unix has kill").success(), "kill -{signal} {pid}");
-}
-
 fn entries(directory: &Path) -> usize {
     fs::read_dir(directory).expect("it is there").count()
 }
@@ -548,7 +541,7 @@ fn shell(cluster: &Cluster, script: &str) -> Finished {
 fn run_shell(script: &str, environment: &[(&str, &OsStr)]) -> Finished {
     let binaries = Path::new(env!("CARGO_BIN_EXE_polyarch")).parent().expect("it is in a directory");
     let path = std::env::var("PATH").unwrap_or_default();
-    let mut shell = Command::new("sh");
+    let mut shell = Command::new(SHELL);
     shell.args(["-c", script]).env_remove("POLYARCH_PROFILE").env_remove("RUST_LOG").env_remove("NO_COLOR");
     shell.env("PATH", format!("{}:{path}", binaries.display())).envs(environment.iter().copied());
     finish(shell, b"")

@@ -4,11 +4,12 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::programs::SHELL;
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually, finish};
 
 /// Runs a shell script that creates files in a directory.
 fn shell(directory: &Path, script: &str) {
-    let mut shell = Command::new("sh");
+    let mut shell = Command::new(SHELL);
     shell.current_dir(directory).args(["-ec", &format!("umask 077\n{script}")]);
     finish(shell, b"").ok();
 }
@@ -21,6 +22,7 @@ fn check(cluster: &Cluster, [ca, cert, key]: [&str; 3], settings: &str) -> Finis
 }
 
 #[test]
+#[ignore = "needs openssl; .ci/run runs it"]
 fn common_pem_files_are_accepted_and_each_unusable_one_is_named() {
     let cluster = Cluster::prepare(1);
     shell(
@@ -71,6 +73,7 @@ fn common_pem_files_are_accepted_and_each_unusable_one_is_named() {
 }
 
 #[test]
+#[ignore = "needs openssl; .ci/run runs it"]
 fn the_openssl_recipe_of_the_manual_gives_a_working_cluster_with_an_intermediate_ca() {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("certs/README.md")).unwrap();
     let recipe = page.split("```").skip(1).step_by(2).find(|block| block.contains("openssl req")).unwrap();

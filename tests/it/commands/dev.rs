@@ -10,6 +10,7 @@ use polyarch_cli::ReservedPorts;
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::support::programs::send_signal;
 use crate::support::{EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish};
 
 /// An empty working directory, and ports for the clusters in it.
@@ -99,7 +100,7 @@ impl Dev {
     }
 
     fn interrupt(&mut self) -> Option<i32> {
-        send("INT", self.child.id());
+        send_signal("INT", self.child.id());
         self.exit_code()
     }
 }
@@ -110,10 +111,6 @@ impl Drop for Dev {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn send(signal: &str, pid: u32) {
-    assert!(Command::new("kill").args([&format!("-{signal}"), &pid.to_string()]).status().unwrap().success());
 }
 
 fn names(directory: &Path) -> Vec<String> {
@@ -176,7 +173,7 @@ fn a_named_profile_overrides_the_default(project: &Project) {
 fn the_cluster_survives_a_node_and_no_node_survives_sigkill() {
     let project = Project::new();
     let mut dev = project.start("dev --base-port PORT");
-    send("KILL", dev.node_pid(1));
+    send_signal("KILL", dev.node_pid(1));
     dev.wait_for("node 1 has stopped");
     project.run("put mv key value").ok();
     drop(dev);
@@ -186,7 +183,7 @@ fn the_cluster_survives_a_node_and_no_node_survives_sigkill() {
     drop(project.start("dev"));
     let mut dev = project.start("dev");
     assert_eq!(project.run(&format!("get mv key --node {}", project.ports.address(2))).ok().text(), "value");
-    (1..=3).for_each(|server_id| send("KILL", dev.node_pid(server_id)));
+    (1..=3).for_each(|server_id| send_signal("KILL", dev.node_pid(server_id)));
     assert_eq!(dev.exit_code(), Some(3));
     assert!(dev.text().contains("all nodes have stopped"), "{}", dev.text());
 }

@@ -61,7 +61,7 @@ async fn a_key_that_one_side_extends_survives_a_partition_and_expired_keys_leave
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
 async fn with_clocks_30_minutes_apart_digests_stay_equal_and_nothing_is_deleted_early() {
     let mut cluster = ring("");
     let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");

@@ -1,10 +1,9 @@
 //! The upgrade gate, on a cluster whose data the 0.2.0 release wrote.
 
-use std::process::Command;
-
 use crate::coordination::ring::WITHIN;
+use crate::support::archives::unpack_released;
 use crate::support::writers::{Rng, Writers};
-use crate::support::{Cluster, eventually, finish};
+use crate::support::{Cluster, eventually};
 
 /// Node 1 has the released data directory, whose member 2 was removed. Nodes 3 to 5 join it.
 const MEMBERS: [u32; 4] = [1, 3, 4, 5];
@@ -21,10 +20,8 @@ async fn gated_features_are_rejected_until_every_member_takes_part_in_upgrade_fi
     let mut cluster = Cluster::prepare(5);
     let data = cluster.node(1).data_dir();
     std::fs::create_dir_all(&data).expect("a directory can be made");
-    let mut tar = Command::new("tar");
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/fixtures/0.2.0/sled.tar.gz");
-    tar.args(["-xzf", archive, "--strip-components=1", "-C"]).arg(&data).arg("data");
-    finish(tar, b"").ok();
+    let released = unpack_released("0.2.0", "sled");
+    std::fs::rename(released.path().join("data"), &data).expect("it replaces the empty directory");
     cluster.node(1).serve();
     for id in &MEMBERS[1..] {
         cluster.node(*id).found();

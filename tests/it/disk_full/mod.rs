@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::support::history::{Write, WriteHistory};
+use crate::support::programs::SHELL;
 use crate::support::writers::{Rng, Writers, size};
 use crate::support::{Cluster, bytes_of, eventually};
 use disk::SmallDisk;
@@ -121,6 +122,7 @@ impl SmallDiskCluster {
 }
 
 #[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_full_disk_stops_writes_and_nothing_else() {
     run_isolated_on_each_backend("disk_full::a_full_disk_stops_writes_and_nothing_else", async || {
         let (seed, mut rng) = Rng::from_environment();
@@ -164,7 +166,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
 async fn a_node_keeps_serving_when_its_log_output_cannot_be_written() {
     let mut cluster = Cluster::prepare(1);
     let script = "exec \"$0\" \"$@\" 2> /dev/full";
-    cluster.node(1).run_under(["sh", "-c", script].map(str::to_owned).into());
+    cluster.node(1).run_under([SHELL, "-c", script].map(str::to_owned).into());
     cluster.begin("");
     let client = cluster.client_of(1);
     client.create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
@@ -202,7 +204,7 @@ async fn a_failed_state_store_raises_an_alarm_until_a_restart_even_if_the_cause_
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
+#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
     run_isolated_on_each_backend("disk_full::a_full_disk_has_space_again_once_a_peer_has_the_log", async || {
         let (_, mut rng) = Rng::from_environment();
@@ -225,7 +227,7 @@ fn a_full_disk_has_space_again_once_a_peer_has_the_log() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
+#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
     run_isolated_on_each_backend(
         "disk_full::a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies",
@@ -280,7 +282,7 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
 
 /// sled rewrites a leaf of many records when one of them changes, which uses more space than a checkpoint estimates.
 #[test]
-#[ignore = "long; .ci/long runs it"]
+#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
 fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
     run_isolated("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
         let (seed, mut rng) = Rng::from_environment();

@@ -7,8 +7,6 @@ use tempfile::TempDir;
 
 /// Set in the process that can mount. A test that finds this variable runs its body.
 const INSIDE: &str = "POLYARCH_MAY_MOUNT";
-/// Skips these tests, for systems that allow no mounts.
-const SKIP: &str = "POLYARCH_SKIP_MOUNTS";
 
 /// The first option adds a user namespace, in which any user can mount. If the kernel forbids that, the second works
 /// for root.
@@ -26,17 +24,10 @@ pub(crate) fn run_isolated_with(test: &str, environments: &[&[(&str, &str)]], bo
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         return runtime.expect("a runtime can be made").block_on(body());
     }
-    if std::env::var_os(SKIP).is_some() {
-        eprintln!("NOT RUN, as {SKIP} says: {test}");
-        return;
-    }
-    let way = WAYS.into_iter().find(|way| may_mount(way)).unwrap_or_else(|| {
-        panic!(
-            "this system lets nobody but root make namespaces, or nobody at all: `unshare -rm` and `mount` are needed. \
-             Allow them (kernel.unprivileged_userns_clone, kernel.apparmor_restrict_unprivileged_userns), run this test \
-             as root, or set {SKIP}=1 to leave it out"
-        )
-    });
+    let way = WAYS.into_iter().find(|way| may_mount(way)).expect(
+        "this test needs the programs `unshare` and `mount`, and a mount namespace. Run it as root, or allow user \
+         namespaces (kernel.unprivileged_userns_clone, kernel.apparmor_restrict_unprivileged_userns)",
+    );
     std::thread::scope(|scope| {
         environments.iter().for_each(|environment| _ = scope.spawn(|| run_again(test, way, environment)));
     });

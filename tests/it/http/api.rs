@@ -1,10 +1,10 @@
-//! A client that runs curl, and the clusters that the tests use.
+//! A client of the API, and the clusters that the tests use.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, EQUAL_MAX, finish, gateways};
+use crate::support::{Cluster, EQUAL_MAX, finish, gateways, http};
 
 /// A cluster with an administrator, and one keyspace of each kind under the kind's name.
 pub(crate) struct Sites {
@@ -62,22 +62,26 @@ impl Sites {
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) url: String,
-    options: Vec<String>,
+    headers: Vec<String>,
+    curl_options: Vec<String>,
 }
 
 impl Api {
     pub(crate) fn new(url: String) -> Self {
-        Self { url, options: Vec::new() }
+        Self { url, headers: Vec::new(), curl_options: Vec::new() }
     }
 
-    pub(crate) fn option(&self, name: &str, value: &str) -> Self {
+    /// Makes the client run curl with this option, for TLS, cookie jars and the like.
+    pub(crate) fn curl_option(&self, name: &str, value: &str) -> Self {
         let mut api = self.clone();
-        api.options.extend([name.to_owned(), value.to_owned()]);
+        api.curl_options.extend([name.to_owned(), value.to_owned()]);
         api
     }
 
     pub(crate) fn with(&self, header: &str, value: &str) -> Self {
-        self.option("-H", &format!("{header}: {value}"))
+        let mut api = self.clone();
+        api.headers.push(format!("{header}: {value}"));
+        api
     }
 
     pub(crate) fn bearer(&self, token: &str) -> Self {
@@ -88,20 +92,34 @@ impl Api {
         self.with("Accept", "application/octet-stream")
     }
 
-    pub(crate) fn curl(&self, path: &str) -> Command {
-        let mut curl = Command::new("curl");
-        curl.args(["-q", "-sSgN", "--noproxy", "*", "--max-time", "90", "-H", "Expect:"]).args(&self.options);
-        if !self.options.iter().any(|option| option.starts_with("Polyarch-Timeout-Ms")) {
-            curl.args(["-H", "Polyarch-Timeout-Ms: 60000"]);
+    fn headers(&self) -> Vec<&str> {
+        let mut headers: Vec<&str> = self.headers.iter().map(String::as_str).collect();
+        if !headers.iter().any(|header| header.starts_with("Polyarch-Timeout-Ms")) {
+            headers.push("Polyarch-Timeout-Ms: 60000");
         }
-        curl.arg(format!("{}{path}", self.url));
-        curl
+        headers
+    }
+
+    /// Returns as soon as the head of the response has arrived.
+    pub(crate) fn open(&self, method: &str, path: &str, body: &[u8]) -> http::Response {
+        assert!(self.curl_options.is_empty(), "only `call` runs curl");
+        http::request(method, &format!("{}{path}", self.url), &self.headers(), body)
     }
 
     pub(crate) fn call(&self, method: &str, path: &str, body: impl AsRef<[u8]>) -> Reply {
-        let mut curl = self.curl(path);
-        curl.args(["-i", "-X", method, "--data-binary", "@-"]);
-        let output = finish(curl, body.as_ref()).ok().stdout;
+        if !self.curl_options.is_empty() {
+            return self.call_with_curl(method, path, body.as_ref());
+        }
+        let response = self.open(method, path, body.as_ref());
+        Reply { status: response.status, head: response.head.clone(), body: response.bytes() }
+    }
+
+    fn call_with_curl(&self, method: &str, path: &str, body: &[u8]) -> Reply {
+        let mut curl = Command::new("curl");
+        curl.args(["-q", "-sSgi", "--noproxy", "*", "--max-time", "90", "-H", "Expect:"]).args(&self.curl_options);
+        curl.args(self.headers().into_iter().flat_map(|header| ["-H", header]));
+        curl.args(["-X", method, "--data-binary", "@-", &format!("{}{path}", self.url)]);
+        let output = finish(curl, body).ok().stdout;
         let end = output.windows(4).position(|window| window == b"\r\n\r\n").expect("a response has a head");
         let head = String::from_utf8_lossy(&output[..end]).into_owned();
         Reply { status: head[9..12].parse().unwrap(), head, body: output[end + 4..].to_vec() }
@@ -159,8 +177,7 @@ impl Reply {
 
     #[track_caller]
     pub(crate) fn header(&self, name: &str) -> &str {
-        let mut headers = self.head.lines().filter_map(|line| line.split_once(": "));
-        headers.find(|(other, _)| other.eq_ignore_ascii_case(name)).expect(&self.head).1
+        http::header(&self.head, name).expect(&self.head)
     }
 
     pub(crate) fn text(&self) -> String {

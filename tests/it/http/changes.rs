@@ -2,23 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Lines};
-use std::process::{Child, ChildStdout, Stdio};
 
 use serde_json::{Value, json};
 
 use crate::http::api::{Api, Sites, text};
+use crate::support::http::Response;
 
 pub(crate) struct Events {
-    curl: Child,
-    lines: Lines<BufReader<ChildStdout>>,
+    lines: Lines<BufReader<Response>>,
     last_id: String,
 }
 
 impl Events {
     pub(crate) fn open(api: &Api, query: &str) -> Self {
-        let mut curl = api.curl(&format!("/changes?{query}")).stdout(Stdio::piped()).spawn().unwrap();
-        let lines = BufReader::new(curl.stdout.take().unwrap()).lines();
-        let mut events = Self { curl, lines, last_id: String::new() };
+        let lines = BufReader::new(api.open("GET", &format!("/changes?{query}"), b"")).lines();
+        let mut events = Self { lines, last_id: String::new() };
         events.next("ready");
         events
     }
@@ -37,13 +35,6 @@ impl Events {
 
     fn values(&mut self, count: usize) -> Vec<String> {
         (0..count).map(|_| text(&self.next("message")["changes"][0]["value"]).to_owned()).collect()
-    }
-}
-
-impl Drop for Events {
-    fn drop(&mut self) {
-        let _ = self.curl.kill();
-        let _ = self.curl.wait();
     }
 }
 

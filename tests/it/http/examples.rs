@@ -33,16 +33,19 @@ fn run(language: &str, interpreter: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs bash, curl and jq; .ci/run runs it"]
 fn the_curl_examples_work() {
     run("sh", &["bash", "-euo", "pipefail", "-c"]);
 }
 
 #[test]
+#[ignore = "needs python3; .ci/run runs it"]
 fn the_python_example_works() {
     run("python", &["python3", "-c"]);
 }
 
 #[test]
+#[ignore = "needs node; .ci/run runs it"]
 fn the_javascript_example_works() {
     run("js", &["node", "--input-type=module", "-e"]);
 }

@@ -1,4 +1,4 @@
-//! The HTTP API of real processes. Needs curl, jq, nginx, openssl, Python 3 and Node.js.
+//! The HTTP API of real processes.
 
 pub(crate) mod api;
 mod bodies;

@@ -46,10 +46,10 @@ impl Proxy {
 
         let mut command = Command::new("nginx");
         command.env("PATH", format!("{}:/usr/sbin", std::env::var("PATH").unwrap()));
-        let nginx = command.arg("-p").arg(directory).args(["-c", "nginx.conf"]).spawn().expect("nginx is installed");
+        let nginx = command.arg("-p").arg(directory).args(["-c", "nginx.conf"]).spawn().expect("this test needs nginx");
         let origin = format!("https://{address}");
         let guest =
-            Api::new(format!("{origin}/v1")).option("--cacert", &directory.join("db.pem").display().to_string());
+            Api::new(format!("{origin}/v1")).curl_option("--cacert", &directory.join("db.pem").display().to_string());
         let proxy = Self { nginx, guest, origin, sites };
         eventually("nginx to listen", START_MAX, || TcpStream::connect(&address).ok());
         proxy
@@ -79,6 +79,7 @@ impl Drop for Proxy {
 }
 
 #[test]
+#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
 fn the_configuration_of_the_manual_works() {
     let proxy = Proxy::start(str::to_owned);
     let api = proxy.log_in(&proxy.guest);
@@ -102,6 +103,7 @@ fn the_configuration_of_the_manual_works() {
 }
 
 #[test]
+#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
 fn the_etag_of_a_compressed_response_matches() {
     let proxy = Proxy::with("gzip on; gzip_types *;");
     let api = proxy.admin();
@@ -115,15 +117,17 @@ fn the_etag_of_a_compressed_response_matches() {
 }
 
 #[test]
+#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
 fn a_login_works_behind_the_password_of_a_proxy() {
     let proxy = Proxy::with("auth_basic db; auth_basic_user_file passwords;");
     proxy.guest.get("/me").is(401);
-    let admitted = proxy.guest.option("-u", "gate:keeper");
+    let admitted = proxy.guest.curl_option("-u", "gate:keeper");
     assert!(admitted.get("/me").fails(401, "unauthenticated").text().contains("Basic"));
     assert_eq!(proxy.log_in(&admitted).get("/me").ok()["name"], "chief");
 }
 
 #[test]
+#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
 fn a_host_without_its_port_works_for_the_same_origin_or_is_named_as_the_cause() {
     let proxy = Proxy::start(|block| block.replace("$http_host", "$host"));
     proxy.log_in(&proxy.guest.with("Sec-Fetch-Site", "same-origin")).put(KEY, "v").ok();
@@ -136,6 +140,7 @@ fn a_host_without_its_port_works_for_the_same_origin_or_is_named_as_the_cause() 
 }
 
 #[test]
+#[ignore = "needs nginx, curl and openssl; .ci/run runs it"]
 fn a_path_in_proxy_pass_breaks_keys_as_the_manual_warns() {
     let proxy = Proxy::start(|block| block.replace(":7405;", ":7405/;"));
     assert!(proxy.admin().put("/keyspaces/lww/keys/a%2Fb", "v").fails(404, "unknown-route").text().contains("proxy"));

@@ -29,6 +29,7 @@ fn statuses(mut stream: TcpStream) -> Vec<u16> {
 }
 
 #[test]
+#[ignore = "needs curl; .ci/run runs it"]
 fn one_cookie_jar_holds_a_login_for_each_node_until_it_ends() {
     let sites = Sites::start(2, "");
     let set_password =
@@ -36,7 +37,7 @@ fn one_cookie_jar_holds_a_login_for_each_node_until_it_ends() {
     set_password(PASSWORD);
     sites.converge();
     let jar = sites.cluster.directory().join("cookies").display().to_string();
-    let [one, two] = [1, 2].map(|id| sites.guest(id).option("-b", &jar).option("-c", &jar));
+    let [one, two] = [1, 2].map(|id| sites.guest(id).curl_option("-b", &jar).curl_option("-c", &jar));
     let login = one.post("/login", json!({"name": "chief", "password": PASSWORD})).is(200);
     let (cookie, attributes) = login.header("set-cookie").split_once(';').unwrap();
     assert!(attributes.contains("HttpOnly") && attributes.contains("SameSite=Strict"));
@@ -72,6 +73,7 @@ fn a_shared_connection_keeps_no_credentials() {
 }
 
 #[test]
+#[ignore = "needs curl and openssl; .ci/run runs it"]
 fn over_tls_a_client_certificate_names_the_caller() {
     let (mut cluster, mut openssl) = (Cluster::prepare(1), Command::new("openssl"));
     openssl.args("req -x509 -newkey ed25519 -nodes -subj /CN=web -keyout web.key -out web.pem".split(' '));
@@ -80,8 +82,9 @@ fn over_tls_a_client_certificate_names_the_caller() {
     let settings = "tls = true\ncert = 'web.pem'\nkey = 'web.key'\nallowed_origins = ['https://app.example']";
     cluster.begin(&gateways::settings("http", settings));
     let file = |name: &str| cluster.directory().join(name).display().to_string();
-    let guest = Api::new(format!("https://{}/v1", cluster.gateway(1, "http"))).option("--cacert", &file("web.pem"));
-    let admin = guest.option("--cert", &file("client-admin.pem")).option("--key", &file("client-admin.key"));
+    let guest =
+        Api::new(format!("https://{}/v1", cluster.gateway(1, "http"))).curl_option("--cacert", &file("web.pem"));
+    let admin = guest.curl_option("--cert", &file("client-admin.pem")).curl_option("--key", &file("client-admin.key"));
     guest.get("/me").fails(401, "unauthenticated");
     assert_eq!(admin.get("/me").ok()["role"], "admin");
     admin.with("Origin", "https://app.example").get("/me").fails(401, "unauthenticated");
@@ -175,7 +178,7 @@ fn connections_are_bounded() {
 }
 
 #[test]
-#[ignore = "waits 30 s for the timeouts"]
+#[ignore = "waits 30 s for the timeouts; .ci/long runs it"]
 fn stalled_connections_are_closed() {
     let sites = Sites::start(1, "anonymous_role = 'write'");
     sites.admin(1).put("/keyspaces/lww/keys/k", vec![b'x'; 1 << 20]).ok();

@@ -44,15 +44,15 @@ fn a_key_keeps_its_deadline_through_export_and_import() {
         assert_eq!(deadlines(&node, &format!("{kind} --from-backup saved")), expected);
 
         let copy = node.keyspace(kind);
-        node.shell(&format!("polyarch export {kind} | polyarch import {copy} -")).ok();
+        node.transfer(kind, &format!("{copy} -")).ok();
         assert_close(&deadlines(&node, &copy), &expected);
         node.run(&format!("persist {copy} a"), "").ok();
         node.run(&format!("expire {copy} b 5h"), "").ok();
-        node.shell(&format!("polyarch export {kind} | polyarch import {copy} - --replace")).ok();
+        node.transfer(kind, &format!("{copy} - --replace")).ok();
         assert_close(&deadlines(&node, &copy), &expected);
 
         node.run(&format!("delete {kind} a"), "").ok();
-        node.shell(&format!("polyarch export {kind} --from-backup saved | polyarch import {kind} -")).ok();
+        node.transfer(&format!("{kind} --from-backup saved"), &format!("{kind} -")).ok();
         assert_close(&deadlines(&node, kind), &expected);
     }
 }
@@ -68,7 +68,8 @@ fn each_sibling_in_a_backup_keeps_its_own_deadline() {
     assert!(matches!(exported[..], [Some(first), None, Some(third)] if first < third), "{exported:?}");
 
     let copy = node.keyspace("mv");
-    node.shell(&format!("polyarch export mv --from-backup saved | polyarch import {copy} - && rm -r saved")).ok();
+    node.transfer("mv --from-backup saved", &format!("{copy} -")).ok();
+    node.shell("rm -r saved").ok();
     back_up(&node);
     assert_close(&deadlines(&node, &format!("{copy} --from-backup saved")), &exported);
 }

@@ -17,7 +17,7 @@ fn links_are_followed_and_streams_are_written_directly() {
         "echo old > file && ln -s file link && polyarch export lww link && test -L link && cat file",
         "mkdir d && ln -s new d/link && polyarch export lww d/link && test -L d/link && cat d/new",
         "polyarch export lww /dev/stdout",
-        "polyarch export lww >(cat)",
+        "{ polyarch export lww /dev/fd/5 5>&1 > /dev/null || echo failed; } | cat",
     ] {
         assert_eq!(node.shell(script).ok().text(), line, "{script}");
     }
@@ -50,7 +50,7 @@ fn a_backup_exports_offline_what_the_node_exported() {
     let before = files(&backup);
 
     node.run("delete doc c", "").ok();
-    node.shell("polyarch export doc --from-backup saved | polyarch import doc -").ok().says("1 put, 2 unchanged");
+    node.transfer("doc --from-backup saved", "doc -").ok().says("1 put, 2 unchanged");
     assert_eq!(node.contents("doc"), ["a=1", "b=2", r#"c={"n":9}"#]);
 
     node.cluster.stop();

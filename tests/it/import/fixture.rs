@@ -8,6 +8,7 @@ use std::process::Command;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use crate::support::programs::SHELL;
 use crate::support::{BINARY, Cluster, Finished, finish};
 
 pub(crate) const KINDS: [&str; 5] = ["lww", "mv", "doc", "set", "counter"];
@@ -43,8 +44,8 @@ impl Fixture {
     /// A shell in the cluster's directory, with the binary on its path.
     pub(crate) fn shell_command(&self, script: &str) -> Command {
         let directory = Path::new(BINARY).parent().expect("the binary is in a directory").display();
-        let mut command = Command::new("bash");
-        command.args(["-o", "pipefail", "-c", script]).current_dir(self.cluster.directory());
+        let mut command = Command::new(SHELL);
+        command.args(["-c", script]).current_dir(self.cluster.directory());
         command.env("PATH", format!("{directory}:{}", std::env::var("PATH").unwrap_or_default()));
         command.env("POLYARCH_PROFILE", self.cluster.profile()).env_remove("RUST_LOG");
         command
@@ -52,6 +53,13 @@ impl Fixture {
 
     pub(crate) fn shell(&self, script: &str) -> Finished {
         finish(self.shell_command(script), b"")
+    }
+
+    /// Runs `polyarch export`, which must succeed, and passes its output to `polyarch import`.
+    #[track_caller]
+    pub(crate) fn transfer(&self, export: &str, import: &str) -> Finished {
+        let exported = self.shell(&format!("polyarch export {export}")).ok();
+        finish(self.shell_command(&format!("polyarch import {import}")), &exported.stdout)
     }
 
     /// All values of a keyspace, as `key=value` in key order.

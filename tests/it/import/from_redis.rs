@@ -7,6 +7,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::import::redis_fixture::{PASSWORD, Redis, RedisServer, cluster, run};
+use crate::support::programs::send_signal;
 use crate::support::{Cluster, START_MAX, command, eventually, finish, gateways};
 
 fn import(cluster: &Cluster, url: &str, options: &str) -> Value {
@@ -23,6 +24,7 @@ fn words(count: usize) -> String {
 }
 
 #[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn all_types_databases_and_deadlines_are_copied_once() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let (mut target, many, binary) = (Redis::of(&cluster, 1), words(10_000), &b"\0\xff\r\n"[..]);
@@ -53,6 +55,7 @@ fn all_types_databases_and_deadlines_are_copied_once() {
 }
 
 #[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn existing_values_stay_unless_they_are_replaced() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let mut target = Redis::of(&cluster, 1);
@@ -73,6 +76,7 @@ fn existing_values_stay_unless_they_are_replaced() {
 }
 
 #[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let (long, value) = ("k".repeat(5_000), "v".repeat(1_100_000));
@@ -90,6 +94,7 @@ fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
 }
 
 #[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
     let limits = "[limits]\nkey_bytes_max = 3500\nvalue_bytes_max = 2000\nchanges_max = 500\n";
     let cluster = Cluster::start_with(1, &(gateways::settings("redis", "anonymous_role = 'write'") + limits));
@@ -127,6 +132,7 @@ fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
 }
 
 #[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn a_shard_or_an_unsynchronized_replica_is_reported_to_a_user_who_can_only_read() {
     let cluster = cluster(1);
     let import_as_reader = |server: &RedisServer, source: &mut Redis, more: &str| {
@@ -146,6 +152,7 @@ fn a_shard_or_an_unsynchronized_replica_is_reported_to_a_user_who_can_only_read(
 }
 
 #[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn tls_and_restricted_users_work_and_no_error_shows_the_password() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     source.script(&format!("HSET a f 1; ACL SETUSER reader on >{PASSWORD} ~* +@read +select -memory"));
@@ -174,7 +181,7 @@ fn ctrl_c_stops_an_import_from_a_stalled_server() {
     stalled.set_nonblocking(true).unwrap();
     let mut import = import_command(&cluster, &format!("redis://{}", stalled.local_addr().unwrap())).spawn().unwrap();
     let _connection = eventually("the import's connection", START_MAX, || stalled.accept().ok());
-    Command::new("kill").args(["-INT", &import.id().to_string()]).status().unwrap();
+    send_signal("INT", import.id());
     assert_eq!(import.wait().unwrap().code(), Some(130));
 }
 

@@ -8,7 +8,7 @@ use crate::import::fixture::{Fixture, gzip};
 use crate::support::{cpu_seconds, finish};
 
 /// Limits the address space to 1 GiB, and the CPU time to a fraction of what reading a whole bomb would take.
-const LIMITED: &str = "ulimit -v 1048576 -t 60; exec polyarch";
+const LIMITED: &str = "ulimit -v 1048576 && ulimit -t 60 && exec polyarch";
 const MIB: usize = 1 << 20;
 
 /// A gzip file of a few megabytes that contains `start` and then 8 GiB of `repeated`.

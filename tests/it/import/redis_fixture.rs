@@ -71,7 +71,8 @@ impl RedisServer {
              --tls-auth-clients no --databases 20 --requirepass {PASSWORD} {}",
             more(ports.address(4).port())
         );
-        let process = command("redis-server", &settings).stdout(Stdio::null()).spawn().expect("install redis-server");
+        let process =
+            command("redis-server", &settings).stdout(Stdio::null()).spawn().expect("this test needs redis-server");
         let server = Self { process, ports, directory };
         let connection = Redis::connect(&server.url());
         (server, connection)

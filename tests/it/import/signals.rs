@@ -8,9 +8,9 @@ fn an_ignored_hangup_stays_ignored() {
     let script = r#"mkfifo input
         nohup polyarch import lww input & exec 5> input
         echo '{"key":"a","value":"1"}' >&5
-        timeout 60 sh -c 'until polyarch get lww a; do sleep 0.05; done' 5>&-
+        timeout 60 /bin/sh -c 'until polyarch get lww a; do sleep 0.05; done' 5>&-
         kill -HUP $! && echo '{"key":"b","value":"2"}' >&5
-        timeout 60 sh -c 'until polyarch get lww b; do sleep 0.05; done' 5>&-
+        timeout 60 /bin/sh -c 'until polyarch get lww b; do sleep 0.05; done' 5>&-
         exec 5>&-; wait $!"#;
     node.shell(script).ok().says("imported 2 records");
 }
@@ -22,7 +22,7 @@ fn an_export_from_a_backup_into_a_stalled_pipe_stops_and_cleans_up() {
     node.shell(&format!("polyarch backup saved --node {}", node.cluster.address(1))).ok();
     let script = "mkdir scratch && mkfifo output
         TMPDIR=scratch timeout -s KILL 30 polyarch export lww --from-backup saved > output & exec 5< output
-        read -r -n 1 -u 5 && kill -TERM $!
+        test -n \"$(head -c 1 <&5)\" && kill -TERM $!
         wait $!; echo $?; ls scratch";
     assert_eq!(node.shell(script).ok().text(), "143\n");
 }

@@ -88,7 +88,7 @@ async fn no_id_repeats_with_kills_and_members_that_join_on_two_sides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
 async fn no_id_repeats_when_the_clock_also_steps_back() {
     let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
     draw_under_faults(Some(&library)).await;

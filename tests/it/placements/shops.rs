@@ -88,6 +88,7 @@ fn thirty_shops_have_only_their_own_data() {
 }
 
 #[test]
+#[ignore = "needs bash; .ci/run runs it"]
 fn the_example_keeps_the_orders_of_each_shop_apart() {
     let ports = ReservedPorts::reserve(4).unwrap();
     let mut example = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/shops/run.sh"));

@@ -1,12 +1,11 @@
 //! `polyarch keyspace limit`, and what clients and operators see of eviction.
 
-use std::process::Command;
-
 use serde_json::json;
 
 use super::{WITHIN, cluster, each};
+use crate::support::http;
 use crate::support::redis::open_gateway;
-use crate::support::{Cluster, eventually, finish};
+use crate::support::{Cluster, eventually};
 
 #[test]
 fn a_database_above_its_limit_loses_its_least_recently_written_keys_on_all_nodes() {
@@ -56,9 +55,8 @@ fn a_limit_is_shown_reported_kept_and_removed() {
         "evicted_keys_total 1\n",
     ] {
         eventually(sample, WITHIN, || {
-            let mut curl = Command::new("curl");
-            curl.args(["-s", "--noproxy", "*", &format!("http://{address}/metrics")]);
-            finish(curl, b"").text().contains(&format!("\npolyarch_{sample}")).then_some(())
+            let metrics = http::get(&format!("http://{address}/metrics")).text();
+            metrics.contains(&format!("\npolyarch_{sample}")).then_some(())
         });
     }
 

@@ -1,9 +1,8 @@
 //! `INFO`, `CLIENT LIST`, `SLOWLOG`, `MEMORY USAGE`, and the metrics of both gateways.
 
-use std::process::Command;
-
 use super::access::add_user;
 use super::{WITHIN, each};
+use crate::support::http;
 use crate::support::redis::{Redis, open_gateway};
 use crate::support::{Cluster, eventually, gateways};
 
@@ -12,11 +11,6 @@ fn await_info(redis: &mut Redis, fields: &[&str]) {
     for field in fields {
         eventually(field, WITHIN, || redis.run("INFO all").contains(&format!(r"\n{field}")).then_some(()));
     }
-}
-
-fn curl(arguments: &[&str]) -> String {
-    String::from_utf8(Command::new("curl").args(["-s", "--noproxy", "*"]).args(arguments).output().unwrap().stdout)
-        .unwrap()
 }
 
 #[test]
@@ -32,8 +26,8 @@ fn info_and_the_metrics_count_what_clients_do() {
     assert!(!["used_memory:0", "put_bytes:0", "cmdstat"].iter().any(|text| info.contains(text)), "{info}");
 
     let url = format!("http://{}/v1/me", cluster.gateway(1, "http"));
-    curl(&["-H", "Authorization: Bearer wrong", &url]);
-    curl(&["-X", "INVENTED", &url]);
+    http::request("GET", &url, &["Authorization: Bearer wrong"], b"").bytes();
+    http::request("INVENTED", &url, &[], b"").bytes();
     for sample in [
         r#"open_connections{gateway="redis"} 1"#,
         r#"connections_total{gateway="http"} 2"#,
@@ -47,7 +41,7 @@ fn info_and_the_metrics_count_what_clients_do() {
         r#"command_duration_seconds_count{gateway="http"} 2"#,
     ] {
         eventually(sample, WITHIN, || {
-            let metrics = curl(&[&format!("http://{address}/metrics")]);
+            let metrics = http::get(&format!("http://{address}/metrics")).text();
             assert!(!metrics.to_lowercase().contains("invented"));
             metrics.contains(&format!("polyarch_gateway_{sample}\n")).then_some(())
         });

@@ -1,12 +1,11 @@
 //! Restoring and resolving the elements of keys that are gone or have another type, through the CLI and over HTTP.
 
-use std::process::Command;
-
 use serde_json::{Value, json};
 
 use super::WITHIN;
+use crate::support::http;
 use crate::support::redis::open_gateway;
-use crate::support::{Cluster, finish, gateways};
+use crate::support::{Cluster, gateways};
 
 const KEYS: [&str; 4] = ["h", "z", "l", "s"];
 
@@ -28,12 +27,12 @@ fn with_conflicts() -> Cluster {
 }
 
 fn http(cluster: &Cluster, path: &str, body: Option<Value>) -> Value {
-    let mut curl = Command::new("curl");
-    curl.args(["-s", "--noproxy", "*", &format!("http://{}/v1/conflicts{path}", cluster.gateway(1, "http"))]);
-    if let Some(body) = body {
-        curl.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
-    }
-    serde_json::from_str(&finish(curl, b"").ok().text()).unwrap()
+    let url = format!("http://{}/v1/conflicts{path}", cluster.gateway(1, "http"));
+    let response = match body {
+        Some(body) => http::request("POST", &url, &["Content-Type: application/json"], body.to_string().as_bytes()),
+        None => http::get(&url),
+    };
+    serde_json::from_slice(&response.bytes()).unwrap()
 }
 
 /// The id of a key's conflicts, and the write of node 1 in an element.

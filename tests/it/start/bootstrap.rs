@@ -10,6 +10,7 @@ use super::Replicas;
 use crate::support::{START_MAX, finish};
 
 #[test]
+#[ignore = "needs curl; .ci/run runs it"]
 fn replicas_create_one_cluster_and_a_repeat_keeps_what_an_operator_changed() {
     let mut replicas = Replicas::new(3);
     replicas.start(3);
@@ -123,6 +124,7 @@ fn two_founders_create_no_cluster() {
 }
 
 #[test]
+#[ignore = "needs curl; .ci/run runs it"]
 fn an_interrupted_creation_is_repeated_and_a_lost_identity_is_not() {
     let mut replicas = Replicas::new(1);
     replicas.run_on(1, "init").ok();

@@ -26,6 +26,7 @@ fn a_repeat_of_certs_cluster_adds_only_what_is_missing() {
 }
 
 #[test]
+#[ignore = "needs curl; .ci/run runs it"]
 fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_across_a_reload() {
     let mut replicas = Replicas::new(1);
     replicas.run("certs gateway --host *.shop.test,127.0.0.1 --days 5 --overwrite").ok();

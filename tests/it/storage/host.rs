@@ -4,13 +4,17 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use crate::disk_full::namespace::{mount_tmpfs, run_isolated, unmount};
 use crate::storage::{BACKENDS, KEYS_PER_MIB, WITHIN, configured, fill, names, node_with, slow_sync, wrapper};
+use crate::support::programs::SHELL;
 use crate::support::{Cluster, Finished, command, eventually, finish};
 
 const MIB: u64 = 8;
+/// A setup with a limit of open files under which a node starts.
+const SUFFICIENT_LIMIT: &str = "ulimit -n 256";
 const OFFLINE_COMMANDS: [&[&str]; 4] =
     [&["serve"], &["repair"], &["repair", "--force"], &["storage", "convert", "--to", "fjall"]];
 
@@ -43,9 +47,21 @@ fn assert_intact(cluster: &mut Cluster) {
     assert_eq!(cluster.polyarch(["scan", "k", "--count"]).ok().text().trim(), (MIB * KEYS_PER_MIB).to_string());
 }
 
-/// A setup that leaves about this many descriptors free under a limit that would be sufficient.
-fn leaving_descriptors(free: u32) -> String {
-    format!("ulimit -n 256; for fd in $(seq {} 255); do eval \"exec $fd< /dev/null\"; done", 3 + free)
+/// Leaves the command about this many free descriptors under the limit of [`SUFFICIENT_LIMIT`].
+#[expect(unsafe_code, reason = "a POSIX shell cannot open descriptors above 9")]
+fn leaving_descriptors(mut command: Command, free: i32) -> Command {
+    let occupy = move || {
+        for descriptor in 3 + free..256 {
+            // SAFETY: The child process replaces only its own descriptors, directly before `exec`.
+            if unsafe { libc::dup2(libc::STDIN_FILENO, descriptor) } < 0 {
+                return Err(std::io::Error::last_os_error());
+            }
+        }
+        Ok(())
+    };
+    // SAFETY: The closure calls only `dup2`, which is async-signal-safe.
+    unsafe { command.pre_exec(occupy) };
+    command
 }
 
 fn metrics(address: &str) -> String {
@@ -71,7 +87,10 @@ fn serve_with_metrics(cluster: &mut Cluster, setup: &str) -> String {
 async fn too_few_descriptors_are_named_and_a_low_soft_limit_is_raised() {
     let mut cluster = stopped_node("state_backend = 'sled'").await;
     assert_all_refuse(&mut cluster, "ulimit -n 64", "only 64 open files");
-    assert_all_refuse(&mut cluster, &leaving_descriptors(60), "Too many open files");
+    for arguments in OFFLINE_COMMANDS {
+        let command = leaving_descriptors(configured(&mut cluster, SUFFICIENT_LIMIT, arguments), 60);
+        assert_names_cause(&finish(command, b""), "Too many open files");
+    }
     cluster.node(1).run_under(wrapper("ulimit -S -n 64"));
     assert_intact(&mut cluster);
 }
@@ -85,9 +104,9 @@ async fn verify_reports_no_damage_wherever_the_descriptors_run_out() {
         let mut cluster = stopped_node(&format!("state_backend = '{backend}'")).await;
         let data = cluster.node(1).data_dir();
         let verify = |free| {
-            let mut verify = Command::new("bash");
-            verify.args(&wrapper(&leaving_descriptors(free))[1..]).args([crate::storage::BINARY, "verify"]).arg(&data);
-            let finished = finish(verify, b"");
+            let mut verify = Command::new(SHELL);
+            verify.args(&wrapper(SUFFICIENT_LIMIT)[1..]).args([crate::storage::BINARY, "verify"]).arg(&data);
+            let finished = finish(leaving_descriptors(verify, free), b"");
             let is_named = finished.code == Some(2) && finished.stderr.contains("Too many open files");
             assert!(finished.code == Some(0) || is_named, "{backend}, {free}: {}{}", finished.text(), finished.stderr);
             is_named
@@ -109,6 +128,7 @@ async fn a_slow_disk_at_the_start_is_a_timeout() {
 }
 
 #[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_read_only_directory_is_named() {
     run_isolated("storage::host::a_read_only_directory_is_named", async || {
         let mut cluster = stopped_node("state_backend = 'sled'").await;
@@ -134,7 +154,7 @@ fn a_read_only_directory_is_named() {
 async fn idle_connections_to_the_metrics_port_leave_descriptors_for_storage() {
     let mut cluster = node_with("state_backend = 'sled'").await;
     cluster.stop();
-    let address = serve_with_metrics(&mut cluster, "ulimit -n 256");
+    let address = serve_with_metrics(&mut cluster, SUFFICIENT_LIMIT);
     let idle: Vec<_> = (0..256).map(|_| TcpStream::connect(&address).unwrap()).collect();
     // This connection is accepted after all the others.
     let text = metrics(&address);
@@ -177,6 +197,7 @@ async fn a_node_with_blocked_standard_error_serves_counts_dropped_lines_and_stop
 }
 
 #[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_sled_node_that_is_short_of_memory_raises_an_alarm_with_the_remedy() {
     run_isolated("storage::host::a_sled_node_that_is_short_of_memory_raises_an_alarm_with_the_remedy", async || {
         let cluster = node_with("").await;

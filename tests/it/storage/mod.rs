@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::support::programs::SHELL;
 use crate::support::writers::Rng;
 use crate::support::{BINARY, Cluster};
 use polyarch_client::{Client, KeyspaceKind};
@@ -41,14 +42,14 @@ async fn fill(client: &Client, keyspace: &str, mib: u64) {
     }
 }
 
-/// Runs the binary from a bash script that first runs `setup`.
+/// Runs the binary from a shell script that first runs `setup`.
 fn wrapper(setup: &str) -> Vec<String> {
-    ["bash", "-c", &format!("{setup}\nexec \"$0\" \"$@\"")].map(str::to_owned).into()
+    [SHELL, "-c", &format!("{setup}\nexec \"$0\" \"$@\"")].map(str::to_owned).into()
 }
 
 /// A command with node 1's configuration, after `setup`.
 fn configured(cluster: &mut Cluster, setup: &str, arguments: &[&str]) -> Command {
-    let mut command = Command::new("bash");
+    let mut command = Command::new(SHELL);
     command.env_remove("RUST_LOG").args(&wrapper(setup)[1..]).arg(BINARY).args(arguments);
     command.arg("--config").arg(cluster.node(1).config());
     command

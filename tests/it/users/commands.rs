@@ -6,6 +6,7 @@ use polyarch_client::{Client, IdScheme, Profile, Refusal, StreamExt};
 use serde_json::json;
 use tokio::time::timeout;
 
+use crate::support::placements::contains;
 use crate::support::{Cluster, EQUAL_MAX, Finished};
 
 fn run(cluster: &Cluster, line: &str) -> Finished {
@@ -106,9 +107,7 @@ fn users_are_managed_from_the_command_line_and_no_secret_is_stored() {
     assert!(events.iter().any(|event| event["text"] == "user `ops`: removed" && event["alarm"] == false), "{events:?}");
 
     cluster.stop();
-    let is_stored = |text: &str| {
-        std::process::Command::new("grep").args(["-rqF", text]).arg(cluster.directory()).status().unwrap().success()
-    };
+    let is_stored = |text: &str| contains(cluster.directory(), text);
     assert_eq!(
         ["user/ops/password", "long enough", token["secret"].as_str().unwrap()].map(is_stored),
         [true, false, false]

@@ -1,14 +1,14 @@
 //! Certified transactions across a long link.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::certified::group::{SLOW_ELECTIONS, VOTERS};
+use crate::support::http;
 use crate::support::writers::Rng;
-use crate::support::{EQUAL_MAX, bytes_of, eventually, finish, gateways};
+use crate::support::{EQUAL_MAX, bytes_of, eventually, gateways};
 use crate::wan::coordination::two_members;
 use crate::wan::links::{BRANCH, INTERCONTINENTAL, Link};
 use crate::wan::sites::{ARRIVES_WITHIN, Sites, noise};
@@ -79,11 +79,12 @@ fn a_commit_takes_one_round_trip_and_a_read_of_many_keys_one_barrier() {
     }
 
     let keys: Vec<_> = (0..51).map(|key| json!({"keyspace": "accounts", "key": key.to_string()})).collect();
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--fail", "--header", "Content-Type: application/json", "--data-binary", "@-"]);
-    curl.arg(format!("http://{}/v1/read", sites.cluster.gateway(2, "http")));
+    let url = format!("http://{}/v1/read", sites.cluster.gateway(2, "http"));
+    let body = json!({"keys": keys}).to_string();
     let started = Instant::now();
-    let records = finish(curl, json!({"keys": keys}).to_string().as_bytes()).ok().json();
+    let response = http::request("POST", &url, &["Content-Type: application/json"], body.as_bytes());
+    assert_eq!(response.status, 200);
+    let records: serde_json::Value = serde_json::from_slice(&response.bytes()).unwrap();
     println!("51 keys at the follower: {:.2?}", started.elapsed());
     // A barrier at a follower takes two round trips.
     assert!(started.elapsed() < round_trip * 4, "{:?}", started.elapsed());

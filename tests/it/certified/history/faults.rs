@@ -135,7 +135,13 @@ fn replace(directory: &Path, source: &Path) {
         std::fs::remove_dir_all(directory).expect("the directory can be removed");
     }
     assert!(Command::new("cp").arg("-a").args([source, directory]).status().expect("cp exists").success());
-    let mut sync = Command::new("find");
-    sync.arg(directory).args(["-exec", "sync", "{}", "+"]);
-    assert!(sync.status().expect("find exists").success());
+    sync_tree(directory);
+}
+
+fn sync_tree(path: &Path) {
+    if path.is_dir() {
+        let entries = std::fs::read_dir(path).expect("the directory is readable");
+        entries.for_each(|entry| sync_tree(&entry.expect("the entry is readable").path()));
+    }
+    std::fs::File::open(path).and_then(|file| file.sync_all()).expect("the copy can be synced");
 }

@@ -11,24 +11,33 @@ use adya::Valid;
 use super::trial::Trial;
 use super::workload::History;
 use crate::coordination::ring::{ALL, WITHIN};
+use crate::support::programs::SHELL;
 
 const CONFIG_VARIABLE: &str = "POLYARCH_SEEDED_NODE";
-/// Receives `TEST_BINARY TEST polyarch serve --config FILE`. The filter removes the output of the test harness.
-const WRAPPER: &str =
-    r#"POLYARCH_SEEDED_NODE=$5 exec "$0" --exact "$1" --nocapture > >(grep --line-buffered -o 'listening on .*')"#;
+/// Receives `TEST_BINARY TEST polyarch serve --config FILE`. It discards the output of the test harness, and keeps
+/// standard output for the node as descriptor 3.
+const WRAPPER: &str = r#"POLYARCH_SEEDED_NODE=$5 exec "$0" --exact "$1" --nocapture 3>&1 > /dev/null"#;
 /// An isolated leader continues to lead for about 5 s, which is enough for one transaction on a loaded machine.
 const LONG_LEASE: &str = "[cluster]\nvoter_heartbeat_ms = 2000\n";
 
 /// Starts the calling test's nodes with a bug. In the process of such a node, it serves and never returns.
 fn start_with_bug(test: &str, bug: &str) -> Trial {
     if let Some(config) = std::env::var_os(CONFIG_VARIABLE) {
+        restore_standard_output();
         polyarch_crdt::switch_on_in_process(bug);
         let status = polyarch_cli::run(["polyarch".into(), "serve".into(), "--config".into(), config]);
         std::process::exit(i32::from(status != ExitCode::SUCCESS));
     }
     let binary = std::env::current_exe().expect("the test binary has a path").display().to_string();
-    let wrapper = ["bash", "-c", WRAPPER, &binary, &format!("certified::history::seeded::{test}")].map(str::to_owned);
+    let wrapper = [SHELL, "-c", WRAPPER, &binary, &format!("certified::history::seeded::{test}")].map(str::to_owned);
     Trial::start("mesh", false, LONG_LEASE, &wrapper)
+}
+
+#[expect(unsafe_code, reason = "the standard library cannot replace standard output")]
+fn restore_standard_output() {
+    // SAFETY: `dup2` takes no pointers, and standard output stays open.
+    let descriptor = unsafe { libc::dup2(3, libc::STDOUT_FILENO) };
+    assert_eq!(descriptor, libc::STDOUT_FILENO, "the wrapper opens descriptor 3");
 }
 
 #[track_caller]
