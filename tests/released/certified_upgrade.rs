@@ -1,7 +1,6 @@
 //! A rolling upgrade of three voters under certified writes.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,8 +8,8 @@ use std::time::Duration;
 use polyarch_client::Client;
 use tokio::task::JoinSet;
 
-use crate::support::{BINARY, Cluster, EQUAL_MAX, eventually, finish};
-use crate::upgrade::older;
+use crate::old_binary::OldBinary;
+use crate::support::{BINARY, Cluster, EQUAL_MAX, eventually};
 
 const NODES: [u32; 3] = [1, 2, 3];
 
@@ -41,7 +40,7 @@ fn await_commits(progress: &Progress) {
 }
 
 #[track_caller]
-fn await_voters(cluster: &Cluster) {
+pub(crate) fn await_voters(cluster: &Cluster) {
     eventually("all voters to vote", EQUAL_MAX, || {
         let status = cluster.at(1, "certify status --json --timeout 2s").json_lines().pop()?;
         let members = status["members"].as_array()?;
@@ -51,13 +50,9 @@ fn await_voters(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 async fn no_certified_write_is_lost_during_an_upgrade() {
-    let older = older();
-    let mut version = Command::new(&older);
-    version.arg("--version");
-    // Release 0.2.0 reports this version, and has no certified keyspaces.
-    let older = if finish(version, b"").ok().text().contains("0.1.0") { BINARY.into() } else { older };
-    let mut cluster = Cluster::start_of(&older, 3, "");
+    let mut cluster = Cluster::start_of(&OldBinary::at_least((0, 3)).path, 3, "");
     cluster.at(1, "certify voters 1,2,3 --timeout 60s").ok();
     cluster.at(1, "keyspace create accounts --kind lww --certified --timeout 60s").ok();
     let progress = Arc::new(Progress::default());

@@ -3,35 +3,41 @@
 //! Each archive in `fixtures/VERSION/` holds a data directory or a backup as `data/`, and the output of the released
 //! binary for a list of read commands as `expected.jsonl`. `make-fixtures.sh` writes the archives. They are never
 //! regenerated: a failure here means that the current binary cannot read data that users have.
+//!
+//! Since 0.4.0, the data has the certified database 1 and the placement `eu`, whose backup is `placements/eu/`.
 
 #[path = "../support/mod.rs"]
 mod support;
 
 mod certified_upgrade;
+mod databases_upgrade;
 mod level_upgrade;
 mod messages;
+mod old_binary;
 mod openapi;
 mod placements_upgrade;
+mod redis_cli;
 mod redis_upgrade;
 mod upgrade;
 
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use polyarch_protocol::{KeyspaceId, ScanBudget};
 use polyarch_store::state::{ScanRange, StateConfig, StateDirectory, StateOpener, StateStore};
 use serde_json::Value;
+use support::archives::unpack_released;
 use support::redis::open_gateway;
-use support::{Cluster, EQUAL_MAX, eventually, finish};
+use support::{Cluster, EQUAL_MAX, eventually};
 use tempfile::TempDir;
 
 /// The longest retention, 100 years. With the default, the ledger would prune the fixtures' conflicts after 30 days.
 const KEEP_CONFLICTS: &str = "[conflicts]\nledger_days_max = 36500";
 /// The key prefix of SSTable blocks in the keyspace of resolved conflicts (`docs/internals/disk-format.md`).
 const SSTABLE_BLOCKS: [u8; 2] = [0, 0];
+const PLACEMENT: &str = "eu";
 const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
 
 #[test]
@@ -86,6 +92,51 @@ fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_gated_features(&cluster, "after");
     assert_eq!(formats(&mut cluster, "after"), (4, 4));
+}
+
+#[test]
+fn a_sled_data_directory_of_0_4_0_is_read() {
+    check_raft_log(check_data_directory("0.4.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_4_0_is_read() {
+    check_raft_log(check_data_directory("0.4.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_4_0_is_restored_into_sled() {
+    check_backup("0.4.0", "sled");
+}
+
+#[test]
+fn a_backup_of_0_4_0_is_restored_into_fjall() {
+    check_backup("0.4.0", "fjall");
+}
+
+#[test]
+fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
+    let fixture = Fixture::unpack("0.4.0", "sled");
+    let mut cluster = install(&fixture, "sled");
+    serve(&mut cluster, &fixture);
+    use_features_of_0_4_0(&cluster, "before");
+    assert_eq!(formats(&mut cluster, "before"), (3, 3), "0.4.0 can still open the data");
+
+    cluster.polyarch(["upgrade", "finish"]).ok();
+    use_features_of_0_4_0(&cluster, "after");
+    assert_eq!(formats(&mut cluster, "after"), (4, 4));
+}
+
+fn use_features_of_0_4_0(cluster: &Cluster, name: &str) {
+    use_gated_features(cluster, name);
+    let database = name.len();
+    cluster.at(1, &format!("keyspace limit redis-2 {database}GiB")).ok();
+    cluster.at(1, &format!("keyspace certify redis-{database} --timeout 60s")).ok();
+    cluster.at(1, &format!("put local {name} v --ttl 1h --placement {PLACEMENT}")).ok();
+    for database in [0, 1, database] {
+        let commands = format!("SELECT {database}; RPUSH {name}:list a; ZADD {name}:zset 1 a; XLEN {name}:stream");
+        cluster.redis(1).expect(&commands, "OK; 1; 1; 0");
+    }
 }
 
 fn use_gated_features(cluster: &Cluster, name: &str) {
@@ -147,11 +198,8 @@ fn the_data_directories_of_0_2_0_contain_a_ledger_sstable() {
 /// Returns the cluster, stopped.
 fn check_data_directory(version: &str, backend: &str) -> Cluster {
     let fixture = Fixture::unpack(version, backend);
-    let mut cluster = prepare(backend);
+    let mut cluster = install(&fixture, backend);
     let data = cluster.node(1).data_dir();
-    fs::create_dir_all(data.parent().expect("it has a parent")).expect("a directory can be made");
-    fs::rename(fixture.data(), &data).expect("the data directory can be moved");
-
     let report = verify(&cluster, &data);
     assert!(report["state_records"].as_u64() > Some(0), "the state store has a checkpoint: {report}");
     assert_ne!(report["state_position"], report["log_end"], "the log continues after the checkpoint");
@@ -162,32 +210,62 @@ fn check_data_directory(version: &str, backend: &str) -> Cluster {
     cluster
 }
 
+/// Returns a stopped cluster whose node has the fixture's data directory.
+fn install(fixture: &Fixture, backend: &str) -> Cluster {
+    let mut cluster = prepare(fixture, backend);
+    let data = cluster.node(1).data_dir();
+    fs::create_dir_all(data.parent().expect("it has a parent")).expect("a directory can be made");
+    fs::rename(fixture.data(), &data).expect("the data directory can be moved");
+    cluster
+}
+
 fn check_backup(version: &str, backend: &str) {
     let fixture = Fixture::unpack(version, "backup");
-    let mut cluster = prepare(backend);
+    let mut cluster = prepare(&fixture, backend);
     let report = verify(&cluster, &fixture.data());
     assert!(report["backup"]["write_sets"].as_u64() > Some(0), "the backup has a log tail: {report}");
 
     let (backup, config) = (fixture.data(), cluster.node(1).config());
     // The CA of the backup's cluster no longer exists.
     cluster.polyarch([Path::new("restore"), &backup, Path::new("--other-ca"), Path::new("--config"), &config]).ok();
+    if fixture.has_placement() {
+        let backup = fixture.directory.path().join("placements").join(PLACEMENT);
+        let options = ["--placement", PLACEMENT, "--other-ca", "--config"].map(Path::new);
+        cluster.polyarch([&[Path::new("restore"), &backup], &options[..], &[&config]].concat()).ok();
+        // A backup has no Raft log, and the certified database needs a leader for reads too.
+        cluster.node(1).serve();
+        cluster.at(1, "certify voters 1 --new-group --timeout 60s").ok();
+        cluster.stop();
+    }
     check_node(&mut cluster, &fixture);
+}
+
+/// Starts the node, and waits until it serves all of the fixture's data.
+fn serve(cluster: &mut Cluster, fixture: &Fixture) {
+    cluster.node(1).serve();
+    if fixture.has_placement() {
+        cluster.wait_until_equal_in(PLACEMENT, &[1]);
+        cluster.at(1, "get accounts tail --timeout 60s").ok();
+    }
 }
 
 /// Compares all reads twice: on the released data, and after the current binary has written a checkpoint over it.
 fn check_node(cluster: &mut Cluster, fixture: &Fixture) {
     let data = cluster.node(1).data_dir();
-    cluster.node(1).serve();
+    serve(cluster, fixture);
     fixture.compare_reads(cluster);
     write_checkpoint(cluster);
     cluster.stop();
     verify(cluster, &data);
 
-    cluster.node(1).serve();
+    serve(cluster, fixture);
     fixture.compare_reads(cluster);
     resolve_with_released_context(cluster, fixture);
     cluster.stop();
     verify(cluster, &data);
+    if fixture.has_placement() {
+        verify(cluster, &cluster.directory_of(PLACEMENT, 1));
+    }
 }
 
 /// Grows the log past `checkpoint_log_mib` with a key that is deleted again, and waits for the checkpoint.
@@ -214,8 +292,11 @@ fn resolve_with_released_context(cluster: &Cluster, fixture: &Fixture) {
 }
 
 /// Creates the configuration and new certificates for server 1 of the cluster `dev`, the identity in the fixtures.
-fn prepare(backend: &str) -> Cluster {
+fn prepare(fixture: &Fixture, backend: &str) -> Cluster {
     let mut cluster = Cluster::prepare(1);
+    if fixture.has_placement() {
+        cluster.permit(1, PLACEMENT);
+    }
     let storage = format!("[storage]\nstate_backend = \"{backend}\"\ncheckpoint_log_mib = 1");
     cluster.node(1).configure(&format!("{storage}\n{KEEP_CONFLICTS}\n{}", open_gateway()));
     cluster
@@ -225,13 +306,6 @@ fn verify(cluster: &Cluster, directory: &Path) -> Value {
     let report = cluster.polyarch([Path::new("verify"), Path::new("--json"), directory]).ok().json();
     assert_eq!(report["clean"], true, "{report}");
     report
-}
-
-fn redis_cli(cluster: &Cluster, arguments: &[String]) -> Vec<Value> {
-    let mut command = Command::new("redis-cli");
-    command.args(["-2", "--json", "--no-auth-warning", "-p", &cluster.gateway(1, "redis").port().to_string()]);
-    command.args(arguments);
-    finish(command, b"").ok().keeps_silent().json_lines()
 }
 
 fn fixture_text(path: &str) -> String {
@@ -259,11 +333,7 @@ struct RecordedRead {
 
 impl Fixture {
     fn unpack(version: &str, name: &str) -> Self {
-        let directory = TempDir::with_prefix("polyarch-test-").expect("a temporary directory can be made");
-        let archive = format!("{}/tests/released/fixtures/{version}/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-        let mut tar = Command::new("tar");
-        tar.args(["-xzf", &archive, "-C"]).arg(directory.path());
-        finish(tar, b"").ok();
+        let directory = unpack_released(version, name);
         let expected = fs::read_to_string(directory.path().join("expected.jsonl")).expect("the archive has the file");
         Self { directory, reads: expected.lines().map(RecordedRead::parse).collect() }
     }
@@ -272,10 +342,14 @@ impl Fixture {
         self.directory.path().join("data")
     }
 
+    fn has_placement(&self) -> bool {
+        self.reads.iter().any(|read| read.arguments.iter().any(|argument| argument == "--placement"))
+    }
+
     fn compare_reads(&self, cluster: &Cluster) {
         for RecordedRead { arguments, output } in &self.reads {
             let current = match arguments.split_first() {
-                Some((program, command)) if program == "redis-cli" => redis_cli(cluster, command),
+                Some((program, command)) if program == "redis-cli" => vec![redis_cli::run(cluster, command)],
                 _ => cluster.polyarch(arguments).ok().json_lines(),
             };
             assert_eq!(current.len(), output.len(), "{arguments:?}: number of lines");

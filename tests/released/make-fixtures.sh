@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Writes sled.tar.gz, fjall.tar.gz, backup.tar.gz and openapi.json with a released binary. Needs curl, jq, redis-cli
-# and GNU tar.
+# and GNU tar, and a release that has placements.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
 # Each archive holds a data directory or a backup as `data/`, and `expected.jsonl`: one line for each read command, with
 # its arguments and the output of the released binary. The nodes use two UDP and three TCP ports on loopback, from BASE_PORT (7401).
+# The backup of the placement `eu` is `placements/eu/`.
 set -euo pipefail
 
 binary=$(realpath "${1:?the path of the released binary}")
@@ -45,8 +46,8 @@ stop() {
     wait "${pids[$1]}" || [ "$2" = KILL ]
 }
 
-applied() { on "$1" status --json | jq -c .applied; }
-converged() { [ "$(applied 1)" = "$(applied 2)" ]; }
+applied() { on "$1" status --json "${@:2}" | jq -c .applied; }
+converged() { [ "$(applied 1 "$@")" = "$(applied 2 "$@")" ]; }
 
 # write_all_kinds PREFIX: writes to every keyspace on both sides of a partition, then resolves some of the conflicts.
 write_all_kinds() {
@@ -116,6 +117,71 @@ write_redis() {
     eventually converged
 }
 
+# add_to_each_type NODE DATABASE PREFIX: writes one key of every Redis type.
+add_to_each_type() {
+    local run=(redis "$1" -n "$2")
+    "${run[@]}" SET "$3:text" "from $1" PXAT 4102444800000
+    "${run[@]}" INCRBY "$3:integer" "$1"
+    "${run[@]}" INCRBYFLOAT "$3:float" "$1.25"
+    "${run[@]}" SETBIT "$3:bitmap" "${1}0" 1
+    "${run[@]}" PFADD "$3:hyperloglog" both "from $1"
+    "${run[@]}" HSET "$3:fields" "field $1" value
+    "${run[@]}" HINCRBYFLOAT "$3:fields" float "$1.5"
+    "${run[@]}" SADD "$3:members" "from $1"
+    "${run[@]}" RPUSH "$3:list" "tail $1"
+    "${run[@]}" LPUSH "$3:list" popped "head $1" popped
+    "${run[@]}" LPOP "$3:list"
+    "${run[@]}" PEXPIREAT "$3:list" "410244480000$1"
+    "${run[@]}" ZADD "$3:zset" "$1" "from $1" "$1" conflict 9 removed
+    "${run[@]}" ZINCRBY "$3:zset" 0.5 sum
+    "${run[@]}" ZREM "$3:zset" removed
+    "${run[@]}" XADD "$3:stream" '*' from "$1"
+    "${run[@]}" XREADGROUP GROUP workers "worker-$1" STREAMS "$3:stream" '>'
+}
+
+# create_stream DATABASE PREFIX: the group has one acknowledged entry, and another entry is deleted.
+create_stream() {
+    local run=(redis 1 -n "$1")
+    "${run[@]}" XGROUP CREATE "$2:stream" workers 0 MKSTREAM
+    "${run[@]}" XADD "$2:stream" 1-1 state acknowledged
+    "${run[@]}" XADD "$2:stream" 1-2 state deleted
+    "${run[@]}" XDEL "$2:stream" 1-2
+    "${run[@]}" XREADGROUP GROUP workers first STREAMS "$2:stream" '>'
+    "${run[@]}" XACK "$2:stream" workers 1-1
+}
+
+# write_databases PREFIX: database 0 is active-active and is written during a partition. Database 1 is certified.
+write_databases() {
+    local node
+    create_stream 0 "$1"
+    eventually converged
+    on 1 link cut 2
+    for node in 1 2; do add_to_each_type "$node" 0 "$1"; done
+    on 1 link heal 2
+    eventually converged
+    eventually redis 1 -n 1 DBSIZE
+    create_stream 1 "$1"
+    for node in 1 2; do add_to_each_type "$node" 1 "$1"; done
+}
+
+is_holder() { on "$1" status --json --placement eu | jq -e '.status == "active"'; }
+
+create_placement() {
+    on 1 placement create eu
+    on 1 keyspace create local --kind mv --placement eu
+    on 1 user add till --write 'redis-*' --placement eu
+    on 1 user token till --placement eu > till.token
+    eventually is_holder 2
+}
+
+# write_placement PREFIX: writes siblings and a Redis key that only the placement has.
+write_placement() {
+    local node
+    for node in 1 2; do on "$node" put local "$1/open" "from $node" --nothing-seen --placement eu; done
+    redis 1 --user till@eu --pass "$(cat till.token)" RPUSH "$1:list" 'in the placement'
+    eventually converged --placement eu
+}
+
 # write_coordinated PREFIX: writes a user, an owned key with a sequence id, a key with a deadline and a certified key.
 write_coordinated() {
     on 1 user add "$1" --read "redis-0:$1:" --write orders
@@ -152,15 +218,42 @@ record_redis_keys() {
     record_redis --user "$1" --pass "$(cat "$1.token")" KEYS '*'
 }
 
+# record_each_type DATABASE PREFIX
+record_each_type() {
+    local key run=(record_redis -n "$1")
+    for key in text integer float; do "${run[@]}" GET "$2:$key"; done
+    for key in text list; do "${run[@]}" PEXPIRETIME "$2:$key"; done
+    "${run[@]}" BITCOUNT "$2:bitmap"
+    "${run[@]}" BITPOS "$2:bitmap" 1
+    "${run[@]}" PFCOUNT "$2:hyperloglog"
+    "${run[@]}" HGETALL "$2:fields"
+    "${run[@]}" SMEMBERS "$2:members"
+    "${run[@]}" LRANGE "$2:list" 0 -1
+    "${run[@]}" ZRANGE "$2:zset" 0 -1 WITHSCORES
+    "${run[@]}" XRANGE "$2:stream" - +
+    "${run[@]}" XINFO GROUPS "$2:stream"
+    "${run[@]}" XPENDING "$2:stream" workers
+}
+
 record_all() {
     local kind prefix
+    eventually redis 1 -n 1 DBSIZE >&2
+    eventually is_holder 1 >&2
     record keyspace list --json
     for kind in lww mv doc set counter; do record scan "$kind" --json; done
     for prefix in checkpointed tail; do
         record explain doc "$prefix/open" --json
         record get set "$prefix/tags" --json
         record_redis_keys "$prefix"
+        record_each_type 0 "$prefix"
+        record_each_type 1 "$prefix"
+        record_redis --user till@eu --pass "$(cat till.token)" LRANGE "$prefix:list" 0 -1
     done
+    record_redis -n 1 GET converted
+    record keyspace limit redis-2 --json
+    record keyspace list --json --placement eu
+    record scan local --json --placement eu
+    record conflicts list --all --placement eu
     record scan orders --json
     record scan accounts --stale --json
     record ranges list orders --json
@@ -171,10 +264,10 @@ record_all() {
 # pack NAME DIRECTORY: archives a directory together with expected.jsonl.
 pack() {
     "$binary" verify "$2" >&2
-    mkdir "$1"
+    mkdir -p "$1"
     mv expected.jsonl "$1"
     mv "$2" "$1/data"
-    tar -C "$1" --sort=name --owner=0 --group=0 --numeric-owner -c data expected.jsonl | gzip -9n > "$output/$1.tar.gz"
+    tar -C "$1" --sort=name --owner=0 --group=0 --numeric-owner -c . | gzip -9n > "$output/$1.tar.gz"
 }
 
 make_data_directory() {
@@ -183,6 +276,7 @@ make_data_directory() {
     printf '%s\n' '[storage]' "state_backend = '$1'" 'segment_mib = 1' 'checkpoint_log_mib = 3' \
         'log_retention = "all"' >> node-1.toml
     for node in 1 2; do
+        "$binary" certs node --server-id "$node" --placement eu --overwrite --dir .
         printf '%s\n' '[redis]' "listen = '127.0.0.1:$((port + node - 1))'" 'anonymous_role = "write"' \
             >> "node-$node.toml"
     done
@@ -198,8 +292,15 @@ make_data_directory() {
     on 1 ranges set orders --integer 1-1000=1 5001-6000=1
     on 1 certify voters 1,2 --timeout 30s
     on 1 keyspace create accounts --kind lww --certified --timeout 30s
+    redis 1 -n 1 SET converted 'written before the conversion'
+    on 1 keyspace certify redis-1 --timeout 60s
+    redis 1 -n 2 SET cached value
+    on 1 keyspace limit redis-2 1GiB
+    create_placement
     write_all_kinds checkpointed
     write_redis checkpointed
+    write_databases checkpointed
+    write_placement checkpointed
     write_coordinated checkpointed
     write_sstable
     # This value takes the log past checkpoint_log_mib. All later writes are in the log only.
@@ -209,9 +310,13 @@ make_data_directory() {
     serve 1
     write_all_kinds tail
     write_redis tail
+    write_databases tail
+    write_placement tail
     write_coordinated tail
     on 1 certify voters 1 --timeout 30s
     # Without other members, a node that opens the fixture dials none of the addresses stored in it.
+    on 1 node drain 2 --placement eu
+    on 1 node remove 2 --placement eu
     on 1 node drain 2
     stop 2 TERM
     on 1 node remove 2
@@ -234,10 +339,16 @@ backup_has_log_tail() {
 make_backup() {
     serve 1
     eventually backup_has_log_tail
+    mkdir -p backup/placements
+    eventually is_holder 1
+    on 1 backup backup/placements/eu --placement eu
     stop 1 TERM
     rm -r data/node-1
     "$binary" restore saved --config node-1.toml
+    "$binary" restore backup/placements/eu --placement eu --config node-1.toml
     serve 1
+    # A backup has no Raft log.
+    on 1 certify voters 1 --new-group --timeout 30s
     record_all > expected.jsonl
     stop 1 TERM
     pack backup saved

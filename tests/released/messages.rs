@@ -1,31 +1,38 @@
-//! The messages and records that 0.3.0 sends. Each line of a fixture is a name and the bytes in hexadecimal.
+//! The messages and records that releases send. Each line of a fixture is a name and the bytes in hexadecimal. The
+//! fixtures of 0.4.0 have what that release added to those of 0.3.0.
 //!
-//! The tests of `polyarch-certify` read the Raft fixtures of the same folder, because those types are private.
+//! The tests of `polyarch-certify` read the Raft fixtures of the same folders, because those types are private.
 
 use std::fmt::Debug;
 
 use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Response};
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
+use polyarch_protocol::placements::PlacementView;
+use polyarch_protocol::pubsub::Packet;
 use polyarch_protocol::{SnapshotPart, SnapshotRequest, WriteSet};
 
 use crate::fixture_text;
 use crate::upgrade::unhex;
 
-/// Asserts that decoding and encoding again gives the released bytes.
-fn check<E: Debug>(kind: &str, encode_again: impl Fn(&[u8]) -> Result<Vec<u8>, E>) {
-    let text = fixture_text(&format!("0.3.0/messages/{kind}.hex"));
+/// The names and bytes of a fixture.
+fn samples(version: &str, kind: &str) -> Vec<(String, Vec<u8>)> {
+    let text = fixture_text(&format!("{version}/messages/{kind}.hex"));
     assert!(!text.is_empty());
-    for line in text.lines() {
-        let (name, hex) = line.split_once(' ').expect("a line has a name");
-        let bytes = unhex(hex);
-        assert_eq!(encode_again(&bytes).expect(name), bytes, "{kind} {name}");
+    let lines = text.lines().map(|line| line.split_once(' ').expect("a line has a name"));
+    lines.map(|(name, hex)| (name.to_owned(), unhex(hex))).collect()
+}
+
+/// Asserts that decoding and encoding again gives the released bytes.
+fn check<E: Debug>(version: &str, kind: &str, encode_again: impl Fn(&[u8]) -> Result<Vec<u8>, E>) {
+    for (name, bytes) in samples(version, kind) {
+        assert_eq!(encode_again(&bytes).expect(&name), bytes, "{kind} {name}");
     }
 }
 
 #[test]
 fn peer_messages_of_0_3_0_keep_their_bytes_and_can_be_sent_to_it() {
-    check("peer_message", |bytes| {
+    check("0.3.0", "peer_message", |bytes| {
         let message = PeerMessage::decode(bytes);
         message.inspect(|message| assert!(message.since() <= PeerVersion::V3)).map(|message| message.encode())
     });
@@ -33,19 +40,60 @@ fn peer_messages_of_0_3_0_keep_their_bytes_and_can_be_sent_to_it() {
 
 #[test]
 fn client_messages_of_0_3_0_keep_their_bytes() {
-    check("client_request", |bytes| ClientRequest::decode(bytes).map(|request| request.encode()));
-    check("client_response", |bytes| ClientResponse::decode(bytes).map(|response| response.encode()));
+    check("0.3.0", "client_request", |bytes| ClientRequest::decode(bytes).map(|request| request.encode()));
+    check("0.3.0", "client_response", |bytes| ClientResponse::decode(bytes).map(|response| response.encode()));
 }
 
 #[test]
 fn replicated_data_of_0_3_0_keeps_its_bytes() {
-    check("write_set", |bytes| WriteSet::decode(bytes).map(|write_set| write_set.encode().to_vec()));
-    check("system_record", |bytes| SystemRecord::decode(bytes).map(|record| record.encode().to_vec()));
-    check("snapshot", |bytes| {
+    check("0.3.0", "write_set", |bytes| WriteSet::decode(bytes).map(|write_set| write_set.encode().to_vec()));
+    check("0.3.0", "system_record", |bytes| SystemRecord::decode(bytes).map(|record| record.encode().to_vec()));
+    check("0.3.0", "snapshot", |bytes| {
         if SnapshotRequest::is_kind(bytes) {
             SnapshotRequest::decode(bytes).map(|request| request.encode())
         } else {
             SnapshotPart::decode(bytes).map(|part| part.encode())
         }
     });
+}
+
+#[test]
+fn peer_messages_of_0_4_0_keep_their_bytes_and_can_be_sent_to_it() {
+    check("0.4.0", "peer_message", |bytes| {
+        let message = PeerMessage::decode(bytes);
+        message.inspect(|message| assert_eq!(message.since(), PeerVersion::V4)).map(|message| message.encode())
+    });
+    check("0.4.0", "pubsub_packet", |bytes| Packet::decode(bytes).map(|packet| packet.encode()));
+}
+
+#[test]
+fn client_messages_of_0_4_0_keep_their_bytes() {
+    check("0.4.0", "client_request", |bytes| ClientRequest::decode(bytes).map(|request| request.encode()));
+    check("0.4.0", "client_response", |bytes| ClientResponse::decode(bytes).map(|response| response.encode()));
+}
+
+/// Many errors have the same layout, so only their codes show that they keep their numbers.
+#[test]
+fn responses_of_0_4_0_keep_their_meaning() {
+    for (name, bytes) in samples("0.4.0", "client_response") {
+        match ClientResponse::decode(&bytes).expect(&name).result {
+            Err(refusal) => assert_eq!(refusal.code(), name),
+            Ok(response) if name == "placements" => {
+                let placements = PlacementView::list_of(response).expect("the keys are placements");
+                let [placement] = &placements[..] else { panic!("{placements:?}") };
+                assert_eq!(placement.name, "eu");
+                assert_eq!(placement.holders[0].addresses, ["a:1"]);
+            }
+            Ok(response) => {
+                let Response::Replies(replies) = response else { panic!("{name}: {response:?}") };
+                let values = replies.with_decoded_values().values;
+                assert!(!format!("{values:?}").contains("malformed"), "{values:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn replicated_data_of_0_4_0_keeps_its_bytes() {
+    check("0.4.0", "system_record", |bytes| SystemRecord::decode(bytes).map(|record| record.encode().to_vec()));
 }

@@ -1,11 +1,9 @@
-//! The HTTP API keeps every route, parameter, status and field of the released OpenAPI document.
-
-use std::process::Command;
+//! The HTTP API keeps every route, parameter, status and field of the released OpenAPI documents.
 
 use serde_json::{Value, json};
 
 use crate::fixture_text;
-use crate::support::{Cluster, finish, gateways};
+use crate::support::{Cluster, gateways, http};
 
 /// Keys whose text is for readers only.
 const PROSE: [&str; 3] = ["description", "summary", "version"];
@@ -27,14 +25,15 @@ fn missing(current: &Value, released: &Value, at: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_openapi_document_extends_that_of_0_3_0() {
+fn the_openapi_document_extends_that_of_each_release() {
     let cluster = Cluster::start_with(1, &gateways::settings("http", ""));
-    let mut curl = Command::new("curl");
-    curl.args(["-q", "-sSf", "--noproxy", "*", &format!("http://{}/v1/openapi.json", cluster.gateway(1, "http"))]);
-    let current: Value = serde_json::from_slice(&finish(curl, b"").ok().stdout).unwrap();
-    let released: Value = serde_json::from_str(&fixture_text("0.3.0/openapi.json")).unwrap();
-    assert!(released["paths"].as_object().unwrap().len() > 30);
-    assert_eq!(missing(&current, &released, ""), [""; 0]);
+    let response = http::get(&format!("http://{}/v1/openapi.json", cluster.gateway(1, "http")));
+    let current: Value = serde_json::from_slice(&response.bytes()).unwrap();
+    for version in ["0.3.0", "0.4.0"] {
+        let released: Value = serde_json::from_str(&fixture_text(&format!("{version}/openapi.json"))).unwrap();
+        assert!(released["paths"].as_object().unwrap().len() > 30);
+        assert_eq!(missing(&current, &released, ""), [""; 0], "{version}");
+    }
 }
 
 #[test]

@@ -2,21 +2,22 @@
 
 use std::path::Path;
 
-use crate::redis_upgrade::older_with_gateway;
+use crate::old_binary::OldBinary;
 use crate::support::{BINARY, Cluster, EQUAL_MAX};
 
 #[test]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn an_older_node_never_serves_its_root_to_a_client_of_a_placement() {
     // Release 0.2.0 rejects a certificate that lists placements.
-    let older = older_with_gateway();
-    let mut cluster = Cluster::start_of(&older, 2, "");
+    let older = OldBinary::at_least((0, 3));
+    let mut cluster = Cluster::start_of(&older.path, 2, "");
     cluster.at(1, "keyspace create k --kind mv").ok();
     cluster.node(1).stop();
     cluster.permit(1, "eu");
     cluster.node(1).set_binary(Path::new(BINARY));
     cluster.node(1).serve();
     cluster.wait_until_linked(EQUAL_MAX);
-    if older != Path::new(BINARY) {
+    if older.is_before((0, 4)) {
         cluster.at(1, "placement create eu").exits(3).says("upgrade finish");
     }
     let root = cluster.wait_until_equal(&[1, 2], EQUAL_MAX);

@@ -1,11 +1,8 @@
 //! Redis data and deadlines during a rolling upgrade from the binary that `POLYARCH_OLD_BINARY` names.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-
+use crate::old_binary::{OldBinary, upgrade};
 use crate::support::redis::open_gateway;
-use crate::support::{BINARY, Cluster, EQUAL_MAX, finish};
-use crate::upgrade::older;
+use crate::support::{Cluster, EQUAL_MAX};
 
 const NODES: [u32; 3] = [1, 2, 3];
 
@@ -33,28 +30,14 @@ fn write_and_compare(cluster: &Cluster, round: u32) {
     }
 }
 
-/// Release 0.2.0 reports the version 0.1.0, and has no Redis gateway.
-pub(crate) fn older_with_gateway() -> PathBuf {
-    let older = older();
-    let mut version = Command::new(&older);
-    version.arg("--version");
-    if finish(version, b"").ok().text().contains("0.1.0") { BINARY.into() } else { older }
-}
-
-fn upgrade(cluster: &mut Cluster, id: u32) {
-    let node = cluster.node(id);
-    node.stop();
-    node.set_binary(Path::new(BINARY));
-    node.serve();
-}
-
 #[test]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn all_releases_return_the_same_redis_data_during_an_upgrade() {
-    let older = older_with_gateway();
-    let mut cluster = Cluster::start_of(&older, 3, &open_gateway());
+    let older = OldBinary::at_least((0, 3));
+    let mut cluster = Cluster::start_of(&older.path, 3, &open_gateway());
     write_and_compare(&cluster, 1);
     for id in NODES {
-        if id > 1 && older != Path::new(BINARY) {
+        if id > 1 && !older.is_current() {
             cluster.at(3, "upgrade finish --timeout 10s").exits(4).says("older release");
             cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
         }
@@ -84,9 +67,10 @@ fn forward_both_ways(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn redis_commands_reach_an_owner_of_either_release() {
-    let older = older_with_gateway();
-    let mut cluster = Cluster::start_of(&older, 2, &open_gateway());
+    let older = OldBinary::at_least((0, 3));
+    let mut cluster = Cluster::start_of(&older.path, 2, &open_gateway());
     cluster.wait_for_links(EQUAL_MAX);
     for id in [1, 2] {
         cluster.at(1, &format!("keyspace create redis-{id} --kind redis")).ok();
@@ -97,9 +81,9 @@ fn redis_commands_reach_an_owner_of_either_release() {
         upgrade(&mut cluster, id);
         forward_both_ways(&cluster);
     }
-    // A command that the older release does not have is forwarded only when the upgrade is finished.
+    // A command that 0.3.0 does not have is forwarded only when the upgrade is finished.
     cluster.redis(2).expect("SELECT 2; SETRANGE new 0 a", "OK; 1");
-    if older != Path::new(BINARY) {
+    if older.is_before((0, 4)) {
         cluster.redis(1).rejects("SELECT 2; SETRANGE new 1 b", "upgrade finish");
     }
     cluster.at(1, "upgrade finish").ok();
@@ -109,8 +93,9 @@ fn redis_commands_reach_an_owner_of_either_release() {
 }
 
 #[test]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 fn messages_pass_between_upgraded_nodes_and_the_older_node_keeps_its_links() {
-    let mut cluster = Cluster::start_of(&older_with_gateway(), 3, &open_gateway());
+    let mut cluster = Cluster::start_of(&OldBinary::at_least((0, 3)).path, 3, &open_gateway());
     [1, 2].into_iter().for_each(|id| upgrade(&mut cluster, id));
     cluster.wait_until_linked(EQUAL_MAX);
     let log = cluster.node(3).log();
@@ -120,6 +105,6 @@ fn messages_pass_between_upgraded_nodes_and_the_older_node_keeps_its_links() {
     redis.expect("PUBLISH c 1; MULTI; SET k v; PUBLISH c 2; EXEC; WAIT 2 0", "0; OK; QUEUED; QUEUED; [OK 0]; 2");
     assert_eq!([subscriber.receive(), subscriber.receive()], ["[message c 1]", "[message c 2]"]);
     let since = &std::fs::read_to_string(&log).unwrap()[logged..];
-    // An older node would take the stream of messages for a snapshot request.
+    // A node of 0.3.0 would take the stream of messages for a snapshot request.
     assert!(!since.contains("link closed") && !since.contains("snapshot"), "{since}");
 }

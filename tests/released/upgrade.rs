@@ -1,12 +1,11 @@
 //! Upgrades: the data that an older version wrote, and the messages that it sends and receives.
-//!
-//! `POLYARCH_OLD_BINARY` names the binary of an older version; `docs/testing.md` explains how to build one.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use crate::old_binary::{OldBinary, upgrade};
+use crate::support::Cluster;
 use crate::support::writers::{Rng, Writers};
-use crate::support::{BINARY, Cluster};
 use polyarch_client::KeyspaceKind;
 use polyarch_crdt::AppliedSet;
 use polyarch_protocol::catalog::SystemRecord;
@@ -24,15 +23,11 @@ const NOW: Now = Now { wall_ms: 1_764_950_400_000, mono_ms: 1_000 };
 
 // Processes.
 
-/// The older binary if one is named, and otherwise the binary under test.
-pub(crate) fn older() -> PathBuf {
-    std::env::var_os("POLYARCH_OLD_BINARY").map_or_else(|| PathBuf::from(BINARY), PathBuf::from)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
 async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     let (seed, _) = Rng::from_environment();
-    let older = older();
+    let older = OldBinary::at_least((0, 2)).path;
     let mut cluster = Cluster::start_of(&older, 3, "");
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.expect("node 1 takes writes");
     cluster.wait_until_equal(&[1, 2, 3], UPGRADED_WITHIN);
@@ -40,10 +35,7 @@ async fn a_cluster_is_upgraded_node_by_node_while_it_is_written_to() {
     let mut history = Writers::start(&clients, 1, "k", seed).finish().await;
     for upgraded in 1..=3 {
         let writers = Writers::start(&clients, 1, "k", seed.wrapping_add(upgraded.into()));
-        let node = cluster.node(upgraded);
-        node.stop();
-        node.set_binary(Path::new(BINARY));
-        node.serve();
+        upgrade(&mut cluster, upgraded);
         // The writers continue meanwhile.
         cluster.wait_for_links(UPGRADED_WITHIN);
         history.merge(writers.finish().await);

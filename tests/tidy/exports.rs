@@ -16,7 +16,7 @@ use crate::{assert_clean, assert_objects};
 const STABLE: [&str; 4] =
     ["src/", "crates/polyarch-client/src/", "crates/polyarch-node/src/", "crates/polyarch-cli/src/"];
 /// One line for each released exhaustive type, as [`PublicType::shape`] prints it.
-const RELEASED: &str = "tests/released/fixtures/0.3.0/exhaustive-types.txt";
+const RELEASED: &str = "tests/released/fixtures/0.4.0/exhaustive-types.txt";
 
 struct PublicType {
     place: String,
@@ -143,6 +143,14 @@ fn check(files: &[RepositoryFile], released: &str) -> Vec<String> {
 #[test]
 fn new_exported_types_are_non_exhaustive_and_released_ones_are_unchanged() {
     assert_clean(&check(&files(), &read(RELEASED)));
+}
+
+#[test]
+fn the_newest_release_has_the_exhaustive_types_of_the_earlier_one() {
+    let newest = read(RELEASED);
+    for shape in read("tests/released/fixtures/0.3.0/exhaustive-types.txt").lines() {
+        assert!(newest.lines().any(|line| line == shape), "{shape}");
+    }
 }
 
 fn objections(facade: &str, types: &str, released: &str) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! The Raft messages and log records of 0.3.0.
+//! The Raft messages and log records of 0.3.0, and those that 0.4.0 added.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -14,13 +14,14 @@ use polyarch_crdt::{Dot, Origin};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::evidence::Position;
 use crate::format::{decode, encode};
 use crate::journal::{Header, Record};
 use crate::messages::{Message, Request, Response};
 use crate::restart::Report;
 use crate::types::{Batch, Entry, LogId, StoredMembership, Summary, Types, Vote, voter_set};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/fixtures/0.3.0/messages");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/fixtures");
 
 /// Each line of a fixture is a name and the bytes in hexadecimal.
 fn check<T: Serialize + DeserializeOwned>(file: &str, samples: &[(&str, T)]) {
@@ -83,7 +84,10 @@ fn requests_keep_the_bytes_of_0_3_0() {
         ("report", Request::Report),
         ("invite", Request::Invite { nonce: 9, version: Some((7, 301)), floor: at(302) }),
     ];
-    check("raft_request.hex", &requests.map(|(name, request)| (name, Message::Request(500, Box::new(request)))));
+    check(
+        "0.3.0/messages/raft_request.hex",
+        &requests.map(|(name, request)| (name, Message::Request(500, Box::new(request)))),
+    );
 }
 
 #[test]
@@ -105,7 +109,10 @@ fn responses_keep_the_bytes_of_0_3_0() {
         ("report", Response::Report(report)),
         ("invited", Response::Invited),
     ];
-    check("raft_response.hex", &responses.map(|(name, response)| (name, Message::Response(500, Box::new(response)))));
+    check(
+        "0.3.0/messages/raft_response.hex",
+        &responses.map(|(name, response)| (name, Message::Response(500, Box::new(response)))),
+    );
 }
 
 #[test]
@@ -127,5 +134,18 @@ fn log_records_keep_the_bytes_of_0_3_0() {
         ("truncate", Record::Truncate(302)),
         ("reset", Record::Reset(Header::default())),
     ];
-    check("raft_record.hex", &records);
+    check("0.3.0/messages/raft_record.hex", &records);
+}
+
+#[test]
+fn evidence_keeps_the_bytes_of_0_4_0() {
+    let requests = [("evidence", Request::Evidence), ("slow-disk", Request::SlowDisk)];
+    let requests = requests.map(|(name, request)| (name, Message::Request(500, Box::new(request))));
+    check("0.4.0/messages/raft_request.hex", &requests);
+
+    let position = Position::new(7, Some(at(302)));
+    let report = Report { nonce: 9, term: 7, last: Some(at(302)), voters: voter_set(&membership()) };
+    let response = Message::Response(500, Box::new(Response::Evidence(report, position)));
+    check("0.4.0/messages/raft_response.hex", &[("evidence", response)]);
+    check("0.4.0/messages/raft_record.hex", &[("evidence", Record::Evidence([(2, position)].into()))]);
 }

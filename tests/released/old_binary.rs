@@ -1,0 +1,57 @@
+//! The binary from which the rolling upgrades start. `docs/testing.md` explains how to build one.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::support::{BINARY, Cluster, finish};
+
+const VARIABLE: &str = "POLYARCH_OLD_BINARY";
+
+/// A release's major and minor version.
+type Release = (u32, u32);
+
+/// The binary that `POLYARCH_OLD_BINARY` names. If that is the binary under test, an upgrade is a rolling restart.
+pub(crate) struct OldBinary {
+    pub(crate) path: PathBuf,
+    release: Release,
+}
+
+impl OldBinary {
+    /// Fails the test unless the variable names a binary of this release or a later one.
+    pub(crate) fn at_least(oldest: Release) -> Self {
+        let Some(path) = std::env::var_os(VARIABLE).map(PathBuf::from) else {
+            panic!("this test needs a released binary in {VARIABLE}; `.ci/long versions` builds and sets it");
+        };
+        let release = release_of(&path);
+        assert!(release >= oldest, "this test needs release {oldest:?} or later in {VARIABLE}, not {release:?}");
+        Self { path, release }
+    }
+
+    pub(crate) fn is_before(&self, release: Release) -> bool {
+        self.release < release
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        self.release == release_of(Path::new(BINARY))
+    }
+}
+
+/// Restarts a node with the binary under test.
+pub(crate) fn upgrade(cluster: &mut Cluster, server_id: u32) {
+    let node = cluster.node(server_id);
+    node.stop();
+    node.set_binary(Path::new(BINARY));
+    node.serve();
+}
+
+fn release_of(binary: &Path) -> Release {
+    let mut command = Command::new(binary);
+    command.arg("--version");
+    let text = finish(command, b"").ok().text();
+    let mut numbers = text.trim_start_matches("polyarch ").split('.').map(|number| number.parse().expect(&text));
+    match numbers.next().zip(numbers.next()).expect(&text) {
+        // Release 0.2.0 reports the version 0.1.0.
+        (0, 1) => (0, 2),
+        release => release,
+    }
+}
