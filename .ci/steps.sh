@@ -12,6 +12,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 rows=()
 current=
 started=0
+may_mount=true
 
 # step NAME COMMAND...: runs a command under a heading and records its duration.
 step() {
@@ -36,7 +37,7 @@ print_summary() {
         current="$current (FAILED)"
         end_step
     fi
-    [ -z "${POLYARCH_SKIP_MOUNTS:-}" ] || printf '\nNOT RUN: the tests of full disks, because mounts are not permitted.\n'
+    $may_mount || printf '\nNOT RUN: the tests that need mounts, because mounts are not permitted.\n'
     printf '\n| step | seconds |\n|---|---:|\n'
     printf '%s\n' "${rows[@]}" "| **all** | $SECONDS |"
     if [ "$status" -eq 0 ]; then
@@ -70,7 +71,7 @@ need() {
     [ ${#missing[@]} -eq 0 ] || install_packages "${missing[@]}"
 }
 
-# Installs what `cargo test --workspace` needs.
+# Installs what the tests of .ci/run need.
 prepare_tests() {
     command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'
     # Debian installs nginx there.
@@ -87,10 +88,32 @@ prepare_tests() {
     [ -e /usr/include/stdio.h ] || install_packages libc6-dev
     # The tests of full disks mount file systems in their own namespaces.
     if ! unshare -rm mount -t tmpfs tmpfs /tmp && ! unshare -m mount -t tmpfs tmpfs /tmp; then
-        export POLYARCH_SKIP_MOUNTS=1
+        may_mount=false
     fi
     cargo --version
     cargo fetch --locked
+}
+
+# Every call selects the whole workspace, because another selection would enable other features and build again.
+cargo_test() {
+    cargo test --locked --workspace --no-fail-fast "$@"
+}
+
+# Prints `NAME ... ignored, REASON` for each ignored test. The harness prints a reason only when it skips the test.
+ignored_tests() {
+    local listed names
+    listed=$(cargo_test --quiet --tests -- --list --ignored | sed -n 's/: test$//p') || return
+    mapfile -t names <<< "$listed"
+    cargo_test --tests -- --exact "${names[@]}" 2> /dev/null | sed -n 's/^test \(.* \.\.\. ignored, \)/\1/p'
+}
+
+# run_ignored TESTS: runs the tests in these lines of `ignored_tests`.
+run_ignored() {
+    local names
+    $may_mount || set -- "$(grep -v 'needs mounts' <<< "$1")"
+    [ -n "$1" ] || fail 'no ignored test is selected'
+    mapfile -t names < <(cut -d ' ' -f 1 <<< "$1")
+    cargo_test --tests -- --ignored --exact "${names[@]}"
 }
 
 # built NAME: the path of a binary that `cargo test --workspace` has built.
