@@ -1,6 +1,7 @@
 //! A client of the API, and the clusters that the tests use.
 
-use std::process::Command;
+use std::io::{self, Read};
+use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
@@ -100,25 +101,38 @@ impl Api {
         headers
     }
 
-    /// Returns as soon as the head of the response has arrived.
-    pub(crate) fn open(&self, method: &str, path: &str, body: &[u8]) -> http::Response {
-        assert!(self.curl_options.is_empty(), "only `call` runs curl");
-        http::request(method, &format!("{}{path}", self.url), &self.headers(), body)
+    /// The body of a response that does not end by itself. Dropping the reader closes the connection.
+    pub(crate) fn stream(&self, path: &str) -> Box<dyn Read> {
+        if self.curl_options.is_empty() {
+            Box::new(self.request("GET", path, b""))
+        } else {
+            Box::new(CurlOutput(self.curl(path).stdout(Stdio::piped()).spawn().expect("this test needs curl")))
+        }
     }
 
     pub(crate) fn call(&self, method: &str, path: &str, body: impl AsRef<[u8]>) -> Reply {
         if !self.curl_options.is_empty() {
             return self.call_with_curl(method, path, body.as_ref());
         }
-        let response = self.open(method, path, body.as_ref());
+        let response = self.request(method, path, body.as_ref());
         Reply { status: response.status, head: response.head.clone(), body: response.bytes() }
     }
 
-    fn call_with_curl(&self, method: &str, path: &str, body: &[u8]) -> Reply {
+    fn request(&self, method: &str, path: &str, body: &[u8]) -> http::Response {
+        http::request(method, &format!("{}{path}", self.url), &self.headers(), body)
+    }
+
+    fn curl(&self, path: &str) -> Command {
         let mut curl = Command::new("curl");
-        curl.args(["-q", "-sSgi", "--noproxy", "*", "--max-time", "90", "-H", "Expect:"]).args(&self.curl_options);
+        curl.args(["-q", "-sSgN", "--noproxy", "*", "--max-time", "90", "-H", "Expect:"]).args(&self.curl_options);
         curl.args(self.headers().into_iter().flat_map(|header| ["-H", header]));
-        curl.args(["-X", method, "--data-binary", "@-", &format!("{}{path}", self.url)]);
+        curl.arg(format!("{}{path}", self.url));
+        curl
+    }
+
+    fn call_with_curl(&self, method: &str, path: &str, body: &[u8]) -> Reply {
+        let mut curl = self.curl(path);
+        curl.args(["-i", "-X", method, "--data-binary", "@-"]);
         let output = finish(curl, body).ok().stdout;
         let end = output.windows(4).position(|window| window == b"\r\n\r\n").expect("a response has a head");
         let head = String::from_utf8_lossy(&output[..end]).into_owned();
@@ -147,6 +161,22 @@ impl Api {
         let mut values = column(&self.get(path).ok()["siblings"], "value");
         values.sort();
         values
+    }
+}
+
+/// The standard output of a running curl.
+struct CurlOutput(Child);
+
+impl Read for CurlOutput {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.stdout.as_mut().expect("it is piped").read(buffer)
+    }
+}
+
+impl Drop for CurlOutput {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

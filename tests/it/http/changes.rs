@@ -1,21 +1,20 @@
 //! Server-sent events.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Lines};
+use std::io::{BufRead, BufReader, Lines, Read};
 
 use serde_json::{Value, json};
 
 use crate::http::api::{Api, Sites, text};
-use crate::support::http::Response;
 
 pub(crate) struct Events {
-    lines: Lines<BufReader<Response>>,
+    lines: Lines<BufReader<Box<dyn Read>>>,
     last_id: String,
 }
 
 impl Events {
     pub(crate) fn open(api: &Api, query: &str) -> Self {
-        let lines = BufReader::new(api.open("GET", &format!("/changes?{query}"), b"")).lines();
+        let lines = BufReader::new(api.stream(&format!("/changes?{query}"))).lines();
         let mut events = Self { lines, last_id: String::new() };
         events.next("ready");
         events
