@@ -20,6 +20,7 @@ mod lockfile;
 mod metrics;
 mod monitoring;
 mod paths;
+mod profiles;
 mod promises;
 mod purity;
 mod text;
