@@ -12,7 +12,7 @@ use crate::storage::{BACKENDS, KEYS_PER_MIB, fill, names, node_with};
 use crate::support::writers::Rng;
 use crate::support::{Cluster, eventually, redis};
 
-/// The check pauses 64 times as long as it works, and a loaded machine makes it work longer.
+/// The check pauses 64 times as long as it works, which is long in an unoptimized build.
 const WITHIN: Duration = Duration::from_secs(240);
 const SMALL: &str = "[storage]\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
 const MIB: u64 = 6;
@@ -47,8 +47,8 @@ fn flip_bits(data: &Path) {
 fn alarm(cluster: &Cluster, server_id: u32, options: &str) -> Option<String> {
     let alarms = cluster.at(server_id, &format!("alarms --json --timeout 2s{options}"));
     let lines = matches!(alarms.code, Some(0 | 1)).then(|| alarms.text())?;
-    let damaged = lines.lines().find(|line| line.contains("state-damaged"));
-    (!lines.contains("no-answer")).then(|| damaged.unwrap_or_default().to_owned())
+    let damaged = lines.lines().find(|line| line.contains(r#""name":"state-damaged""#));
+    (!lines.contains(r#""name":"no-answer""#)).then(|| damaged.unwrap_or_default().to_owned())
 }
 
 #[track_caller]

@@ -34,3 +34,8 @@ impl CpuClock {
         Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
     }
 }
+
+/// The CPU time that the calling thread has used; `None` if the system does not report it.
+pub fn thread_cpu_time() -> Option<Duration> {
+    CpuClock::of_this_thread().map(CpuClock::used)
+}

@@ -8,5 +8,6 @@ mod descriptors;
 mod fault;
 
 pub(crate) use cpu_clock::CpuClock;
+pub use cpu_clock::thread_cpu_time;
 pub use descriptors::{descriptor_limit, raise_descriptor_limit, raise_descriptor_limit_by};
 pub use fault::HostFault;

@@ -7,15 +7,14 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use polyarch_store::DiskStore;
+use polyarch_store::host::thread_cpu_time;
 use polyarch_store::state::StateError;
 use tracing::{debug, warn};
 
 /// The time before the first pass, and between two passes.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// A pass works for this long, and then pauses. Time that it waits for the disk counts as work.
+/// A pass uses this much CPU time, and then pauses.
 const SLICE: Duration = Duration::from_millis(10);
-/// A longer slice was stalled by something else, and causes no longer pause.
-const SLICE_MAX: Duration = Duration::from_secs(1);
 /// A pause is this many times as long as its slice, which keeps the check at 1.5 % of a core.
 const PAUSE_FACTOR: u32 = 64;
 
@@ -88,21 +87,29 @@ fn begin(store: &DiskStore) -> io::Result<Running> {
 
 /// Slows one pass down.
 struct Pacer {
-    slice_began: Instant,
+    began: Instant,
+    /// The CPU time at the end of the last pause.
+    slice_began: Duration,
     stopped: mpsc::Receiver<()>,
 }
 
 impl Pacer {
     fn new(stopped: mpsc::Receiver<()>) -> Self {
         PASSES.fetch_add(1, Ordering::Relaxed);
-        Self { slice_began: Instant::now(), stopped }
+        Self { began: Instant::now(), slice_began: Duration::ZERO, stopped }
     }
 
     fn may_continue(&mut self) -> bool {
-        let Some(pause) = pause_after(self.slice_began.elapsed(), PASSES.load(Ordering::Relaxed)) else { return true };
+        let worked = self.cpu_time().saturating_sub(self.slice_began);
+        let Some(pause) = pause_after(worked, PASSES.load(Ordering::Relaxed)) else { return true };
         let may_continue = self.stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout);
-        self.slice_began = Instant::now();
+        self.slice_began = self.cpu_time();
         may_continue
+    }
+
+    /// Elapsed time is only a substitute, because it makes the check crawl on a busy machine.
+    fn cpu_time(&self) -> Duration {
+        thread_cpu_time().unwrap_or_else(|| self.began.elapsed())
     }
 }
 
@@ -113,7 +120,7 @@ impl Drop for Pacer {
 }
 
 fn pause_after(worked: Duration, passes: u32) -> Option<Duration> {
-    (worked >= SLICE).then(|| worked.min(SLICE_MAX) * PAUSE_FACTOR * passes)
+    (worked >= SLICE).then(|| worked * PAUSE_FACTOR * passes)
 }
 
 #[cfg(test)]
@@ -123,7 +130,7 @@ mod tests {
     #[test]
     fn all_passes_together_work_for_less_than_two_percent_of_the_time() {
         assert_eq!(pause_after(SLICE / 2, 1), None);
-        for (worked, passes) in [(SLICE, 1), (SLICE, 65), (SLICE_MAX, 3)] {
+        for (worked, passes) in [(SLICE, 1), (SLICE, 65), (SLICE * 100, 3)] {
             assert!(worked * passes * 50 < worked + pause_after(worked, passes).unwrap());
         }
     }
