@@ -60,7 +60,9 @@ fn placements_work_during_an_upgrade_from_0_4_0_and_follow_the_level_of_the_root
     cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
 
     restart_holding(&mut cluster, 2, Path::new(BINARY));
+    cluster.at(1, "upgrade finish --placement eu").exits(3).says("send it to the root");
     cluster.at(1, "upgrade finish").ok();
+    cluster.at(1, "upgrade finish --placement eu").ok();
     for placement in ["eu", "us"] {
         let is_raised = |id: &u32| format_of(&cluster, placement, *id) == 4;
         eventually("the level of the placement", EQUAL_MAX, || [1, 2].iter().all(is_raised).then_some(()));

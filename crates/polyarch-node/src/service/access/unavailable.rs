@@ -1,5 +1,6 @@
 //! The requests that a node accepts while it serves no data.
 
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{Refusal, Request, RequestClass, RequestV3};
 
 use super::permissions::Permissions;
@@ -22,13 +23,19 @@ impl Service {
         self.check_available(permissions, || request.class())?;
         permissions.check(request)?;
         match (request, &self.scope.placement) {
-            (Request::Administer { command, .. }, Some(placement)) if command.needs_root() => {
+            (Request::Administer { command, .. }, Some(placement)) if self.needs_root(command) => {
                 Err(Refusal::Placement(format!(
                     "this request concerns the whole cluster, so send it to the root and not to placement `{placement}`"
                 )))
             }
             _ => Ok(()),
         }
+    }
+
+    /// A placement must not finish the upgrade before the root, because its barrier reaches only its holders.
+    fn needs_root(&self, command: &Command) -> bool {
+        let is_root_finished = || self.scope.root_catalog.borrow().schema().is_upgrade_finished();
+        command.needs_root() || (matches!(command, Command::FinishUpgrade) && !is_root_finished())
     }
 
     /// While the node serves no data, its users are incomplete or outdated too, so only the roles from its configuration
