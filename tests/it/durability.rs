@@ -80,7 +80,7 @@ async fn a_killed_interval_node_loses_only_its_last_moments() {
 
 /// After a failed log write, the staged write sets stay staged and are not retried in a loop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long; .ci/long runs it"]
+#[ignore = "needs prlimit; .ci/long runs it"]
 async fn an_interval_node_with_a_failed_disk_does_not_spin() {
     let mut cluster = Cluster::prepare(1);
     // A file size limit simulates a failing disk, provided that its signal does not end the process.

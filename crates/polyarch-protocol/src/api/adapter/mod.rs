@@ -4,7 +4,7 @@
 //! messages as old ones. A node uses those disguises for older clients and for the frozen types of its in-process API,
 //! and a client uses them for older nodes.
 //!
-//! **Architecture Invariant:** no other module knows a disguise, and a new message gets none.
+//! **Architecture Invariant:** only this module converts between a message and its disguise, and a new message gets none.
 
 mod errors;
 mod redis;
