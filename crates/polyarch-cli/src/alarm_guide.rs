@@ -351,7 +351,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "state-damaged",
         meaning: "The background check or a read found corruption in the state store. If its log or another member has \
             the data, the node restarts by itself and rebuilds the state store.",
-        risk: "Nothing if the node can rebuild. Otherwise the damaged records, and the node may not start again.",
+        risk: "Nothing if its log or an intact member has the data. Otherwise the damaged records, and the next start.",
         action: "The alarm's text has the next step. If no other member has the data, try `polyarch backup` before any \
             restart, because sled may still have the records in memory. After a rebuild, check the disk and delete \
             `state.damaged-N` and `log.damaged-N`.",

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use polyarch_client::{Client, KeyspaceKind};
-use polyarch_store::Rebuild;
+use polyarch_store::{Rebuild, VerifyConfig, verify};
 
 use crate::storage::{BACKENDS, KEYS_PER_MIB, fill, names, node_with};
 use crate::support::writers::Rng;
@@ -69,6 +69,12 @@ fn assert_has_the_filling(cluster: &Cluster, server_id: u32, options: &str) {
     assert_eq!(keys.lines().count() as u64, MIB * KEYS_PER_MIB);
 }
 
+/// Leaves the request of a node that has found damage.
+fn request_rebuild(data: &Path) {
+    let applied = verify(data, &VerifyConfig::default()).unwrap().frontier.unwrap().heads.applied().clone();
+    Rebuild::new("it is a test".to_owned(), true, applied).request(data).unwrap();
+}
+
 async fn three_nodes(settings: &str) -> (Cluster, Vec<PathBuf>) {
     let mut cluster = Cluster::start_with(3, settings);
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
@@ -126,11 +132,13 @@ async fn a_rebuild_keeps_unreplicated_writes_and_serves_nothing_before_it_has_th
     cluster.isolate(3);
     cluster.at(3, "put k unreplicated kept").ok();
     cluster.node(3).stop();
-    Rebuild::new("it is a test".to_owned(), true).request(&directories[2]).unwrap();
+    request_rebuild(&directories[2]);
     cluster.node(3).serve();
     wait_for_alarm(&cluster, 3, "has set it aside");
     cluster.at(3, "get k fill-0-1 --timeout 2s").says("has not yet received");
-    cluster.heal(3);
+    for server_id in [1, 2] {
+        cluster.on_end(server_id, 3, &["heal", "--no-wait"]);
+    }
     wait_until_rebuilt(&cluster, 3, &directories[2], "");
     cluster.wait_until_linked(WITHIN);
     assert_eq!(cluster.at(1, "get k unreplicated").ok().text().trim(), "kept");
@@ -175,6 +183,33 @@ async fn a_single_node_rebuilds_from_a_complete_log() {
     wait_until_rebuilt(&cluster, 1, &data, "");
     assert_has_the_filling(&cluster, 1, "");
     assert!(cluster.at(1, "events --alarms").ok().text().contains("The node restarts to rebuild it"));
+}
+
+/// Its peers may be loading too, and can then not end its loading.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_has_all_of_its_data_again_serves_without_a_peer() {
+    let mut cluster = node_with("log_retention = 'all'").await;
+    fill(&cluster.client_of(1), "k", MIB).await;
+    cluster.node(1).stop();
+    let data = cluster.node(1).data_dir();
+    request_rebuild(&data);
+    cluster.node(1).serve();
+    eventually("the end of the loading", WITHIN, || (!data.join("loading").exists()).then_some(()));
+    assert_has_the_filling(&cluster, 1, "");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_does_not_give_up_its_state_store_for_a_damaged_log() {
+    let mut cluster = node_with("log_retention = 'all'\nstate_backend = 'sled'").await;
+    fill(&cluster.client_of(1), "k", MIB).await;
+    eventually("a checkpoint", WITHIN, || cluster.status(1).filter(|status| status["counters"]["checkpoints"] != 0));
+    let data = cluster.node(1).data_dir();
+    let segment = File::options().write(true).open(data.join("log/0000000002.log")).unwrap();
+    segment.write_all_at(b"damage", 100_000).unwrap();
+    flip_bits(&data);
+    wait_for_alarm(&cluster, 1, "It cannot be rebuilt");
+    assert_has_the_filling(&cluster, 1, "");
+    assert!(!data.join("rebuild.toml").exists() && !data.join("state.damaged-1").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

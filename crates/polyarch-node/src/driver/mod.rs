@@ -31,7 +31,6 @@ use polyarch_protocol::peer::{ClusterId, PeerMessage};
 use polyarch_protocol::{Durability, Event, Input, Output, RequestTag};
 use polyarch_store::Salvage;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 
 use crate::availability::Availability;
 use crate::channels::ToDriver;
@@ -47,6 +46,7 @@ use digest_scan::DigestScan;
 pub(crate) use links::LinkTable;
 use memory_alarm::MemoryAlarm;
 use reclamation::Reclamation;
+pub(crate) use recovery::RestartVotes;
 use recovery::StateRecovery;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
@@ -84,8 +84,7 @@ pub(crate) struct Repairs {
     pub(crate) salvage: Result<Option<Salvage>, String>,
     /// The damage of a state store that this start has set aside.
     pub(crate) rebuilt: Option<String>,
-    /// Set when the process is to restart.
-    pub(crate) restart: watch::Sender<bool>,
+    pub(crate) restart: RestartVotes,
 }
 
 impl Driver {
@@ -170,7 +169,9 @@ impl Driver {
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.watch_state(&mut self.committer);
-        self.retention.tick(&mut self.committer);
+        if !self.recovery.needs_log() {
+            self.retention.tick(&mut self.committer);
+        }
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
         self.recovery.tick(&mut self.committer, &self.links);
         if let Some(memory) = &mut self.memory {

@@ -17,7 +17,7 @@ use tracing::warn;
 use crate::certificates::Certificates;
 use crate::channels::ToDriver;
 use crate::config::settings::NodeSettings;
-use crate::driver::hand_over;
+use crate::driver::{RestartVotes, hand_over};
 use crate::gateway_stats::AllGatewayStats;
 use crate::host::LineCounter;
 use crate::metrics::Collector;
@@ -43,8 +43,7 @@ pub(crate) struct Process {
     pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) scan_permits: Arc<Semaphore>,
     pub(crate) rules: MergeRules,
-    /// Set by a driver whose damaged state store a restart would rebuild.
-    pub(crate) restart: watch::Sender<bool>,
+    pub(crate) restart: RestartVotes,
     pub(crate) dropped_log_lines: Option<LineCounter>,
 }
 

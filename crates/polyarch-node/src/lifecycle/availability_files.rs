@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use polyarch_crdt::AppliedSet;
 use polyarch_protocol::Replica;
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_store::DiskStore;
@@ -12,7 +13,7 @@ use tracing::{info, warn};
 use crate::availability::Availability;
 use crate::error::StartError;
 
-/// Exists from a start without data until the node has caught up.
+/// Exists from a start without data until the node has caught up. After a rebuild, it has the former applied-set in JSON.
 const LOADING_FILE: &str = "loading";
 /// Exists from the report of the node's removal until a member accepts its link again. The members close their links before
 /// the removal replicates, so the node's own catalog does not have it.
@@ -33,20 +34,27 @@ impl AvailabilityFiles {
         replica: &mut Replica<DiskStore>,
         has_salvage: bool,
     ) -> Result<Self, StartError> {
-        if replica.durable_applied().is_empty() && !has_salvage {
-            Self::begin_loading(directory)?;
+        if replica.durable_applied().is_empty() && !has_salvage && !directory.join(LOADING_FILE).exists() {
+            Self::begin_loading(directory, &AppliedSet::new())?;
         }
         let is_loading = directory.join(LOADING_FILE).exists();
         if is_loading {
             info!("loading the cluster's data; the node serves no data until it has caught up with a member");
             replica.begin_loading();
+            let former = std::fs::read(directory.join(LOADING_FILE)).unwrap_or_default();
+            if let Ok(former) = serde_json::from_slice(&former) {
+                replica.finish_loading_at(former);
+            }
         }
         Ok(Self { directory: directory.to_owned(), is_loading, is_removed: directory.join(REMOVED_FILE).exists() })
     }
 
-    /// Makes this and later starts serve no data until the node has caught up with a member.
-    pub(crate) fn begin_loading(directory: &Path) -> Result<(), StartError> {
-        let created = create(directory, LOADING_FILE);
+    /// Makes this and later starts serve no data until the node has caught up with a member, or has its `former`
+    /// applied-set again unless that is empty.
+    pub(crate) fn begin_loading(directory: &Path, former: &AppliedSet) -> Result<(), StartError> {
+        let text =
+            if former.is_empty() { Vec::new() } else { serde_json::to_vec(former).expect("it is a list of dots") };
+        let created = Directory::existing(directory).and_then(|files| files.write_atomically(LOADING_FILE, &text));
         created.map_err(|error| StartError::Identity { path: directory.join(LOADING_FILE), problem: error.to_string() })
     }
 

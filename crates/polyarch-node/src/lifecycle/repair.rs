@@ -6,7 +6,7 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::{LogPosition, LogReadError, WriteSet, WriteSetError};
 use polyarch_store::log::LogError;
 use polyarch_store::{
-    DirectoryLock, DiskStore, LeftOut, OpenError, Parting, RepairError, RepairReport, Salvage, VerifyConfig,
+    DirectoryLock, DiskStore, LeftOut, OpenError, Parting, Rebuild, RepairError, RepairReport, Salvage, VerifyConfig,
     VerifyError, VerifyReport, verify,
 };
 
@@ -85,6 +85,8 @@ pub fn repair(
     descriptors::ensure_enough()?;
     identified(config)?;
     super::markers::discard_confirmation(&config.data_dir)?;
+    // Such a request relies on the log that the repair replaces.
+    Rebuild::withdraw(&config.data_dir).map_err(|source| RepairError::Io { path: config.data_dir.clone(), source })?;
     Ok(polyarch_store::repair(&config.data_dir, &store_config(config), parting, may_continue)?)
 }
 

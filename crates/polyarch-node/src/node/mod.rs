@@ -174,9 +174,9 @@ impl Node {
 
     /// Waits until the state store of the root or of a placement is damaged, and a restart would rebuild it. Call
     /// [`Node::stop`] then, and start the node in a new process: a backend that has failed keeps its memory and files.
+    /// Until then, the log is not pruned.
     pub async fn restart_needed(&self) {
-        // The sender lives as long as this node.
-        let _ = self.process.restart.subscribe().wait_for(|is_needed| *is_needed).await;
+        self.process.restart.unanimous().await;
     }
 
     /// Stops the node: it accepts no new connections, makes accepted writes durable, and notifies peers and clients.

@@ -11,6 +11,7 @@ use super::{Node, NodeBuilder};
 use crate::certificates::Certificates;
 use crate::config::derived::transport_config;
 use crate::config::settings::NodeSettings;
+use crate::driver::RestartVotes;
 use crate::error::StartError;
 use crate::first_voters::FirstVoters;
 use crate::host::descriptors;
@@ -63,7 +64,7 @@ impl Node {
             gateways: Arc::default(),
             scan_permits: scan_permits(),
             rules,
-            restart: watch::Sender::new(false),
+            restart: RestartVotes::default(),
             dropped_log_lines,
         });
 

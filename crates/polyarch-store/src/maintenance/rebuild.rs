@@ -1,6 +1,6 @@
 //! The replacement of a damaged state store, which a running node prepares and its next start performs.
 //!
-//! The node may first store a member's snapshot in `rebuild/`. When it stops, it writes `rebuild.toml`. The next start
+//! The node may first store a member's snapshot in `rebuild/`. It then writes `rebuild.toml`. The next start
 //! sets the state store aside. A complete log then rebuilds it. Any other log is [repaired](super::repair), so that its
 //! write sets are applied once the snapshot has supplied the earlier ones. Every step can be repeated.
 
@@ -8,6 +8,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use polyarch_crdt::AppliedSet;
 use polyarch_protocol::one_line;
 use serde::{Deserialize, Serialize};
 
@@ -29,12 +30,14 @@ pub struct Rebuild {
     pub reason: String,
     /// Whether the log is missing write sets, which have to come from other members.
     pub needs_members: bool,
+    /// The write sets that the node had applied.
+    pub applied: AppliedSet,
 }
 
 impl Rebuild {
     /// A request that is not stored yet.
-    pub fn new(reason: String, needs_members: bool) -> Self {
-        Self { reason, needs_members }
+    pub fn new(reason: String, needs_members: bool, applied: AppliedSet) -> Self {
+        Self { reason, needs_members, applied }
     }
 
     /// The directory for a snapshot that the rebuild is to merge.
@@ -60,6 +63,19 @@ impl Rebuild {
     pub fn request(&self, directory: &Path) -> io::Result<()> {
         let text = toml::to_string(self).map_err(io::Error::other)?;
         Directory::unopened(directory).write_atomically(REQUEST, text.as_bytes())
+    }
+
+    /// Durably removes the request, if there is one.
+    ///
+    /// # Errors
+    /// If it cannot be removed.
+    pub fn withdraw(directory: &Path) -> io::Result<()> {
+        let files = Directory::unopened(directory);
+        if exists(&directory.join(REQUEST))? {
+            files.remove(REQUEST)?;
+            files.sync_directory()?;
+        }
+        Ok(())
     }
 
     /// The stored request. If there is none, a snapshot that was fetched for one is removed.
@@ -92,7 +108,11 @@ impl Rebuild {
         // The repair takes the lock itself.
         drop(lock);
         if self.needs_members {
-            repair(directory, config, None, |_| true)?;
+            match repair(directory, config, None, |_| true) {
+                // An earlier attempt has set aside a log without write sets.
+                Ok(_) | Err(RepairError::Nothing(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
         let _lock = DirectoryLock::acquire(directory)?;
         let files = Directory::unopened(directory);
@@ -100,6 +120,6 @@ impl Rebuild {
             remove_directory(&directory.join(SNAPSHOT))?;
             files.rename(FETCHED, SNAPSHOT).and_then(|()| files.sync_directory()).map_err(io_error(directory))?;
         }
-        files.remove(REQUEST).and_then(|()| files.sync_directory()).map_err(io_error(directory))
+        Self::withdraw(directory).map_err(io_error(directory))
     }
 }

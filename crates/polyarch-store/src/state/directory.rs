@@ -172,10 +172,8 @@ impl<S: StateStore> StateLocation<S> {
     fn open(&self, number: u64) -> Result<S, StateError> {
         let dir = self.directory(number);
         self.create(&dir).map_err(StateError::io("created"))?;
-        if suspicion(&dir).is_some() {
-            // The marker may be due to a fault of sled that can be repaired.
-            super::sled::repair(&dir)?;
-        }
+        // It can remove the marker of damage. It can also scan all records, which the watchdog would take for a loop.
+        super::sled::repair(&dir)?;
         if let Some(why) = suspicion(&dir) {
             return Err(StateError::Damaged(why));
         }

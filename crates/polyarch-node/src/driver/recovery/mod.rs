@@ -7,7 +7,9 @@
 //! and the replica stops at the first record that it cannot read.)
 
 mod check;
+mod log_proof;
 mod replacement;
+mod restart;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -17,14 +19,15 @@ use polyarch_protocol::Event;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_store::{DiskUsage, Rebuild};
 use polyarch_transport::Connection;
-use tokio::sync::watch;
 use tracing::error;
 
 use super::committer::Committer;
 use super::links::LinkTable;
 use crate::config::settings::NodeSettings;
 use check::{Finding, StateCheck};
+use log_proof::LogProof;
 use replacement::Replacement;
+pub(crate) use restart::RestartVotes;
 
 /// With this many state stores set aside, the disk keeps failing, and more copies would only fill it.
 const EARLIER_STORES_MAX: usize = 3;
@@ -38,14 +41,16 @@ pub(super) struct StateRecovery {
     is_enabled: bool,
     /// The disk space that a rebuild leaves free.
     floor_bytes: u64,
-    /// Set when the process is to restart.
-    restart: watch::Sender<bool>,
+    restart: RestartVotes,
+    /// Whether the next start may find a request to rebuild.
+    is_requested: bool,
     /// The damage of the state store that is in use.
     damage: Option<String>,
     alarm: Option<Event>,
     reviewed: Option<Instant>,
     /// The last member that had what the log was missing, and its applied-set. The replica forgets both with the link.
     source: Option<(u32, AppliedSet)>,
+    log_proof: LogProof,
     replacement: Replacement,
 }
 
@@ -56,6 +61,8 @@ struct Facts {
     earlier_stores: usize,
     has_space: bool,
     is_log_complete: bool,
+    /// Whether the log was read to its end. What that could not read counts as missing.
+    is_log_proved: bool,
     /// Whether a snapshot on this disk has what the log is missing.
     has_snapshot: bool,
     /// Whether another member is known to have what the log is missing.
@@ -67,10 +74,24 @@ struct Facts {
 /// The next step for a damaged state store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    Restart,
     Fetch,
+    ProveLog,
+    Restart,
     /// Nothing can be done, for this reason.
     Wait(&'static str),
+}
+
+impl Step {
+    /// The end of the alarm's text.
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Fetch => "The node fetches a snapshot from a linked member, and then restarts to rebuild it",
+            Self::ProveLog | Self::Restart => {
+                "The node restarts to rebuild it, once it has read its log and no other of its state stores is waiting"
+            }
+            Self::Wait(reason) => reason,
+        }
+    }
 }
 
 impl Facts {
@@ -82,12 +103,12 @@ impl Facts {
         } else if !self.has_space {
             Step::Wait("The node rebuilds it once the disk has space for a copy of the state store and the log")
         } else if self.is_log_complete || self.has_snapshot || (self.has_source && self.has_failed) {
-            Step::Restart
+            if self.is_log_proved { Step::Restart } else { Step::ProveLog }
         } else if self.has_source {
             Step::Fetch
         } else {
             Step::Wait(
-                "It cannot be rebuilt while no other member is known to have the writes before the start of the log. \
+                "It cannot be rebuilt while no other member is known to have the writes that the log is missing. \
                  Do not restart the node before you have tried `polyarch backup`",
             )
         }
@@ -100,7 +121,7 @@ impl StateRecovery {
         settings: &NodeSettings,
         cluster_id: ClusterId,
         floor_bytes: u64,
-        restart: watch::Sender<bool>,
+        restart: RestartVotes,
         rebuilt: Option<String>,
     ) -> Self {
         let remedy = "The node has set it aside, and this alarm ends once the new state store has passed its check";
@@ -110,10 +131,12 @@ impl StateRecovery {
             is_enabled: settings.cluster.auto_rebuild,
             floor_bytes,
             restart,
+            is_requested: false,
             damage: None,
             alarm: rebuilt.map(|reason| Event::StateDamaged { reason, remedy: remedy.to_owned() }),
             reviewed: None,
             source: None,
+            log_proof: LogProof::default(),
             replacement: Replacement::new(cluster_id),
         }
     }
@@ -133,44 +156,78 @@ impl StateRecovery {
         }
         let Some(reason) = self.damage.clone() else { return };
         self.check.stop();
-        let step = self.facts(committer).step();
-        let remedy = match step {
-            Step::Restart => "The node restarts to rebuild it",
-            Step::Fetch => "The node fetches a snapshot from a linked member, and then restarts to rebuild it",
-            Step::Wait(reason) => reason,
-        };
-        let alarm = Event::StateDamaged { reason, remedy: remedy.to_owned() };
+        let step = self.decide(committer, &reason);
+        let alarm = Event::StateDamaged { reason, remedy: step.remedy().to_owned() };
         if self.alarm.as_ref() != Some(&alarm) {
             committer.events.log(&alarm);
             self.alarm = Some(alarm);
         }
+        self.restart.cast(&self.directory, step == Step::Restart);
         match step {
-            Step::Restart => _ = self.restart.send_replace(true),
-            Step::Fetch => self.replacement.fetch(&self.directory, self.floor_bytes, &donors(committer, links)),
-            Step::Wait(_) => {}
+            Step::ProveLog => self.log_proof.begin(committer),
+            Step::Fetch => {
+                let donors = donors(committer, links, &self.unlogged(committer));
+                self.replacement.fetch(&self.directory, self.floor_bytes, &donors);
+            }
+            Step::Restart | Step::Wait(_) => {}
         }
     }
 
-    /// Requests the rebuild if it is still possible. Call it when the log no longer changes.
+    /// Whether a stored request relies on the log, which must then not be pruned.
+    pub(super) fn needs_log(&self) -> bool {
+        self.is_requested
+    }
+
+    /// Brings the request up to date. Call it when the log no longer changes.
     pub(super) fn stop(mut self, committer: &Committer) {
         self.check.stop();
         self.replacement.stop();
-        let Some(reason) = self.damage.clone() else { return };
-        let facts = self.facts(committer);
-        if facts.step() == Step::Restart
-            && let Err(error) = Rebuild::new(reason, !facts.is_log_complete).request(&self.directory)
-        {
-            error!(%error, "cannot request the rebuild of the state store");
+        if let Some(reason) = self.damage.clone() {
+            self.decide(committer, &reason);
+            self.restart.withdraw(&self.directory);
         }
+    }
+
+    /// Determines the next step, and keeps a request on disk exactly while that is a restart.
+    fn decide(&mut self, committer: &Committer, reason: &str) -> Step {
+        let facts = self.facts(committer);
+        let step = facts.step();
+        let stored = if step == Step::Restart {
+            let applied = committer.replica.durable_applied().clone();
+            Rebuild::new(reason.to_owned(), !facts.is_log_complete, applied).request(&self.directory)
+        } else if self.is_requested {
+            Rebuild::withdraw(&self.directory)
+        } else {
+            return step;
+        };
+        // After an error, the request may or may not be on disk.
+        self.is_requested = step == Step::Restart || stored.is_err();
+        if let Err(error) = stored {
+            error!(%error, "cannot update the request to rebuild the state store");
+            return Step::Wait("Check the disk. The node cannot write its request to rebuild it");
+        }
+        step
     }
 
     fn note_source(&mut self, committer: &Committer) {
         let replica = &committer.replica;
-        let unlogged = replica.storage().unlogged();
+        let unlogged = self.unlogged(committer);
+        // A member that is rebuilding too reports less than before.
+        self.source
+            .take_if(|(server_id, _)| replica.applied_of(*server_id).is_some_and(|has| !has.includes_all(&unlogged)));
         let mut members = replica.catalog().present().into_iter();
         if let Some(server_id) = members.find(|server_id| is_source(committer, *server_id, &unlogged)) {
             self.source = replica.applied_of(server_id).map(|applied| (server_id, applied.into_owned()));
         }
+    }
+
+    /// The write sets that the log is missing, or may not be able to restore.
+    fn unlogged(&mut self, committer: &Committer) -> AppliedSet {
+        let mut unlogged = committer.replica.storage().unlogged();
+        if let Some(unreadable) = self.log_proof.unreadable(committer) {
+            unlogged.join(unreadable);
+        }
+        unlogged
     }
 
     fn find_damage(&mut self, committer: &Committer) -> Option<String> {
@@ -186,7 +243,9 @@ impl StateRecovery {
     }
 
     fn facts(&mut self, committer: &Committer) -> Facts {
-        let unlogged = committer.replica.storage().unlogged();
+        // First, so that `unlogged` includes the result.
+        let is_log_proved = self.log_proof.unreadable(committer).is_some();
+        let unlogged = self.unlogged(committer);
         let usage = DiskUsage::of(&self.directory);
         let needed_bytes = usage.state_bytes + usage.log_bytes + self.floor_bytes;
         let members = committer.replica.catalog().present();
@@ -195,6 +254,7 @@ impl StateRecovery {
             earlier_stores: Rebuild::earlier_stores(&self.directory).unwrap_or(usize::MAX),
             has_space: usage.free_bytes.is_none_or(|free_bytes| free_bytes >= needed_bytes),
             is_log_complete: unlogged.is_empty(),
+            is_log_proved,
             has_snapshot: self.replacement.has_all(&unlogged),
             has_source: self
                 .source
@@ -211,10 +271,9 @@ fn is_source(committer: &Committer, server_id: u32, unlogged: &AppliedSet) -> bo
 }
 
 /// The linked members that have what the log is missing, by server id.
-fn donors(committer: &Committer, links: &LinkTable) -> Vec<(u32, Connection)> {
-    let unlogged = committer.replica.storage().unlogged();
+fn donors(committer: &Committer, links: &LinkTable, unlogged: &AppliedSet) -> Vec<(u32, Connection)> {
     let mut donors = links.established(&committer.replica);
-    donors.retain(|(server_id, _)| is_source(committer, *server_id, &unlogged));
+    donors.retain(|(server_id, _)| is_source(committer, *server_id, unlogged));
     donors.sort_by_key(|(server_id, _)| *server_id);
     donors
 }
@@ -228,6 +287,7 @@ mod tests {
         earlier_stores: 0,
         has_space: true,
         is_log_complete: false,
+        is_log_proved: true,
         has_snapshot: false,
         has_source: true,
         has_failed: false,
@@ -236,6 +296,7 @@ mod tests {
     #[test]
     fn a_node_that_works_restarts_only_with_all_data_on_its_own_disk() {
         assert_eq!(WITH_A_PEER.step(), Step::Fetch);
+        assert_eq!(Facts { has_snapshot: true, is_log_proved: false, ..WITH_A_PEER }.step(), Step::ProveLog);
         assert_eq!(Facts { has_snapshot: true, has_source: false, ..WITH_A_PEER }.step(), Step::Restart);
         assert_eq!(Facts { is_log_complete: true, has_source: false, ..WITH_A_PEER }.step(), Step::Restart);
         assert!(matches!(Facts { has_source: false, ..WITH_A_PEER }.step(), Step::Wait(_)));

@@ -4,6 +4,8 @@
 //! record, `active`, long before the rest of the data. Neither can every peer, because a peer may be loading too. A loading
 //! node therefore sends heartbeats without a digest, and ignores those of others that have none.
 
+use polyarch_crdt::AppliedSet;
+
 use crate::cluster::catalog::MemberStatus;
 use crate::replica::Replica;
 use crate::storage::Storage;
@@ -13,6 +15,12 @@ impl<S: Storage> Replica<S> {
     /// repeat this after each restart until [`Replica::is_loading`] is false.
     pub fn begin_loading(&mut self) {
         self.peers.is_loading = true;
+    }
+
+    /// Also ends the loading once these write sets are applied. A node that rebuilds its data knows what it had, and may
+    /// find that all of its peers are loading too.
+    pub fn finish_loading_at(&mut self, former: AppliedSet) {
+        self.peers.former_applied = Some(former);
     }
 
     /// Whether the replica has not yet received the cluster's data.
@@ -28,6 +36,10 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn finish_loading_if_caught_up(&mut self) {
         if !self.peers.is_loading {
             return;
+        }
+        if self.peers.former_applied.as_ref().is_some_and(|former| self.durable.applied.includes_all(former)) {
+            self.peers.is_loading = false;
+            self.peers.gossip.changed = true;
         }
         for session in self.peers.sessions.values_mut() {
             let Some(heartbeat) = &session.heartbeat else { continue };

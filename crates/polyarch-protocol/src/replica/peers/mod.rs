@@ -73,6 +73,8 @@ pub(super) struct Peers {
     gossip: Gossip,
     /// Whether this node began with an empty data directory, and has not caught up since.
     is_loading: bool,
+    /// What this node had applied before it began to rebuild its data.
+    former_applied: Option<AppliedSet>,
 }
 
 impl Peers {
@@ -85,6 +87,7 @@ impl Peers {
         Self {
             sessions: BTreeMap::new(),
             is_loading: false,
+            former_applied: None,
             feed_plan: FeedPlan::default(),
             lags: BTreeMap::new(),
             link_states,
