@@ -352,9 +352,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         meaning: "The background check or a read found corruption in the state store. If its log or another member has \
             the data, the node restarts by itself and rebuilds the state store.",
         risk: "Nothing if its log or an intact member has the data. Otherwise the damaged records, and the next start.",
-        action: "The alarm's text has the next step. If no other member has the data, try `polyarch backup` before any \
-            restart, because sled may still have the records in memory. After a rebuild, check the disk and delete \
-            `state.damaged-N` and `log.damaged-N`.",
+        action: "None if the alarm's text says that the node fetches, restarts or has set the state store aside. \
+            Afterwards, check the disk and delete `state.damaged-N` and `log.damaged-N`. Otherwise follow that text.",
     },
     AlarmGuide {
         name: "state-failed",

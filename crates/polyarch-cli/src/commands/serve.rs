@@ -350,7 +350,10 @@ fn announce(address: SocketAddr) {
     log_queue::flush();
     let mut stdout = io::stdout().lock();
     let announced = writeln!(stdout, "listening on {address}").and_then(|()| stdout.flush());
-    if let Err(error) = announced {
+    // A supervisor reads the line once, and no longer after a restart for a rebuild.
+    if let Err(error) = announced
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
         warn!(%error, "cannot write the listening address to standard output");
     }
 }

@@ -79,6 +79,8 @@ fn begin(store: &DiskStore) -> io::Result<Running> {
         let began = Instant::now();
         let mut pacer = Pacer::new(stopped);
         reader.check_state(&mut || pacer.may_continue())?;
+        // The last step may have been a large one.
+        pacer.may_continue();
         debug!(seconds = began.elapsed().as_secs_f32(), "checked the state store");
         Ok(())
     };

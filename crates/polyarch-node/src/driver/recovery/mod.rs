@@ -19,7 +19,7 @@ use polyarch_protocol::Event;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_store::{DiskUsage, Rebuild};
 use polyarch_transport::Connection;
-use tracing::error;
+use tracing::{error, info};
 
 use super::committer::Committer;
 use super::links::LinkTable;
@@ -86,9 +86,7 @@ impl Step {
     fn remedy(self) -> &'static str {
         match self {
             Self::Fetch => "The node fetches a snapshot from a linked member, and then restarts to rebuild it",
-            Self::ProveLog | Self::Restart => {
-                "The node restarts to rebuild it, once it has read its log and no other of its state stores is waiting"
-            }
+            Self::ProveLog | Self::Restart => "The node restarts to rebuild it",
             Self::Wait(reason) => reason,
         }
     }
@@ -236,8 +234,12 @@ impl StateRecovery {
         let finding = if committer.replica.is_loading() { None } else { self.check.tick(store) };
         match finding {
             Some(Finding::Damage(reason)) => return Some(reason),
-            Some(Finding::Intact) => self.alarm = None,
-            None => {}
+            Some(Finding::Intact) if self.alarm.is_some() => {
+                self.alarm = None;
+                let directory = self.directory.display();
+                info!(%directory, "the rebuilt state store is intact; state.damaged-N and log.damaged-N can be deleted");
+            }
+            Some(Finding::Intact) | None => {}
         }
         store.state_damage()
     }
