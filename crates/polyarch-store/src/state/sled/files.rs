@@ -229,9 +229,11 @@ fn decode_frame(bytes: &mut &[u8]) -> Option<Vec<Entry>> {
     let mut rest = &plain[..];
     let mut entries = Vec::new();
     while !rest.is_empty() {
-        let (id, collection, location, low_key) = bincode::deserialize::<(_, _, _, &[u8])>(rest).ok()?;
-        rest = &rest[32 + low_key.len()..];
-        entries.push(Entry { collection, low_key: low_key.to_vec(), id, location: Location(location) });
+        let id = take_number(&mut rest)?;
+        let collection = take_number(&mut rest)?;
+        let location = Location(take_number(&mut rest)?);
+        let low_key = take_bytes(&mut rest)?.to_vec();
+        entries.push(Entry { collection, low_key, id, location });
     }
     Some(entries)
 }
@@ -239,7 +241,8 @@ fn decode_frame(bytes: &mut &[u8]) -> Option<Vec<Entry>> {
 fn encode_frame(entries: &[Entry]) -> io::Result<Vec<u8>> {
     let mut plain = Vec::new();
     for Entry { collection, low_key, id, location } in entries {
-        bincode::serialize_into(&mut plain, &(id, collection, location.0, low_key)).map_err(io::Error::other)?;
+        plain.extend([*id, *collection, location.0, low_key.len() as u64].into_iter().flat_map(u64::to_le_bytes));
+        plain.extend(low_key);
     }
     let compressed = zstd::encode_all(&plain[..], 0)?;
     let mut frame = (compressed.len() as u64).to_le_bytes()[..6].to_vec();
@@ -247,6 +250,17 @@ fn encode_frame(entries: &[Entry]) -> io::Result<Vec<u8>> {
     frame.extend(compressed);
     frame.extend(checksum(&frame));
     Ok(frame)
+}
+
+/// Removes a number of 8 bytes from the front.
+pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(bytes.split_off(..8)?.try_into().ok()?))
+}
+
+/// Removes a length and that many bytes from the front.
+pub(super) fn take_bytes<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = usize::try_from(take_number(bytes)?).ok()?;
+    bytes.split_off(..len)
 }
 
 fn little_endian(bytes: &[u8]) -> usize {

@@ -6,12 +6,10 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use bincode::Options;
 use polyarch_crdt::Record;
 use polyarch_protocol::{Digest, RecordKey};
-use serde::Deserialize;
 
-use super::files::Entry;
+use super::files::{Entry, take_bytes, take_number};
 use super::{COMPRESSION_LEVEL, LAYOUT, METADATA_KEY};
 use crate::state::check::add_to_digest;
 use crate::state::run_files::Pointer;
@@ -29,15 +27,12 @@ pub(super) struct Leaf {
     records: Vec<(RecordKey, Record)>,
 }
 
-/// sled's `Leaf` in bincode.
-#[derive(Deserialize)]
+/// sled's `Leaf`, without the two counters at its end.
 struct StoredLeaf<'a> {
     low_key: &'a [u8],
     high_key: Option<&'a [u8]>,
     prefix_len: u64,
     entries: Vec<(&'a [u8], &'a [u8])>,
-    _memory_bytes: u64,
-    _mutations: u64,
 }
 
 impl Leaf {
@@ -66,7 +61,7 @@ impl Leaf {
 
     fn decode(compressed: Vec<u8>, entry: &Entry) -> Option<Self> {
         let plain = zstd::decode_all(&compressed[..]).ok()?;
-        let stored: StoredLeaf<'_> = bincode::options().with_fixint_encoding().deserialize(&plain).ok()?;
+        let stored = StoredLeaf::parse(&plain)?;
         if !stored.is_well_formed(entry) {
             return None;
         }
@@ -103,7 +98,23 @@ impl Leaf {
     }
 }
 
-impl StoredLeaf<'_> {
+impl<'a> StoredLeaf<'a> {
+    fn parse(mut bytes: &'a [u8]) -> Option<Self> {
+        const COUNTER_BYTES: usize = 16;
+        let low_key = take_bytes(&mut bytes)?;
+        let high_key = match bytes.split_off_first()? {
+            0 => None,
+            1 => Some(take_bytes(&mut bytes)?),
+            _ => return None,
+        };
+        let prefix_len = take_number(&mut bytes)?;
+        let mut entries = Vec::new();
+        for _ in 0..take_number(&mut bytes)? {
+            entries.push((take_bytes(&mut bytes)?, take_bytes(&mut bytes)?));
+        }
+        (bytes.len() == COUNTER_BYTES).then_some(Self { low_key, high_key, prefix_len, entries })
+    }
+
     fn is_well_formed(&self, entry: &Entry) -> bool {
         let is_inside = |key: &[u8]| key >= self.low_key && self.high_key.is_none_or(|high_key| key < high_key);
         self.low_key == entry.low_key
