@@ -115,6 +115,9 @@ async fn a_node_that_a_damaged_record_has_stopped_restarts_and_rebuilds() {
     cluster.node(3).stop();
     cluster.node(3).serve();
     cluster.wait_until_linked(WITHIN);
+    // It rebuilds only if a member's heartbeat has shown it that the member has the data.
+    cluster.at(3, "put k heartbeat awaited --write-concern all").ok();
+    cluster.wait_until_linked(WITHIN);
     flip_bits(&directories[2]);
     for part in 0..MIB {
         cluster.at(1, &format!("put k fill-{part}-0 new")).ok();

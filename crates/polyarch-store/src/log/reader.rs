@@ -6,8 +6,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_protocol::{ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource};
 
-use super::LogBoundary;
 use super::format::{ALIGNMENT, FRAME_HEADER_BYTES, FrameHeader, Invalid, frame_bytes, segment_name, write_set_bytes};
+use super::{Inspected, LogBoundary, LogError, LogInspection};
 use crate::files::{Files, LogFile};
 
 /// Bytes read from a file at a time, unless a single frame is longer.
@@ -251,6 +251,23 @@ impl<F: Files> LogReader<F> {
     /// The snapshot gaps, oldest first. A feed that reads across one skips write sets that are not in this log.
     pub fn boundaries(&self) -> Vec<LogBoundary> {
         self.published.lock().boundaries()
+    }
+
+    /// Reads the durable log from its files as an open would, also the frames that are still in memory. No segment may be
+    /// removed meanwhile.
+    ///
+    /// # Errors
+    /// If a segment is damaged, missing or unreadable.
+    pub fn read_back(&self) -> Result<(), LogError> {
+        let synced = self.durable_end();
+        for inspected in LogInspection::new(self.files.clone(), Some(synced))? {
+            match inspected? {
+                Inspected::Segment { start: at, .. } | Inspected::Frame { end: at, .. } if at >= synced => break,
+                Inspected::End { at, .. } if at < synced => return Err(LogError::Lost { end: at, synced }),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Calls `f` with each frame from `from` to the durable end, and with the position where the frame ends.

@@ -4,20 +4,16 @@
 use std::thread::{self, JoinHandle};
 
 use polyarch_crdt::AppliedSet;
-use polyarch_protocol::{LogReadError, LogSource};
+use polyarch_store::log::LogError;
 use tracing::error;
 
-use crate::LogReader;
 use crate::driver::committer::Committer;
-
-/// The bytes of the log that are read at a time.
-const READ_BYTES: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) enum LogProof {
     #[default]
     NotBegun,
-    Running(JoinHandle<Result<(), LogReadError>>),
+    Running(JoinHandle<Result<(), LogError>>),
     /// The write sets that the log may not be able to restore, which are none if it is intact.
     Done(AppliedSet),
 }
@@ -26,13 +22,15 @@ impl LogProof {
     /// Begins to read the log, unless that has begun.
     pub(super) fn begin(&mut self, committer: &Committer) {
         if matches!(self, Self::NotBegun) {
-            let store = committer.replica.storage();
-            let log = store.log_reader();
-            let unlogged = store.unlogged();
+            let log = committer.replica.storage().log_reader();
             // The thread only reads, so it may outlive the store. If it does not start, the next call tries again.
-            let thread = thread::Builder::new().name("log-proof".to_owned()).spawn(move || read(&log, &unlogged));
+            let thread = thread::Builder::new().name("log-proof".to_owned()).spawn(move || log.read_back());
             *self = thread.map_or(Self::NotBegun, Self::Running);
         }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self, Self::Running(_))
     }
 
     /// The write sets that the log may not be able to restore; `None` until it has been read.
@@ -40,7 +38,7 @@ impl LogProof {
         *self = match std::mem::take(self) {
             Self::Running(thread) if thread.is_finished() => match thread.join() {
                 Ok(Ok(())) => Self::Done(AppliedSet::new()),
-                Ok(Err(LogReadError::Removed(_))) | Err(_) => Self::NotBegun,
+                Err(_) => Self::NotBegun,
                 Ok(Err(error)) => {
                     error!(%error, "the log cannot rebuild the state store; all of its writes have to come from a member");
                     Self::Done(committer.replica.durable_applied().clone())
@@ -50,19 +48,4 @@ impl LogProof {
         };
         if let Self::Done(unreadable) = self { Some(unreadable) } else { None }
     }
-}
-
-/// Reads the part of the log that follows `unlogged`.
-fn read(log: &LogReader, unlogged: &AppliedSet) -> Result<(), LogReadError> {
-    let start = log.last_mark(&|heads| unlogged.includes_all(heads.applied())).ok_or(LogReadError::Removed(0))?;
-    let end = log.durable_end();
-    let mut position = start.position;
-    while position < end {
-        let batch = log.read(position, READ_BYTES)?;
-        if batch.write_sets.is_empty() {
-            break;
-        }
-        position = batch.next;
-    }
-    Ok(())
 }

@@ -144,11 +144,13 @@ impl StateRecovery {
     }
 
     pub(super) fn tick(&mut self, committer: &mut Committer, links: &LinkTable) {
+        if !committer.failed {
+            self.note_source(committer, links);
+        }
         if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_EVERY) {
             return;
         }
         self.reviewed = Some(Instant::now());
-        self.note_source(committer);
         if self.damage.is_none() {
             self.damage = self.find_damage(committer);
         }
@@ -171,9 +173,9 @@ impl StateRecovery {
         }
     }
 
-    /// Whether a stored request relies on the log, which must then not be pruned.
+    /// Whether the log is being read or a stored request relies on it. It must then not be pruned.
     pub(super) fn needs_log(&self) -> bool {
-        self.is_requested
+        self.is_requested || self.log_proof.is_running()
     }
 
     /// Brings the request up to date. Call it when the log no longer changes.
@@ -207,15 +209,18 @@ impl StateRecovery {
         step
     }
 
-    fn note_source(&mut self, committer: &Committer) {
+    /// Only a linked member's applied-set is current. One that is rebuilding too reports less than before.
+    fn note_source(&mut self, committer: &Committer, links: &LinkTable) {
         let replica = &committer.replica;
         let unlogged = self.unlogged(committer);
-        // A member that is rebuilding too reports less than before.
-        self.source
-            .take_if(|(server_id, _)| replica.applied_of(*server_id).is_some_and(|has| !has.includes_all(&unlogged)));
-        let mut members = replica.catalog().present().into_iter();
-        if let Some(server_id) = members.find(|server_id| is_source(committer, *server_id, &unlogged)) {
-            self.source = replica.applied_of(server_id).map(|applied| (server_id, applied.into_owned()));
+        for (server_id, _) in links.established(replica) {
+            match replica.applied_of(server_id).filter(|applied| applied.includes_all(&unlogged)) {
+                Some(applied) => {
+                    self.source = Some((server_id, applied.into_owned()));
+                    return;
+                }
+                None => _ = self.source.take_if(|(source, _)| *source == server_id),
+            }
         }
     }
 
@@ -267,15 +272,12 @@ impl StateRecovery {
     }
 }
 
-fn is_source(committer: &Committer, server_id: u32, unlogged: &AppliedSet) -> bool {
-    let replica = &committer.replica;
-    server_id != replica.server_id() && replica.applied_of(server_id).is_some_and(|has| has.includes_all(unlogged))
-}
-
 /// The linked members that have what the log is missing, by server id.
 fn donors(committer: &Committer, links: &LinkTable, unlogged: &AppliedSet) -> Vec<(u32, Connection)> {
     let mut donors = links.established(&committer.replica);
-    donors.retain(|(server_id, _)| is_source(committer, *server_id, unlogged));
+    donors.retain(|(server_id, _)| {
+        committer.replica.applied_of(*server_id).is_some_and(|has| has.includes_all(unlogged))
+    });
     donors.sort_by_key(|(server_id, _)| *server_id);
     donors
 }
