@@ -287,8 +287,9 @@ fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
     run_isolated("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
+        // Without the ballast, the disk must hold the log and two copies of all leaves, which have 48 MiB each.
         let mut fixture =
-            SmallDiskCluster::start(2 * DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
+            SmallDiskCluster::start(3 * DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
         let client = fixture.cluster.client_of(1);
         for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
             spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;
