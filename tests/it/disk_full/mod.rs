@@ -310,8 +310,8 @@ fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
             let written =
                 replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut history).await;
             match written {
-                // After that failure, the node cannot read records that are not in memory.
-                Err(error) if has_stopped(&mut fixture) => {
+                // After that failure, the node cannot read its state store. The error can precede the log line.
+                Err(error) if error.to_string().contains("No space left") || has_stopped(&mut fixture) => {
                     println!("{error}");
                     break;
                 }
