@@ -29,6 +29,15 @@ impl From<Fatal<Types>> for VoterError {
     }
 }
 
+impl From<RaftError<Types, ConfigError>> for VoterError {
+    fn from(error: RaftError<Types, ConfigError>) -> Self {
+        match error {
+            RaftError::APIError(error) => Self::Config(Box::new(error)),
+            RaftError::Fatal(error) => error.into(),
+        }
+    }
+}
+
 /// Why a change of the voters has failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ChangeError {

@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{EntryPayload, Membership};
@@ -192,36 +192,6 @@ impl HasForm for AppendEntriesRequest<Types> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum AppendedForm {
-    Success,
-    Partial(Option<LogIdForm>),
-    Conflict,
-    HigherVote(VoteForm),
-}
-
-impl HasForm for AppendEntriesResponse<Types> {
-    type Form = AppendedForm;
-
-    fn to_form(&self) -> AppendedForm {
-        match self {
-            Self::Success => AppendedForm::Success,
-            Self::PartialSuccess(last) => AppendedForm::Partial(last.to_form()),
-            Self::Conflict => AppendedForm::Conflict,
-            Self::HigherVote(vote) => AppendedForm::HigherVote(vote.to_form()),
-        }
-    }
-
-    fn from_form(form: AppendedForm) -> Self {
-        match form {
-            AppendedForm::Success => Self::Success,
-            AppendedForm::Partial(last) => Self::PartialSuccess(HasForm::from_form(last)),
-            AppendedForm::Conflict => Self::Conflict,
-            AppendedForm::HigherVote(vote) => Self::HigherVote(Vote::from_form(vote)),
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
 pub(crate) struct CandidacyForm {
     vote: VoteForm,
     last: Option<LogIdForm>,
@@ -232,13 +202,15 @@ impl HasForm for VoteRequest<Types> {
     type Form = CandidacyForm;
 
     fn to_form(&self) -> CandidacyForm {
-        let is_transfer = self.leadership_transfer;
+        let is_transfer = self.leadership_transfer_from.is_some();
         CandidacyForm { vote: self.vote.to_form(), last: self.last_log_id.to_form(), is_transfer }
     }
 
     fn from_form(form: CandidacyForm) -> Self {
+        // The form does not name the leader of the preceding term. The recipient fills it in.
+        let from = form.is_transfer.then(|| Vote::new_committed(form.vote.term.saturating_sub(1), 0));
         let request = Self::new(Vote::from_form(form.vote), HasForm::from_form(form.last));
-        Self { leadership_transfer: form.is_transfer, ..request }
+        Self { leadership_transfer_from: from, ..request }
     }
 }
 

@@ -17,38 +17,25 @@ const SLOW_REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    pending: Option<Pending>,
+    /// When a transfer was last attempted.
+    attempted: Option<Instant>,
     /// Since when this voter has led with a slow disk.
     slow_since: Option<Instant>,
     /// When each voter last reported a slow sync.
     slow_voters: BTreeMap<u32, Instant>,
 }
 
-#[derive(Debug)]
-struct Pending {
-    term: u64,
-    began: Instant,
-    attempted: Instant,
-}
-
 impl Handover {
     /// The voter to transfer the leadership to now, if any.
     pub(crate) fn due(&mut self, metrics: &RaftMetrics<Types>, group: &Group, is_slow: bool) -> Option<u64> {
-        let term = metrics.current_term;
-        self.pending.take_if(|pending| metrics.state != ServerState::Leader || pending.term != term);
         let now = Instant::now();
         self.slow_since = self.slow_since.or(Some(now)).filter(|_| is_slow && metrics.state == ServerState::Leader);
         let successor = successor(metrics, group)?;
-        match &mut self.pending {
-            Some(pending) if pending.attempted.elapsed() < RETRY => return None,
-            Some(pending) => pending.attempted = now,
-            None => {
-                if group.can_lead && !self.is_faster_without_leader(metrics, group) {
-                    return None;
-                }
-                self.pending = Some(Pending { term, began: now, attempted: now });
-            }
+        let should_lead = group.can_lead && !self.is_faster_without_leader(metrics, group);
+        if should_lead || self.attempted.is_some_and(|attempted| attempted.elapsed() < RETRY) {
+            return None;
         }
+        self.attempted = Some(now);
         Some(successor)
     }
 
@@ -66,12 +53,6 @@ impl Handover {
         let others = metrics.membership_config.voter_ids().filter(|voter| *voter != metrics.id).map(server_id);
         let fast = others.filter(|voter| !is_slow(voter) && !group.unreachable.contains(voter)).count();
         2 * fast > metrics.membership_config.voter_ids().count()
-    }
-
-    /// Gives up a transfer that no voter has completed within `limit`, and returns whether it did. `openraft` never ends
-    /// one by itself, and its leader neither proposes nor stands for election meanwhile.
-    pub(crate) fn give_up(&mut self, limit: Duration) -> bool {
-        self.pending.take_if(|pending| pending.began.elapsed() >= limit).is_some()
     }
 }
 

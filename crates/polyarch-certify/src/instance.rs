@@ -17,7 +17,7 @@ use crate::error::VoterError;
 use crate::journal::Journal;
 use crate::leader::leading_term;
 use crate::machine::Machine;
-use crate::messages::{Request, Response};
+use crate::messages::{AppendResponse, Request, Response};
 use crate::network::Network;
 use crate::peer::Peers;
 use crate::restart::{Report, Reports};
@@ -86,7 +86,7 @@ impl Instance {
     ) -> Result<Self, VoterError> {
         let raft_config = Arc::new(raft_config(config).validate().map_err(Box::new)?);
         let horizon = watch::Sender::new(None);
-        let peers = Peers { network, horizon: horizon.subscribe() };
+        let peers = Peers { network, horizon: horizon.subscribe(), heartbeat: config.heartbeat };
         let raft = Raft::new(config.server_id.into(), raft_config, peers, journal.clone(), machine.clone()).await;
         Ok(Self {
             raft: raft?,
@@ -107,7 +107,14 @@ impl Instance {
     }
 
     /// Handles a request of another voter's `openraft`. The future yields `None` if it is not served.
-    pub(crate) fn serve(&mut self, request: Request, group: &Group) -> BoxFuture<'static, Option<Response>> {
+    pub(crate) fn serve(&mut self, mut request: Request, group: &Group) -> BoxFuture<'static, Option<Response>> {
+        if let Request::Vote(vote) = &mut request
+            && let Some(from) = &mut vote.leadership_transfer_from
+            && let Some(own) = self.journal.contents().header.vote
+        {
+            // A term has one leader, and `openraft` still compares the terms.
+            from.leader_id.voted_for = own.leader_id.voted_for;
+        }
         let is_served = match &request {
             Request::Append(append) => {
                 self.contact = Some(Instant::now());
@@ -115,7 +122,7 @@ impl Instance {
                 append.entries.is_empty() || self.journal.contents().bytes < LOG_BYTES_MAX
             }
             Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= self.floor(group),
-            Request::Snapshot(_, summary) => self.machine.has_data_of(summary) && !self.is_applying(),
+            Request::Snapshot(_, summary) => self.machine.has_data_of(summary),
             Request::Transfer(transfer) => transfer.to_node_id() != self.raft.node_id() || self.may_campaign(group),
             Request::Report | Request::Invite { .. } | Request::Evidence | Request::SlowDisk => false,
         };
@@ -123,7 +130,11 @@ impl Instance {
         let response = async move {
             match request {
                 _ if !is_served => None,
-                Request::Append(append) => raft.append_entries(append).await.ok().map(Response::Append),
+                Request::Append(append) => {
+                    let last = append.last_log_id();
+                    let result = raft.append_entries(append).await.ok()?;
+                    Some(Response::Append(AppendResponse::new(result, last)))
+                }
                 Request::Vote(vote) => raft.vote(vote).await.ok().map(Response::Vote),
                 Request::PreVote(vote) => raft.pre_vote(vote).await.ok().map(Response::Vote),
                 Request::Snapshot(vote, summary) => {
@@ -134,12 +145,6 @@ impl Instance {
             }
         };
         response.boxed()
-    }
-
-    /// A snapshot would purge the entries that the state machine is about to read.
-    fn is_applying(&self) -> bool {
-        let metrics = self.metrics();
-        metrics.last_applied < metrics.local_committed
     }
 
     /// Replaces a report of the restart check. Entries that were never committed can vanish with a restored disk, and no

@@ -12,16 +12,14 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::WriteOption;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics, ReadPolicy, ServerState};
 use polyarch_protocol::voter::{FromVoter, ToVoter};
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::machine::Machine;
-use crate::messages::{Request, Response};
-use crate::network::Network;
-use crate::types::{Batch, Outbox, Raft, Types, Vote, server_id};
+use crate::types::{Batch, Outbox, Raft, Types};
 
 /// How often the role is checked.
 const POLL: Duration = Duration::from_millis(50);
@@ -32,7 +30,6 @@ const COMMANDS_MAX: usize = 4_096;
 pub(crate) struct Leader {
     pub(crate) raft: Raft,
     pub(crate) machine: Machine,
-    pub(crate) network: Network,
     pub(crate) outbox: Outbox,
     pub(crate) lease: Duration,
     /// The last leadership of this process.
@@ -99,7 +96,7 @@ impl Leader {
             }
             let batches = batches(id, received.drain(..));
             if !batches.is_empty() {
-                let Ok(results) = self.raft.client_write_many(batches).await else { return };
+                let Ok(results) = self.raft.client_write_many(batches, WriteOption::default()).await else { return };
                 outcomes.push(
                     results
                         .all(|result| std::future::ready(matches!(result, Ok(Ok(written)) if written.response)))
@@ -119,38 +116,12 @@ impl Leader {
     }
 
     async fn confirm(&self, leadership: u64, term: u64) -> bool {
-        // The lease read only waits until all committed entries are applied.
-        let is_confirmed = self.is_followed(term).await
-            && self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await.is_ok()
-            && self.term() == Some(term);
+        let is_confirmed =
+            self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok() && self.term() == Some(term);
         if is_confirmed {
             (self.outbox)(FromVoter::Confirmed { leadership, last: self.machine.last() });
         }
         is_confirmed
-    }
-
-    /// Whether a majority accepts a new heartbeat of this term.
-    ///
-    /// Rejected: `ReadPolicy::ReadIndex`. With several appends in flight, `openraft` takes the response to one for the
-    /// response to a later, empty one, so a response from before the read could confirm it.
-    async fn is_followed(&self, term: u64) -> bool {
-        let own = *self.raft.node_id();
-        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let vote = Vote::new_committed(term, own);
-        let heartbeat = |voter: u64| async move {
-            let request = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-            let response = self.network.call(server_id(voter), Request::Append(request)).await;
-            matches!(response, Some(Response::Append(AppendEntriesResponse::Success))).then_some(voter)
-        };
-        let others = membership.voter_ids().filter(|voter| *voter != own);
-        let mut responses: FuturesUnordered<_> = others.map(heartbeat).collect();
-        let mut followers = BTreeSet::from([own]);
-        let configs = membership.get_joint_config();
-        while !configs.iter().all(|voters| 2 * voters.intersection(&followers).count() > voters.len()) {
-            let Some(follower) = responses.next().await else { return false };
-            followers.extend(follower);
-        }
-        true
     }
 }
 

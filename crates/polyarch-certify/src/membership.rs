@@ -52,7 +52,7 @@ impl Reconfiguration {
     /// A restarted voter waits for learners too, so none may be left.
     async fn remove_learners_except(&self, kept: &BTreeSet<u32>) -> Result<(), ChangeError> {
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        let learners = membership.membership().learner_ids();
+        let learners = membership.membership().non_write_voter_ids();
         let removed: BTreeSet<u64> = learners.filter(|id| !kept.contains(&server_id(*id))).collect();
         if removed.is_empty() { Ok(()) } else { self.apply(ChangeMembers::RemoveNodes(removed)).await }
     }

@@ -1,7 +1,7 @@
 //! The messages between voters.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
@@ -48,13 +48,44 @@ pub(crate) enum Request {
 pub(crate) enum Response {
     /// The recipient cannot serve the request now.
     Unavailable,
-    Append(#[serde(with = "format")] AppendEntriesResponse<Types>),
+    Append(AppendResponse),
     Vote(#[serde(with = "format")] VoteResponse<Types>),
     Snapshot(#[serde(with = "format")] SnapshotResponse<Types>),
     Transfer(#[serde(with = "format")] TransferLeaderResponse<Types>),
     Report(Report),
     Invited,
     Evidence(Report, Position),
+}
+
+/// The response to [`Request::Append`].
+#[derive(Serialize, Deserialize)]
+pub(crate) enum AppendResponse {
+    Success,
+    Partial(#[serde(with = "format")] Option<LogId>),
+    Conflict,
+    HigherVote(#[serde(with = "format")] Vote),
+}
+
+impl AppendResponse {
+    /// `last` is the last log id of the request.
+    pub(crate) fn new(result: AppendResult<Types>, last: Option<LogId>) -> Self {
+        match result {
+            Ok(accepted) if accepted == last => Self::Success,
+            Ok(accepted) => Self::Partial(accepted),
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+
+    /// Returns `None` if this cannot be the response to a request for the entries after `previous` up to `last`.
+    pub(crate) fn into_result(self, previous: Option<LogId>, last: Option<LogId>) -> Option<AppendResult<Types>> {
+        match self {
+            Self::Success => Some(Ok(last)),
+            Self::Partial(accepted) => (previous..=last).contains(&accepted).then_some(Ok(accepted)),
+            Self::Conflict => Some(Err(AppendError::Conflict { log_id: previous?, hint: None })),
+            Self::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
+        }
+    }
 }
 
 impl Request {

@@ -1,13 +1,14 @@
 //! The network as `openraft` uses it.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, EmptyNode, RaftNetworkFactory, RaftNetworkV2};
 use polyarch_crdt::Dot;
@@ -24,13 +25,25 @@ pub(crate) struct Peers {
     pub(crate) network: Network,
     /// See [`Peer::horizon`].
     pub(crate) horizon: watch::Receiver<Option<LogId>>,
+    pub(crate) heartbeat: Duration,
 }
 
 impl RaftNetworkFactory<Types> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, _: &EmptyNode) -> Peer {
-        Peer { network: self.network.clone(), to: server_id(target), horizon: self.horizon.clone(), timeouts: 0 }
+        Peer {
+            network: self.network.clone(),
+            to: server_id(target),
+            horizon: self.horizon.clone(),
+            timeout: self.network.timeout(),
+            timeouts: 0,
+        }
+    }
+
+    /// `openraft` sends no heartbeat while one is in flight. With a longer timeout, one lost heartbeat would end the lease.
+    async fn new_heartbeat_client(&mut self, target: u64, node: &EmptyNode) -> Peer {
+        Peer { timeout: self.heartbeat, ..self.new_client(target, node).await }
     }
 }
 
@@ -40,6 +53,8 @@ pub(crate) struct Peer {
     pub(crate) to: u32,
     /// The entry up to which the log must be purged. A voter that is further behind gets no more entries.
     pub(crate) horizon: watch::Receiver<Option<LogId>>,
+    /// The timeout of a small append.
+    pub(crate) timeout: Duration,
     /// Consecutive appends without a response.
     pub(crate) timeouts: u32,
 }
@@ -60,13 +75,9 @@ impl Peer {
 impl RaftNetworkV2<Types> for Peer {
     type SnapshotData = Option<Dot>;
 
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    async fn append_entries(&mut self, request: AppendEntriesRequest<Types>, _: RPCOption) -> Appended {
         let appended = Pipeline::new(self, futures_util::stream::iter([request])).next().await;
-        appended.unwrap_or_else(|| Err(self.unreachable().into())).map(AppendEntriesResponse::from)
+        appended.unwrap_or_else(|| Err(self.unreachable().into()))
     }
 
     fn stream_append<'s, S>(

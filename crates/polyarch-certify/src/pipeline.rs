@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::time::{Instant, sleep_until};
 
 use crate::evidence::Position;
@@ -25,7 +25,7 @@ const BYTES_MAX: usize = 1 << 20;
 const BYTES_PER_MS: u64 = 1_000;
 const HALVINGS_MAX: u32 = 5;
 
-pub(crate) type Appended = Result<StreamAppendResult<Types>, RPCError<Types>>;
+pub(crate) type Appended = Result<AppendResult<Types>, RPCError<Types>>;
 
 pub(crate) struct Pipeline<'p, S> {
     peer: &'p mut Peer,
@@ -56,7 +56,7 @@ impl<'p, S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'p, S> 
         }
         // The time of a request begins when those before it are done, because they share the link.
         let transfer_ms = (self.in_flight.front()?.bytes as u64 / BYTES_PER_MS) << self.peer.timeouts.min(HALVINGS_MAX);
-        let deadline = Instant::now() + self.peer.network.timeout() + Duration::from_millis(transfer_ms);
+        let deadline = Instant::now() + self.peer.timeout + Duration::from_millis(transfer_ms);
         loop {
             let has_room = self.has_room();
             let oldest = self.in_flight.front_mut()?;
@@ -92,7 +92,7 @@ impl<'p, S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'p, S> 
     fn send(&mut self, request: AppendEntriesRequest<Types>) {
         let term = request.vote.leader_id.term;
         let previous = request.prev_log_id;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        let last = request.last_log_id();
         let bytes = request.entries.iter().map(entry_bytes).sum();
         // Only a heartbeat may overtake.
         let is_ordered = bytes > 0 || !self.in_flight.is_empty();
@@ -102,11 +102,16 @@ impl<'p, S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'p, S> 
 
     /// Ends the oldest request, and unless it succeeded, all others.
     fn finish(&mut self, response: Option<Response>) -> Appended {
-        let (Some(sent), Some(Response::Append(response))) = (self.in_flight.pop_front(), response) else {
+        let answered = match (self.in_flight.pop_front(), response) {
+            (Some(sent), Some(Response::Append(response))) => {
+                response.into_result(sent.previous, sent.last).zip(Some(sent))
+            }
+            _ => None,
+        };
+        let Some((result, sent)) = answered else {
             self.abort();
             return Err(self.peer.unreachable().into());
         };
-        let result = response.into_stream_result(sent.previous, sent.last);
         if result == Ok(sent.last) {
             self.peer.network.evidence().note(self.peer.to, Position::new(sent.term, sent.last));
         } else {

@@ -5,8 +5,7 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::testing::log_id;
 use openraft::{EntryPayload, Membership};
@@ -17,7 +16,7 @@ use serde::de::DeserializeOwned;
 use crate::evidence::Position;
 use crate::format::{decode, encode};
 use crate::journal::{Header, Record};
-use crate::messages::{Message, Request, Response};
+use crate::messages::{AppendResponse, Message, Request, Response};
 use crate::restart::Report;
 use crate::types::{Batch, Entry, LogId, StoredMembership, Summary, Types, Vote, voter_set};
 
@@ -77,7 +76,7 @@ fn requests_keep_the_bytes_of_0_3_0() {
     let candidacy = VoteRequest::new(Vote::new(8, 2), Some(at(302)));
     let requests = [
         ("append", Request::Append(append)),
-        ("vote", Request::Vote(VoteRequest { leadership_transfer: true, ..candidacy.clone() })),
+        ("vote", Request::Vote(VoteRequest { leadership_transfer_from: Some(vote()), ..candidacy.clone() })),
         ("pre-vote", Request::PreVote(candidacy)),
         ("snapshot", Request::Snapshot(vote(), summary())),
         ("transfer", Request::Transfer(TransferLeaderRequest::new(vote(), 2, Some(at(302))))),
@@ -97,10 +96,10 @@ fn responses_keep_the_bytes_of_0_3_0() {
     let not_flushed = TransferLeaderError::LogNotFlushed { expected: Some(at(302)), actual: None };
     let responses = [
         ("unavailable", Response::Unavailable),
-        ("append-success", Response::Append(AppendEntriesResponse::Success)),
-        ("append-partial", Response::Append(AppendEntriesResponse::PartialSuccess(Some(at(301))))),
-        ("append-conflict", Response::Append(AppendEntriesResponse::Conflict)),
-        ("append-higher-vote", Response::Append(AppendEntriesResponse::HigherVote(vote()))),
+        ("append-success", Response::Append(AppendResponse::Success)),
+        ("append-partial", Response::Append(AppendResponse::Partial(Some(at(301))))),
+        ("append-conflict", Response::Append(AppendResponse::Conflict)),
+        ("append-higher-vote", Response::Append(AppendResponse::HigherVote(vote()))),
         ("vote", Response::Vote(VoteResponse::new(Vote::new(8, 2), Some(at(302)), true))),
         ("snapshot", Response::Snapshot(SnapshotResponse { vote: vote() })),
         ("transfer", Response::Transfer(Ok(()))),

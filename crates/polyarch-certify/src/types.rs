@@ -5,10 +5,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use openraft::EmptyNode;
 use openraft::impls::leader_id_std;
+use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
-use openraft::{EmptyNode, TokioRuntime};
-use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
 use polyarch_crdt::Dot;
 use polyarch_protocol::certification::VoterSet;
 use polyarch_protocol::voter::FromVoter;

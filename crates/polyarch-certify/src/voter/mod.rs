@@ -239,7 +239,6 @@ impl<H: Host> Voter<H> {
         let leader = Leader {
             raft: instance.raft.clone(),
             machine: instance.machine.clone(),
-            network: self.network.clone(),
             outbox: self.outbox.clone(),
             lease: self.config.lease(),
             last_id: self.last_leadership.clone(),
@@ -366,9 +365,6 @@ impl<H: Host> Voter<H> {
             status.awaited = voters.voters.into_iter().filter(|voter| self.is_missing(*voter)).collect();
         }
         self.set_status(status);
-        if self.handover.give_up(self.config.lease() * 4) {
-            self.restart_raft().await?;
-        }
         Ok(())
     }
 
@@ -384,15 +380,6 @@ impl<H: Host> Voter<H> {
     fn is_missing(&self, voter: u32) -> bool {
         let is_active = self.network.is_active(voter, self.config.lease() * 3);
         voter != self.config.server_id && (self.group.unreachable.contains(&voter) || !is_active)
-    }
-
-    /// Makes a leader a follower.
-    async fn restart_raft(&mut self) -> Result<(), VoterError> {
-        self.stop().await;
-        let journal = self.journal.clone().ok_or(VoterError::LogClosed)?;
-        // A starting instance takes all entries as durable.
-        journal.synced().await?;
-        self.start(journal, None, None, None).await
     }
 
     fn set_status(&mut self, status: VoterStatus) {
