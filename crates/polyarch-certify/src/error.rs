@@ -17,6 +17,11 @@ pub(crate) enum VoterError {
     LogClosed,
     #[error("cannot use the Raft log: its directory does not exist")]
     NoDirectory,
+    #[error(
+        "its Raft log contradicted what other voters have committed, because a disk was restored from an image. The log \
+         was emptied, and the voter rejoins once all other voters have responded"
+    )]
+    Contradicted,
     #[error(transparent)]
     Config(#[from] Box<ConfigError>),
     #[error(transparent)]

@@ -8,11 +8,13 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState, SnapshotPolicy};
+use polyarch_crdt::seeded_bug;
 use polyarch_protocol::voter::{Group, VoterLag, VoterRole, VoterStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::VoterConfig;
+use crate::contradiction::Contradiction;
 use crate::error::VoterError;
 use crate::journal::Journal;
 use crate::leader::leading_term;
@@ -52,6 +54,7 @@ pub(crate) struct Instance {
     horizon: watch::Sender<Option<LogId>>,
     /// For each follower: a log index that it has not reached, and since when.
     goals: BTreeMap<u64, (Option<u64>, Instant)>,
+    contradiction: Contradiction,
     started: Instant,
     retried: Instant,
 }
@@ -101,6 +104,7 @@ impl Instance {
             catch_up_target: None,
             horizon,
             goals: BTreeMap::new(),
+            contradiction: Contradiction::default(),
             started: Instant::now(),
             retried: Instant::now(),
         })
@@ -108,14 +112,18 @@ impl Instance {
 
     /// Handles a request of another voter's `openraft`. The future yields `None` if it is not served.
     pub(crate) fn serve(&mut self, mut request: Request, group: &Group) -> BoxFuture<'static, Option<Response>> {
+        let own = self.journal.contents().header.vote;
+        let committed = self.raft.metrics().borrow_watched().local_committed;
+        self.contradiction.check(&request, own, committed);
         if let Request::Vote(vote) = &mut request
             && let Some(from) = &mut vote.leadership_transfer_from
-            && let Some(own) = self.journal.contents().header.vote
+            && let Some(own) = own
         {
             // A term has one leader, and `openraft` still compares the terms.
             from.leader_id.voted_for = own.leader_id.voted_for;
         }
         let is_served = match &request {
+            _ if self.is_contradicted() => false,
             Request::Append(append) => {
                 self.contact = Some(Instant::now());
                 self.leader_commit = self.leader_commit.max(append.leader_commit);
@@ -147,6 +155,11 @@ impl Instance {
         response.boxed()
     }
 
+    /// Whether other voters have committed another log than this one.
+    pub(crate) fn is_contradicted(&self) -> bool {
+        (self.contradiction.is_found() || self.machine.has_missed_a_commit()) && !seeded_bug("divergence-ignored")
+    }
+
     /// Replaces a report of the restart check. Entries that were never committed can vanish with a restored disk, and no
     /// candidate could reach the floor then. A later report is as valid as a first one that was delayed.
     pub(crate) fn renew_report(&mut self, member: u32, report: Report) {
@@ -163,7 +176,7 @@ impl Instance {
 
     fn may_campaign(&self, group: &Group) -> bool {
         let last = self.journal.contents().last_log_id();
-        self.reports.is_none() && last >= self.floor(group) && group.can_lead
+        self.reports.is_none() && last >= self.floor(group) && group.can_lead && !self.is_contradicted()
     }
 
     pub(crate) fn metrics(&self) -> RaftMetrics<Types> {

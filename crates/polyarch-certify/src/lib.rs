@@ -9,6 +9,7 @@
 //! **Architecture Invariant:** this crate reaches disks and peers only through its [`Host`], and draws all randomness
 //! from [`VoterConfig::seed`]. On a paused single-threaded runtime it is deterministic.
 
+mod contradiction;
 mod error;
 mod evidence;
 mod format;

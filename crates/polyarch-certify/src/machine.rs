@@ -3,7 +3,7 @@
 //! A snapshot holds no data. It is built or accepted only when the replica has all its write sets on disk, so each
 //! committed write set is always in the replica or in the Raft log.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
-use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_crdt::{AppliedSet, Dot, Origin};
 use polyarch_protocol::WriteSet;
 use polyarch_protocol::voter::FromVoter;
 use tokio::sync::watch;
@@ -53,9 +53,15 @@ struct State {
     unapplied: VecDeque<(Dot, Bytes)>,
     /// The first of them at the last call of [`Machine::repeat_if_stalled`].
     first: Option<Dot>,
+    /// Each leadership's first write set that had no effect, since the last one that had.
+    void: BTreeMap<Origin, Dot>,
 }
 
 impl State {
+    fn new(summary: Summary) -> Self {
+        Self { summary, unapplied: VecDeque::new(), first: None, void: BTreeMap::new() }
+    }
+
     /// Returns whether the entry takes effect, and adds its write sets to `committed`.
     fn apply(&mut self, entry: Entry, committed: &mut Vec<Bytes>) -> bool {
         self.summary.log_id = Some(entry.log_id);
@@ -64,8 +70,14 @@ impl State {
             EntryPayload::Membership(membership) => {
                 self.summary.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
-            EntryPayload::Normal(Batch { after, .. }) if after != self.summary.last => return false,
+            EntryPayload::Normal(Batch { after, write_sets }) if after != self.summary.last => {
+                if let Some(dot) = write_sets.first().and_then(|bytes| WriteSet::peek_dot(bytes).ok()) {
+                    self.void.entry(dot.origin).or_insert(dot);
+                }
+                return false;
+            }
             EntryPayload::Normal(Batch { write_sets, .. }) => {
+                self.void.clear();
                 for (dot, bytes) in
                     write_sets.into_iter().filter_map(|bytes| Some((WriteSet::peek_dot(&bytes).ok()?, bytes)))
                 {
@@ -83,7 +95,7 @@ impl Machine {
     pub(crate) fn new(journal: Journal, outbox: Outbox, applied: watch::Receiver<AppliedSet>) -> Self {
         let summary = journal.contents().header.snapshot.clone().unwrap_or_default();
         outbox(FromVoter::Voters(voter_set(&summary.membership)));
-        let state = Arc::new(Mutex::new(State { summary, unapplied: VecDeque::new(), first: None }));
+        let state = Arc::new(Mutex::new(State::new(summary)));
         Self { state, journal, outbox, applied }
     }
 
@@ -95,6 +107,17 @@ impl Machine {
     /// Whether the replica has all write sets of a snapshot on disk.
     pub(crate) fn has_data_of(&self, summary: &Summary) -> bool {
         summary.last.is_none_or(|last| self.applied.borrow().includes(last))
+    }
+
+    /// Whether the replica has all committed write sets on disk.
+    pub(crate) fn is_stored(&self) -> bool {
+        self.last().is_none_or(|last| self.applied.borrow().includes(last))
+    }
+
+    /// Whether the replica has received a write set that had no effect here. It had an effect on another voter, so the two
+    /// logs differ before it, although their log ids match.
+    pub(crate) fn has_missed_a_commit(&self) -> bool {
+        self.state.lock().void.values().any(|dot| self.applied.borrow().includes(*dot))
     }
 
     /// Sends write sets again if the replica has stored none since the last call. Its disk may have been full.
@@ -151,7 +174,7 @@ impl RaftStateMachine<Types> for Machine {
         let summary = Summary::of(meta, last);
         self.journal.update_header(|header| header.snapshot = Some(summary.clone())).await?;
         (self.outbox)(FromVoter::Voters(voter_set(&summary.membership)));
-        *self.state.lock() = State { summary, unapplied: VecDeque::new(), first: None };
+        *self.state.lock() = State::new(summary);
         Ok(())
     }
 
@@ -180,5 +203,43 @@ impl RaftSnapshotBuilder<Types> for Builder {
         });
         stored.await?;
         Ok(summary.clone().into_snapshot())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::testing::log_id;
+    use polyarch_crdt::Hlc;
+    use polyarch_protocol::Dependencies;
+    use polyarch_store::files::simulated::SimulatedDisk;
+
+    use super::*;
+    use crate::VoterConfig;
+
+    fn dot(epoch: u32, seq: u64) -> Dot {
+        Dot::new(Origin::new(0, epoch), seq)
+    }
+
+    fn apply(machine: &Machine, after: Option<Dot>, dot: Dot) -> bool {
+        let dependencies = Dependencies::Changed(AppliedSet::new());
+        let write_set = WriteSet { dot, hlc: Hlc::default(), dependencies, changes: Vec::new() };
+        let payload = EntryPayload::Normal(Batch { after, write_sets: vec![write_set.encode()] });
+        machine.state.lock().apply(Entry { log_id: log_id::<Types>(1, 1, 1), payload }, &mut Vec::new())
+    }
+
+    #[tokio::test]
+    async fn a_write_set_without_effect_is_a_missed_commit_only_once_the_replica_has_it() {
+        let disk = Arc::new(SimulatedDisk::new(1, 512));
+        let journal = Journal::open(&disk, &VoterConfig::new(1, 1), true).await.unwrap().unwrap();
+        let applied = watch::Sender::new(AppliedSet::new());
+        let machine = Machine::new(journal, Arc::new(drop), applied.subscribe());
+        assert!(apply(&machine, None, dot(1, 1)));
+        // A proposal of a deposed leader, and one that follows a write set of another log.
+        assert!(!apply(&machine, Some(dot(1, 2)), dot(1, 3)));
+        assert!(!apply(&machine, Some(dot(2, 1)), dot(2, 2)));
+        applied.send_modify(|applied| applied.reach(dot(1, 1)));
+        assert!(!machine.has_missed_a_commit());
+        applied.send_modify(|applied| applied.reach(dot(2, 2)));
+        assert!(machine.has_missed_a_commit());
     }
 }

@@ -442,4 +442,13 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             be missing from the group, which raises `certified-branch`.",
         action: "Start all voters. The voter catches up once each of them has responded.",
     },
+    AlarmGuide {
+        name: "voters-diverged",
+        meaning: "The voters have committed two histories, because a disk was restored from an image. Certified \
+            requests fail until a new group starts.",
+        risk: "Nothing more is lost. Transactions since the restore may have read outdated values, and keys that both \
+            histories wrote have conflicting values.",
+        action: "Start all members, and remove those that are lost. Run `polyarch certify voters IDS --new-group` \
+            with the voters from the alarm's text. Then check the data as for `certified-branch`.",
+    },
 ];

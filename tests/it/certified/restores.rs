@@ -39,14 +39,15 @@ fn a_voter_that_a_member_has_seen_further_waits_for_all_voters() {
 
 /// The three faults that the default does not cover.
 #[test]
-fn evidence_that_arrives_late_raises_an_alarm_and_the_missed_commit_returns() {
+fn two_histories_stop_the_group_until_a_new_one_starts_with_the_commits_of_both() {
     let mut cluster = certified(3, FAST_ELECTIONS);
     cluster.decided(1, "put accounts a old --write-concern all").ok();
     let holder = cluster.wait_for_voters(&VOTERS);
     let [restored, stale] = other_voters(holder);
     cluster.node(stale).kill();
     let image = cluster.node(restored).stop_and_take_image();
-    cluster.node(restored).serve();
+    cluster.node(holder).kill();
+    [holder, restored].iter().for_each(|id| cluster.node(*id).serve());
     // If the other voter leads by now, a commit alone could be in the holder's Raft log only.
     cluster.decided(holder, "put accounts missed v --write-concern 2 --timeout 60s").ok();
     cluster.node(restored).kill();
@@ -56,12 +57,52 @@ fn evidence_that_arrives_late_raises_an_alarm_and_the_missed_commit_returns() {
     [restored, stale].iter().for_each(|id| cluster.node(*id).serve());
     cluster.commit(restored, "b", "v");
     cluster.node(holder).serve();
-    eventually("the alarm", WITHIN, || cluster.has_logged(restored, "was restored").then_some(()));
-    cluster.wait_for_voters(&VOTERS);
-    cluster.commit(holder, "c", "v");
-    cluster.wait_until_equal(&VOTERS, WITHIN);
+    assert_stopped_until_a_new_group(&mut cluster);
     assert!(cluster.has_logged(restored, "is concurrent with other certified write sets"));
     assert_eq!(cluster.keys(restored, "accounts"), ["a", "b", "c", "missed"]);
+}
+
+#[test]
+fn a_voter_that_is_restored_to_a_sole_voter_stops_the_group_when_it_meets_the_others() {
+    let mut cluster = certified(3, FAST_ELECTIONS);
+    cluster.decided(1, "certify voters 1").ok();
+    cluster.commit(1, "a", "v");
+    let image = cluster.node(1).stop_and_take_image();
+    cluster.node(1).serve();
+    cluster.decided(1, "certify voters 1,2,3").ok();
+    cluster.wait_for_voters(&VOTERS);
+    cluster.node(1).kill();
+    cluster.commit(2, "b", "v");
+    [2, 3].iter().for_each(|id| cluster.node(*id).kill());
+
+    cluster.node(1).restore_image(&image);
+    cluster.node(1).serve();
+    cluster.commit(1, "alone", "v");
+    [2, 3].iter().for_each(|id| cluster.node(*id).serve());
+    assert_stopped_until_a_new_group(&mut cluster);
+    assert_eq!(cluster.keys(1, "accounts"), ["a", "alone", "b", "c"]);
+}
+
+/// Also commits the key `c` in the new group.
+fn assert_stopped_until_a_new_group(cluster: &mut Cluster) {
+    let await_alarm = |cluster: &Cluster, is_active: bool| {
+        let all_agree = || VOTERS.iter().all(|id| cluster.has_alarm(*id, "voters-diverged") == is_active);
+        eventually("the alarm to change", WITHIN, || all_agree().then_some(()));
+    };
+    await_alarm(cluster, true);
+    VOTERS.iter().for_each(|id| cluster.node(*id).kill());
+    VOTERS.iter().for_each(|id| cluster.node(*id).serve());
+    await_alarm(cluster, true);
+    VOTERS.iter().for_each(|id| cluster.assert_no_quorum(*id));
+
+    let repair = "certify voters 1,2,3 --new-group";
+    cluster.at(2, "put accounts refused v --timeout 2s").says(repair);
+    cluster.wait_for_links(WITHIN);
+    cluster.decided(2, repair).ok();
+    await_alarm(cluster, false);
+    cluster.wait_for_voters(&VOTERS);
+    cluster.commit(1, "c", "v");
+    cluster.wait_until_equal(&VOTERS, WITHIN);
 }
 
 #[test]

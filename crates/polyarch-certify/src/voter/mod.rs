@@ -320,6 +320,9 @@ impl<H: Host> Voter<H> {
                 self.close().await;
                 self.open().await?;
             }
+            Phase::Running { instance, .. } if instance.is_contradicted() && instance.machine.is_stored() => {
+                return self.discard_log().await;
+            }
             Phase::Running { .. } => self.tick_running().await?,
             Phase::Failed { since, .. } if since.elapsed() >= RESTART_AFTER => {
                 self.phase = Phase::Outside;
@@ -338,6 +341,15 @@ impl<H: Host> Voter<H> {
             (self.outbox)(FromVoter::Health(health));
         }
         Ok(())
+    }
+
+    /// Empties a contradicted log whose committed write sets the replica has. The voter then fails, which raises an alarm,
+    /// and rejoins like one whose disk was lost.
+    async fn discard_log(&mut self) -> Result<(), VoterError> {
+        self.stop().await;
+        let vote = self.journal.as_ref().and_then(|journal| journal.contents().header.vote);
+        self.reset(Header { vote, ..Header::default() }).await?;
+        Err(VoterError::Contradicted)
     }
 
     fn slow_sync(&self) -> Option<Duration> {

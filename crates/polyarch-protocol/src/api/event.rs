@@ -449,6 +449,11 @@ pub enum Event {
         /// That member.
         witness: u32,
     },
+    /// Alarm: the voters have committed two histories. Certified requests fail until a new group starts.
+    VotersDiverged {
+        /// The last voters.
+        voters: Vec<u32>,
+    },
     /// Alarm: an error has stopped this node's voter.
     VoterFailed {
         /// The error.
@@ -596,6 +601,7 @@ impl Event {
             Self::VoterLagging { .. } => "voter-lagging",
             Self::VoterDiskSlow { .. } => "voter-disk-slow",
             Self::VoterRestored { .. } => "voter-restored",
+            Self::VotersDiverged { .. } => "voters-diverged",
             Self::VoterFailed { .. } => "voter-failed",
             Self::CertifiedBranch { .. } => "certified-branch",
         }

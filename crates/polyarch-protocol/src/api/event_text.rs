@@ -38,6 +38,12 @@ impl fmt::Display for Event {
                 "this voter's disk is older than member {witness} has seen it, so it was restored. It votes again once \
                  all other voters have responded"
             ),
+            Self::VotersDiverged { voters } => write!(
+                f,
+                "the voters have committed two histories, because a disk was restored from an image. Certified requests \
+                 fail until you start all members and run `polyarch certify voters {} --new-group`",
+                voters.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+            ),
             Self::VoterFailed { reason } => write!(f, "this node does not vote: {reason}"),
             Self::CertifiedBranch { dot } => write!(
                 f,

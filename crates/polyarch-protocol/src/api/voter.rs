@@ -221,8 +221,12 @@ pub struct CertificationView {
 }
 
 impl CertificationView {
-    /// Whom the node waits for and what an operator can do, as a sentence. `None` if it waits for no member.
+    /// Whom the node waits for and what an operator can do, as a sentence, or else why its voter has failed. `None` if
+    /// neither applies.
     pub fn quorum_advice(&self) -> Option<String> {
+        if let Some(failure) = &self.voter.failure {
+            return Some(failure.clone());
+        }
         let awaited = Some(&self.voter.awaited).filter(|awaited| !awaited.is_empty())?;
         let advice = format!("the node waits for {}: start what is stopped, or restore the links", listed(awaited));
         let has_majority = 2 * self.voters.iter().filter(|voter| !awaited.contains(voter)).count() > self.voters.len();

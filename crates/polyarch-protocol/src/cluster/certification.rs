@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Sibling};
+use polyarch_crdt::{Dot, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::catalog::SystemRecord;
@@ -50,6 +50,8 @@ pub struct Leader {
 pub struct Certification {
     pub(super) group: Option<Dot>,
     leader: Option<(Dot, Leader)>,
+    /// The newest voters, if concurrent leaderships of the group have written records.
+    diverged: Option<BTreeSet<u32>>,
     pub(super) keyspaces: BTreeSet<KeyspaceId>,
     /// The names that only a certified Redis database may have.
     pub(super) reserved: BTreeSet<String>,
@@ -71,6 +73,14 @@ impl Certification {
     /// The write set of [`Certification::leader`].
     pub(crate) fn leader_dot(&self) -> Option<Dot> {
         self.leader.as_ref().map(|(dot, _)| *dot)
+    }
+
+    /// The last voters of a group that has two histories, and therefore certifies nothing more.
+    ///
+    /// A leader's record supersedes only those of its own Raft history. The records of two histories remain siblings until
+    /// a new group starts, so every member that has both finds this, also after a restart or a snapshot.
+    pub(crate) fn diverged_voters(&self) -> Option<&BTreeSet<u32>> {
+        self.diverged.as_ref()
     }
 
     /// The certified keyspaces.
@@ -111,8 +121,14 @@ impl Certification {
             Ok(SystemRecord::Leader(leader)) if Some(leader.group) == self.group => Some((sibling, leader)),
             _ => None,
         });
-        let latest = leaders.max_by_key(|(sibling, _)| (sibling.hlc, sibling.dot));
+        let latest = leaders.clone().max_by_key(|(sibling, _)| (sibling.hlc, sibling.dot));
         self.leader = latest.map(|(sibling, leader)| (sibling.dot, leader));
+        // One leadership can propose a record again before the first is applied.
+        let origin = self.leader_dot().map(|dot| dot.origin);
+        if leaders.clone().any(|(sibling, _)| Some(sibling.dot.origin) != origin) && !seeded_bug("divergence-ignored") {
+            let newest = leaders.map(|(_, leader)| leader.voters).max_by_key(|voters| voters.version);
+            self.diverged = newest.map(|voters| voters.voters);
+        }
     }
 }
 

@@ -23,7 +23,7 @@ pub const ACKNOWLEDGED_IS_KEPT: &str = "acknowledged_is_kept";
 pub const REJECTED_IS_NOT_WRITTEN: &str = "rejected_is_not_written";
 /// The certified keyspace has no siblings and no ledger entries.
 pub const NO_CONFLICTS: &str = "no_conflicts";
-/// The write sets that any voter commits form one sequence, and no node raises `certified-branch`.
+/// The write sets that any voter commits form one sequence, and no node raises `certified-branch` or `voters-diverged`.
 pub const COMMITS_FORM_ONE_SEQUENCE: &str = "commits_form_one_sequence";
 /// No two nodes lead in one term.
 pub const ONE_LEADER_PER_TERM: &str = "one_leader_per_term";
@@ -37,6 +37,8 @@ pub const MAKES_PROGRESS: &str = "makes_progress";
 pub const MAJORITY_COMMITS: &str = "majority_commits";
 /// A voter that was never restored finds no evidence of a restore.
 pub const EVIDENCE_IS_TRUE: &str = "evidence_is_true";
+/// Once the members have met after the three faults, every node commits, or has an alarm that names the repair.
+pub const COMMITS_OR_NAMES_THE_REPAIR: &str = "commits_or_names_the_repair";
 
 thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -60,7 +62,7 @@ pub(super) fn no_task_panicked() -> Checked {
 }
 
 pub(super) fn event_is_harmless(server_id: u32, event: &Event) -> Checked {
-    let is_branch = matches!(event, Event::CertifiedBranch { .. });
+    let is_branch = matches!(event, Event::CertifiedBranch { .. } | Event::VotersDiverged { .. });
     require(COMMITS_FORM_ONE_SEQUENCE, !is_branch, || format!("node {server_id}: {event}"))
 }
 
@@ -82,6 +84,8 @@ pub(super) struct Observations {
     followed: BTreeMap<usize, u64>,
     /// For each machine: when the last write set that its voter committed was proposed.
     pub(super) reached_ms: BTreeMap<usize, u64>,
+    /// Whether the scenario has caused the three faults in this group. Raft's own invariants presume that it has not.
+    pub(super) has_two_histories: bool,
 }
 
 fn dot_of(write_set: &Bytes) -> Dot {
@@ -89,6 +93,13 @@ fn dot_of(write_set: &Bytes) -> Dot {
 }
 
 impl Observations {
+    /// Forgets the Raft history of the previous group.
+    pub(super) fn begin_group(&mut self) {
+        let payloads = std::mem::take(&mut self.payloads);
+        let proposals = std::mem::take(&mut self.proposals);
+        *self = Self { payloads, proposals, ..Self::default() };
+    }
+
     pub(super) fn note_payload(&mut self, write_set: &Bytes) -> Checked {
         let dot = dot_of(write_set);
         let is_same = self.payloads.entry(dot).or_insert_with(|| write_set.clone()) == write_set;
@@ -131,6 +142,10 @@ impl Observations {
 impl Cluster {
     pub(super) fn observe_voter(&mut self, at: usize, message: &FromVoter) -> Checked {
         let id = server_id(at);
+        if self.observations.has_two_histories {
+            self.record_voter(at, message);
+            return Ok(());
+        }
         if let FromVoter::Health(health) = message {
             let is_true = health.restore_witness.is_none() || self.faults.was_restored(at);
             require(EVIDENCE_IS_TRUE, is_true, || format!("voter {id}: {health:?}"))?;
@@ -178,6 +193,16 @@ impl Cluster {
         Ok(())
     }
 
+    fn record_voter(&mut self, at: usize, message: &FromVoter) {
+        match message {
+            FromVoter::Send { .. } | FromVoter::Confirmed { .. } | FromVoter::Committed(_) => return,
+            FromVoter::Status(status) => self.machines[at].status = status.clone(),
+            FromVoter::Leading { .. } => self.counts.leaderships += 1,
+            _ => {}
+        }
+        self.note(format_args!("voter {}: {message:?}", server_id(at)));
+    }
+
     /// Whether all nodes have applied the same, and the leader's log has reached all voters.
     pub(super) fn has_converged(&self) -> bool {
         let published = |at| self.process(at).filter(|process| !process.is_staged()).map(|process| &process.published);
@@ -187,12 +212,19 @@ impl Cluster {
             && statuses.all(|status| status.lags.iter().all(|lag| lag.entries == 0))
     }
 
-    /// Checks the state of a cluster that has converged.
-    pub(super) fn check_final_state(&self) -> Checked {
+    /// Checks a cluster that has converged.
+    pub(super) fn check_digests(&self) -> Checked {
         let digest = |at| self.process(at).map(|process| process.replica.frontier().digest.total());
+        (0..self.machines.len()).filter(|at| self.process(*at).is_some()).try_for_each(|at| {
+            require(converges::NAME, digest(at) == digest(0), || {
+                format!("nodes 1 and {} have different digests", server_id(at))
+            })
+        })
+    }
+
+    pub(super) fn check_no_conflicts(&self) -> Checked {
         for (at, process) in (0..self.machines.len()).filter_map(|at| Some((at, self.process(at)?))) {
             let id = server_id(at);
-            require(converges::NAME, digest(at) == digest(0), || format!("nodes 1 and {id} have different digests"))?;
             let (keyspace, _) = process.catalog.keyspace(KEYSPACE).expect("all nodes have applied the same");
             let scan = |keyspace| {
                 process.reader.scan(&ScanRange::prefix(keyspace, b""), ScanBudget::UNLIMITED).expect("it is in memory")

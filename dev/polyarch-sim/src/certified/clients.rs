@@ -31,6 +31,10 @@ pub(super) struct Clients {
     /// When each machine last acknowledged an append.
     pub(super) committed_ms: BTreeMap<usize, u64>,
     pub(super) are_stopping: bool,
+    /// Whether the clients only make load, and their history will be discarded.
+    pub(super) are_unchecked: bool,
+    /// The first key of the history.
+    first_key: u64,
 }
 
 struct Transaction {
@@ -61,6 +65,12 @@ impl Cluster {
         (0..CLIENTS).for_each(|client| self.schedule_within(PAUSE_MS, Event::Client(client)));
     }
 
+    /// Discards the history of idle clients, and lets them continue on unused keys.
+    pub(super) fn begin_history(&mut self) {
+        let first_key = self.clients.first_key + self.counts.commits / APPENDS_PER_KEY + KEYS;
+        self.clients = Clients { first_key, ..Clients::default() };
+    }
+
     /// Begins a client's next transaction, or ends its wait for a token.
     pub(super) fn run_client(&mut self, client: usize) -> Checked {
         self.schedule_within(PAUSE_MS, Event::Client(client));
@@ -75,7 +85,7 @@ impl Cluster {
         if self.clients.are_stopping || !has_keyspace || self.is_paused(at) {
             return Ok(());
         }
-        let (first, offset) = (self.counts.commits / APPENDS_PER_KEY, self.rng.below(KEYS));
+        let (first, offset) = (self.clients.first_key + self.counts.commits / APPENDS_PER_KEY, self.rng.below(KEYS));
         let keys: Vec<u64> = (0..self.rng.between((1, 3))).map(|n| first + (offset + n) % KEYS).collect();
         let appends = self.rng.weighted(&[(None, 3), (Some(0), 1), (Some(1), 5), (Some(keys.len()), 2)]);
         // The conditions of a commit also protect reads that skipped the barrier.
@@ -85,7 +95,8 @@ impl Cluster {
 
     /// Reads all keys, as a client that has no other transactions.
     pub(super) fn begin_final_read(&mut self, at: usize) -> Checked {
-        self.begin(CLIENTS, at, (0..self.counts.commits / APPENDS_PER_KEY + KEYS).collect(), None, false)
+        let offsets = 0..self.counts.commits / APPENDS_PER_KEY + KEYS;
+        self.begin(CLIENTS, at, offsets.map(|offset| self.clients.first_key + offset).collect(), None, false)
     }
 
     fn begin(&mut self, client: usize, at: usize, keys: Vec<u64>, appends: Option<usize>, is_stale: bool) -> Checked {
@@ -153,7 +164,7 @@ impl Cluster {
         let process = self.machines[transaction.at].node.process.as_ref().expect("a kill ends its transactions");
         let (mut commit, mut lists) = (Commit::default(), Lists::new());
         for (index, key) in transaction.keys.iter().enumerate() {
-            let (list, condition) = read_list(process, *key)?;
+            let (list, condition) = read_list(process, *key, self.clients.are_unchecked)?;
             if Some(index) < transaction.appends {
                 let value = serde_json::to_vec(&[&list[..], &[transaction.id]].concat()).expect("they are numbers");
                 let (key, action) = (condition.key.clone(), Action::Put(value.into()));
@@ -191,14 +202,16 @@ impl Cluster {
 }
 
 /// A key's published list, and the condition that it is unchanged.
-fn read_list(process: &Process, key: u64) -> Result<(Vec<u64>, Condition), Violation> {
+fn read_list(process: &Process, key: u64, is_unchecked: bool) -> Result<(Vec<u64>, Condition), Violation> {
     let (keyspace, _) = process.catalog.keyspace(KEYSPACE).expect("clients wait for the keyspace");
     let name = key.to_string();
     let place = RecordKey::new(keyspace, name.as_bytes());
     let record = process.reader.get(&place).expect("it is in memory");
     let record: &Record = &record;
     let siblings = record.siblings(&FieldPath::opaque());
-    require(checks::NO_CONFLICTS, siblings.len() <= 1, || format!("key {key} has siblings: {siblings:?}"))?;
+    require(checks::NO_CONFLICTS, is_unchecked || siblings.len() <= 1, || {
+        format!("key {key} has siblings: {siblings:?}")
+    })?;
     let (list, check) = match siblings.first() {
         None => (Vec::new(), Check::Absent),
         Some(sibling) => {

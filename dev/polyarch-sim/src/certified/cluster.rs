@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_certify::VoterConfig;
+use polyarch_certify::{RestartRule, VoterConfig};
 use polyarch_crdt::Dot;
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::voter::{FromVoter, ToVoter, VoterStatus};
@@ -98,7 +98,10 @@ pub(super) fn server_id(at: usize) -> u32 {
 impl Cluster {
     pub(super) fn new(workload: Workload, seed: u64, sink: Sink) -> Self {
         let mut rng = Rng::stream(seed, "certified", &[]);
-        let settings = Settings::draw(&mut rng);
+        let mut settings = Settings::draw(&mut rng);
+        if workload == Workload::ThreeFaults {
+            settings.restart_rule = RestartRule::Majority;
+        }
         let machine = |at| {
             let offset_ms = rng.below(200) as i64;
             let clock = WallClock { offset_ms, step_ms: 1, frozen_ms: None, strobe: None, least_ms: u64::MAX };
@@ -367,7 +370,9 @@ impl Cluster {
             }
             Output::Event(event) => {
                 self.note(format_args!("node {}: {event}", server_id(at)));
-                checks::event_is_harmless(server_id(at), &event)?;
+                if !self.observations.has_two_histories {
+                    checks::event_is_harmless(server_id(at), &event)?;
+                }
             }
             Output::Voter(message) => {
                 if let ToVoter::Propose { after, write_set, .. } = &message {

@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// A follower, the largest minority of other followers, and the remaining voters.
-    fn split_voters(&mut self) -> Option<(usize, BTreeSet<usize>, BTreeSet<usize>)> {
+    pub(super) fn split_voters(&mut self) -> Option<(usize, BTreeSet<usize>, BTreeSet<usize>)> {
         let mut followers = self.followers();
         let stale = followers.drain(..followers.len() / 2).collect();
         let restored = followers.pop()?;

@@ -12,6 +12,7 @@ mod faults;
 mod history;
 mod majority;
 mod network;
+pub mod three_faults;
 mod voter;
 
 use std::fmt;
@@ -47,13 +48,15 @@ pub const BUGS: [Bug; 11] = [
     Bug { name: "evidence-not-stored", what: "a voter forgets in a restart how far the others were" },
 ];
 
-/// What the clients of a scenario use.
+/// The kind of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Workload {
     /// Transactions on a certified keyspace.
     Lists,
     /// A certified Redis database.
     Databases,
+    /// Transactions on a certified keyspace, during and after [a restore that no member notices](three_faults).
+    ThreeFaults,
 }
 
 impl Workload {
@@ -62,6 +65,7 @@ impl Workload {
         match self {
             Self::Lists => &BUGS,
             Self::Databases => &databases::BUGS,
+            Self::ThreeFaults => &three_faults::BUGS,
         }
     }
 }
@@ -126,6 +130,8 @@ pub struct Counts {
     pub faults: u64,
     /// Machines that were restored or emptied.
     pub restores: u64,
+    /// New groups that replaced one with two histories.
+    pub repairs: u64,
     /// Leaderships.
     pub leaderships: u64,
     /// Committed configurations of the group.
@@ -145,6 +151,7 @@ impl AddAssign for Counts {
         self.unknown += other.unknown;
         self.faults += other.faults;
         self.restores += other.restores;
+        self.repairs += other.repairs;
         self.leaderships += other.leaderships;
         self.configurations += other.configurations;
         self.snapshots += other.snapshots;
@@ -158,6 +165,9 @@ impl fmt::Display for Counts {
         if self.replies > 0 {
             let Self { replies, watched, shared, .. } = self;
             write!(f, "{replies} Redis replies, {watched} watched transactions, {shared} in shared write sets; ")?;
+        }
+        if self.repairs > 0 {
+            write!(f, "{} repairs; ", self.repairs)?;
         }
         write!(f, "{commits} commits, {reads} reads, {failed} failed, {unknown} unknown; {faults} faults, ")?;
         write!(
@@ -198,10 +208,13 @@ impl Cluster {
         match self.workload {
             Workload::Lists => self.run_lists()?,
             Workload::Databases => self.run_databases(seed)?,
+            Workload::ThreeFaults => self.run_three_faults(seed)?,
         }
         self.clients.history.check_isolation()?;
         self.clients.history.check_outcomes()?;
-        self.check_final_state()
+        self.check_digests()?;
+        // The two histories of the three faults have conflicts. The final read has checked the later keys.
+        if self.workload == Workload::ThreeFaults { Ok(()) } else { self.check_no_conflicts() }
     }
 
     fn run_lists(&mut self) -> Checked {

@@ -23,6 +23,9 @@ pub(crate) struct CertifyArguments {
     /// Use a certified Redis database, and check that the history is linearizable.
     #[arg(long)]
     redis: bool,
+    /// Restore a voter so that no member notices, and check the history after the members have met.
+    #[arg(long, conflicts_with = "redis")]
+    three_faults: bool,
     /// The seeds, as FIRST..END.
     #[arg(long, value_parser = crate::parse_range, default_value = "0..100")]
     seeds: Range<u64>,
@@ -45,10 +48,14 @@ pub(crate) struct CertifyArguments {
 
 fn parse_bug(name: &str) -> Result<Bug, String> {
     let names = |workload: Workload| workload.bugs().iter().map(|bug| bug.name).collect::<Vec<_>>().join(", ");
-    let found = Workload::Lists.bugs().iter().chain(Workload::Databases.bugs()).find(|bug| bug.name == name);
+    let workloads = [Workload::Lists, Workload::Databases, Workload::ThreeFaults];
+    let found = workloads.into_iter().flat_map(Workload::bugs).find(|bug| bug.name == name);
     found.copied().ok_or_else(|| {
         let (lists, databases) = (names(Workload::Lists), names(Workload::Databases));
-        format!("there is no bug `{name}`; there are {lists}, and with --redis {databases}")
+        let three = names(Workload::ThreeFaults);
+        format!(
+            "there is no bug `{name}`; there are {lists}, with --redis {databases}, and with --three-faults {three}"
+        )
     })
 }
 
@@ -61,7 +68,13 @@ struct Totals {
 
 /// Runs seeds, and fails if one of them does.
 pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
-    let workload = if arguments.redis { Workload::Databases } else { Workload::Lists };
+    let (workload, flag) = if arguments.redis {
+        (Workload::Databases, " --redis")
+    } else if arguments.three_faults {
+        (Workload::ThreeFaults, " --three-faults")
+    } else {
+        (Workload::Lists, "")
+    };
     if let Some(seed) = arguments.replay {
         return replay(workload, seed, arguments.bug);
     }
@@ -85,9 +98,8 @@ pub(crate) fn certify(arguments: &CertifyArguments) -> ExitCode {
             if let Some(violation) = violation {
                 totals.failed += 1;
                 let bug = arguments.bug.map(|bug| format!(" --bug {}", bug.name)).unwrap_or_default();
-                let redis = if arguments.redis { " --redis" } else { "" };
                 clear_progress();
-                println!("seed {seed} breaks {violation}\n  replay: polyarch-sim certify{redis} --replay {seed}{bug}");
+                println!("seed {seed} breaks {violation}\n  replay: polyarch-sim certify{flag} --replay {seed}{bug}");
             }
             show_progress(totals.done, &|| format!("{} seeds, {} failed", totals.done, totals.failed));
         }

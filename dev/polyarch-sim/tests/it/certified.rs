@@ -1,7 +1,7 @@
 //! The scenarios for certified keyspaces.
 
 use polyarch_sim::Sink;
-use polyarch_sim::certified::{BUGS, Counts, Workload, databases, run};
+use polyarch_sim::certified::{BUGS, Counts, Workload, databases, run, three_faults};
 
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
@@ -28,6 +28,23 @@ fn every_seeded_bug_is_detected() {
         let is_detected = |seed| run(Workload::Lists, seed, Some(bug), Sink::Nowhere).violation.is_some();
         assert!((0..100).any(is_detected), "{}", bug.name);
     }
+}
+
+#[test]
+fn after_the_three_faults_the_group_is_safe_or_stops_until_its_repair() {
+    let mut counts = Counts::default();
+    for seed in 0..3 {
+        let run = run(Workload::ThreeFaults, seed, None, Sink::Nowhere);
+        assert!(run.violation.is_none(), "polyarch-sim certify --three-faults --replay {seed}: {:?}", run.violation);
+        counts += run.counts;
+    }
+    assert!(counts.repairs > 0 && counts.commits > 0, "{counts}");
+}
+
+#[test]
+fn a_group_that_continues_after_the_three_faults_is_detected() {
+    let [bug] = three_faults::BUGS;
+    assert!((0..60).any(|seed| run(Workload::ThreeFaults, seed, Some(bug), Sink::Nowhere).violation.is_some()));
 }
 
 #[test]

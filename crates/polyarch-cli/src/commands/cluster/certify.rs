@@ -72,7 +72,7 @@ async fn set_voters(client: &Client, mut voters: Vec<u32>, is_new_group: bool, j
     let result = if is_new_group { client.start_new_group(&voters).await } else { client.set_voters(&voters).await };
     result.map_err(|error| match error.refusal() {
         Some(Refusal::NoQuorum { .. }) => Failure::from(error)
-            .hint("if most voters are lost permanently or were restored from backups, add --new-group"),
+            .hint("if most voters are lost permanently, were restored from backups or have diverged, add --new-group"),
         _ => error.into(),
     })?;
     voters.sort_unstable();

@@ -39,7 +39,7 @@ impl Certification<'_> {
             members: writing_members(self.catalog, self.server_id),
             excused: removed.map(|member| member.server_id).chain(excused.iter().copied()).collect(),
             unreachable: self.unreachable_voters(),
-            can_lead: self.state.can_lead(accepts_writes),
+            can_lead: self.can_lead(accepts_writes),
             keeps_evidence: self.catalog.schema().supports(Feature::RestartEvidence),
             restore_witness: self.peers.lost_writes_witness(),
         })
@@ -79,7 +79,7 @@ impl Certification<'_> {
         let voters = leader.voters.voters.len();
         let remaining = voters.saturating_sub(1 + self.unreachable_voters().len());
         let leads = leader.server_id == self.server_id || certifier.status.role == VoterRole::Leader;
-        certifier.is_leaving && leads && 2 * remaining > voters
+        certifier.is_leaving && leads && 2 * remaining > voters && !self.has_diverged()
     }
 
     /// Whether another voter can be stopped as far as this node is concerned: it is no voter, or it has caught up, or no

@@ -60,7 +60,23 @@ impl Certification<'_> {
 
     /// A leader that has removed itself from the voters is about to step down, so requests wait for its successor.
     pub(super) fn is_ready_leader(&self, accepts_writes: bool) -> bool {
-        self.is_recorded_leader() && self.is_voter(self.server_id) && self.state.can_lead(accepts_writes)
+        self.is_recorded_leader() && self.is_voter(self.server_id) && self.can_lead(accepts_writes)
+    }
+
+    pub(super) fn can_lead(&self, accepts_writes: bool) -> bool {
+        self.state.can_lead(accepts_writes) && !self.has_diverged()
+    }
+
+    pub(super) fn has_diverged(&self) -> bool {
+        self.catalog.certification().diverged_voters().is_some()
+    }
+
+    /// Whether the recorded leader is missing from the Raft history of this node's leadership. Its record must then remain
+    /// as a sibling, which stops the group.
+    pub(super) fn has_foreign_record(&self) -> bool {
+        let head = self.state.leadership.as_ref().and_then(|leadership| leadership.head);
+        let recorded = self.catalog.certification().leader_dot();
+        recorded.is_some_and(|recorded| head.is_none_or(|head| head.origin != recorded.origin))
     }
 
     /// Whether write sets that this node proposed before a quiesce began can still be committed. Once its leadership has
@@ -79,7 +95,7 @@ impl Certification<'_> {
 
     /// The leader's record, if the catalog has another one and it can be proposed now.
     pub(super) fn due_record(&self) -> Option<Leader> {
-        let leadership = self.state.leadership.as_ref()?;
+        let leadership = self.state.leadership.as_ref().filter(|_| !self.has_diverged())?;
         let group = self.state.group.as_ref()?.id;
         let certification = self.catalog.certification();
         let is_recorded = self.is_recorded_leader();

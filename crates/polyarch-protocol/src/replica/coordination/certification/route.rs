@@ -23,6 +23,9 @@ impl Certification<'_> {
         if certification.group().is_none() {
             return Err(Unrouted::NoVoters);
         }
+        if self.has_diverged() {
+            return Err(Unrouted::NoQuorum);
+        }
         if matches!(queued.submission.work, Work::ReadBarrier { .. }) && seeded_bug("read-barrier-skipped") {
             return Ok(Route::Here);
         }

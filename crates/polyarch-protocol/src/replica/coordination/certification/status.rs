@@ -29,6 +29,7 @@ impl Certification<'_> {
         let (own, status) = (self.server_id, &self.state.status);
         match (status.role, self.catalog.certification().leader()) {
             (_, None) => false,
+            _ if self.has_diverged() => false,
             // A restarted voter also has this role until its first status report.
             (VoterRole::NonVoter, Some(leader)) if !leader.voters.voters.contains(&own) => {
                 self.peers.route_to(own, leader.server_id).is_some()
@@ -54,11 +55,19 @@ impl Certification<'_> {
 
     /// A node outside the group knows only which voters are unreachable.
     pub(super) fn voter_status(&self) -> VoterStatus {
+        if let Some(alarm) = self.divergence_alarm() {
+            return VoterStatus { role: VoterRole::Failed, failure: Some(alarm.to_string()), ..VoterStatus::default() };
+        }
         let mut status = self.state.status.clone();
         if status.role == VoterRole::NonVoter && !self.has_leader() {
             status.awaited = self.unreachable_voters().into_iter().collect();
         }
         status
+    }
+
+    pub(super) fn divergence_alarm(&self) -> Option<Event> {
+        let voters = self.catalog.certification().diverged_voters()?;
+        Some(Event::VotersDiverged { voters: voters.iter().copied().collect() })
     }
 }
 
@@ -81,7 +90,12 @@ impl Certifier {
         alarms.extend(own);
         alarms.extend(self.voter_health.slow_sync_ms.map(|sync_ms| Event::VoterDiskSlow { sync_ms }));
         alarms.extend(self.voter_health.restore_witness.map(|witness| Event::VoterRestored { witness }));
-        let before = std::mem::replace(&mut health.alarms, alarms.clone());
+        self.replace_alarms(alarms)
+    }
+
+    /// Sets the alarms, and returns those that are new.
+    pub(super) fn replace_alarms(&mut self, mut alarms: Vec<Event>) -> Vec<Event> {
+        let before = std::mem::replace(&mut self.health.alarms, alarms.clone());
         alarms.retain(|alarm| !before.contains(alarm));
         alarms
     }

@@ -168,7 +168,8 @@ impl<S: Storage> Replica<S> {
 
     /// Passes the voter of another member's message to this node's voter.
     pub(in crate::replica::coordination) fn take_raft_message(&mut self, from: u32, group: Dot, bytes: Bytes) {
-        if self.coordination.certifier.group.as_ref().is_some_and(|followed| followed.id == group) {
+        let is_followed = self.coordination.certifier.group.as_ref().is_some_and(|followed| followed.id == group);
+        if is_followed && !self.certification().has_diverged() {
             self.send_to_voter(ToVoter::Message { from, bytes });
         }
     }
@@ -239,7 +240,12 @@ impl<S: Storage> Replica<S> {
         }
         let has_leader = self.certification().has_leader();
         let status = self.certification().voter_status();
-        for alarm in self.coordination.certifier.update_alarms(has_leader, &status, now) {
+        // The other alarms would be consequences, with remedies that do not help.
+        let new_alarms = match self.certification().divergence_alarm() {
+            Some(alarm) => self.coordination.certifier.replace_alarms(vec![alarm]),
+            None => self.coordination.certifier.update_alarms(has_leader, &status, now),
+        };
+        for alarm in new_alarms {
             self.event(alarm);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin};
+use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, seeded_bug};
 
 use crate::api::admin::Command;
 use crate::api::forward::{Submission, Work};
@@ -29,8 +29,11 @@ impl<S: Storage> Replica<S> {
         leadership.proposals.prune(self.frontier.heads.applied());
         if let Some(leader) = self.certification().due_record()
             && self.writes_refused().is_none()
-            && let Ok(held) = self.held(&leader_key())
+            && let Ok(mut held) = self.held(&leader_key())
         {
+            if self.certification().has_foreign_record() && !seeded_bug("divergence-ignored") {
+                held.clear();
+            }
             let record = SystemRecord::Leader(leader);
             // After an error the next tick tries again.
             let _ = self.propose(now, |_, _| vec![system_change(leader_key(), held, &record)]);
