@@ -80,6 +80,12 @@ impl Cluster {
         self.run_within((500, 3_000))?;
         self.partition([sole].into());
         self.restore_without_promise(sole);
+        // Each restart raises its term. With a greater one than the others, it would remain a sole voter.
+        for _ in 0..self.rng.below(4) {
+            self.expect("the sole voter leads", |cluster| cluster.machines[sole].status.role == VoterRole::Leader)?;
+            self.run_within((0, 500))?;
+            self.crash(sole)?;
+        }
         self.run_within((3_000, 12_000))
     }
 

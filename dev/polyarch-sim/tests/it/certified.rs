@@ -42,9 +42,13 @@ fn after_the_three_faults_the_group_is_safe_or_stops_until_its_repair() {
 }
 
 #[test]
-fn a_group_that_continues_after_the_three_faults_is_detected() {
+fn a_group_that_continues_after_either_form_of_the_three_faults_is_detected() {
     let [bug] = three_faults::BUGS;
-    assert!((0..60).any(|seed| run(Workload::ThreeFaults, seed, Some(bug), Sink::Nowhere).violation.is_some()));
+    for is_sole in [false, true] {
+        let mut seeds = (0..60).filter(|seed| three_faults::restores_a_sole_voter(*seed) == is_sole);
+        let is_detected = |seed| run(Workload::ThreeFaults, seed, Some(bug), Sink::Nowhere).violation.is_some();
+        assert!(seeds.any(is_detected), "sole voter: {is_sole}");
+    }
 }
 
 #[test]
