@@ -66,6 +66,18 @@ impl Invocation {
         Arguments { name: self.spec.name, all: &self.arguments, context: &self.context }
     }
 
+    /// Whether the command may store or return a value that it derives from the present time, such as a deadline.
+    pub fn is_timed(&self) -> bool {
+        let is_lifetime = |option: &Bytes| option.eq_ignore_ascii_case(b"ex") || option.eq_ignore_ascii_case(b"px");
+        match self.spec.name {
+            "set" => self.arguments.iter().skip(3).any(is_lifetime),
+            "getex" => self.arguments.iter().skip(2).any(is_lifetime),
+            "setex" | "psetex" | "expire" | "pexpire" | "ttl" | "pttl" => true,
+            "xadd" | "xreadgroup" | "xclaim" | "xautoclaim" | "xpending" | "xinfo" | "xgroup" => true,
+            _ => self.has(Flag::Script),
+        }
+    }
+
     /// Whether the command has a flag, given its options.
     pub fn has(&self, flag: Flag) -> bool {
         self.flags.contains(&flag)

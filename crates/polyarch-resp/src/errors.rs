@@ -6,7 +6,8 @@ use polyarch_redis::ErrorReply;
 
 pub(crate) const NO_AUTH: ErrorReply = ErrorReply::fixed("NOAUTH Authentication required.");
 const NO_QUORUM: ErrorReply = ErrorReply::fixed(
-    "CLUSTERDOWN this certified database has no quorum, so the command did not run. See `polyarch certify status`",
+    "CLUSTERDOWN this certified database has no quorum, or its voters disagree on the time, so the command did not run. \
+     See `polyarch certify status`, and check their clocks",
 );
 
 /// The error of a node that serves no data. Redis uses `MASTERDOWN` for a replica that does not serve stale data.

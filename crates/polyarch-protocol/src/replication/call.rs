@@ -108,6 +108,6 @@ pub struct MemberReport {
     pub digest: u128,
     /// Whether it rejects all client writes, or those to the requested keyspace.
     pub is_quiesced: bool,
-    /// The time by which it hides expired values, in Unix milliseconds.
+    /// Its wall clock, in Unix milliseconds.
     pub clock_ms: u64,
 }

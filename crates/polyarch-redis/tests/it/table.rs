@@ -102,3 +102,14 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_command_is_timed_if_it_derives_a_value_from_the_present_time() {
+    let is_timed = |command: &str| Invocation::new(command.split(' ').map(str::to_owned)).unwrap().is_timed();
+    for command in ["SET k v NX px 5", "GETEX k EX 5", "PEXPIRE k 5", "TTL k", "XAUTOCLAIM s g c 5 0", "EVAL x 0"] {
+        assert!(is_timed(command), "{command}");
+    }
+    for command in ["SET ex px", "SET k v PXAT 5", "GETEX k PERSIST", "EXPIREAT k 5", "RPUSH k ex", "XACK s g 1"] {
+        assert!(!is_timed(command), "{command}");
+    }
+}

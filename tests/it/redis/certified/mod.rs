@@ -1,5 +1,6 @@
 //! Certified databases: their commands, their failover, and the conversion of an active-active database.
 
+mod clocks;
 mod commands;
 mod connection;
 mod conversion;

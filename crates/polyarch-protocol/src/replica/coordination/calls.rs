@@ -89,8 +89,10 @@ impl<S: Storage> Replica<S> {
             CallBody::Forwarded(results) => self.take_results(from, id, &results, now),
             CallBody::Reached(None) => self.coordination.concerns.acknowledge(from, id),
             CallBody::Reached(Some(report)) => {
-                self.check_for_restore(&report.applied);
-                self.coordination.barriers.take_report(from, id, report);
+                if !self.take_voter_clock(from, id, report.clock_ms, now) {
+                    self.check_for_restore(&report.applied);
+                    self.coordination.barriers.take_report(from, id, report);
+                }
             }
         }
     }

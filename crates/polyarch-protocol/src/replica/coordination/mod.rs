@@ -160,7 +160,7 @@ impl<S: Storage> Replica<S> {
             return self.abandon_waits(&refusal);
         }
         self.advance_certifier(now);
-        self.respond();
+        self.respond(now);
         self.advance_barriers(now);
         self.advance_streams(now);
         // For the requests that the streams have just certified.
@@ -208,7 +208,7 @@ impl<S: Storage> Replica<S> {
         } else if self.coordination.certifier.databases_mut().is_some_and(|held| held.sweep.awaits(scanned.id)) {
             self.sweep_database_page(scanned.found, now);
         } else {
-            self.report_scanned(&scanned);
+            self.report_scanned(&scanned, now);
         }
     }
 

@@ -68,19 +68,19 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Responds to the calls whose write sets are applied. The responses leave after the next sync.
-    pub(super) fn respond(&mut self) {
+    pub(super) fn respond(&mut self, now: Now) {
         // A quiesced keyspace still changes until the leader's proposals from before the quiesce are committed.
         if self.has_proposals_before_quiesce() {
             self.coordination.responder.checked_at = None;
-            return self.respond_where(|report| report == Report::Nothing);
+            return self.respond_where(|report| report == Report::Nothing, now);
         }
         let responder = &mut self.coordination.responder;
         if responder.checked_at.replace(self.counters.received) != Some(self.counters.received) {
-            self.respond_where(|_| true);
+            self.respond_where(|_| true, now);
         }
     }
 
-    fn respond_where(&mut self, is_due: impl Fn(Report) -> bool) {
+    fn respond_where(&mut self, is_due: impl Fn(Report) -> bool, now: Now) {
         let responder = &mut self.coordination.responder;
         let applied = self.frontier.heads.applied();
         let is_reached = |waiting: &Waiting| applied.includes_all(&waiting.set) || seeded_bug("reach-answered-early");
@@ -90,7 +90,7 @@ impl<S: Storage> Replica<S> {
             match waiting.report {
                 Report::Nothing => self.reply(caller, CallBody::Reached(None)),
                 Report::Node | Report::NodeOfLevel4 | Report::NodeOfLevel5 => {
-                    self.report(caller, None, self.frontier.digest.total());
+                    self.report(caller, None, self.frontier.digest.total(), now);
                 }
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),
             }
@@ -109,22 +109,21 @@ impl<S: Storage> Replica<S> {
     }
 
     /// After a failed scan nothing is sent, and the caller's next repetition starts another.
-    pub(super) fn report_scanned(&mut self, scanned: &Scanned) {
+    pub(super) fn report_scanned(&mut self, scanned: &Scanned, now: Now) {
         let call = self.coordination.responder.scanning.remove(&scanned.id);
         if let (Some((caller, keyspace)), Some(Found::Digest(digest))) = (call, &scanned.found) {
-            self.report(caller, Some(keyspace), *digest);
+            self.report(caller, Some(keyspace), *digest, now);
         }
     }
 
-    fn report(&mut self, caller: Caller, keyspace: Option<KeyspaceId>, digest: u128) {
+    fn report(&mut self, caller: Caller, keyspace: Option<KeyspaceId>, digest: u128, now: Now) {
         let server_id = self.config.server_id;
-        let clock_ms = self.writes.wall_ms();
         let report = MemberReport {
             server_id,
             applied: self.frontier.heads.applied().beyond_base(),
             digest,
-            is_quiesced: self.catalog.schema().quiesced_until(keyspace, clock_ms).is_some(),
-            clock_ms,
+            is_quiesced: self.catalog.schema().quiesced_until(keyspace, self.writes.wall_ms()).is_some(),
+            clock_ms: now.wall_ms,
         };
         if caller.server_id == server_id {
             self.coordination.barriers.take_report(server_id, caller.id, report);

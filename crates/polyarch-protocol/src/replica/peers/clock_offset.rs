@@ -34,8 +34,6 @@ struct Estimate {
     max_ms: i64,
     /// When it was made, in [`Now::mono_ms`].
     made_ms: u64,
-    /// The same in [`Now::wall_ms`].
-    made_wall_ms: u64,
 }
 
 impl Estimate {
@@ -43,14 +41,7 @@ impl Estimate {
     fn new(clock_ms: u64, age_ms: u64, age_ms_max: u64, now: Now) -> Self {
         let min_ms = difference(clock_ms, now);
         let (likely_ms, max_ms) = (min_ms.saturating_add_unsigned(age_ms), min_ms.saturating_add_unsigned(age_ms_max));
-        Self { min_ms, likely_ms, max_ms, made_ms: now.mono_ms, made_wall_ms: now.wall_ms }
-    }
-
-    /// The least and the greatest offset from this node's wall clock, which may have been set since.
-    fn bounds_ms(&self, now: Now) -> (i64, i64) {
-        let unset_ms = self.made_wall_ms.saturating_add(now.mono_ms.saturating_sub(self.made_ms));
-        let shift_ms = difference(unset_ms, now);
-        (self.min_ms.saturating_add(shift_ms), self.max_ms.saturating_add(shift_ms))
+        Self { min_ms, likely_ms, max_ms, made_ms: now.mono_ms }
     }
 
     fn width_ms(&self, now: Now) -> u64 {
@@ -103,14 +94,6 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
     (i128::from(clock_ms) - i128::from(now.wall_ms)).clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
-impl super::Peers {
-    /// A linked member's clock minus this node's: the least and the greatest possible offset.
-    pub(in crate::replica) fn clock_offset(&self, server_id: u32, now: Now) -> Option<(i64, i64)> {
-        let (_, session) = self.established().find(|(_, session)| session.server_id == server_id)?;
-        session.clock.estimate.map(|estimate| estimate.bounds_ms(now))
-    }
-}
-
 impl<S: Storage> Replica<S> {
     /// Handles the clock reading in a peer's heartbeat.
     pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
@@ -142,17 +125,5 @@ impl<S: Storage> Replica<S> {
         if let Some(offset_ms) = session.clock.beyond(max).filter(|_| !was_off) {
             self.event(Event::ClockOffset { server_id, offset_ms });
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bounds_of_an_estimate_follow_a_step_of_the_own_clock() {
-        let estimate = Estimate::new(1_000_100, 5, 10, Now { wall_ms: 1_000_000, mono_ms: 50 });
-        assert_eq!(estimate.bounds_ms(Now { wall_ms: 1_000_070, mono_ms: 120 }), (100, 110));
-        assert_eq!(estimate.bounds_ms(Now { wall_ms: 1_020_070, mono_ms: 120 }), (-19_900, -19_890));
     }
 }

@@ -9,7 +9,6 @@ use super::databases::Databases;
 use super::proposals::Proposals;
 use super::{Certification, Certifier};
 use crate::cluster::certification::Leader;
-use crate::replica::Now;
 
 /// Requests that may wait for Raft on one node.
 const PENDING_MAX: usize = 65_536;
@@ -30,8 +29,8 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
-    pub(super) fn new(id: u64, term: u64, head: Option<Dot>, now: Now) -> Self {
-        let databases = Databases::new(now);
+    pub(super) fn new(id: u64, term: u64, head: Option<Dot>) -> Self {
+        let databases = Databases::default();
         Self { id, term, origin: None, head, proposals: Proposals::default(), is_confirming: false, databases }
     }
 }
@@ -43,7 +42,7 @@ impl Certifier {
     }
 
     pub(super) fn can_lead(&self, accepts_writes: bool) -> bool {
-        accepts_writes && !self.is_leaving && !self.is_clock_wrong
+        accepts_writes && !self.is_leaving
     }
 
     pub(super) fn has_room(&self) -> bool {

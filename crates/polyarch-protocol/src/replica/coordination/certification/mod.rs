@@ -24,7 +24,7 @@ use crate::cluster::catalog::Catalog;
 use crate::cluster::certification::VoterSet;
 use crate::replica::peers::Peers;
 use databases::Databases;
-use databases::clock::VoterClocks;
+use databases::clock::GroupClock;
 use leader::Leadership;
 use pending::{Pending, Wait};
 pub(in crate::replica) use proposals::Proposals;
@@ -43,9 +43,7 @@ pub(super) struct Certifier {
     voters: VoterSet,
     /// Whether the node is about to stop.
     is_leaving: bool,
-    /// Whether a majority of the voters has another time than the certified databases would have under this node.
-    is_clock_wrong: bool,
-    voter_clocks: VoterClocks,
+    clock: GroupClock,
     leadership: Option<Leadership>,
     /// Requests that are decided, and wait for Raft.
     pending: Vec<Pending>,
@@ -70,6 +68,7 @@ impl Certifier {
         if self.pending.iter().filter(|pending| matches!(pending.wait, Wait::Voters(_))).count() > 1 {
             return Err("two changes of the voters are in progress");
         }
+        self.clock.validate()?;
         let Some(leadership) = &self.leadership else { return Ok(()) };
         if leadership.origin.is_some() && leadership.origin != leadership.head.map(|head| head.origin) {
             return Err("the leader's last proposal is not of its epoch");

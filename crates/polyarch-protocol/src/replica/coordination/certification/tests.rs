@@ -30,7 +30,7 @@ fn certification<'a>(fixture: &'a Fixture, state: &'a Certifier) -> Certificatio
 }
 
 fn leading(id: u64) -> Certifier {
-    Certifier { leadership: Some(Leadership::new(id, 1, None, at(0))), ..Certifier::default() }
+    Certifier { leadership: Some(Leadership::new(id, 1, None)), ..Certifier::default() }
 }
 
 fn read(leadership: u64) -> Pending {

@@ -1,120 +1,292 @@
 //! The time by which keys expire in certified databases.
 //!
-//! A leadership reads the wall clock once and then follows the monotonic clock, so setting a clock shortens no lease.
-//! (Rejected: the HLC, which any member can push an hour ahead.)
+//! Each voter reads the wall clocks of all voters, and accepts a time only if a majority of them supports it. The time
+//! then follows the monotonic clock, so setting a minority of the clocks shortens no lease. (Rejected: the HLC, which any
+//! member can push an hour ahead.)
+//!
+//! Every clock and time here is an offset from this process's monotonic clock, in milliseconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use polyarch_crdt::seeded_bug;
 
 use crate::replica::Now;
 
-#[derive(Debug, Clone, Copy)]
-pub(in crate::replica) struct LeaderClock {
-    started: Now,
-}
+/// The time between probes, and the same while the time is unknown.
+const PROBE_INTERVAL_MS: u64 = 1_000;
+const PROBE_INTERVAL_MS_MIN: u64 = 200;
+/// How long after a probe its response counts.
+const READING_MS: u64 = 5_000;
+/// How long a dispute delays requests. Most end when the next response arrives.
+const DISPUTE_WAIT_MS: u64 = 2_000;
+/// How long a time stands without a majority. The monotonic clock drifts too.
+const UNCONFIRMED_MS_MAX: u64 = 3_600_000;
 
-/// What the comparison with the voters' clocks asks of a leader.
-#[derive(Debug, PartialEq, Eq)]
-pub(in crate::replica) enum Verdict {
-    Keep,
-    /// Its own wall clock is among those that agree, so it reads that again.
-    Reset,
-    HandOver,
-}
-
-/// The least and the greatest possible offset of a clock from this node's wall clock, in milliseconds.
-type Offset = (i64, i64);
-
-/// The last known clocks of the other voters, as offsets from the monotonic clock. They outlast a link: after a failover, it
-/// takes the former leader's clock to tell which of two remaining voters is wrong.
+/// One voter's view of the time of its group.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct VoterClocks(BTreeMap<u32, Offset>);
-
-impl VoterClocks {
-    /// Notes the offsets of the voters that are linked, and returns all that are known.
-    pub(in crate::replica) fn update(
-        &mut self,
-        voters: &[u32],
-        linked: impl Fn(u32) -> Option<Offset>,
-        now: Now,
-    ) -> Vec<Offset> {
-        let wall_ms = now.wall_ms.checked_signed_diff(now.mono_ms).unwrap_or(0);
-        let shifted = |(min, max): Offset, by: i64| (min.saturating_add(by), max.saturating_add(by));
-        self.0.retain(|voter, _| voters.contains(voter));
-        self.0.extend(voters.iter().filter_map(|voter| Some((*voter, shifted(linked(*voter)?, wall_ms)))));
-        self.0.values().map(|offset| shifted(*offset, -wall_ms)).collect()
-    }
+pub(in crate::replica) struct GroupClock {
+    time: Time,
+    /// The last agreed time, and when it was confirmed. After a failover, it shows which of two remaining clocks is wrong.
+    remembered: Option<(i64, u64)>,
+    /// This node's wall clock at the last update.
+    wall: i64,
+    /// The ids of the recent probes, and when they were sent.
+    probes: VecDeque<(u64, u64)>,
+    readings: BTreeMap<u32, Reading>,
 }
 
-impl LeaderClock {
-    pub(in crate::replica) fn new(now: Now) -> Self {
-        Self { started: now }
-    }
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Time {
+    /// Fewer than a majority of the clocks are known.
+    #[default]
+    Unknown,
+    Agreed(i64),
+    /// The known clocks differ, and any of them may be the wrong one. A majority has at least `reached`.
+    Disputed {
+        reached: i64,
+        since_ms: u64,
+    },
+}
 
-    /// The time in Unix milliseconds.
-    pub(in crate::replica) fn time_ms(self, mono_ms: u64) -> u64 {
-        self.started.wall_ms + mono_ms.saturating_sub(self.started.mono_ms)
-    }
+/// The bounds that a round trip leaves for a clock.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    min: i64,
+    max: i64,
+    probed_ms: u64,
+}
 
-    /// Compares the time with the wall clocks of all `voters`. `others` has the offsets that are known, without this node's.
-    /// The time stands unless a majority agrees on another one, because no successor would be better otherwise.
-    pub(in crate::replica) fn judge(self, voters: usize, others: &[Offset], offset_ms_max: u64, now: Now) -> Verdict {
-        let differ = |(one_min, one_max): Offset, (other_min, other_max): Offset| {
-            one_min > other_max.saturating_add_unsigned(offset_ms_max)
-                || other_min > one_max.saturating_add_unsigned(offset_ms_max)
-        };
-        let drift_ms = self.time_ms(now.mono_ms).checked_signed_diff(now.wall_ms).unwrap_or(i64::MAX);
-        let wall = (0, 0);
-        let dissenting: Vec<Offset> =
-            others.iter().copied().chain([wall]).filter(|one| differ(*one, (drift_ms, drift_ms))).collect();
-        let has_majority = |one: Offset| 2 * dissenting.iter().filter(|other| !differ(one, **other)).count() > voters;
-        if dissenting.contains(&wall) && has_majority(wall) {
-            Verdict::Reset
-        } else if dissenting.iter().copied().any(has_majority) {
-            Verdict::HandOver
-        } else {
-            Verdict::Keep
+/// The requests that a leader may run.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::replica) enum Admission {
+    All,
+    /// Those that need the time only to find expired keys.
+    Untimed,
+    /// None yet.
+    Wait,
+}
+
+/// The known clocks of the voters.
+struct Clocks {
+    readings: Vec<Reading>,
+    majority: usize,
+    offset_ms_max: u64,
+}
+
+impl GroupClock {
+    /// The time in Unix milliseconds. While it is unknown, only a recorded expiry has passed.
+    pub(in crate::replica) fn time_ms(&self, mono_ms: u64) -> u64 {
+        match self.time {
+            Time::Agreed(time) | Time::Disputed { reached: time, .. } => mono_ms.saturating_add_signed(time).max(1),
+            Time::Unknown => 1,
         }
     }
+
+    pub(in crate::replica) fn admission(&self, now: Now) -> Admission {
+        match self.time {
+            Time::Agreed(_) => Admission::All,
+            Time::Disputed { since_ms, .. } if now.mono_ms >= since_ms + DISPUTE_WAIT_MS => Admission::Untimed,
+            Time::Disputed { .. } | Time::Unknown => Admission::Wait,
+        }
+    }
+
+    /// Whether this node's wall clock was set since the last update, or the machine has slept.
+    pub(in crate::replica) fn has_stepped(&self, offset_ms_max: u64, now: Now) -> bool {
+        offset(now.wall_ms, now.mono_ms).abs_diff(self.wall) > offset_ms_max
+    }
+
+    pub(in crate::replica) fn is_probe_due(&self, now: Now) -> bool {
+        let interval_ms = if self.time == Time::Unknown { PROBE_INTERVAL_MS_MIN } else { PROBE_INTERVAL_MS };
+        self.probes.back().is_none_or(|(_, sent_ms)| now.mono_ms >= sent_ms + interval_ms)
+    }
+
+    pub(in crate::replica) fn note_probe(&mut self, id: u64, now: Now) {
+        self.probes.push_back((id, now.mono_ms));
+    }
+
+    /// Takes a member's clock from its response to the call `id`. Returns whether that call was a recent probe.
+    pub(in crate::replica) fn take_response(&mut self, from: u32, id: u64, clock_ms: u64, now: Now) -> bool {
+        let Some(&(_, probed_ms)) = self.probes.iter().find(|(probe, _)| *probe == id) else { return false };
+        let reading = Reading { min: offset(clock_ms, now.mono_ms), max: offset(clock_ms, probed_ms), probed_ms };
+        self.readings.insert(from, reading);
+        true
+    }
+
+    /// Decides the time from the recent readings and the wall clock of this node, which is the member `own`.
+    pub(in crate::replica) fn update(&mut self, own: u32, voters: &BTreeSet<u32>, offset_ms_max: u64, now: Now) {
+        // The monotonic clock stops while a machine sleeps, which makes the readings as wrong as the time.
+        if self.has_stepped(offset_ms_max, now) {
+            self.probes.clear();
+            self.readings.clear();
+        }
+        self.wall = offset(now.wall_ms, now.mono_ms);
+        self.probes.retain(|(_, sent_ms)| now.mono_ms < sent_ms + READING_MS);
+        self.readings.retain(|_, reading| now.mono_ms < reading.probed_ms + READING_MS);
+        self.readings.insert(own, Reading { min: self.wall, max: self.wall, probed_ms: now.mono_ms });
+        let readings = voters.iter().filter_map(|voter| self.readings.get(voter).copied()).collect();
+        let clocks = Clocks { readings, majority: voters.len() / 2 + 1, offset_ms_max };
+        let agreed = self.choose(&clocks, now);
+        self.remembered = agreed.or(self.remembered);
+        self.time = match (agreed, clocks.bounds(), self.time) {
+            (Some((time, _)), ..) => Time::Agreed(time),
+            _ if seeded_bug("unconfirmed-clock-trusted") => Time::Agreed(self.wall),
+            (None, None, _) => Time::Unknown,
+            (None, Some((reached, _)), Time::Disputed { since_ms, .. }) => Time::Disputed { reached, since_ms },
+            (None, Some((reached, _)), _) => Time::Disputed { reached, since_ms: now.mono_ms },
+        };
+    }
+
+    /// The time that the clocks support, and when a majority has last confirmed it.
+    fn choose(&self, clocks: &Clocks, now: Now) -> Option<(i64, u64)> {
+        if let Some((time, confirmed_ms)) = self.remembered {
+            if clocks.confirm(time) {
+                return Some((time, now.mono_ms));
+            }
+            if clocks.allow(time) && now.mono_ms < confirmed_ms + UNCONFIRMED_MS_MAX {
+                return self.remembered;
+            }
+        }
+        let time = if clocks.confirm(self.wall) { self.wall } else { clocks.median()? };
+        Some((time, now.mono_ms))
+    }
+
+    pub(in crate::replica) fn validate(&self) -> Result<(), &'static str> {
+        if self.probes.len() as u64 > READING_MS / PROBE_INTERVAL_MS_MIN {
+            return Err("the probes of the voters' clocks accumulate");
+        }
+        Ok(())
+    }
+}
+
+impl Clocks {
+    /// A time that a majority has reached, and one that a majority has not passed. Every majority has a correct clock, so
+    /// the true time is between them.
+    fn bounds(&self) -> Option<(i64, i64)> {
+        let mut mins: Vec<i64> = self.readings.iter().map(|reading| reading.min).collect();
+        let mut maxes: Vec<i64> = self.readings.iter().map(|reading| reading.max).collect();
+        mins.sort_unstable();
+        maxes.sort_unstable();
+        let reached = mins[mins.len().checked_sub(self.majority)?];
+        Some((reached, maxes[self.majority - 1]))
+    }
+
+    /// The middle clock, if the missing clocks and the round trips leave no doubt about it.
+    fn median(&self) -> Option<i64> {
+        let (min, max) = self.bounds()?;
+        (max.abs_diff(min) <= self.offset_ms_max).then_some(min)
+    }
+
+    /// Whether a majority shows this time.
+    fn confirm(&self, time: i64) -> bool {
+        self.showing(time) >= self.majority
+    }
+
+    /// Whether a clock shows this time, and no majority contradicts it.
+    fn allow(&self, time: i64) -> bool {
+        self.showing(time) > 0 && self.bounds().is_none_or(|(min, max)| self.is_near(time, min, max))
+    }
+
+    fn showing(&self, time: i64) -> usize {
+        self.readings.iter().filter(|reading| self.is_near(time, reading.min, reading.max)).count()
+    }
+
+    fn is_near(&self, time: i64, min: i64, max: i64) -> bool {
+        (min.saturating_sub_unsigned(self.offset_ms_max)..=max.saturating_add_unsigned(self.offset_ms_max))
+            .contains(&time)
+    }
+}
+
+fn offset(clock_ms: u64, mono_ms: u64) -> i64 {
+    clock_ms.checked_signed_diff(mono_ms).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const STARTED: Now = Now { wall_ms: 1_000_000, mono_ms: 0 };
+    const STARTED_MS: u64 = 1_000_000_000_000;
+    const WRONG: i64 = 1_800_000;
 
-    fn verdict(voters: usize, others: &[i64], stepped_ms: u64) -> Verdict {
-        let others: Vec<Offset> = others.iter().map(|offset| (offset - 10, offset + 10)).collect();
-        let now = Now { wall_ms: STARTED.wall_ms + 70 + stepped_ms, mono_ms: 70 };
-        LeaderClock::new(STARTED).judge(voters, &others, 500, now)
+    /// Voter 1 of a group.
+    #[derive(Default)]
+    struct Voter {
+        clock: GroupClock,
+        elapsed_ms: u64,
+        slept_ms: u64,
+    }
+
+    impl Voter {
+        /// Runs with these errors of the voters' clocks, where `None` is a lost voter. Returns the error of the time.
+        fn run(&mut self, duration_ms: u64, errors: &[Option<i64>]) -> (Admission, i64) {
+            let voters: BTreeSet<u32> = (1..=errors.len() as u32).collect();
+            let mut now = self.now(errors[0]);
+            for _ in 0..duration_ms / 100 {
+                self.elapsed_ms += 100;
+                now = self.now(errors[0]);
+                self.clock.update(1, &voters, 500, now);
+                if self.clock.is_probe_due(now) {
+                    self.clock.note_probe(now.mono_ms, now);
+                    for (voter, error) in (2..).zip(&errors[1..]).filter(|(_, error)| error.is_some()) {
+                        assert!(self.clock.take_response(voter, now.mono_ms, self.now(*error).wall_ms, now));
+                    }
+                }
+                assert_eq!(self.clock.validate(), Ok(()));
+            }
+            (self.clock.admission(now), offset(self.clock.time_ms(now.mono_ms), self.now(None).wall_ms))
+        }
+
+        fn now(&self, error: Option<i64>) -> Now {
+            let true_ms = STARTED_MS + self.elapsed_ms + self.slept_ms;
+            Now { wall_ms: true_ms.saturating_add_signed(error.unwrap_or(0)), mono_ms: self.elapsed_ms }
+        }
+    }
+
+    fn after_start(errors: &[Option<i64>]) -> (Admission, i64) {
+        Voter::default().run(3_000, errors)
     }
 
     #[test]
-    fn the_time_follows_the_monotonic_clock() {
-        assert_eq!(LeaderClock::new(STARTED).time_ms(250), 1_000_250);
+    fn the_time_is_that_of_the_middle_clock() {
+        assert_eq!(after_start(&[Some(WRONG), Some(0), Some(0)]), (Admission::All, 0));
+        assert_eq!(after_start(&[Some(-WRONG), Some(WRONG), Some(0)]), (Admission::All, 0));
+        assert_eq!(after_start(&[Some(0), Some(WRONG), Some(WRONG), Some(0), Some(0)]), (Admission::All, 0));
+        assert_eq!(after_start(&[Some(0), Some(400), None]), (Admission::All, 0));
     }
 
     #[test]
-    fn a_leader_hands_over_only_if_a_majority_agrees_on_another_time() {
-        assert_eq!(verdict(3, &[2_000, 2_100], 0), Verdict::HandOver);
-        assert_eq!(verdict(3, &[2_000, 400], 0), Verdict::Keep);
-        assert_eq!(verdict(3, &[2_000, -2_000], 0), Verdict::Keep);
-        assert_eq!(verdict(3, &[2_000], 0), Verdict::Keep);
+    fn one_clock_against_another_expires_only_what_both_have_passed() {
+        assert_eq!(after_start(&[Some(WRONG), Some(0), None]), (Admission::Untimed, 0));
+        assert_eq!(after_start(&[Some(0), Some(-WRONG), None]), (Admission::Untimed, -WRONG));
+        assert_eq!(Voter::default().run(1_000, &[Some(WRONG), Some(0), None]).0, Admission::Wait);
+        assert_eq!(after_start(&[Some(0), None, None]).0, Admission::Wait);
     }
 
     #[test]
-    fn the_clock_of_a_lost_voter_is_remembered_across_a_step_of_the_wall_clock() {
-        let mut clocks = VoterClocks::default();
-        clocks.update(&[1, 2, 3], |voter| (voter == 2).then_some((-10, 10)), STARTED);
-        let later = Now { wall_ms: STARTED.wall_ms + 9_070, mono_ms: 70 };
-        assert_eq!(clocks.update(&[1, 2, 3], |_| None, later), [(-9_010, -8_990)]);
-        assert_eq!(clocks.update(&[1, 3], |_| None, later), []);
+    fn the_remembered_time_decides_between_two_clocks_for_an_hour() {
+        for errors in [[Some(WRONG), Some(0), None], [Some(0), Some(-WRONG), None]] {
+            let mut voter = Voter::default();
+            voter.run(1_000, &[Some(0); 3]);
+            assert_eq!(voter.run(UNCONFIRMED_MS_MAX - 1_000, &errors), (Admission::All, 0));
+            assert_eq!(voter.run(10_000, &errors).0, Admission::Untimed);
+        }
     }
 
     #[test]
-    fn a_step_of_the_wall_clock_counts_only_if_a_majority_has_the_new_time() {
-        assert_eq!(verdict(3, &[-9_000, -9_000], 9_000), Verdict::Keep);
-        assert_eq!(verdict(3, &[0, -9_000], 9_000), Verdict::Reset);
-        assert_eq!(verdict(1, &[], 9_000), Verdict::Reset);
+    fn the_time_follows_a_majority_of_the_clocks_in_both_directions() {
+        for voters in [1, 3] {
+            let mut voter = Voter::default();
+            for error in [0, WRONG, 0, -WRONG] {
+                assert_eq!(voter.run(200, &vec![Some(error); voters]), (Admission::All, error));
+            }
+        }
+    }
+
+    #[test]
+    fn the_time_from_before_a_sleep_is_not_used() {
+        let mut voter = Voter::default();
+        voter.run(1_000, &[Some(0); 3]);
+        voter.slept_ms = 900_000;
+        assert_eq!(voter.run(100, &[Some(0); 3]).0, Admission::Wait);
+        assert_eq!(voter.run(100, &[Some(0); 3]), (Admission::All, 0));
     }
 }

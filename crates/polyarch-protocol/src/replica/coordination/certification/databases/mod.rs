@@ -1,4 +1,4 @@
-//! What a leadership keeps for the certified Redis databases. All of it ends with the leadership.
+//! What a leadership keeps for the certified Redis databases. Only the [`clock`] outlasts it.
 
 pub(super) mod clock;
 pub(super) mod conversion;
@@ -6,15 +6,12 @@ pub(super) mod draft;
 pub(super) mod receipts;
 pub(super) mod sweep;
 
-use crate::replica::Now;
 use crate::replica::redis::Watches;
-use clock::LeaderClock;
 use conversion::Conversions;
 use sweep::DatabaseSweep;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::replica) struct Databases {
-    pub(super) clock: LeaderClock,
     /// The watches of the clients of all nodes. A proposal aborts them, because later requests see it.
     pub(in crate::replica) watches: Watches,
     pub(in crate::replica) sweep: DatabaseSweep,
@@ -22,15 +19,6 @@ pub(in crate::replica) struct Databases {
 }
 
 impl Databases {
-    pub(super) fn new(now: Now) -> Self {
-        Self {
-            clock: LeaderClock::new(now),
-            watches: Watches::default(),
-            sweep: DatabaseSweep::default(),
-            conversions: Conversions::default(),
-        }
-    }
-
     /// Checks what must hold between two inputs.
     pub(super) fn validate(&self) -> Result<(), &'static str> {
         self.sweep.validate()

@@ -140,6 +140,9 @@ impl<S: Storage> Replica<S> {
         watches: &mut Watches,
         now: Now,
     ) -> Result<Option<Bytes>, Refusal> {
+        if !self.check_time(request, now)? {
+            return Ok(None);
+        }
         let time_ms = self.leader_time_ms();
         let no_replies = Replies::new(Vec::new(), unwritten());
         match request.mode {

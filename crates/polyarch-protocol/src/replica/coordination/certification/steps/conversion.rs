@@ -91,7 +91,7 @@ impl<S: Storage> Replica<S> {
                     self.await_all_members(database, Step::Collect, now);
                     continue;
                 }
-                Some(Step::Prepare) => self.prepare_copy(database, now).map(Some),
+                Some(Step::Prepare) if self.is_time_agreed(now) => self.prepare_copy(database, now).map(Some),
                 Some(Step::Copy(progress)) if progress.proposed.is_none_or(|dot| applied.includes(dot)) => {
                     self.continue_copy(database, &progress.clone(), now)
                 }

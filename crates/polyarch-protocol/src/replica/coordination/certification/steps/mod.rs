@@ -195,9 +195,8 @@ impl<S: Storage> Replica<S> {
             }
             FromVoter::Voters(voters) => certifier.voters = voters,
             FromVoter::Leading { leadership, term, last } => {
-                certifier.leadership = Some(Leadership::new(leadership, term, last, now));
+                certifier.leadership = Some(Leadership::new(leadership, term, last));
                 self.drop_certified_indexes();
-                self.check_leader_clock(now);
             }
             FromVoter::Deposed => {
                 certifier.leadership = None;
@@ -228,7 +227,7 @@ impl<S: Storage> Replica<S> {
         if self.catalog.certification().group().is_none() {
             return;
         }
-        self.check_leader_clock(now);
+        self.update_group_clock(now);
         self.follow_group();
         self.tick_database_sweep(now);
         if self.coordination.certifier.applied != self.durable.applied {
