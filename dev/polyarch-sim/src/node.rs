@@ -51,12 +51,23 @@ pub struct WallClock {
     pub strobe: Option<(u64, i64)>,
     /// The least time that a process has read from the clock.
     pub least_ms: u64,
+    /// The time that has passed for the node without being simulated. Its monotonic clock includes it.
+    pub skipped_ms: u64,
 }
 
 /// The start time of a run, in Unix milliseconds.
 pub(crate) const EPOCH_MS: u64 = 1_764_950_400_000;
 
+/// A little longer than receipts are kept.
+pub(crate) const LONG_WAIT_MS: u64 = 720_000;
+
 impl WallClock {
+    /// Lets [`LONG_WAIT_MS`] pass in an instant. The wall clock is then that much further ahead of the run's time.
+    pub(crate) fn wait_long(&mut self) {
+        self.skipped_ms += LONG_WAIT_MS;
+        self.offset_ms += LONG_WAIT_MS as i64;
+    }
+
     /// The clock's reading.
     pub fn read(&self, now_us: u64) -> u64 {
         let true_ms = EPOCH_MS + now_us / 1_000;
@@ -198,7 +209,12 @@ impl Node {
     pub fn now(&mut self, now_us: u64) -> Now {
         let wall_ms = self.clock.read(now_us);
         self.clock.least_ms = self.clock.least_ms.min(wall_ms);
-        Now { wall_ms, mono_ms: now_us / 1_000 }
+        Now { wall_ms, mono_ms: self.mono_ms(now_us) }
+    }
+
+    /// The monotonic clock.
+    pub fn mono_ms(&self, now_us: u64) -> u64 {
+        now_us / 1_000 + self.clock.skipped_ms
     }
 
     /// The running process, if it is the one that `boot` names and is not paused.

@@ -104,7 +104,8 @@ impl Cluster {
         }
         let machine = |at| {
             let offset_ms = rng.below(200) as i64;
-            let clock = WallClock { offset_ms, step_ms: 1, frozen_ms: None, strobe: None, least_ms: u64::MAX };
+            let clock =
+                WallClock { offset_ms, step_ms: 1, frozen_ms: None, strobe: None, least_ms: u64::MAX, skipped_ms: 0 };
             let devices = Devices::new(rng.bits());
             Machine {
                 node: Node { server_id: server_id(at), devices, clock, process: None, boot: 0, paused_until_us: 0 },

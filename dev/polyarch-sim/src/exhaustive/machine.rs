@@ -508,7 +508,14 @@ fn node_of(at: usize, image: &crate::disk::Image) -> Node {
     Node {
         server_id: at as u32 + 1,
         devices,
-        clock: WallClock { offset_ms: 0, step_ms: 1, frozen_ms: Some(WALL_MS), strobe: None, least_ms: u64::MAX },
+        clock: WallClock {
+            offset_ms: 0,
+            step_ms: 1,
+            frozen_ms: Some(WALL_MS),
+            strobe: None,
+            least_ms: u64::MAX,
+            skipped_ms: 0,
+        },
         process: None,
         boot: 0,
         paused_until_us: 0,

@@ -367,6 +367,7 @@ impl World {
                 frozen_ms: None,
                 strobe: None,
                 least_ms: u64::MAX,
+                skipped_ms: 0,
             },
             process: None,
             boot: 0,

@@ -279,9 +279,10 @@ impl World {
     }
 
     pub(super) fn tick(&mut self, at: usize, boot: u64) -> Checked {
+        let mono_ms = self.nodes[at].mono_ms(self.now_us);
         let Some(process) = self.nodes[at].process_of(boot) else { return Ok(()) };
         // The previous tick may have been handled a few microseconds late.
-        let is_due = process.replica.tick_due_ms() <= self.now_us / 1_000 + 1;
+        let is_due = process.replica.tick_due_ms() <= mono_ms + 1;
         self.after(100_000, Event::Tick { at, boot });
         if self.pause_left(at).is_none() {
             if is_due {

@@ -58,7 +58,8 @@ pub(in crate::replica) fn receipt_ms(key: &RecordKey) -> Option<u64> {
     key.key().first_chunk().map(|uuid| key_ms(u128::from_be_bytes(*uuid)))
 }
 
-fn key_ms(uuid: u128) -> u64 {
+/// The time in an idempotency key or a session, in Unix milliseconds.
+pub(in crate::replica) fn key_ms(uuid: u128) -> u64 {
     (uuid >> 80) as u64
 }
 
@@ -89,9 +90,8 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Rejects a key whose receipts may have been swept, or would stay too long.
-    pub(in crate::replica) fn check_receipt_time(&mut self, key: u128, is_retry: bool) -> Result<(), Refusal> {
-        let (floor_ms, _) = self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY))?;
-        let is_too_old = key_ms(key) <= floor_ms && !seeded_bug("receipt-floor-ignored");
+    fn check_receipt_time(&mut self, key: u128, is_retry: bool) -> Result<(), Refusal> {
+        let is_too_old = key_ms(key) <= self.receipt_floor_ms()? && !seeded_bug("receipt-floor-ignored");
         let is_ahead = key_ms(key) > self.writes.wall_ms().saturating_add(RECEIPT_MS);
         match (is_too_old, is_ahead) {
             (true, _) if is_retry => Err(Refusal::RetryTooLate),
@@ -100,6 +100,11 @@ impl<S: Storage> Replica<S> {
                 "its time is more than 10 minutes from the cluster's; check the client's clock".to_owned(),
             )),
         }
+    }
+
+    /// The newest time of a deleted receipt.
+    pub(in crate::replica) fn receipt_floor_ms(&mut self) -> Result<u64, Refusal> {
+        self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY)).map(|(floor_ms, _)| floor_ms)
     }
 
     /// The change that raises the floor to `floor_ms`, unless it is already that high.

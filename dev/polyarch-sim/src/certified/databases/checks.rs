@@ -15,8 +15,11 @@ pub const ONE_EFFECT_PER_REQUEST: &str = "one_effect_per_request";
 pub const WATCH_SEES_CHANGES: &str = "watch_sees_changes";
 /// A reply shows a key as expired only if no later leader can find it, whatever its clock.
 pub const EXPIRED_KEY_NEVER_RETURNS: &str = "expired_key_never_returns";
-/// Deadlines are set and reached by a time that is within the clock bound of the true time.
+/// Deadlines are set and reached by a time that is within the clock bound of the true time. While one clock is wrong, a
+/// key may expire late.
 pub const LEASES_KEEP_THE_CLOCK_BOUND: &str = "leases_keep_the_clock_bound";
+/// Ten seconds after all clocks are corrected, every node has written a key with a deadline.
+pub const CORRECTION_ENDS_EFFECTS: &str = "correction_ends_effects";
 /// Only certified write sets change a certified database.
 pub const ONLY_LEADERS_WRITE: &str = "only_leaders_write";
 /// The certified database begins with every acknowledged write of the active-active one, and with no rejected one.

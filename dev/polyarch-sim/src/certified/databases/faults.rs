@@ -1,17 +1,15 @@
-//! The faults that only these scenarios have: interrupted conversions, lost and late batches, and wrong clocks.
+//! The faults that only these scenarios have: interrupted conversions, lost and late batches, and wrong
+//! [clocks](super::clocks).
 
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::call::CallBody;
 use polyarch_protocol::peer::PeerMessage;
-use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::{Input, LinkId};
 
 use super::database;
-use super::history::CLOCK_BOUND_MS;
 use super::requests::Request;
 use crate::Rng;
 use crate::certified::cluster::{Cluster, Event, HELD_MS, server_id};
-use crate::certified::faults::set_voters;
 use crate::certified::network::Frame;
 use crate::certified::{COMMAND_TIMEOUT_MS, PROGRESS_MS};
 use crate::invariants::Checked;
@@ -20,8 +18,6 @@ type Inject = fn(&mut Cluster, usize) -> Checked;
 
 /// The list that only [`Cluster::delay_idle_pop`] uses.
 const SPARE: &str = "spare";
-/// A node notices within this time that a peer's clock was set.
-const CLOCK_NOTICED_MS: u64 = 2_500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -33,10 +29,12 @@ pub(super) enum Fault {
     LateBatch,
     NudgedClock,
     WrongClock,
+    WrongClockAtRestart,
+    AllClocksWrong,
 }
 
 impl Fault {
-    const WEIGHTS: [(Self, u64); 7] = [
+    const WEIGHTS: [(Self, u64); 9] = [
         (Self::OfVoters, 5),
         (Self::Interruption, 6),
         (Self::IsolatedLeader, 2),
@@ -44,6 +42,8 @@ impl Fault {
         (Self::LateBatch, 1),
         (Self::NudgedClock, 1),
         (Self::WrongClock, 1),
+        (Self::WrongClockAtRestart, 1),
+        (Self::AllClocksWrong, 1),
     ];
 
     /// Consecutive seeds begin with each fault in turn.
@@ -78,6 +78,8 @@ impl Cluster {
             Fault::LateBatch => self.delay_idle_pop(),
             Fault::NudgedClock => self.nudge_clock(at),
             Fault::WrongClock => self.set_clock_wrong(at),
+            Fault::WrongClockAtRestart => self.restart_with_wrong_clock(),
+            Fault::AllClocksWrong => self.set_all_clocks_wrong(),
         }
     }
 
@@ -88,6 +90,11 @@ impl Cluster {
     fn draw_other_than_leader(&mut self) -> usize {
         let others = self.machines.len() - 1;
         (self.leader() + 1 + self.rng.index(others)) % self.machines.len()
+    }
+
+    pub(super) fn interrupt_any(&mut self) -> Checked {
+        let target = self.draw_target();
+        self.interrupt(target)
     }
 
     /// A fault that loses no data, at a moment when batches are under way.
@@ -163,8 +170,7 @@ impl Cluster {
             self.administer_anywhere(Command::CancelConversion(database()));
             return Ok(());
         }
-        let target = self.draw_target();
-        self.interrupt(target)
+        self.interrupt_any()
     }
 
     fn administer_anywhere(&mut self, command: Command) {
@@ -220,47 +226,6 @@ impl Cluster {
             self.run_within((200, 200))?;
         }
         self.connections.are_stopping = false;
-        Ok(())
-    }
-
-    fn set_clock(&mut self, at: usize, offset_ms: i64) {
-        self.note(format_args!("FAULT the clock of node {} is off by {offset_ms} ms", server_id(at)));
-        self.counts.faults += 1;
-        self.machines[at].node.clock.offset_ms = offset_ms;
-    }
-
-    /// Sets a clock within the bound.
-    fn nudge_clock(&mut self, at: usize) -> Checked {
-        let offset_ms = self.rng.below(CLOCK_BOUND_MS) as i64;
-        self.set_clock(at, offset_ms);
-        self.run_within((2_000, 4_000))
-    }
-
-    /// Sets one clock far off for a while, and may let that node win an election. No other fault occurs meanwhile, because
-    /// only a majority of correct clocks exposes a wrong one.
-    fn set_clock_wrong(&mut self, at: usize) -> Checked {
-        self.settle()?;
-        self.end_faults();
-        let voters = self.draw_machines(3);
-        self.command(&set_voters(&voters))?;
-        self.run_within((1_000, 1_000))?;
-        let correct_ms = self.machines[at].node.clock.offset_ms;
-        let wrong_ms = self.rng.weighted(&[(20_000, 3), (-20_000, 1)]);
-        self.set_clock(at, wrong_ms);
-        // A write carries the time into the HLC of every member.
-        self.send_alone(at, DatabaseId::default(), |id| Request::new(format!("SET clock{id} {id}")));
-        self.run_within((CLOCK_NOTICED_MS, CLOCK_NOTICED_MS))?;
-        let leader = self.leader();
-        let others = (0..self.machines.len()).filter(|other| ![at, leader].contains(other));
-        let successors: Vec<usize> = [at].into_iter().chain(others).take(3).collect();
-        // A leader knows only the clocks of the voters that it has links to.
-        if at != leader && successors.len() == 3 && self.settings.topology == "mesh" {
-            self.command(&set_voters(&successors))?;
-            self.run_within((2_000, 4_000))?;
-        }
-        self.set_clock(at, correct_ms);
-        self.run_within((CLOCK_NOTICED_MS, CLOCK_NOTICED_MS))?;
-        self.faults.held_permille = self.settings.held_permille;
         Ok(())
     }
 }

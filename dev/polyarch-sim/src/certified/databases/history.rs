@@ -5,7 +5,6 @@
 //! write set that several requests share counts as one step for each.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use polyarch_crdt::Dot;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
@@ -18,16 +17,8 @@ use super::checks::{
 use super::model::{self, Reply, State};
 use super::requests::{COPIED_KEYS, Request, TTL_MS};
 use super::states::Step;
+use super::times::{ANY_TIME, ClockHistory, Times};
 use crate::invariants::{Checked, Violation, require};
-use crate::node::EPOCH_MS;
-
-/// The default of `clock_offset_max_ms`. Every clock that is not wrong on purpose is within it.
-pub(super) const CLOCK_BOUND_MS: u64 = 500;
-
-/// The readings that a leader's clock may have, in Unix milliseconds.
-type Times = RangeInclusive<u64>;
-
-const ANY_TIME: Times = 0..=2 * EPOCH_MS;
 
 #[derive(Default)]
 pub(in crate::certified) struct History {
@@ -35,6 +26,7 @@ pub(in crate::certified) struct History {
     operations: Vec<Operation>,
     /// The operations that have replies, in the order of their responses.
     responses: Vec<usize>,
+    pub(super) clocks: ClockHistory,
 }
 
 #[derive(Debug)]
@@ -235,7 +227,7 @@ impl Checker<'_> {
         let is_in_order = place > floor && step.proposed_ms >= *sent_ms;
         require(LINEARIZABLE, is_in_order, || format!("{} must follow {}", described(), self.steps[floor].dot))?;
         let before = &self.steps[place - 1].state;
-        let times = times_between(step.proposed_ms, step.proposed_ms);
+        let times = self.history.clocks.times(request, step.proposed_ms, step.proposed_ms);
         let expected = (step.state.clone(), response.replies.clone());
         if results(before, request, &step.state, &times).any(|result| result == expected) {
             return Ok(place);
@@ -246,7 +238,7 @@ impl Checker<'_> {
 
     fn place_read(&self, id: usize, response: &Response, floor: usize) -> Result<usize, Violation> {
         let Operation { request, sent_ms, .. } = &self.history.operations[id];
-        let times = times_between(*sent_ms, response.at_ms);
+        let times = self.history.clocks.times(request, *sent_ms, response.at_ms);
         let mut invariant = LINEARIZABLE;
         for place in floor..self.steps_until(response.at_ms).max(floor + 1) {
             let state = &self.steps[place].state;
@@ -279,7 +271,7 @@ impl Checker<'_> {
             let before = self.steps[at - 1].state.get(key);
             let after = self.steps[at].state.get(key);
             // The key may have been expired already when the watch began.
-            let was_absent = before.is_none_or(|entry| entry.has_expired(*times_between(*at_ms, *at_ms).end()));
+            let was_absent = before.is_none_or(|entry| entry.has_expired(self.history.clocks.latest_ms(*at_ms)));
             require(WATCH_SEES_CHANGES, before == after || (was_absent && after.is_none()), || {
                 format!("{} runs although {} changed {key}", self.history.describe(id), self.steps[at].dot)
             })?;
@@ -299,8 +291,8 @@ impl Checker<'_> {
         for place in (1..self.steps.len()).filter(|place| !claimed.contains(place)) {
             let before = &self.steps[place - 1].state;
             let Step { dot, proposed_ms, state } = &self.steps[place];
-            let times = times_between(*proposed_ms, *proposed_ms);
-            if only_expires(before, state, *times.end()) {
+            let times = |request: &Request| self.history.clocks.times(request, *proposed_ms, *proposed_ms);
+            if only_expires(before, state, self.history.clocks.latest_ms(*proposed_ms)) {
                 continue;
             }
             let is_in_time = |one: &Operation| one.sent_ms <= *proposed_ms && self.floors[one.responses_before] < place;
@@ -319,9 +311,15 @@ impl Checker<'_> {
 
 /// Finds one request, or else several with disjoint keys, whose effect is a step. Returns their numbers, the greatest
 /// first.
-fn explain(before: &State, after: &State, times: &Times, candidates: &[(usize, &Operation)]) -> Option<Vec<usize>> {
-    let leads_to =
-        |one: &Operation, state: &State| results(before, &one.request, state, times).any(|(next, _)| next == *state);
+fn explain(
+    before: &State,
+    after: &State,
+    times: &impl Fn(&Request) -> Times,
+    candidates: &[(usize, &Operation)],
+) -> Option<Vec<usize>> {
+    let leads_to = |one: &Operation, state: &State| {
+        results(before, &one.request, state, &times(&one.request)).any(|(next, _)| next == *state)
+    };
     if let Some((number, _)) = candidates.iter().find(|(_, one)| leads_to(one, after)) {
         return Some(vec![*number]);
     }
@@ -337,10 +335,6 @@ fn explain(before: &State, after: &State, times: &Times, candidates: &[(usize, &
         numbers.push(*number);
         Some(numbers)
     })
-}
-
-fn times_between(first_ms: u64, last_ms: u64) -> Times {
-    EPOCH_MS + first_ms - CLOCK_BOUND_MS..=EPOCH_MS + last_ms + CLOCK_BOUND_MS
 }
 
 /// The model's results at the times that matter: the first, each deadline, and each time that sets a deadline of `after`.

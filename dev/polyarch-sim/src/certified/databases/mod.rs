@@ -2,12 +2,14 @@
 //! conversion.
 
 pub mod checks;
+mod clocks;
 mod connections;
 mod faults;
 mod history;
 mod model;
 mod requests;
 mod states;
+mod times;
 
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::redis::DatabaseId;
@@ -20,7 +22,7 @@ use faults::Fault;
 use requests::Request;
 
 /// The seeded bugs that these scenarios detect.
-pub const BUGS: [Bug; 13] = [
+pub const BUGS: [Bug; 15] = [
     Bug { name: "answer-before-basis", what: "the leader responds to a batch without writes before it is confirmed" },
     Bug { name: "scan-ignores-proposals", what: "a scan at the leader reads only committed records" },
     Bug { name: "receipt-omits-earlier-replies", what: "a receipt lacks the replies of requests that wrote nothing" },
@@ -31,6 +33,8 @@ pub const BUGS: [Bug; 13] = [
     Bug { name: "watch-not-aborted", what: "a write of a watched key does not abort the transaction" },
     Bug { name: "expiry-not-recorded", what: "a command that finds a key expired leaves it for the next leader" },
     Bug { name: "deadline-from-hlc", what: "the leader's time follows any member whose clock is ahead" },
+    Bug { name: "unconfirmed-clock-trusted", what: "a leader uses its own clock although no majority confirms it" },
+    Bug { name: "session-not-replaced", what: "writes fail while the floor of the receipts is ahead of the clocks" },
     Bug { name: "plain-sweep-of-certified", what: "every node deletes the expired keys of a certified database" },
     Bug { name: "certify-without-barrier", what: "a conversion does not collect the writes of all members" },
     Bug { name: "index-survives-leadership", what: "an index keeps the proposals of a leadership that has ended" },
@@ -42,6 +46,8 @@ pub fn seeds_for(bug: Bug) -> impl Iterator<Item = u64> {
         "receipt-omits-earlier-replies" | "retry-without-receipt" => Fault::LostResponses,
         "idle-retry-leaves-no-receipt" | "outdated-batch-runs" => Fault::LateBatch,
         "deadline-from-hlc" => Fault::WrongClock,
+        "session-not-replaced" => Fault::AllClocksWrong,
+        "unconfirmed-clock-trusted" => Fault::WrongClockAtRestart,
         "answer-before-basis" | "index-survives-leadership" => Fault::IsolatedLeader,
         _ => Fault::NudgedClock,
     };

@@ -88,6 +88,10 @@ impl Request {
         self.text.split("; ")
     }
 
+    pub(super) fn sets_deadline(&self) -> bool {
+        self.text.split(' ').any(|word| matches!(word, "PX" | "PEXPIRE"))
+    }
+
     pub(super) fn keys(&self) -> BTreeSet<String> {
         let invocations: Vec<Invocation> = self.commands().map(invocation).collect();
         invocations.iter().flat_map(Invocation::keys).map(|key| String::from_utf8_lossy(key).into_owned()).collect()

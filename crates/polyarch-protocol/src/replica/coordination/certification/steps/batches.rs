@@ -15,6 +15,7 @@ use crate::model::write_set::Change;
 use crate::replica::coordination::certification::databases::draft::{Draft, Part};
 use crate::replica::coordination::certification::databases::receipts::Receipt;
 use crate::replica::redis::{Decision, Effects, Watches};
+use crate::replica::write::receipts::key_ms;
 use crate::replica::{Now, Replica, StreamId};
 use crate::storage::Storage;
 
@@ -78,7 +79,10 @@ impl<S: Storage> Replica<S> {
     /// The outcomes in the receipts of a batch, or `None` if it has none and may run.
     fn recorded_outcomes(&mut self, ticket: Ticket, is_repeat: bool) -> Result<Option<Vec<Bytes>>, Refusal> {
         // A sweep may have deleted only some of them.
-        self.check_receipt_time(ticket.session, is_repeat)?;
+        if key_ms(ticket.session) <= self.receipt_floor_ms()? {
+            let ended = Refusal::IdempotencyUnavailable("the session of the batch has ended".to_owned());
+            return Err(if is_repeat { Refusal::RetryTooLate } else { ended });
+        }
         let mut outcomes: Option<Vec<Bytes>> = None;
         for index in (0..u16::MAX).take_while(|_| !seeded_bug("retry-without-receipt")) {
             match Receipt::read(&self.held_receipt(ticket, index)?.1) {

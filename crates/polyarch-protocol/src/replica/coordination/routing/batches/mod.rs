@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, SessionToken};
+use polyarch_crdt::{AppliedSet, SessionToken, seeded_bug};
 use polyarch_redis::Reply;
 
 use super::flight::of_leader;
@@ -19,6 +19,7 @@ use crate::api::batch::{Batch, Ticket, WatchId};
 use crate::api::forward::{self, ForwardedResults, Work};
 use crate::api::redis::{Commands, Mode, Replies};
 use crate::api::{Refusal, RefusalOutcome, Response, Written};
+use crate::replica::write::receipts::key_ms;
 use crate::replica::{Now, Requester, StreamId};
 
 /// How long a batch may take, so that it outlasts two elections. The wait behind earlier requests does not count.
@@ -29,7 +30,7 @@ const COPY_MS_MAX: u64 = 5_000;
 const COPY_WAIT_MS: u32 = 100;
 /// The least time between a rejection and the next copy.
 const RETRY_MS: u64 = 20;
-/// A session ends long before its receipts are swept.
+/// A session ends when the wall clock is this far past its time, which is long before its receipts are swept.
 const SESSION_MS: u64 = 60_000;
 /// The most ended watches that wait for a batch. The leader evicts old watches when it has too many.
 const ENDED_WATCHES_MAX: usize = 1_024;
@@ -37,8 +38,9 @@ const ENDED_WATCHES_MAX: usize = 1_024;
 /// What the batches of all connections share.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    /// With the time at which it began.
-    session: Option<(u128, u64)>,
+    session: Option<u128>,
+    /// The floor of the receipts when a leader last rejected a session. A new session is above it, whatever the clock.
+    floor_ms: u64,
     slots: u32,
     free_slots: Vec<u32>,
     /// The watches of keys in certified databases, by connection.
@@ -71,6 +73,8 @@ pub(super) enum Arrival {
     /// The first requests have these responses.
     Answered(Responses),
     Retry,
+    /// The leader rejects the session, and no copy has run or can still run.
+    SessionRejected,
     Failed(Refusal),
 }
 
@@ -139,6 +143,10 @@ impl OpenBatch {
         self.is_unanswered = false;
         match outcomes_of(results).and_then(|(token, outcomes)| self.answer(&token, outcomes, session_of)) {
             Ok(responses) => Arrival::Answered(responses),
+            Err(Refusal::IdempotencyUnavailable(_)) if !self.is_uncertain && !seeded_bug("session-not-replaced") => {
+                self.retry_ms = now.mono_ms + RETRY_MS;
+                Arrival::SessionRejected
+            }
             Err(refusal) if refusal.outcome() == RefusalOutcome::NoEffect && !refusal.is_retryable() => {
                 Arrival::Failed(refusal)
             }
@@ -213,7 +221,7 @@ impl Router<'_> {
     pub(super) fn add_to_batch(&mut self, batch: &mut OpenBatch, queued: Queued, now: Now) {
         let watch = match (queued.tag, commands_of(&queued).mode) {
             (Requester::Client(tag), Mode::Watch) => {
-                let id = self.unique_id(now);
+                let id = self.unique_id(now.wall_ms);
                 self.state.batches.watches.insert(tag.connection, id);
                 Some(id)
             }
@@ -230,6 +238,15 @@ impl Router<'_> {
         batch.is_uncertain = false;
         batch.has_copy = false;
         batch.deadline_ms = now.mono_ms + BATCH_MS;
+    }
+
+    /// Moves a batch whose session was rejected to a new session above the floor.
+    pub(super) fn replace_session(&mut self, batch: &mut OpenBatch, floor_ms: u64, now: Now) {
+        let batches = &mut self.state.batches;
+        batches.session.take_if(|session| *session == batch.ticket.session);
+        batches.floor_ms = floor_ms;
+        batch.ticket = self.ticket(batch.ticket.slot, now);
+        batch.has_copy = false;
     }
 
     /// Encodes the next copy of a batch as the only request of a forwarded group.
@@ -250,17 +267,18 @@ impl Router<'_> {
     }
 
     fn ticket(&mut self, slot: u32, now: Now) -> Ticket {
-        let current = self.state.batches.session.filter(|(_, began_ms)| now.mono_ms < began_ms + SESSION_MS);
-        let (session, began_ms) = current.unwrap_or_else(|| (self.unique_id(now), now.mono_ms));
-        self.state.batches.session = Some((session, began_ms));
+        let Batches { session, floor_ms, .. } = self.state.batches;
+        let current = session.filter(|session| now.wall_ms < key_ms(*session) + SESSION_MS);
+        let session = current.unwrap_or_else(|| self.unique_id(now.wall_ms.max(floor_ms.saturating_add(1))));
+        self.state.batches.session = Some(session);
         Ticket { session, slot, number: self.ids.next() }
     }
 
     /// The time in the upper 48 bits, as in a UUIDv7, and 80 bits that no other id of any process has.
-    fn unique_id(&mut self, now: Now) -> u128 {
+    fn unique_id(&mut self, time_ms: u64) -> u128 {
         let hash = blake3::hash(&forward::encode(&(self.config.server_id, self.config.boot_id, self.ids.next())));
         let random = u128::from_le_bytes(*hash.as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes"));
-        (u128::from(now.wall_ms) << 80) | (random >> 48)
+        (u128::from(time_ms) << 80) | (random >> 48)
     }
 }
 

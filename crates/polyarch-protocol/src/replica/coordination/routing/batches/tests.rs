@@ -131,3 +131,26 @@ fn a_batch_whose_retries_are_stopped_gets_one_copy_at_most() {
     node.send(&mut batch);
     assert!(batch.is_abandoned(true));
 }
+
+#[test]
+fn a_rejected_session_is_replaced_only_if_no_copy_may_have_run() {
+    let mut node = Node::new();
+    let ended = || Err(Refusal::IdempotencyUnavailable(String::new()));
+    let floor_ms = at(0).wall_ms + 7_200_000;
+    let mut batch = node.batch(&["incr"]);
+    node.send(&mut batch);
+    assert!(matches!(arrive(&mut batch, ended()), Arrival::SessionRejected));
+    node.router().replace_session(&mut batch, floor_ms, at(0));
+    let copy = node.send(&mut batch);
+    assert_eq!((key_ms(copy.ticket.unwrap().session), copy.is_repeat), (floor_ms + 1, false));
+    node.send(&mut batch);
+    assert!(matches!(arrive(&mut batch, ended()), Arrival::Failed(_)));
+    assert_eq!(node.give_up(batch), [Refusal::Undecided]);
+}
+
+#[test]
+fn a_session_lasts_until_the_wall_clock_has_passed_it() {
+    let mut node = Node::new();
+    let mut session_at = |wall_ms| key_ms(node.router().ticket(0, Now { wall_ms, mono_ms: 0 }).session);
+    assert_eq!([500_000, 559_999, 1_000, 1_400_000].map(&mut session_at), [500_000, 500_000, 500_000, 1_400_000]);
+}

@@ -164,6 +164,11 @@ impl<S: Storage> Replica<S> {
                 }
                 stream.batch.iter_mut().for_each(|rest| self.router().renew_batch(rest, now));
             }
+            Some(Arrival::SessionRejected) => {
+                // If this node has not received the leader's floor yet, the next copy is rejected too.
+                let floor_ms = self.receipt_floor_ms().unwrap_or(0);
+                stream.batch.iter_mut().for_each(|batch| self.router().replace_session(batch, floor_ms, now));
+            }
             Some(Arrival::Failed(refusal)) => self.give_up_batch(&mut stream, &refusal, now),
             Some(Arrival::Retry) | None => {}
         }
