@@ -54,7 +54,9 @@ impl Bug {
             | "retry-unconfirmed"
             | "first-attempt-unconfirmed"
             | "retry-runs-anywhere"
-            | "receipt-floor-ignored" => invariants::writes_take_effect_once::NAME,
+            | "receipt-floor-ignored"
+            | "young-receipt-swept" => invariants::writes_take_effect_once::NAME,
+            "future-floor-rejects-keys" => invariants::requests_are_answered::NAME,
             _ => return None,
         })
     }
@@ -98,7 +100,7 @@ impl Bug {
 }
 
 /// All seeded bugs.
-pub const BUGS: [Bug; 82] = [
+pub const BUGS: [Bug; 84] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -200,6 +202,8 @@ pub const BUGS: [Bug; 82] = [
     Bug { name: "first-attempt-unconfirmed", what: "a new owner accepts an idempotency key before it is confirmed" },
     Bug { name: "retry-runs-anywhere", what: "a retry runs on the node that receives it instead of its home" },
     Bug { name: "receipt-floor-ignored", what: "a retry runs again after its receipt was deleted" },
+    Bug { name: "young-receipt-swept", what: "a step of the clocks deletes the receipts of valid keys" },
+    Bug { name: "future-floor-rejects-keys", what: "idempotency keys stay unusable after the clocks are corrected" },
     Bug { name: "reset-without-marks", what: "an increment brings back the total that a concurrent SET or DEL reset" },
     Bug { name: "deadline-not-kept", what: "a write that is concurrent with a delete leaves a key without a deadline" },
     Bug { name: "index-ignores-peers", what: "the write sets of peers do not update the indexes of collections" },

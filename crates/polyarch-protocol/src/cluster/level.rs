@@ -98,6 +98,8 @@ pub enum Feature {
     CertifiedDatabases,
     /// Placements, for which an older member would serve the root.
     Placements,
+    /// Idempotency keys below a floor that wrong clocks have raised. An older sweeper deletes a receipt however new it is.
+    KeysBelowFloor,
 }
 
 impl Feature {
@@ -136,6 +138,7 @@ impl Feature {
             Self::SizeLimits => (Level::V4, "a size limit"),
             Self::CertifiedDatabases => (Level::V4, "a certified Redis database"),
             Self::Placements => (Level::V4, "a placement"),
+            Self::KeysBelowFloor => (Level::V5, "an idempotency key after the clocks were set back"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

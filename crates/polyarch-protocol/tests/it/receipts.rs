@@ -11,6 +11,8 @@ use polyarch_protocol::{Input, Submission, Work};
 use crate::support::{Cluster, Node, commit_of, move_of, pin};
 
 const RECEIPT_MS: u64 = 600_000;
+/// The sweeper begins to count the age of a receipt within this time.
+const SAMPLED_MS: u64 = 31_000;
 
 /// Three members with a counter keyspace `c`.
 fn cluster() -> Cluster {
@@ -166,6 +168,7 @@ fn a_key_is_rejected_after_its_receipt_is_swept_and_far_ahead_of_the_clock() {
     let mut node = single();
     let old = increment(&node);
     node.commit(old.clone()).expect("it is writable");
+    node.run_ms(SAMPLED_MS);
     node.advance(RECEIPT_MS / 2);
     let recent = increment(&node);
     node.commit(recent.clone()).expect("it is writable");
@@ -196,6 +199,64 @@ fn a_sweeper_with_a_fast_clock_causes_no_second_effect() {
     let result = cluster.commit(1, retry(&first));
     assert!(matches!(result, Ok(_) | Err(Refusal::RetryTooLate)), "{result:?}");
     assert_eq!(cluster.nodes[1].shown("c/k"), ["1"]);
+}
+
+/// Lets the receipts that exist now become old, and the sweeper delete them.
+fn outlast_receipts(cluster: &mut Cluster) {
+    cluster.live_ms(SAMPLED_MS);
+    cluster.nodes.iter_mut().for_each(|node| node.advance(RECEIPT_MS));
+    cluster.live_ms(30_000);
+}
+
+fn step_clocks(cluster: &mut Cluster, nodes: &[usize], by_ms: i64) {
+    for at in nodes {
+        cluster.nodes[*at].now.wall_ms = cluster.nodes[*at].now.wall_ms.strict_add_signed(by_ms);
+    }
+    cluster.live_ms(2_000);
+}
+
+#[test]
+fn new_keys_are_accepted_and_old_ones_rejected_after_all_clocks_were_ahead() {
+    let mut cluster = cluster();
+    let before = increment(&cluster.nodes[1]);
+    cluster.commit(1, before.clone()).expect("it is writable");
+    step_clocks(&mut cluster, &[0, 1, 2], 7_200_000);
+    let during = increment(&cluster.nodes[1]);
+    cluster.commit(1, during.clone()).expect("it is writable");
+    outlast_receipts(&mut cluster);
+    assert_eq!(cluster.nodes[0].coordination().counters.swept_receipts, 2);
+    step_clocks(&mut cluster, &[0, 1, 2], -7_200_000);
+    let after = increment(&cluster.nodes[1]);
+    let written = cluster.commit(1, after.clone()).expect("the floor is in the future");
+    assert_eq!(cluster.commit(2, retry(&after)).map(|replayed| replayed.dot), Ok(written.dot));
+    outlast_receipts(&mut cluster);
+    for swept in [before, during, after] {
+        assert_eq!(cluster.commit(1, retry(&swept)), Err(Refusal::RetryTooLate));
+    }
+    assert_eq!(cluster.nodes[1].shown("c/k"), ["3"]);
+}
+
+#[test]
+fn a_receipt_outlasts_a_step_of_all_clocks() {
+    let mut cluster = cluster();
+    let first = increment(&cluster.nodes[1]);
+    let written = cluster.commit(1, first.clone()).expect("it is writable");
+    step_clocks(&mut cluster, &[0, 1, 2], 7_200_000);
+    cluster.live_ms(60_000);
+    step_clocks(&mut cluster, &[0, 1, 2], -7_200_000);
+    assert_eq!(cluster.commit(1, retry(&first)).map(|replayed| replayed.dot), Ok(written.dot));
+}
+
+#[test]
+fn one_clock_that_is_set_back_makes_no_old_key_valid() {
+    let mut cluster = cluster();
+    let first = increment(&cluster.nodes[1]);
+    cluster.commit(1, first.clone()).expect("it is writable");
+    outlast_receipts(&mut cluster);
+    step_clocks(&mut cluster, &[1], -700_000);
+    assert_eq!(cluster.commit(1, retry(&first)), Err(Refusal::RetryTooLate));
+    cluster.isolate(&[1]);
+    assert_eq!(cluster.commit(1, first.clone()).map_err(|refusal| refusal.code()), Err("idempotency-unavailable"));
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub struct Settings {
     pub config: CoordinationConfig,
     /// Whether a confirmation is stored, so that a majority can confirm the next process.
     pub stores_confirmations: bool,
+    /// How many of 1,000 steps change all clocks instead of sending a request.
+    pub clock_permille: u64,
 }
 
 impl Scenario {
@@ -57,7 +59,9 @@ impl Scenario {
         if rng.chance(700) {
             (self.faults, self.fault_gap_us) = (12, (100_000, 2_500_000));
         }
-        self.ownership = Some(Settings { operations, restored, config, stores_confirmations: rng.chance(700) });
+        let stores_confirmations = rng.chance(700);
+        let clock_permille = rng.weighted(&[(0, 2), (10, 1), (30, 1)]);
+        self.ownership = Some(Settings { operations, restored, config, stores_confirmations, clock_permille });
     }
 }
 

@@ -11,7 +11,7 @@ use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::commit::Commit;
 use polyarch_protocol::ownership::routing_key;
 use polyarch_protocol::range::{Owner, RoutingPolicy};
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_protocol::{KeyspaceId, Now, RecordKey};
 
 use crate::registers::{FieldKey, Seen, Written};
 
@@ -76,6 +76,8 @@ pub struct Effect {
     pub written: Rc<Written>,
     /// When it was written.
     pub at_us: u64,
+    /// The clocks of its node at that time.
+    pub now: Now,
     /// The keys that its node owned.
     pub owned: Vec<RecordKey>,
 }

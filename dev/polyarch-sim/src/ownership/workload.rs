@@ -26,8 +26,8 @@ pub const TIMEOUT_MS: u32 = 2_000;
 const RANGES: [(u64, u64); 3] = [(1, 3), (4, 6), (7, 9)];
 /// The keys, with weights. The last is in no range.
 const KEYS: [(u64, u64); 5] = [(1, 10), (3, 4), (5, 8), (9, 4), (11, 1)];
-/// The age at which the sweeper deletes a receipt.
-const RECEIPT_MS: u64 = 600_000;
+/// How long an idempotency key is valid.
+pub(super) const RECEIPT_MS: u64 = 600_000;
 
 /// One step of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -197,7 +197,7 @@ impl Turn<'_> {
         Request::Write(self.write, commit)
     }
 
-    /// Some keys are so old that their receipts are deleted within the run. Some are the application's own, which have no
+    /// Some keys are at the end of their validity. Some are the application's own, which have no
     /// home and count as a retry from the start.
     fn idempotency(&mut self) -> Idempotency {
         let key_ms = self.clock_ms - if self.rng.chance(300) { RECEIPT_MS } else { 0 };

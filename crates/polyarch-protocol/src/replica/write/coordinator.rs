@@ -70,7 +70,7 @@ impl<S: Storage> Replica<S> {
             self.coordination.counters.replayed_writes += 1;
             return Ok(written);
         }
-        let receipt = self.new_receipt(&commit, client)?;
+        let receipt = self.new_receipt(&commit, client, now)?;
         let is_certified = writer == Writer::Leader;
         if is_certified {
             commit.conditions.extend(commit.edits.iter_mut().filter_map(context_as_condition));

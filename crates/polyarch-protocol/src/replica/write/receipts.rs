@@ -1,8 +1,10 @@
 //! Receipts of writes with an idempotency key.
 //!
 //! A receipt is in the write set of its write, so any node that has the effect can answer a retry. The sweeper deletes
-//! old receipts after raising a *floor*, and a key at or below the floor is rejected. A wrong clock therefore causes
-//! errors, but never a second effect.
+//! old receipts after raising a *floor*, and a key at or below the floor is rejected.
+//!
+//! Clocks that were ahead leave the floor in the future, where it would reject every key. The clocks then decide which
+//! keys are too old. That repeats no write whose key is valid, because receipts are also aged by the monotonic clock.
 
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, append_encoded, seeded_bug};
@@ -13,11 +15,15 @@ use crate::api::{Refusal, Written};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::Replica;
+use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 /// How long after its key's time a receipt is kept, and how far a key may be ahead of the node's clock.
 pub(in crate::replica) const RECEIPT_MS: u64 = 600_000;
+/// A floor that is this close to the clocks counts as in the future, so that no key is rejected while they pass it.
+const FLOOR_MARGIN_MS: u64 = 10_000;
+/// The least time for which a receipt is kept. A key that a correct clock has accepted is then beyond that margin.
+pub(in crate::replica) const RECEIPT_AGE_MS_MIN: u64 = RECEIPT_MS + FLOOR_MARGIN_MS;
 /// Shorter than the key of any receipt.
 const FLOOR_KEY: &[u8] = &[0];
 
@@ -83,16 +89,19 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The receipt for a commit that has none yet, unless its key's time rules that out.
-    pub(super) fn new_receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Receipt>, Refusal> {
+    pub(super) fn new_receipt(&mut self, commit: &Commit, client: &str, now: Now) -> Result<Option<Receipt>, Refusal> {
         let Some(idempotency) = commit.idempotency else { return Ok(None) };
-        self.check_receipt_time(idempotency.key, idempotency.is_retry)?;
+        self.check_receipt_time(idempotency.key, idempotency.is_retry, now)?;
         Ok(Some(Receipt::of(commit, idempotency, client)))
     }
 
     /// Rejects a key whose receipts may have been swept, or would stay too long.
-    fn check_receipt_time(&mut self, key: u128, is_retry: bool) -> Result<(), Refusal> {
-        let is_too_old = key_ms(key) <= self.receipt_floor_ms()? && !seeded_bug("receipt-floor-ignored");
-        let is_ahead = key_ms(key) > self.writes.wall_ms().saturating_add(RECEIPT_MS);
+    fn check_receipt_time(&mut self, key: u128, is_retry: bool, now: Now) -> Result<(), Refusal> {
+        let floor_ms = self.receipt_floor_ms()?;
+        let is_ahead = key_ms(key) > now.wall_ms.saturating_add(RECEIPT_MS);
+        let is_too_old = key_ms(key) <= floor_ms
+            && (is_ahead || !self.is_valid_below_floor(key, floor_ms, now))
+            && !seeded_bug("receipt-floor-ignored");
         match (is_too_old, is_ahead) {
             (true, _) if is_retry => Err(Refusal::RetryTooLate),
             (false, false) => Ok(()),
@@ -100,6 +109,18 @@ impl<S: Storage> Replica<S> {
                 "its time is more than 10 minutes from the cluster's; check the client's clock".to_owned(),
             )),
         }
+    }
+
+    /// Whether the floor is in the future and the key is recent, by the clocks of this node and of all linked members. One
+    /// clock that is behind must not make old keys valid again.
+    fn is_valid_below_floor(&self, key: u128, floor_ms: u64, now: Now) -> bool {
+        let linked_ms = self.peers.heartbeats().map(|heartbeat| heartbeat.clock_ms).max();
+        let latest_ms = linked_ms.unwrap_or(0).max(now.wall_ms);
+        self.catalog.schema().supports(Feature::KeysBelowFloor)
+            && (linked_ms.is_some() || self.catalog.present().len() <= 1)
+            && floor_ms.saturating_add(FLOOR_MARGIN_MS) > latest_ms
+            && key_ms(key) + RECEIPT_MS > latest_ms
+            && !seeded_bug("future-floor-rejects-keys")
     }
 
     /// The newest time of a deleted receipt.

@@ -1,5 +1,5 @@
 //! Every request gets one response, unless its process ends. Once all faults have ended, every node can write to an owned
-//! key, compare and set, and issue ids, in any topology.
+//! key, use an idempotency key, compare and set, and issue ids, in any topology and whatever the clocks have shown.
 
 use crate::invariants::{Checked, require};
 use crate::ownership::workload::{Operation, Request};

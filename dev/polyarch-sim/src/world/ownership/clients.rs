@@ -19,6 +19,10 @@ impl World {
         }
         let (at, step) = (self.clients[client].home, self.step_of(client));
         let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.ownership) else { return };
+        if settings.clock_permille > 0 && self.rng.chance(settings.clock_permille) {
+            let change = self.change_all_clocks();
+            return self.has_happened(Drawn::Step(step), change);
+        }
         let (keyspace, key) = (self.rng.weighted(&[(ORDERS, 1), (COUNTERS, 1)]), draw_key(&mut self.rng));
         let operation = match self.rng.weighted(&settings.operations) {
             _ if !process.catalog.schema().is_upgrade_finished() => Operation::Upgrade,
@@ -77,7 +81,9 @@ impl World {
         key: u64,
     ) -> Request {
         if operation == Operation::Retry {
-            let (all, is_recent) = (&self.ownership.retriable, self.rng.chance(800));
+            let all = &self.ownership.retriable;
+            // Older writes can have lost their receipts only after a long wait.
+            let is_recent = self.rng.chance(if self.nodes[at].clock.skipped_ms > 0 { 400 } else { 800 });
             let first = if is_recent { all.len().saturating_sub(RECENT_WRITES) } else { 0 };
             if let Some(write) = self.rng.pick(&all[first..]) {
                 return retry(*write, &self.ownership.model.writes[*write].commit);

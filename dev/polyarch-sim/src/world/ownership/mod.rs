@@ -1,6 +1,7 @@
 //! The part of a run that only [ownership scenarios](crate::ownership) have.
 
 mod clients;
+mod clocks;
 mod closing;
 mod observer;
 mod restarts;

@@ -108,7 +108,8 @@ impl World {
         if owners().any(|(_, owner)| owner != own && owner != Owner::Anyone) {
             self.count_ownership(Outcome::Misrouted);
         }
-        let effect = Effect { write: label.write, count: label.count, written, at_us: self.now_us, owned };
+        let now = self.nodes[written.dot.origin.server_id as usize - 1].now(self.now_us);
+        let effect = Effect { write: label.write, count: label.count, written, at_us: self.now_us, now, owned };
         self.ownership.model.effects.push(effect);
         Ok(())
     }

@@ -10,6 +10,7 @@
 //! [`Sweep`] is the state. A [`Sweeper`] borrows it with what it reads of the replica, and returns the next step. Only
 //! [`steps`] has the whole replica, and carries that step out.
 
+mod age;
 mod pace;
 mod steps;
 #[cfg(test)]
@@ -33,6 +34,7 @@ use crate::replica::peers::Peers;
 use crate::replica::write::receipts::{RECEIPT_MS, receipt_ms};
 use crate::replica::{CoordinationConfig, Now};
 use crate::replication::call::MemberReport;
+use age::Ages;
 use pace::Pace;
 
 /// How long the sweeper waits for the barrier, and for linked members to apply its previous deletes.
@@ -56,6 +58,7 @@ pub(in crate::replica) struct Sweep {
     next_pass_ms: u64,
     /// Whether there may be receipts.
     has_receipts: bool,
+    ages: Ages,
     /// The result of the current pass's last barrier.
     horizon: Option<Horizon>,
     /// What this node had applied when that barrier started.

@@ -1,5 +1,7 @@
 //! The steps that the replica takes for the [`Sweeper`]: scans, barriers and write sets of deletes.
 
+use polyarch_crdt::seeded_bug;
+
 use super::{Next, Page, Range, Sweeper, WAIT_MS_MAX};
 use crate::background_scan::Found;
 use crate::model::write_set::{Change, WriteSet};
@@ -38,6 +40,7 @@ impl<S: Storage> Replica<S> {
 
     /// Takes the next step, which is one page of records unless the sweeper is behind.
     pub(in crate::replica::coordination) fn tick_sweeper(&mut self, now: Now) {
+        self.coordination.sweep.ages.advance(self.frontier.heads.applied(), now);
         self.sweeper().begin_pass_if_due(now);
         if self.coordination.sweep.has_job_to_start() {
             let is_caretaker = self.is_caretaker();
@@ -53,7 +56,11 @@ impl<S: Storage> Replica<S> {
         match self.sweeper().take_page(found) {
             Next::Tick => {}
             Next::Barrier => self.start_barrier(Purpose::Sweep, Report::Node, now.mono_ms + WAIT_MS_MAX, now),
-            Next::Delete(page) => {
+            Next::Delete(mut page) => {
+                if page.job.range == Range::Receipts && !seeded_bug("young-receipt-swept") {
+                    let ages = &self.coordination.sweep.ages;
+                    page.keys.retain(|key| self.storage.record(key).is_ok_and(|record| ages.is_old(&record)));
+                }
                 let is_paused = self.writes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
                 let is_swept = !is_paused && self.delete_records(&page, now);
                 if let Some(scan) = self.sweeper().finish_page(page, is_swept, now) {
