@@ -29,6 +29,8 @@ pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
     let code = match refusal.kind() {
         _ if refusal == Refusal::MemberIs(MemberStatus::Removed) => "MASTERDOWN",
         _ if matches!(refusal, Refusal::NoQuorum { .. }) => return NO_QUORUM,
+        // A Redis server that restarts returns the same.
+        _ if refusal == Refusal::Stopping => "LOADING",
         RefusalKind::Unauthenticated => "NOAUTH",
         RefusalKind::Forbidden => "NOPERM",
         RefusalKind::Loading => "LOADING",
@@ -37,4 +39,14 @@ pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
         _ => "ERR",
     };
     ErrorReply::with_code(code, refusal)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopping_node_returns_a_code_that_clients_retry() {
+        assert_eq!(refused(Refusal::Stopping), ErrorReply::fixed("LOADING this node is stopping; use another node"));
+    }
 }
