@@ -70,7 +70,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "clock-ahead",
         meaning: "The node's clock is more than an hour ahead of the clocks of a majority of the members. The node \
             rejects writes.",
-        risk: "Nothing.",
+        risk: "Reads at this node miss keys that have not expired at the other nodes.",
         action: "Correct the node's clock and check its time synchronization. The node accepts writes again within \
             seconds.",
     },
@@ -78,7 +78,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "clock-offset",
         meaning: "The clocks of this node and another member differ by more than 500 ms, after allowing for network \
             delay.",
-        risk: "No data is lost. Of two concurrent writes to an lww key, the one from the faster clock wins.",
+        risk: "Nodes disagree about when keys expire. A write at the node with the wrong clock can remove a key early. \
+            Of two concurrent writes to an lww key, the one from the faster clock wins.",
         action: "Check the time synchronization on both machines. If several nodes report the same member, that \
             member's clock is wrong.",
     },
@@ -242,7 +243,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "own-stamps-ahead",
         meaning: "The node accepted writes while its clock was more than an hour ahead. Its timestamps continue from \
             that time until the clock catches up.",
-        risk: "No data is lost. Until then, the node's writes win concurrent writes to lww keys.",
+        risk: "Until then, the node's writes win concurrent writes to lww keys. Keys still expire by the wall clock.",
         action: "Check that the node's clock is now correct, then wait.",
     },
     AlarmGuide {
@@ -344,7 +345,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "stamp-ahead",
         meaning: "A member wrote with a clock that was more than an hour ahead.",
-        risk: "Nothing. The write was applied and did not advance any other clock.",
+        risk: "If the write found its key expired by that clock, it replaced the old contents. It did not advance any \
+            other clock.",
         action: "Correct the clock of the member whose server id begins the GTID.",
     },
     AlarmGuide {

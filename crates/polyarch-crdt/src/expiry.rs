@@ -25,7 +25,7 @@ pub const NEVER: u64 = u64::MAX;
 
 const VERSION: u8 = 1;
 /// The largest backward step of the wall clock that [`clock`] ignores.
-const STEP_BACK_MS_MAX: u64 = 3_600_000;
+const STEP_BACK_MS_MAX: u64 = 1_000;
 
 /// A value of the field [`FIELD`]: version (1), then this struct in postcard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,8 +89,8 @@ pub enum Update {
 
 /// The time that decides expiry, given its last value and the wall clock.
 ///
-/// It does not follow a small backward step, so that an expired value does not reappear. It follows a step of more than
-/// an hour, which is the correction of a wrong clock.
+/// It waits out a backward step of up to a second, such as a leap second, so that an expired value does not reappear. It
+/// follows a larger step, which is the correction of a wrong clock.
 pub fn clock(last_ms: u64, wall_ms: u64) -> u64 {
     if last_ms.saturating_sub(wall_ms) > STEP_BACK_MS_MAX { wall_ms } else { last_ms.max(wall_ms) }
 }
@@ -143,7 +143,7 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
 
 /// Completes the writes that an edit makes to `record.visible(now_ms)`: applies `update`, and removes the record's
 /// [`garbage`]. A delete thus also removes values that have expired only by this node's clock. Setting the deadline of
-/// an absent key writes nothing.
+/// an absent key writes nothing, and neither does a patch that changes nothing.
 pub fn complete(
     record: &Record,
     now_ms: u64,
@@ -181,7 +181,7 @@ pub fn complete(
         }
         _ => (None, |_| false),
     };
-    if !is_edited && survivors.is_empty() && matches!(update, Update::All(_)) {
+    if !is_edited && (update == Update::Renew || (survivors.is_empty() && matches!(update, Update::All(_)))) {
         return Vec::new();
     }
     let replaced = writes.remove_expiries(&deadlines, &survivors, is_replaced);
@@ -285,7 +285,7 @@ impl Deadlines {
     /// What a new expiry stores of those that it replaces. A lifetime that has ended is not continued.
     fn history(&self, replaced: &[Dot], now_ms: u64) -> History {
         let continued = self.stored.iter().filter(|one| replaced.contains(&one.dot) && one.expiry.deadline_ms > now_ms);
-        History::continuing(continued.map(|one| &one.lifetime))
+        History::continuing(continued.map(|one| &one.lifetime)).until(now_ms)
     }
 }
 

@@ -12,6 +12,8 @@ use crate::{Dot, Sibling};
 /// The most statements that a history lists. Of older ones it keeps the earliest time, which can only make a lifetime
 /// extend another that it should not. No value therefore expires early.
 pub const STATEMENTS_MAX: usize = 8;
+/// How far a time can be ahead of a node's wall clock without showing that a clock was wrong.
+pub const CLOCK_OFFSET_MS_MAX: u64 = 500;
 
 /// A deadline with the statements that led to it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,9 +50,7 @@ impl Lifetime {
 
     /// Whether this lifetime keeps `other`'s deadline from passing.
     pub fn extends(&self, other: &Self) -> bool {
-        // A slow clock can give a deadline that is earlier than the end of the lifetime before it.
-        let follows_this = other.history.statements.last().is_some_and(|last| last.at_ms >= self.deadline_ms);
-        if self.deadline_ms <= other.deadline_ms || follows_this {
+        if self.deadline_ms <= other.deadline_ms {
             return false;
         }
         let History { statements, unlisted_since_ms } = &self.history;
@@ -96,6 +96,14 @@ impl History {
         Self { statements, unlisted_since_ms: unlisted.into_iter().min() }
     }
 
+    /// Without the statements of a clock that was ahead. They would count as the newest, so that a concurrent extension
+    /// would seem to be one of the older statements that the history no longer lists.
+    #[must_use]
+    pub fn until(mut self, now_ms: u64) -> Self {
+        self.statements.retain(|statement| statement.at_ms <= now_ms.saturating_add(CLOCK_OFFSET_MS_MAX));
+        self
+    }
+
     /// Whether a statement is of the period that this history no longer lists.
     fn has_dropped(&self, statement: &Statement) -> bool {
         self.unlisted_since_ms.is_some_and(|since_ms| since_ms <= statement.at_ms)
@@ -129,6 +137,17 @@ mod tests {
             assert!(!stated(&common, 2, [200, 500], 9_999).extends(&short));
             assert!(!common.extends(&short));
         }
+    }
+
+    #[test]
+    fn an_extension_in_time_counts_after_statements_of_a_clock_that_was_ahead() {
+        let ahead = stated(&shared(0), 3, 50_000..50_008, 60_000);
+        let corrected = |before: &Lifetime, server_id, at_ms, deadline_ms| {
+            let history = History::continuing([before]).until(at_ms);
+            stated(&Lifetime { deadline_ms: 0, history }, server_id, [at_ms], deadline_ms)
+        };
+        let short = corrected(&corrected(&ahead, 1, 90, 200), 1, 100, 200);
+        assert!(corrected(&ahead, 2, 95, 9_000).extends(&short));
     }
 
     #[test]

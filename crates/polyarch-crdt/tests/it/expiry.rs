@@ -209,7 +209,8 @@ fn an_expired_value_cannot_be_extended() {
 #[test]
 fn the_clock_ignores_a_small_step_back_and_follows_a_large_one() {
     let day = 86_400_000;
-    assert_eq!([day + 1, day - 60_000, 5].map(|wall_ms| expiry::clock(day, wall_ms)), [day + 1, day, 5]);
+    let walls_ms = [day + 1, day - 1_000, day - 1_001, 5];
+    assert_eq!(walls_ms.map(|wall_ms| expiry::clock(day, wall_ms)), [day + 1, day, day - 1_001, 5]);
 }
 
 /// Steps of three sites with unrelated clocks: the site, the one that it pulls from first, its time and the operation.

@@ -288,9 +288,9 @@ fn id_marks_and_receipts() {
 fn redis_records() {
     let fixture = include_str!("../fixtures/redis_record.v1.hex");
     let mut samples = crate::redis::stored_samples();
-    // Since level 4, a history follows the released bytes of a deadline.
+    // Since level 4, a history follows the released bytes of a deadline, and a time those of a kept one.
     for ((name, sample), line) in samples.iter_mut().zip(fixture.lines()) {
-        if name.starts_with("ttl-") {
+        if name.starts_with("ttl-") || *name == "kept" {
             sample.truncate((line.len() - name.len() - 1) / 2);
         }
     }

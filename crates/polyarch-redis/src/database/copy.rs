@@ -77,10 +77,7 @@ impl Database<'_> {
         let clock = Clock { now_ms: self.now_ms(), timestamp: None };
         let mut head = Head::new(source.record_key.clone(), self.empty_draft(), Timeline::default(), None, clock);
         match of {
-            KeyType::String => {
-                head.draft.set_value(source.string().unwrap_or_default());
-                head.of = Some(of);
-            }
+            KeyType::String => head.set_string(source.string().unwrap_or_default()),
             KeyType::Collection(of) => head.mark_as(of),
         }
         if source.deadline_ms != NEVER {

@@ -3,11 +3,11 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::Bytes;
-use polyarch_crdt::Hlc;
 
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::records::draft::{CHANGE_BYTES, Draft, Part};
 use crate::records::head::Head;
+use crate::records::horizon::Horizon;
 use crate::{Aborted, CollectionType, CommandError, KeyType, Place};
 
 /// The visible elements of one type that a key has.
@@ -15,7 +15,7 @@ use crate::{Aborted, CollectionType, CommandError, KeyType, Place};
 pub(crate) struct Elements<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) of: CollectionType,
-    pub(crate) horizon: Option<Hlc>,
+    pub(crate) horizon: Option<&'a Horizon>,
 }
 
 impl Elements<'_> {

@@ -24,7 +24,7 @@ pub fn last_write(head: &Record) -> Option<Hlc> {
 /// Whether the deadline in a key's head has passed.
 pub fn has_expired(head: &Record, now_ms: u64) -> bool {
     let mut draft = Draft::new(head.clone(), Dot::new(Origin::RESERVED, 0));
-    let timeline = Timeline::of(&draft);
+    let timeline = Timeline::of(&draft, now_ms);
     draft.hide(timeline.horizon());
     let of = draft.collections().next().map_or(KeyType::String, KeyType::Collection);
     Head::new(Bytes::new(), draft, timeline, Some(of), Clock { now_ms, timestamp: None }).expired_at_ms.is_some()

@@ -289,7 +289,7 @@ impl Database<'_> {
     /// The type is that of the latest string or marker. A marker counts only while it has a live element, since
     /// concurrent removals can empty a collection.
     pub(crate) fn interpret(&mut self, record_key: Bytes, mut draft: Draft) -> Result<Head, Aborted> {
-        let timeline = Timeline::of(&draft);
+        let timeline = Timeline::of(&draft, self.now_ms());
         let horizon = timeline.horizon();
         draft.hide(horizon);
         let latest = |part: Part| lww(draft.get(part)).map(|one| (one.hlc, one.dot));
@@ -297,7 +297,10 @@ impl Database<'_> {
         let mut written = latest(Part::Value);
         for collection in COLLECTIONS {
             let marked = latest(Part::Marker(collection));
-            if marked > written && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon })? {
+            if marked > written
+                && draft.is_marked(collection, horizon)
+                && self.has_elements(Elements { key: &record_key[1..], of: collection, horizon })?
+            {
                 of = Some(KeyType::Collection(collection));
                 written = marked;
             }
@@ -313,10 +316,8 @@ impl Database<'_> {
         if draft.has_value() || draft.collections().any(|other| other != of) {
             return self.head_of(key, KeyType::Collection(of));
         }
-        let timeline = Timeline::of(&draft);
-        let horizon = timeline.horizon();
-        let is_marked = draft.get(Part::Marker(of)).iter().any(|marker| Some(marker.hlc) > horizon);
-        let of = is_marked.then_some(KeyType::Collection(of));
+        let timeline = Timeline::of(&draft, self.now_ms());
+        let of = draft.is_marked(of, timeline.horizon()).then_some(KeyType::Collection(of));
         let head = Head::new(record_key, draft, timeline, of, self.transaction.clock());
         self.note_if_expired(&head);
         Ok(head)

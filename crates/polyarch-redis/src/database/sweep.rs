@@ -8,6 +8,7 @@ use polyarch_crdt::{Record, Sibling};
 use crate::database::{Database, PAGE_RECORDS};
 use crate::records::draft::{Draft, Part};
 use crate::records::head::Head;
+use crate::records::horizon::hides;
 use crate::{Aborted, Place};
 
 impl Database<'_> {
@@ -27,9 +28,8 @@ impl Database<'_> {
             if head.of.is_none() && is_settled {
                 self.delete_elements(&head, 0)?;
                 head.clear();
-                head.draft.remove(Part::Passed);
                 draft = head.draft;
-            } else if head.of.is_some() && head.timeline.has_past_before(self.transaction.now_ms) {
+            } else if head.of.is_some() && head.timeline.horizon().is_some() {
                 self.delete_hidden_elements(&head)?;
                 head.remove_horizon();
                 draft = head.draft;
@@ -41,13 +41,18 @@ impl Database<'_> {
     }
 
     fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), Aborted> {
-        let Some(horizon) = head.timeline.horizon() else { return Ok(()) };
+        let horizon = head.timeline.horizon();
         for of in head.draft.collections() {
+            let is_marked = head.draft.is_marked(of, horizon);
             self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
-                if draft.committed_writes().all(|written| written > horizon) {
+                if draft.written().all(|one| is_marked && !hides(horizon, one)) {
                     return Ok(Continue(()));
                 }
-                draft.hide(Some(horizon));
+                if is_marked {
+                    draft.hide(horizon);
+                } else {
+                    draft.reset();
+                }
                 Ok(this.store_separable(record_key, draft))
             })?;
         }
@@ -72,6 +77,6 @@ impl Database<'_> {
             return Ok(false);
         }
         let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
-        Ok(head.of.is_none() || head.timeline.has_past_before(self.transaction.now_ms))
+        Ok(head.of.is_none() || head.timeline.horizon().is_some())
     }
 }

@@ -7,7 +7,7 @@ use polyarch_crdt::expiry::NEVER;
 
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::records::head::Head;
-use crate::{Aborted, CollectionType, KeyType, Part};
+use crate::{Aborted, CollectionType, Part};
 
 impl Database<'_> {
     pub(crate) fn put_string(&mut self, mut head: Head, value: Bytes, deadline_ms: u64) -> Result<(), Aborted> {
@@ -16,8 +16,7 @@ impl Database<'_> {
         }
         let history = (deadline_ms != NEVER).then(|| head.history());
         self.clear(&mut head)?;
-        head.draft.set_value(value);
-        head.of = Some(KeyType::String);
+        head.set_string(value);
         if let Some(history) = history {
             head.set_deadline(deadline_ms, history);
         }

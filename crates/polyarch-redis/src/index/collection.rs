@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::Hlc;
 
 use super::Order;
 use crate::CollectionType;
 use crate::records::draft::Draft;
+use crate::records::horizon::Horizon;
 
 /// What an index counts in addition to its keys. It is more than it uses, which limits the number of tiny indexes.
 const INDEX_BYTES: usize = 4 << 10;
@@ -39,7 +39,7 @@ pub(crate) enum Coverage {
 #[derive(Debug, Clone)]
 pub(crate) struct Index {
     pub(crate) of: CollectionType,
-    pub(crate) horizon: Option<Hlc>,
+    pub(crate) horizon: Option<Horizon>,
     pub(crate) coverage: Coverage,
     /// Whether the horizon may hide stored elements.
     pub(crate) has_hidden: bool,
@@ -53,7 +53,7 @@ pub(crate) struct Index {
 }
 
 impl Index {
-    pub(crate) fn new(of: CollectionType, horizon: Option<Hlc>, coverage: Coverage) -> Self {
+    pub(crate) fn new(of: CollectionType, horizon: Option<Horizon>, coverage: Coverage) -> Self {
         Self {
             of,
             horizon,
@@ -92,7 +92,7 @@ impl Index {
             self.sorted.remove(&old);
             self.bytes -= SORT_KEY_BYTES + old.len();
         }
-        if !draft.is_visible(self.horizon) {
+        if !draft.is_visible(self.horizon.as_ref()) {
             self.has_hidden |= draft.has_value();
             if self.elements.remove(element) {
                 self.bytes -= ELEMENT_BYTES + element.len();
@@ -115,7 +115,7 @@ impl Index {
             return self.of.sort_key(element, draft).map(Arc::from);
         }
         let mut visible = draft.clone();
-        visible.hide(self.horizon);
+        visible.hide(self.horizon.as_ref());
         self.of.sort_key(element, &visible).map(Arc::from)
     }
 }

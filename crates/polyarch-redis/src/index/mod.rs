@@ -14,9 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use polyarch_crdt::{Hlc, Record};
+use polyarch_crdt::Record;
 
 use crate::records::draft::Draft;
+use crate::records::horizon::Horizon;
 use crate::{CollectionType, Source};
 pub(crate) use collection::{By, Coverage, Index};
 pub(crate) use order::Order;
@@ -114,7 +115,7 @@ impl Indexes {
     /// If the source fails.
     pub fn agree_with<S: Source>(&self, mut source: S) -> Result<bool, S::Error> {
         for (prefix, index) in &self.by_prefix {
-            let mut scanned = Index::new(index.of, index.horizon, index.coverage.clone());
+            let mut scanned = Index::new(index.of, index.horizon.clone(), index.coverage.clone());
             let mut after = None;
             loop {
                 let page = source.scan(prefix, after.as_deref(), usize::from(u16::MAX))?;
@@ -136,21 +137,21 @@ impl Indexes {
 
     /// Creates a collection's index if necessary, and marks it as used. Returns whether it replaced one that had another
     /// horizon.
-    pub(crate) fn open(&mut self, prefix: &Bytes, of: CollectionType, horizon: Option<Hlc>) -> bool {
+    pub(crate) fn open(&mut self, prefix: &Bytes, of: CollectionType, horizon: Option<&Horizon>) -> bool {
         let mut coverage = Coverage::Nothing;
         if let Some(index) = self.by_prefix.get_mut(prefix) {
             if index.order(By::Element).len() == 0 && !index.has_hidden {
-                index.horizon = horizon;
+                index.horizon = horizon.cloned();
             }
             if index.bytes > self.index_bytes_max && !index.is_ranked && index.order(By::Element).len() > 0 {
                 coverage = Coverage::Abandoned;
-            } else if index.horizon == horizon {
+            } else if index.horizon.as_ref() == horizon {
                 index.used_tick = self.tick;
                 return false;
             }
         }
-        let is_replaced = self.remove(prefix).is_some_and(|old| old.horizon != horizon);
-        let mut index = Index::new(of, horizon, coverage);
+        let is_replaced = self.remove(prefix).is_some_and(|old| old.horizon.as_ref() != horizon);
+        let mut index = Index::new(of, horizon.cloned(), coverage);
         index.used_tick = self.tick;
         self.bytes += index.bytes;
         self.by_prefix.insert(prefix.clone(), index);

@@ -10,6 +10,7 @@ use polyarch_crdt::{Dot, Hlc, Sibling, lww};
 
 use crate::records::decimal::Decimal;
 use crate::records::draft::{Draft, Part};
+use crate::records::horizon::Horizon;
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::totals::Amount;
 use crate::{CommandError, hides_increments};
@@ -74,9 +75,9 @@ impl Draft {
     }
 
     /// Removes the strings and increments that a key's horizon hides.
-    pub(crate) fn hide(&mut self, horizon: Option<Hlc>) {
+    pub(crate) fn hide(&mut self, horizon: Option<&Horizon>) {
         if let Some(horizon) = horizon {
-            self.reset_if(|one| one.hlc <= horizon);
+            self.reset_if(|one| horizon.covers(one));
         }
     }
 

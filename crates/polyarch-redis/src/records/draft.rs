@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
+use crate::records::horizon::{Horizon, hides};
 use crate::{COLLECTIONS, CollectionType, HASH, SET};
 
 /// The timestamp of values that are not committed yet. They are later than all others.
@@ -26,9 +27,9 @@ pub enum Part {
     Marker(CollectionType),
     /// Deadlines.
     Ttl,
-    /// Deadlines that have passed, and hide the values that were written before them.
+    /// Deadlines that have passed, and hide the values that were written before them. Only 0.4 writes it.
     Passed,
-    /// The deadline under which the total or marker with the same dot was written.
+    /// The deadline under which the string, total or marker with the same dot was written, and the time.
     Kept,
     /// The totals that a `SET` or `DEL` has reset.
     Marks,
@@ -97,7 +98,7 @@ impl Part {
         match self {
             Self::Marker(of) => of != HASH && of != SET,
             Self::State | Self::FloatMarks | Self::Floats | Self::Registers => true,
-            // Only a transaction with histories adds passed deadlines.
+            // No transaction adds passed deadlines.
             Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
         }
     }
@@ -141,8 +142,13 @@ impl Draft {
     }
 
     /// Whether an element has a value after a key's horizon.
-    pub(crate) fn is_visible(&self, horizon: Option<Hlc>) -> bool {
-        self.has_value() && horizon.is_none_or(|horizon| self.latest_write() > horizon)
+    pub(crate) fn is_visible(&self, horizon: Option<&Horizon>) -> bool {
+        Part::CONTENT.into_iter().flat_map(|part| self.get(part)).any(|one| !hides(horizon, one))
+    }
+
+    /// Whether a head has a marker after its horizon. A marker is no earlier than its elements.
+    pub(crate) fn is_marked(&self, of: CollectionType, horizon: Option<&Horizon>) -> bool {
+        self.get(Part::Marker(of)).iter().any(|marker| !hides(horizon, marker))
     }
 
     pub(crate) fn get(&self, part: Part) -> &[Sibling] {
@@ -162,17 +168,13 @@ impl Draft {
         COLLECTIONS.into_iter().filter(|of| self.has(Part::Marker(*of)))
     }
 
-    /// The latest timestamp of the strings, totals and markers. That of a marker is at least those of its elements.
-    pub(crate) fn latest_write(&self) -> Hlc {
-        self.written().map(|one| one.hlc).max().unwrap_or_default()
-    }
-
     /// The timestamps of the strings, totals and markers of other transactions.
     pub(crate) fn committed_writes(&self) -> impl Iterator<Item = Hlc> {
         self.written().filter(|one| one.dot != self.own).map(|one| one.hlc)
     }
 
-    fn written(&self) -> impl Iterator<Item = &Sibling> {
+    /// The strings, totals and markers.
+    pub(crate) fn written(&self) -> impl Iterator<Item = &Sibling> {
         Part::CONTENT.into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
     }
 

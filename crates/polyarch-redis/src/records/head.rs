@@ -8,15 +8,18 @@
 //! Deadlines in the format of 0.3 have no history, and keep the rules of that release. A string has the latest of those
 //! that name it, and other values have the latest that names no live string.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::lifetime::History;
+use polyarch_crdt::lifetime::{CLOCK_OFFSET_MS_MAX, History};
 use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
 use crate::records::decimal::Decimal;
 use crate::records::draft::{Draft, Part};
+use crate::records::horizon::hides;
 use crate::records::hyperloglog::HyperLogLog;
-use crate::records::timeline::{Details, Subject, Timeline, Ttl};
+use crate::records::timeline::{Details, Subject, Timeline, Ttl, Writers};
 use crate::{CollectionType, KeyType};
 
 /// The time of a transaction.
@@ -25,6 +28,13 @@ pub(crate) struct Clock {
     pub(crate) now_ms: u64,
     /// At most the timestamp of the commit. `None` if deadlines are written in the format of 0.3.
     pub(crate) timestamp: Option<Hlc>,
+}
+
+impl Clock {
+    /// Whether the timestamp of the commit is unfit to stand for its time.
+    fn is_timestamp_ahead(self) -> bool {
+        self.timestamp.is_some_and(|timestamp| timestamp.millis() > self.now_ms.saturating_add(CLOCK_OFFSET_MS_MAX))
+    }
 }
 
 /// A head record, as a command finds it.
@@ -41,24 +51,35 @@ pub(crate) struct Head {
     pub(crate) expired_at_ms: Option<u64>,
     pub(crate) timeline: Timeline,
     clock: Clock,
+    /// What a write takes over from the totals and markers that it may replace.
+    inherited: Inherited,
+}
+
+#[derive(Debug, Default)]
+struct Inherited {
+    /// The latest of their kept deadlines, except where a statement has replaced it.
+    deadline_ms: u64,
+    /// The latest of their times.
+    written_ms: u64,
 }
 
 impl Head {
     pub(crate) fn new(record_key: Bytes, draft: Draft, timeline: Timeline, of: Option<KeyType>, clock: Clock) -> Self {
-        let mut head = Self { record_key, draft, of, deadline_ms: NEVER, expired_at_ms: None, timeline, clock };
+        let inherited = Inherited::default();
+        let mut head =
+            Self { record_key, draft, of, deadline_ms: NEVER, expired_at_ms: None, timeline, clock, inherited };
         if of.is_none() {
             return head;
         }
-        let stated_ms = head.timeline.deadline_ms();
-        let deadline_ms = stated_ms.unwrap_or_else(|| head.unstated_deadline());
-        if deadline_ms > clock.now_ms {
-            head.deadline_ms = deadline_ms;
+        let deadline_ms = head.timeline.deadline_ms().unwrap_or_else(|| head.unstated_deadline());
+        if deadline_ms <= clock.now_ms {
+            head.of = None;
+            head.expired_at_ms = Some(deadline_ms);
             return head;
         }
-        head.of = None;
-        head.expired_at_ms = Some(deadline_ms);
-        if stated_ms.is_none() {
-            head.timeline.assume(deadline_ms, &head.draft);
+        head.deadline_ms = deadline_ms;
+        if head.records_time() {
+            head.inherited = head.inherit();
         }
         head
     }
@@ -71,11 +92,11 @@ impl Head {
         if self.of == Some(KeyType::String) { self.draft.value() } else { None }
     }
 
-    /// Removes the values and the lifetime. The caller has deleted the elements.
+    /// Removes the values and the lifetime. The caller has deleted the elements. Without a timestamp, no deadline stays.
     pub(crate) fn clear(&mut self) {
         self.clear_values();
-        self.draft.remove(Part::Ttl);
-        self.timeline.end_lifetime();
+        self.timeline.end(&mut self.draft, self.clock.now_ms, self.clock.timestamp.unwrap_or_default());
+        self.timeline = Timeline::of(&self.draft, self.clock.now_ms);
     }
 
     /// As [`Head::clear`], but a counter or a collection leaves its deadline for the writes that are concurrent with the
@@ -92,16 +113,25 @@ impl Head {
     }
 
     fn clear_values(&mut self) {
-        self.retire_deadlines();
         self.draft.reset();
         Part::markers().chain([Part::Kept]).for_each(|part| self.draft.remove(part));
         self.of = None;
         self.deadline_ms = NEVER;
+        self.inherited = Inherited::default();
+    }
+
+    /// Gives a cleared head its string.
+    pub(crate) fn set_string(&mut self, value: Bytes) {
+        self.draft.set_value(value);
+        self.of = Some(KeyType::String);
+        if self.clock.is_timestamp_ahead() {
+            self.draft.put_kept(NEVER, Some(self.clock.now_ms));
+        }
     }
 
     /// What a new deadline stores of the key's current lifetime.
     pub(crate) fn history(&self) -> History {
-        if self.of.is_some() { self.timeline.history(&self.draft) } else { History::default() }
+        if self.of.is_some() { self.timeline.history(&self.draft).until(self.clock.now_ms) } else { History::default() }
     }
 
     /// Replaces the deadlines that apply. [`NEVER`] is stored too, so that it wins over a concurrent deadline.
@@ -120,16 +150,16 @@ impl Head {
             self.draft.put_encoded(Part::Ttl, &ttl);
             return;
         };
-        self.retire_deadlines();
         let strings = self.draft.get(Part::Value).iter().map(|string| string.dot);
         let details = Details {
-            at_ms: self.timeline.statement_ms(self.clock.now_ms),
+            at_ms: self.clock.now_ms,
             earlier,
             other_strings: strings.filter(|dot| Some(*dot) != shown).collect(),
             seen: self.draft.committed_writes().max().filter(|seen| *seen > timestamp),
         };
-        self.draft.remove(Part::Ttl);
-        self.draft.put_encoded(Part::Ttl, &(ttl, details));
+        let writers = self.other_writers();
+        self.timeline.replace(&mut self.draft);
+        self.draft.put_encoded(Part::Ttl, &(ttl, details, writers));
     }
 
     /// Records the write of an element.
@@ -140,13 +170,24 @@ impl Head {
         self.keep_deadline();
     }
 
-    /// Copies the deadline for the total or marker that was just written, and removes the copies of replaced ones.
+    /// Stores the deadline and the time of the total or marker that was just written, and removes those of replaced ones.
     pub(crate) fn keep_deadline(&mut self) {
-        self.retire_deadlines();
-        let others: Vec<Dot> = self.totals_and_markers().filter(|dot| *dot != self.draft.own).collect();
-        self.draft.remove_if(Part::Kept, |one| !others.contains(&one.dot));
-        if self.deadline_ms != NEVER && !seeded_bug("deadline-not-kept") {
-            self.draft.put_encoded(Part::Kept, &self.deadline_ms);
+        let Clock { now_ms, timestamp } = self.clock;
+        // The write of a clock that is far behind must not fall under a deadline that its client was not shown.
+        let ended = self.timeline.ended().filter(|ended| timestamp.is_some_and(|own| ended.covers_timestamp(own)));
+        self.timeline.remove_within(&mut self.draft, ended);
+        let own = self.draft.own;
+        let others: Vec<Dot> = self.draft.written().map(|one| one.dot).filter(|dot| *dot != own).collect();
+        // The time of a replaced marker still matters to its server's elements if their timestamps are ahead.
+        let is_needed = |one: &Sibling| {
+            let is_ahead = one.dot.origin.server_id != own.origin.server_id && one.hlc.millis() > now_ms;
+            others.contains(&one.dot) || is_ahead || hides(self.timeline.horizon(), one)
+        };
+        self.draft.remove_if(Part::Kept, |one| !is_needed(one));
+        if (self.deadline_ms != NEVER || self.records_time()) && !seeded_bug("deadline-not-kept") {
+            // A marker stands for older elements too, so it is no earlier than they are, however slow this clock is.
+            let at_ms = now_ms.max(self.inherited.written_ms).min(self.deadline_ms.saturating_sub(1));
+            self.draft.put_kept(self.deadline_ms.max(self.inherited.deadline_ms), timestamp.map(|_| at_ms));
         }
     }
 
@@ -154,9 +195,9 @@ impl Head {
     pub(crate) fn remove_horizon(&mut self) {
         let horizon = self.timeline.horizon();
         for part in Part::markers().chain([Part::Kept]) {
-            self.draft.remove_if(part, |one| Some(one.hlc) <= horizon);
+            self.draft.remove_if(part, |one| hides(horizon, one));
         }
-        self.timeline.remove_past(&mut self.draft);
+        self.timeline.remove_within(&mut self.draft, horizon);
     }
 
     /// The stored deadlines that can apply to the key's value.
@@ -169,10 +210,26 @@ impl Head {
         applying.map(|(sibling, ttl)| (sibling, ttl.deadline_ms))
     }
 
-    fn retire_deadlines(&mut self) {
-        if let Some(timestamp) = self.clock.timestamp {
-            self.timeline.retire(&mut self.draft, self.clock.now_ms, timestamp);
+    fn records_time(&self) -> bool {
+        self.clock.timestamp.is_some() && (self.deadline_ms != NEVER || self.clock.is_timestamp_ahead())
+    }
+
+    fn inherit(&self) -> Inherited {
+        let unstated = self.totals_and_markers().filter(|one| !self.timeline.is_stated(one));
+        let deadline_ms = unstated.map(|one| self.draft.kept_deadline_ms(one)).max().unwrap_or(0);
+        let committed = self.draft.written().filter(|one| one.dot != self.draft.own);
+        let written_ms = committed.map(|one| self.draft.written_ms(one)).max().unwrap_or(0);
+        Inherited { deadline_ms, written_ms }
+    }
+
+    fn other_writers(&self) -> Writers {
+        let mut writers = BTreeMap::<u32, Hlc>::new();
+        for one in self.draft.written().chain(self.draft.get(Part::Kept)) {
+            let last = writers.entry(one.dot.origin.server_id).or_default();
+            *last = one.hlc.max(*last);
         }
+        writers.remove(&self.draft.own.origin.server_id);
+        writers.into_iter().collect()
     }
 
     /// The deadline of a key whose timeline has none.
@@ -182,21 +239,20 @@ impl Head {
         {
             return latest_ms;
         }
-        if self.shown_string().is_some() {
+        let is_lasting = |string: &Sibling| !hides(self.timeline.ended(), string);
+        if self.of == Some(KeyType::String) && self.draft.get(Part::Value).iter().any(is_lasting) {
             return NEVER;
         }
-        let kept = |dot| self.draft.decoded(Part::Kept).find(|(one, _)| one.dot == dot).map_or(NEVER, |(_, kept)| kept);
-        self.totals_and_markers().map(kept).max().unwrap_or(NEVER)
+        self.totals_and_markers().map(|one| self.draft.kept_deadline_ms(one)).max().unwrap_or(NEVER)
     }
 
     fn shown_string(&self) -> Option<Dot> {
         lww(self.draft.get(Part::Value)).filter(|_| self.of == Some(KeyType::String)).map(|latest| latest.dot)
     }
 
-    /// Those after the horizon.
-    fn totals_and_markers(&self) -> impl Iterator<Item = Dot> {
-        let horizon = self.timeline.horizon();
+    /// Those that no deadline removes before the whole key.
+    fn totals_and_markers(&self) -> impl Iterator<Item = &Sibling> {
         let all = Part::INCREMENTS.into_iter().chain(Part::markers()).flat_map(|part| self.draft.get(part));
-        all.filter(move |one| Some(one.hlc) > horizon).map(|one| one.dot)
+        all.filter(|one| !hides(self.timeline.ended(), one))
     }
 }

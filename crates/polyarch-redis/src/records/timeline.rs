@@ -1,11 +1,10 @@
 //! Which of a key's deadlines pass, and what they remove.
 //!
-//! A deadline acts like a `DEL` at that moment, unless a concurrent [lifetime](polyarch_crdt::lifetime) extends it. It removes the
-//! values whose timestamps are up to its *cutoff*. The *horizon* is the latest cutoff that has a later write. It follows
-//! from stored timestamps, so it is the same for every reader. Older values are hidden until the sweeper deletes them.
+//! A deadline passes when the reader's wall clock reaches it, unless a concurrent [lifetime](polyarch_crdt::lifetime)
+//! extends it. It then hides the values that [precede](super::horizon) it, until the sweeper deletes them.
 //!
-//! A write that replaces such a deadline moves it to [`Part::Passed`], because an older write can still arrive. It keeps
-//! the whole lifetime, because an extension can still arrive too.
+//! A write replaces only deadlines that have not passed. The others stay as they are, because an older write can still
+//! arrive. (Rejected: a copy of such a deadline. A site that had replaced the original in time would not remove the copy.)
 
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::lifetime::{History, Lifetime};
@@ -13,11 +12,10 @@ use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
 use crate::records::draft::{Draft, Part, decode};
+use crate::records::horizon::{Bound, Horizon};
 
-/// The most deadlines in [`Part::Passed`]. An older one matters only if all of these turn out to be extended.
+/// The most passed deadlines that a write leaves. An older one matters only if all of these turn out to be extended.
 const PASSED_MAX: usize = 4;
-/// The latest time that a timestamp can hold.
-const MILLIS_MAX: u64 = (1 << 48) - 1;
 
 /// A value of [`Part::Ttl`], as 0.3 stores it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -43,46 +41,51 @@ pub(crate) struct Details {
     pub(crate) earlier: History,
     /// The strings that the writer had in addition to the subject.
     pub(crate) other_strings: Vec<Dot>,
-    /// The latest timestamp of the writer's values, if it is ahead of the writer's own.
+    /// The latest timestamp of the writer's values, if it is ahead of the writer's own. [`Writers`] replaces it.
     pub(crate) seen: Option<Hlc>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Deadline {
+/// What follows the [`Details`] since 0.5: for each other server, the latest timestamp that the writer's head had of it.
+pub(crate) type Writers = Vec<(u32, Hlc)>;
+
+/// An item of [`Part::Passed`], which only 0.4 writes.
+#[derive(Debug, Deserialize)]
+struct Passed {
     lifetime: Lifetime,
     cutoff: Hlc,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Ttl(Dot),
-    Passed,
-    /// A string without a deadline.
-    String,
-    /// A deadline by the rules of 0.3, or a kept one.
-    Assumed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// Another lifetime extends it.
     Extended,
-    /// It is up to the horizon.
-    Past,
-    /// It removes all current values, once the reader's clock reaches it.
-    Pending,
+    /// The key was written after it, so it removes only a part of the values.
+    Ended,
+    /// It removes all values.
+    Current,
 }
 
 #[derive(Debug)]
 struct Entry {
-    deadline: Deadline,
-    source: Source,
+    lifetime: Lifetime,
+    /// Where it is stored. `None` for a string without a deadline.
+    source: Option<(Part, Dot)>,
+    /// The timestamp up to which 0.4 applies it to all values. `None` without [`Details`].
+    cutoff: Option<Hlc>,
     state: State,
 }
 
-/// The deadlines of a head. It is empty if they are all in the format of 0.3, whose rules then apply.
+/// The deadlines of a head at one time. It is empty if they are all in the format of 0.3, whose rules then apply.
 #[derive(Debug, Default)]
-pub(crate) struct Timeline(Vec<Entry>);
+pub(crate) struct Timeline {
+    entries: Vec<Entry>,
+    /// The values that the writers of the deadlines had.
+    stated: Vec<Bound>,
+    /// That of the latest deadline that has ended and passed.
+    horizon: Option<Horizon>,
+    /// That of the latest deadline that has ended. It differs only if a writer's clock is ahead of the reader's.
+    ended: Option<Horizon>,
+}
 
 impl Ttl {
     pub(crate) fn string(self, stored: &Sibling) -> Option<Dot> {
@@ -94,95 +97,109 @@ impl Ttl {
     }
 }
 
-impl Deadline {
-    /// `seen` is the latest timestamp of the values that are known to precede the deadline. If a clock is ahead, it can
-    /// be later than the deadline itself.
-    fn new(deadline_ms: u64, history: History, seen: Hlc) -> Self {
-        let last_before = Hlc::new(deadline_ms.saturating_sub(1).min(MILLIS_MAX), u16::MAX);
-        Self { lifetime: Lifetime::new(deadline_ms, history), cutoff: last_before.max(seen) }
-    }
-}
-
 impl Timeline {
-    pub(crate) fn of(draft: &Draft) -> Self {
+    pub(crate) fn of(draft: &Draft, now_ms: u64) -> Self {
+        let mut timeline = Self::default();
         // With the seeded bug, the rules of 0.3 apply, under which only the kept copy protects a deadline.
-        if (draft.record.fields().len() == 1 && draft.has(Part::Value)) || seeded_bug("deadline-not-kept") {
-            return Self::default();
+        if !(draft.has(Part::Ttl) || draft.has(Part::Passed)) || seeded_bug("deadline-not-kept") {
+            return timeline;
         }
-        let mut deadlines = Vec::new();
         let mut stated_strings = Vec::new();
-        let mut has_details = false;
         for (stored, ttl) in draft.decoded::<Ttl>(Part::Ttl) {
-            let mut seen = written_under(draft, ttl.deadline_ms).max(stored.hlc);
-            let mut history = History::unknown(stored);
             stated_strings.extend(ttl.string(stored));
-            if let Some((_, details)) = decode::<(Ttl, Details)>(stored) {
-                has_details = true;
-                seen = seen.max(details.seen.unwrap_or_default());
-                history = details.earlier.with(details.at_ms, stored.dot);
-                stated_strings.extend(details.other_strings);
-            }
-            deadlines.push((Deadline::new(ttl.deadline_ms, history, seen), Source::Ttl(stored.dot)));
+            stated_strings.extend(timeline.add_statement(stored, ttl.deadline_ms));
         }
-        if !has_details && !draft.has(Part::Passed) {
+        for (stored, all) in draft.decoded::<Vec<Passed>>(Part::Passed) {
+            for Passed { lifetime, cutoff } in all {
+                timeline.stated.push(Bound { before_ms: lifetime.deadline_ms, server_id: None, last: cutoff });
+                timeline.add(lifetime, Some((Part::Passed, stored.dot)), Some(cutoff));
+            }
+        }
+        if timeline.entries.iter().all(|entry| entry.cutoff.is_none()) {
             return Self::default();
         }
-        let passed = draft.decoded::<Vec<Deadline>>(Part::Passed).flat_map(|(_, passed)| passed);
-        deadlines.extend(passed.map(|deadline| (deadline, Source::Passed)));
         for string in draft.get(Part::Value).iter().filter(|string| !stated_strings.contains(&string.dot)) {
-            deadlines.push((Deadline::new(NEVER, history_of_string(draft, string), string.hlc), Source::String));
+            timeline.add(Lifetime::new(NEVER, history_of_string(draft, string)), None, None);
         }
-        Self::classify(deadlines, draft.latest_write())
+        timeline.classify(draft, now_ms);
+        timeline
     }
 
-    fn classify(deadlines: Vec<(Deadline, Source)>, latest_write: Hlc) -> Self {
-        let state = |(deadline, source): &(Deadline, Source)| {
-            // If clocks differ, a longer lifetime can be over before a write that the shorter one covers.
-            let covers_as_much = |other: &Deadline| other.cutoff >= deadline.cutoff.min(latest_write);
-            if deadlines.iter().any(|(other, _)| covers_as_much(other) && other.lifetime.extends(&deadline.lifetime)) {
-                State::Extended
-            } else if *source == Source::Passed || deadline.cutoff < latest_write {
-                State::Past
-            } else {
-                State::Pending
-            }
+    /// Returns the other strings that the statement names.
+    fn add_statement(&mut self, stored: &Sibling, deadline_ms: u64) -> Vec<Dot> {
+        let source = Some((Part::Ttl, stored.dot));
+        let bound = |server_id, last| Bound { before_ms: deadline_ms, server_id, last };
+        let current = decode::<(Ttl, Details, Writers)>(stored).map(|(_, details, writers)| (details, Some(writers)));
+        let Some((details, writers)) = current.or_else(|| Some((decode::<(Ttl, Details)>(stored)?.1, None))) else {
+            self.stated.push(bound(None, stored.hlc));
+            self.add(Lifetime::new(deadline_ms, History::unknown(stored)), source, None);
+            return Vec::new();
         };
-        let states: Vec<State> = deadlines.iter().map(state).collect();
-        let entries = deadlines.into_iter().zip(states);
-        Self(entries.map(|((deadline, source), state)| Entry { deadline, source, state }).collect())
+        let cutoff = stored.hlc.max(details.seen.unwrap_or_default());
+        if let Some(writers) = writers {
+            let all = writers.into_iter().chain([(stored.dot.origin.server_id, stored.hlc)]);
+            self.stated.extend(all.map(|(server_id, last)| bound(Some(server_id), last)));
+        } else {
+            self.stated.push(bound(None, cutoff));
+        }
+        self.add(Lifetime::new(deadline_ms, details.earlier.with(details.at_ms, stored.dot)), source, Some(cutoff));
+        details.other_strings
+    }
+
+    fn add(&mut self, lifetime: Lifetime, source: Option<(Part, Dot)>, cutoff: Option<Hlc>) {
+        self.entries.push(Entry { lifetime, source, cutoff, state: State::Current });
+    }
+
+    fn classify(&mut self, draft: &Draft, now_ms: u64) {
+        let bounds: Vec<Bound> = draft.kept_bounds().chain(self.stated.iter().copied()).collect();
+        let is_empty = draft.written().next().is_none();
+        self.entries.sort_by_key(|entry| entry.lifetime.deadline_ms);
+        for at in 0..self.entries.len() {
+            let lifetime = &self.entries[at].lifetime;
+            let has_passed = lifetime.deadline_ms <= now_ms;
+            let horizon = Horizon::new(lifetime.deadline_ms, &bounds);
+            if self.entries.iter().any(|other| other.lifetime.extends(lifetime)) {
+                self.entries[at].state = State::Extended;
+            } else if (is_empty && has_passed) || !draft.written().all(|value| horizon.covers(value)) {
+                self.entries[at].state = State::Ended;
+                if has_passed {
+                    self.horizon = Some(horizon.clone());
+                }
+                self.ended = Some(horizon);
+            }
+        }
     }
 
     /// Whether the rules of 0.3 apply instead.
     pub(crate) fn is_released_format(&self) -> bool {
-        self.0.iter().all(|entry| entry.source == Source::Assumed)
+        self.entries.is_empty()
     }
 
-    /// Values up to this timestamp are hidden.
-    pub(crate) fn horizon(&self) -> Option<Hlc> {
-        self.in_state(State::Past).map(|deadline| deadline.cutoff).max()
+    /// The values that are hidden although the key has not expired.
+    pub(crate) fn horizon(&self) -> Option<&Horizon> {
+        self.horizon.as_ref()
     }
 
-    /// The deadline of the values after the horizon, if any lifetime is stated for them.
+    /// The values that are hidden, or will be before the key expires.
+    pub(crate) fn ended(&self) -> Option<&Horizon> {
+        self.ended.as_ref()
+    }
+
+    /// The deadline of the whole key, if any lifetime is stated for it.
     pub(crate) fn deadline_ms(&self) -> Option<u64> {
-        self.in_state(State::Pending).map(|deadline| deadline.lifetime.deadline_ms).min()
+        self.entries.iter().find(|entry| entry.state == State::Current).map(|entry| entry.lifetime.deadline_ms)
     }
 
-    /// Adds the deadline that applies if no lifetime is stated, so that it too can pass.
-    pub(crate) fn assume(&mut self, deadline_ms: u64, draft: &Draft) {
-        let deadline = Deadline::new(deadline_ms, History::default(), draft.latest_write());
-        self.0.push(Entry { deadline, source: Source::Assumed, state: State::Pending });
-    }
-
-    /// The time of a new statement. It must not seem to be in time for a deadline that its writer found to be past.
-    pub(crate) fn statement_ms(&self, now_ms: u64) -> u64 {
-        self.in_state(State::Past).map(|deadline| deadline.lifetime.deadline_ms).fold(now_ms, u64::max)
+    /// Whether the writer of a deadline had a value.
+    pub(crate) fn is_stated(&self, value: &Sibling) -> bool {
+        self.is_released_format() || self.stated.iter().any(|bound| bound.includes(value))
     }
 
     /// What a new statement stores of the key's current lifetime.
     pub(crate) fn history(&self, draft: &Draft) -> History {
         if !self.is_released_format() {
-            let current = self.0.iter().filter(|entry| !self.is_obsolete(entry));
-            return History::continuing(current.map(|entry| &entry.deadline.lifetime));
+            let current = self.entries.iter().filter(|entry| !entry.is_within(self.horizon()));
+            return History::continuing(current.map(|entry| &entry.lifetime));
         }
         let stated = draft.get(Part::Ttl).iter().map(History::unknown);
         let strings = draft.get(Part::Value).iter().map(|string| history_of_string(draft, string));
@@ -190,79 +207,51 @@ impl Timeline {
         History::continuing(&lifetimes)
     }
 
-    /// Moves the deadlines that are past or have passed by `now_ms` to [`Part::Passed`]. `timestamp` is at most that of
-    /// the write, which the horizon must not hide even if it comes from a clock that is far ahead.
-    pub(crate) fn retire(&mut self, draft: &mut Draft, now_ms: u64, timestamp: Hlc) {
-        let mut is_changed = false;
-        for entry in &mut self.0 {
-            if entry.state == State::Pending && entry.deadline.lifetime.deadline_ms <= now_ms {
-                entry.state = State::Past;
-            }
-            if entry.state == State::Past && entry.deadline.cutoff >= timestamp {
-                entry.deadline.cutoff = Hlc::new(timestamp.millis().saturating_sub(1), u16::MAX);
-                is_changed = true;
-            }
-            is_changed |= (entry.state == State::Past) != (entry.source == Source::Passed);
+    /// Removes the deadlines that a new statement replaces: all but those that hide values.
+    pub(crate) fn replace(&self, draft: &mut Draft) {
+        self.retain_last(draft, |entry| entry.is_within(self.horizon()));
+    }
+
+    /// Removes the deadlines of a key whose values are all deleted. Those that have passed stay, unless 0.4 would apply
+    /// them to a value with this `timestamp`.
+    pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc) {
+        self.retain_last(draft, |entry| {
+            entry.state != State::Extended
+                && entry.lifetime.deadline_ms <= now_ms.min(timestamp.millis())
+                && entry.cutoff.is_some_and(|cutoff| cutoff < timestamp)
+        });
+    }
+
+    /// Removes the deadlines up to a horizon. The values that they hide return, unless the caller has deleted them.
+    pub(crate) fn remove_within(&self, draft: &mut Draft, horizon: Option<&Horizon>) {
+        let sources = self.entries.iter().filter(|entry| entry.is_within(horizon)).filter_map(|entry| entry.source);
+        sources.for_each(|(part, dot)| draft.remove_if(part, |stored| stored.dot == dot));
+    }
+
+    fn retain_last(&self, draft: &mut Draft, is_retained: impl Fn(&Entry) -> bool) {
+        let retained = self.entries.iter().rev().filter(|entry| is_retained(entry)).take(PASSED_MAX);
+        let retained: Vec<(Part, Dot)> = retained.filter_map(|entry| entry.source).collect();
+        for part in [Part::Ttl, Part::Passed] {
+            draft.remove_if(part, |stored| {
+                let source = (part, stored.dot);
+                // A value of `Part::Passed` has several deadlines.
+                let mut entries = self.entries.iter().filter(|entry| entry.source == Some(source));
+                !(retained.contains(&source) && entries.all(&is_retained))
+            });
         }
-        if !is_changed {
-            return;
-        }
-        let mut passed: Vec<Deadline> = self.in_state(State::Past).cloned().collect();
-        passed.sort_by_key(|deadline| deadline.cutoff);
-        passed.dedup();
-        passed.drain(..passed.len().saturating_sub(PASSED_MAX));
-        self.remove_past(draft);
-        if !passed.is_empty() {
-            draft.put_encoded(Part::Passed, &passed);
-        }
-        self.0.extend(passed.into_iter().map(|deadline| Entry {
-            deadline,
-            source: Source::Passed,
-            state: State::Past,
-        }));
-    }
-
-    /// Whether there is something to [remove](Timeline::remove_past) once all writes before `now_ms` have arrived.
-    pub(crate) fn has_past_before(&self, now_ms: u64) -> bool {
-        let mut obsolete = self.0.iter().filter(|entry| self.is_obsolete(entry)).peekable();
-        obsolete.peek().is_some() && obsolete.all(|entry| entry.deadline.cutoff.millis() < now_ms)
-    }
-
-    /// Removes the deadlines up to the horizon. The values that they hide must be gone, or they would return.
-    pub(crate) fn remove_past(&mut self, draft: &mut Draft) {
-        let obsolete: Vec<Source> =
-            self.0.iter().filter(|entry| self.is_obsolete(entry)).map(|entry| entry.source).collect();
-        draft.remove_if(Part::Ttl, |stored| obsolete.contains(&Source::Ttl(stored.dot)));
-        draft.remove(Part::Passed);
-        self.0.retain(|entry| !obsolete.contains(&entry.source));
-    }
-
-    /// Forgets the current lifetime, whose statements the caller has removed.
-    pub(crate) fn end_lifetime(&mut self) {
-        self.0.retain(|entry| entry.source == Source::Passed);
-    }
-
-    fn is_obsolete(&self, entry: &Entry) -> bool {
-        let ends_no_later = |past: &Deadline| entry.deadline.cutoff <= past.cutoff;
-        match entry.state {
-            State::Past => true,
-            State::Extended => entry.source == Source::Passed || self.in_state(State::Past).any(ends_no_later),
-            State::Pending => false,
-        }
-    }
-
-    fn in_state(&self, state: State) -> impl Iterator<Item = &Deadline> {
-        self.0.iter().filter(move |entry| entry.state == state).map(|entry| &entry.deadline)
     }
 }
 
-/// A `SET` without a deadline is a statement too, at the time of its timestamp. An uncommitted one has no time yet.
+impl Entry {
+    fn is_within(&self, horizon: Option<&Horizon>) -> bool {
+        horizon.is_some_and(|horizon| self.lifetime.deadline_ms <= horizon.deadline_ms())
+    }
+}
+
+/// A `SET` without a deadline is a statement too. An uncommitted one has no time yet.
 fn history_of_string(draft: &Draft, string: &Sibling) -> History {
-    if string.dot == draft.own { History::default() } else { History::default().with(string.hlc.millis(), string.dot) }
-}
-
-/// The latest timestamp of the totals and markers whose writers knew that `deadline_ms` had not passed.
-fn written_under(draft: &Draft, deadline_ms: u64) -> Hlc {
-    let under = draft.decoded::<u64>(Part::Kept).filter(|(_, kept_ms)| *kept_ms <= deadline_ms);
-    under.map(|(kept, _)| kept.hlc).max().unwrap_or_default()
+    if string.dot == draft.own {
+        return History::default();
+    }
+    History::default().with(draft.written_ms(string), string.dot)
 }

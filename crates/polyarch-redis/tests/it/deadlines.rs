@@ -1,9 +1,11 @@
 //! Deadlines across sites, by example.
 
-use polyarch_redis::{Operation, Reply};
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::{Hlc, append_encoded};
+use polyarch_redis::{Operation, Place, Reply};
 
 use super::command;
-use super::site::Site;
+use super::site::{KEY, Site};
 
 const START_MS: u64 = 1_000_000;
 const DAY_MS: u64 = 86_400_000;
@@ -97,6 +99,34 @@ fn a_clock_that_was_far_ahead_hides_no_later_write_and_disables_no_deadline() {
 }
 
 #[test]
+fn a_deadline_does_not_apply_to_a_key_that_was_created_again_before_it() {
+    for late in ["SADD late", "DEL"] {
+        let expected = if late == "DEL" { "new=" } else { "late= new=" };
+        check(&format!("A 0 SADD old + PEXPIRE 10; B 0 pull; B 1 SREM old; B 2 SADD new; A 20 {late}"), expected);
+    }
+    check("A 0 INCRBY 1 + PEXPIRE 10; B 0 pull; B 1 DEL; B 2 INCRBY 2; A 20 INCRBY 4", "=6");
+}
+
+#[test]
+fn timestamps_that_are_ahead_make_no_deadline_pass() {
+    let ahead = "A 600000 DEL; B 0 pull";
+    let both = "A 1 HSET a 1 + PEXPIRE 500; B 2 DEL; B 2 DEL; B 2 HSET b 1 + PEXPIRE 500";
+    check(&format!("{ahead}; {both}"), "a=1 b=1 until 502");
+    check(&format!("{ahead}; A 1 HSET a 1 + PEXPIRE 500; B 2 DEL; B 3 HSET b 1"), "a=1 b=1 until 501");
+    check(&format!("{ahead}; A 1 DEL; A 1 DEL; A 1 HSET a 1 + PEXPIRE 10; B 20 HSET b 1"), "b=1");
+    check(&format!("{ahead}; A 1 HSET a 1 + PEXPIRE 10; B 2 DEL; B 3 HSET b 1"), "");
+}
+
+#[test]
+fn a_write_with_a_fast_clock_makes_no_deadline_pass_at_other_sites() {
+    check("A 0 HSET a 1 + PEXPIRE 500; B 600000 HSET b 1", "a=1 b=1");
+    for fast_ms in [600_000, DAY_MS] {
+        let script = format!("A 0 HSET a 1 + PEXPIRE 50; B 0 pull; B {fast_ms} HSET b 1; A 5 pull; A 6 HSET c 1");
+        check(&script, "b=1 c=1");
+    }
+}
+
+#[test]
 fn deadlines_in_the_format_of_0_3_keep_its_rules() {
     let released = || {
         [1, 2].map(|server_id| {
@@ -110,6 +140,36 @@ fn deadlines_in_the_format_of_0_3_keep_its_rules() {
     assert_eq!(shown(sites.clone(), "A 20 HSET g 2; A 30 sweep"), "f=1 g=2");
     assert_eq!(shown(sites, "A 20 PEXPIRE 500"), "f=1 until 520");
     assert_eq!(shown(released(), "A 0 SET x; B 1 SET y 500; A 2 pull"), "=y until 501");
+}
+
+#[test]
+fn deadlines_in_the_format_of_0_4_keep_their_times() {
+    let with_field = |path: &str, value: Vec<u8>| {
+        let mut sites = play([1, 2].map(Site::new), "A 0 HSET old 1");
+        let write = FieldWrite { path: path.into(), supersedes: Vec::new(), put: Some(value.into()) };
+        sites[0].commit_changes(vec![(Place::head(KEY), write)], START_MS + 1);
+        sites
+    };
+    // An empty history is two zeros, and so are no other strings and no timestamp.
+    let ttl = |after_ms: u64| {
+        let mut bytes = vec![1];
+        append_encoded(&(START_MS + after_ms, 0_u8, START_MS + 1, [0_u8; 4]), &mut bytes);
+        with_field("ttl", bytes)
+    };
+    let mut passed = vec![1, 1];
+    append_encoded(&(START_MS + 10, [0_u8; 2], Hlc::new(START_MS + 9, u16::MAX)), &mut passed);
+    assert_eq!(shown(ttl(500), "A 20 HSET new 1"), "new=1 old=1 until 500");
+    for sites in [ttl(10), with_field("passed", passed)] {
+        assert_eq!(shown(sites, "B 5 HSET early 1; A 20 HSET new 1; A 30 pull"), "new=1");
+    }
+}
+
+#[test]
+fn the_times_of_writes_have_frozen_bytes() {
+    let [site, _] = play([1, 2].map(Site::new), "B 0 INCRBY 1; A 0 pull; A 1 PEXPIRE 9; A 2 INCRBY 1");
+    let stored = |path: &str| site.records[&Place::head(KEY)].siblings(&path.into())[0].value.clone();
+    assert_eq!(stored("ttl"), &b"\x01\xca\x84\x3d\0\xc1\x84\x3d\0\0\0\0\x01\x02\x80\x80\x80\x92\xf4\x01"[..]);
+    assert_eq!(stored("kept"), &b"\x01\xca\x84\x3d\xc2\x84\x3d"[..]);
 }
 
 #[test]

@@ -72,13 +72,20 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 struct World {
     sites: [Site; 3],
     offsets_ms: [u64; 3],
+    /// Whether the HLC timestamps stay ahead of the clocks. A value that is concurrent with a deadline can then outlive it.
+    were_clocks_ahead: bool,
     now_ms: u64,
     events: Vec<Event>,
 }
 
 impl World {
-    fn play(steps: &[Step], offsets_ms: [u64; 3]) -> Result<Self, String> {
-        let mut world = Self { sites: [1, 2, 3].map(Site::new), offsets_ms, now_ms: START_MS, events: Vec::new() };
+    fn play(steps: &[Step], offsets_ms: [u64; 3], past_errors_ms: [u64; 3]) -> Result<Self, String> {
+        let sites = [1, 2, 3].map(Site::new);
+        let were_clocks_ahead = past_errors_ms != [0; 3];
+        let mut world = Self { sites, offsets_ms, were_clocks_ahead, now_ms: START_MS, events: Vec::new() };
+        for (site, error_ms) in world.sites.iter_mut().zip(past_errors_ms) {
+            site.advance_timestamps(START_MS + error_ms);
+        }
         for (number, &(at, pause_ms, action)) in steps.iter().enumerate() {
             world.now_ms += pause_ms;
             world.check(&world.sites[at], world.now_ms, offsets_ms[at])?;
@@ -96,7 +103,10 @@ impl World {
         let events = self.events.iter().filter(|event| site.applied.includes(event.dot)).collect();
         let model = Model { events, now_ms, skew_ms: self.offsets_ms.into_iter().max().unwrap() };
         let content = site.content(now_ms + offset_ms);
-        let checked = model.check(&content, |name| site.is_in_ledger(name));
+        let mut checked = model.check_losses(&content, |name| site.is_in_ledger(name));
+        if !self.were_clocks_ahead {
+            checked = checked.and_then(|()| model.check_returns(&content));
+        }
         checked.map_err(|problem| format!("{problem}: {content:?} at {now_ms} after {:?}", site.applied))
     }
 
@@ -225,6 +235,11 @@ fn offsets() -> impl Strategy<Value = [u64; 3]> {
     prop::sample::select(&[[0; 3], [0; 3], [SKEW_MS, 0, 0], [0, SKEW_MS / 2, SKEW_MS]][..])
 }
 
+/// How far each clock was ahead before the history. The other sites do not follow a timestamp that is a day ahead.
+fn past_errors() -> impl Strategy<Value = [u64; 3]> {
+    prop::sample::select(&[[600_000; 3], [600_000, 0, 0], [600_000, 300_000, 86_400_000]][..])
+}
+
 /// `PROPTEST_RNG_SEED` selects other histories.
 pub(crate) fn seeded(count: u32) -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(count);
@@ -240,13 +255,31 @@ proptest! {
 
     #[test]
     fn no_acknowledged_write_is_lost_and_nothing_expired_returns(steps in steps(), offsets_ms in offsets()) {
-        let world = World::play(&steps, offsets_ms).map_err(TestCaseError::fail)?;
+        let world = World::play(&steps, offsets_ms, [0; 3]).map_err(TestCaseError::fail)?;
         world.check_deliveries(Site::new(4), &world.merged().log, &mut BTreeMap::new()).map_err(TestCaseError::fail)?;
     }
 
     #[test]
-    fn a_new_deadline_applies_to_the_whole_key_and_sweeps_leave_nothing(steps in steps(), offsets_ms in offsets()) {
-        let world = World::play(&steps, offsets_ms).map_err(TestCaseError::fail)?;
+    fn no_acknowledged_write_is_lost_after_clocks_were_ahead(steps in steps(), errors_ms in past_errors()) {
+        let world = World::play(&steps, [0; 3], errors_ms).map_err(TestCaseError::fail)?;
+        world.check_deliveries(Site::new(4), &world.merged().log, &mut BTreeMap::new()).map_err(TestCaseError::fail)?;
+        let site = world.merged();
+        let content = site.content(world.now_ms);
+        let last_ms = match site.read(world.now_ms, Operation::Deadline) {
+            Reply::Integer(deadline_ms @ 0..) => deadline_ms as u64 - 1,
+            _ => END_MS,
+        };
+        prop_assert_eq!(site.content(last_ms), content);
+        prop_assert!(last_ms == END_MS || site.content(last_ms + 1).is_empty());
+    }
+
+    #[test]
+    fn a_new_deadline_applies_to_the_whole_key_and_sweeps_leave_nothing(
+        steps in steps(),
+        offsets_ms in offsets(),
+        errors_ms in prop_oneof![Just([0; 3]), past_errors()],
+    ) {
+        let world = World::play(&steps, offsets_ms, errors_ms).map_err(TestCaseError::fail)?;
         let mut site = world.merged();
         let content = site.content(world.now_ms);
         site.run(world.now_ms, vec![command("PEXPIRE 7")]);

@@ -64,8 +64,8 @@ pub(crate) struct Model<'a> {
 }
 
 impl Model<'_> {
-    /// Checks what a site returns for the key. `is_in_ledger` takes the name of an addition.
-    pub(crate) fn check(&self, content: &Content, is_in_ledger: impl Fn(&str) -> bool) -> Result<(), String> {
+    /// Checks that what a site returns for the key misses nothing. `is_in_ledger` takes the name of an addition.
+    pub(crate) fn check_losses(&self, content: &Content, is_in_ledger: impl Fn(&str) -> bool) -> Result<(), String> {
         for write in &self.events {
             let Some(addition) = &write.adds else { continue };
             if !addition.is_in(content) {
@@ -76,8 +76,15 @@ impl Model<'_> {
                 if !is_explained {
                     return Err(format!("{addition:?} of {} is lost", write.dot));
                 }
-                continue;
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that what a site returns for the key has nothing that was replaced or has expired.
+    pub(crate) fn check_returns(&self, content: &Content) -> Result<(), String> {
+        for write in &self.events {
+            let Some(addition) = write.adds.as_ref().filter(|addition| addition.is_in(content)) else { continue };
             // A member that was added several times is there if any addition stands.
             let mut alike = self.events.iter().filter(|other| other.adds == write.adds);
             if alike.all(|one| self.is_replaced(one, addition) || self.has_expired(one, addition)) {
@@ -115,6 +122,7 @@ impl Model<'_> {
             write.at_ms < deadline_ms + self.skew_ms
                 && deadline_ms <= self.now_ms + self.skew_ms
                 && !self.is_extended(statement, deadline_ms)
+                && !(write.restarts && write.saw.includes(statement.dot))
         })
     }
 

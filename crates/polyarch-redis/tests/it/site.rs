@@ -50,6 +50,11 @@ impl Site {
         self.indexes = Indexes::default();
     }
 
+    /// Continues after the timestamp of a clock that showed `wall_ms`.
+    pub(crate) fn advance_timestamps(&mut self, wall_ms: u64) {
+        self.clock.tick(wall_ms);
+    }
+
     pub(crate) fn next_dot(&self) -> Dot {
         let origin = Origin::new(self.server_id, 1 + self.restarts);
         Dot::new(origin, self.applied.seq(origin) + 1)
@@ -85,9 +90,7 @@ impl Site {
                 .with(&*self, |database| database.has_garbage(key, record))
                 .unwrap()
             {
-                transaction
-                    .with(&*self, |database| database.sweep(key.clone(), |one| one.hlc.millis() <= earliest_clock_ms))
-                    .unwrap();
+                transaction.with(&*self, |database| database.sweep(key.clone(), |_| true)).unwrap();
             }
         }
         self.commit(&transaction, now_ms);

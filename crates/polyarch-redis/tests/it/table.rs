@@ -85,6 +85,24 @@ fn the_row_and_the_options_give_the_keys_and_the_flags() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
+    /// Another site may have extended the keys, so only a command that asks for it can remove their values.
+    #[test]
+    fn a_command_that_finds_only_expired_keys_and_creates_none_writes_nothing(invocation in any_invocation()) {
+        let name = invocation.spec().name;
+        let deletes = ["del", "unlink", "getdel", "flushdb", "set", "bitop"].contains(&name) || name.ends_with("store");
+        let mut before = filled();
+        for line in ["ZADD zset 1 f", "RPUSH f 1", "XADD absent 1 f v"] {
+            before.invoke(NOW_MS, self::invocation(line));
+        }
+        for key in WORDS[0] {
+            before.invoke(NOW_MS, self::invocation(&format!("PEXPIRE {key} 1")));
+        }
+        let mut site = before.clone();
+        site.invoke(NOW_MS + 1, invocation);
+        let is_empty = site.invoke(NOW_MS + 1, self::invocation("DBSIZE")) == Value::Integer(0);
+        prop_assert!(deletes || !is_empty || site.records == before.records);
+    }
+
     /// Authorization and routing rely on this.
     #[test]
     fn a_command_changes_only_the_keys_of_its_row_and_none_if_it_reads_or_fails(invocation in any_invocation()) {

@@ -18,7 +18,7 @@ use crate::history::{History, NodeHistory};
 use crate::registers::{FieldKey, Registers, Seen, Written};
 
 /// The largest backward step of the wall clock that a process ignores.
-const STEP_BACK_MS_MAX: u64 = 3_600_000;
+pub(crate) const STEP_BACK_MS_MAX: u64 = 1_000;
 
 /// What was observed of all nodes.
 #[derive(Debug, Default)]

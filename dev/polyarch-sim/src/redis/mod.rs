@@ -4,6 +4,7 @@
 //! and replace the clients.
 
 pub mod invariants;
+pub mod lifetimes;
 pub(crate) mod model;
 pub mod queues;
 pub(crate) mod workload;
@@ -28,13 +29,15 @@ pub struct Settings {
     pub(crate) steps: Vec<(Step, u64)>,
     /// The configuration of every node.
     pub(crate) config: CoordinationConfig,
+    /// Whether clocks are wrong by up to a year, and the clients run only the commands of [`lifetimes`].
+    pub(crate) has_wrong_clocks: bool,
 }
 
 impl Scenario {
     /// Turns a replication scenario into a Redis scenario.
     pub(crate) fn draw_redis(&mut self, rng: &mut Rng) {
         let config = CoordinationConfig { has_peers: true, sweep_interval_ms: 200, ..CoordinationConfig::default() };
-        self.redis = Some(Settings { steps: swarm(rng, &STEPS, 150), config });
+        let steps = swarm(rng, &STEPS, 150);
         self.versions.fill(PeerVersion::NEWEST);
         // The sweeper's barrier covers neither destroyed data nor members that have left.
         self.has_clones = false;
@@ -50,6 +53,19 @@ impl Scenario {
         if rng.chance(700) {
             (self.faults, self.fault_gap_us) = (12, (100_000, 2_500_000));
         }
+        let has_wrong_clocks = rng.chance(350);
+        if has_wrong_clocks {
+            let weight = self.fault_kinds.iter().map(|(_, weight)| weight).sum::<u64>().div_ceil(4).max(1);
+            self.fault_kinds.retain(|(fault, _)| !matches!(fault, Fault::ClockBack | Fault::Isolate));
+            self.fault_kinds.extend([Fault::ClockAhead, Fault::ClockBack, Fault::Isolate].map(|kind| (kind, weight)));
+            (self.faults, self.fault_gap_us) = (12, (100_000, 2_500_000));
+        }
+        self.redis = Some(Settings { steps, config, has_wrong_clocks });
+    }
+
+    /// See [`Settings::has_wrong_clocks`].
+    pub(crate) fn has_wrong_clocks(&self) -> bool {
+        self.redis.as_ref().is_some_and(|settings| settings.has_wrong_clocks)
     }
 }
 

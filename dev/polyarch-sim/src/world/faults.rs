@@ -33,6 +33,7 @@ pub(super) enum Lasting {
     Blocked(Vec<(usize, usize)>),
     Flapping(Flapping),
     SlowNetwork,
+    ClockStep(usize),
     ClockFreeze(usize),
     DiskFull(usize),
     ClockStrobe(usize),
@@ -226,6 +227,7 @@ impl World {
             Fault::DamageLog | Fault::DamageMarks | Fault::DamageSnapshot | Fault::DamageSalvage => {
                 return self.damage(at, kind);
             }
+            Fault::ClockAhead | Fault::ClockBack if self.scenario.has_wrong_clocks() => self.step_clock(kind, at)?,
             Fault::ClockAhead | Fault::ClockBack | Fault::ClockFreeze | Fault::ClockStrobe => {
                 self.disturb_clock(kind, at);
             }
@@ -433,6 +435,15 @@ impl World {
         }
     }
 
+    /// Sets a clock wrong until it is corrected. The node may also restart with it.
+    fn step_clock(&mut self, kind: Fault, at: usize) -> Checked {
+        let by_ms = self.rng.weighted(&[(2_000, 1), (120_000, 2), (3_000_000, 1), (31_536_000_000_i64, 1)]);
+        self.clocks_were_far_off |= by_ms.unsigned_abs() > CLOCK_OFF_MAX_MS;
+        self.nodes[at].clock.offset_ms = if kind == Fault::ClockAhead { by_ms } else { -by_ms };
+        self.lasts(Lasting::ClockStep(at));
+        if self.rng.chance(300) { self.stop_if(at, self.nodes[at].boot, End::Kill) } else { Ok(()) }
+    }
+
     fn operator_cuts(&mut self, at: usize) {
         let peer = (at + 1 + self.rng.index(self.members() - 1)) % self.members();
         let server_id = self.nodes[peer].server_id;
@@ -522,6 +533,7 @@ impl World {
             }
             Lasting::SlowNetwork => self.network.extra_delay_us = 0,
             Lasting::DiskFull(at) => self.nodes[at].devices.files().set_space(None),
+            Lasting::ClockStep(at) => self.nodes[at].clock.offset_ms = 0,
             Lasting::ClockFreeze(at) => self.nodes[at].clock.frozen_ms = None,
             Lasting::ClockStrobe(at) => self.nodes[at].clock.strobe = None,
             Lasting::OperatorCut(at, server_id) => {

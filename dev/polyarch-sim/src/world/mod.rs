@@ -235,6 +235,7 @@ pub struct World {
     ownership: ownership::Ownership,
     redis: crate::redis::model::Model,
     queues: crate::redis::queues::Queues,
+    lifetimes: crate::redis::lifetimes::Lifetimes,
     /// The traffic on links, during a measurement.
     meter: Option<Meter>,
     report: Report,
@@ -387,6 +388,7 @@ impl World {
             coordination: coordination::Coordination::new(nodes.len()),
             ownership: ownership::Ownership::default(),
             redis: Default::default(),
+            lifetimes: Default::default(),
             queues: Default::default(),
             images: nodes.iter().map(|_| images::Images::default()).collect(),
             evidence: vec![Evidence::default(); nodes.len()],

@@ -371,7 +371,7 @@ impl World {
         let now = self.nodes[at].now(self.now_us);
         let before = self.observe_input(at, &input, now);
         self.observe_ownership_input(at, Some(&input));
-        let redis_before = self.observe_redis_input(at, &input);
+        let redis_before = self.observe_redis_input(at, &input, now.wall_ms);
         let Some(process) = self.nodes[at].process.as_mut() else { return Ok(()) };
         if let Input::Write(tag, _) = &input {
             process.unanswered.insert(*tag);
@@ -531,7 +531,7 @@ impl World {
                     self.check_leaving_answer(at, &response)?;
                     self.observe_answer(at, response.id, &response.result)?;
                 } else if tag.connection == super::redis::CONNECTION {
-                    self.observe_redis_answer(&result);
+                    self.observe_redis_answer(tag.request, &result)?;
                 } else if CONNECTIONS.contains(&tag.connection) {
                     self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {

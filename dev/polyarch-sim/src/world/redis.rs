@@ -15,7 +15,7 @@ use crate::coordination::model::Answer;
 use crate::disk::SimStateReader;
 use crate::invariants::{Checked, require};
 use crate::redis::workload::{self, PERMANENT};
-use crate::redis::{Outcome, invariants, queues};
+use crate::redis::{Outcome, invariants, lifetimes, queues};
 use crate::registers::FieldKey;
 
 /// The connection of all requests of a Redis scenario.
@@ -29,6 +29,8 @@ pub(super) struct Before {
     commands: Vec<(DatabaseId, Command)>,
     /// The last of them, whether or not they are typed.
     last: Option<Invocation>,
+    /// The number of their request.
+    serial: Option<u64>,
 }
 
 impl World {
@@ -39,8 +41,12 @@ impl World {
         let (at, step) = (self.clients[client].home, Drawn::Step(self.step_of(client)));
         let (Some(process), Some(settings)) = (&self.nodes[at].process, &self.scenario.redis) else { return Ok(()) };
         let is_upgraded = process.catalog.schema().is_upgrade_finished();
-        if is_upgraded && self.rng.chance(300) {
-            let commands = queues::commands(self.requests_made, self.now_us, &mut self.rng);
+        if is_upgraded && (settings.has_wrong_clocks || self.rng.chance(300)) {
+            let commands = if settings.has_wrong_clocks {
+                self.lifetimes.request(self.requests_made + 1, self.nodes[at].clock.read(self.now_us), &mut self.rng)
+            } else {
+                queues::commands(self.requests_made, self.now_us, &mut self.rng)
+            };
             self.has_happened(step, format!("client {client}, node {}: {commands:?}", at + 1));
             let work = Work::Commands(Commands::in_database(DatabaseId::default(), commands).expect("they are few"));
             self.send_redis_input(at, |tag| Input::Submit(tag, Box::new(work.into())));
@@ -73,8 +79,10 @@ impl World {
     }
 
     /// Returns `None` in other scenarios.
-    pub(super) fn observe_redis_input(&self, at: usize, input: &Input) -> Option<Before> {
+    pub(super) fn observe_redis_input(&mut self, at: usize, input: &Input, wall_ms: u64) -> Option<Before> {
         self.scenario.redis.as_ref()?;
+        let serial = if let Input::Submit(tag, _) = input { Some(tag.request) } else { None };
+        self.lifetimes.note_input(at, wall_ms, serial, self.history.node(at).staged().seen());
         let (commands, last) = match input {
             Input::Submit(_, submission) if let Work::Commands(request) = &submission.work => (
                 request.typed().unwrap_or_default().to_vec(),
@@ -82,7 +90,7 @@ impl World {
             ),
             _ => (Vec::new(), None),
         };
-        Some(Before { written: self.history.node(at).own().len(), commands, last })
+        Some(Before { written: self.history.node(at).own().len(), commands, last, serial })
     }
 
     /// No key has an owner and no delete is large, so commands run when they are received. Other writes are the sweeper's.
@@ -91,6 +99,7 @@ impl World {
         for written in own.filter(|one| one.changes.iter().any(|change| change.place.key.keyspace().is_redis())) {
             before.commands.iter().for_each(|(_, command)| self.redis.note(command, written));
             self.queues.note(before.last.as_ref(), written);
+            self.lifetimes.note_write(before.serial, written);
             for change in written.changes.iter().filter(|_| self.phase == Phase::Safety) {
                 let outcome = match (Part::of(&change.place.field), &change.put) {
                     (Some(Part::Marks), Some(_)) => Outcome::Marked,
@@ -103,11 +112,11 @@ impl World {
         }
     }
 
-    pub(super) fn observe_redis_answer(&mut self, answer: &Answer) {
-        if let Ok(Response::Replies(result)) = answer {
-            self.note(format_args!("{:?} replies {:?}", result.written.dot, result.replies));
-            result.written.dot.into_iter().for_each(|dot| self.history.acked(dot));
-        }
+    pub(super) fn observe_redis_answer(&mut self, serial: u64, answer: &Answer) -> Checked {
+        let Ok(Response::Replies(result)) = answer else { return Ok(()) };
+        self.note(format_args!("{:?} replies {:?}", result.written.dot, result.replies));
+        result.written.dot.into_iter().for_each(|dot| self.history.acked(dot));
+        self.lifetimes.check(serial, &result.values)
     }
 
     pub(super) fn check_indexes(&mut self, at: usize) -> Checked {
@@ -138,7 +147,8 @@ impl World {
     /// Deletes the permanent keys once the others are swept. All nodes must be equal.
     pub(super) fn continue_redis_closing(&mut self) -> Checked {
         let stored = || invariants::stored(self.history.node(0).staged());
-        let keys: Vec<Bytes> = PERMANENT.into_iter().chain(queues::KEYS).map(Bytes::from).collect();
+        let keys: Vec<Bytes> =
+            PERMANENT.into_iter().chain(queues::KEYS).chain(lifetimes::KEYS).map(Bytes::from).collect();
         let is_permanent = |place: &FieldKey| keys.iter().any(|key| key[..] == *place.key.logical_key());
         if stored().all(is_permanent)
             && stored()

@@ -12,20 +12,23 @@ use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
     /// Deletes one batch of the garbage of these records, and returns whether that was all of it. `horizon_ms` is the
-    /// result of a barrier, at whose start this node had applied `reached`.
+    /// result of a barrier, at whose start this node had applied `reached`. If a member has not responded, a value
+    /// must also be older than `horizon_ms`.
     pub(in crate::replica) fn sweep_redis(
         &mut self,
         keyspace: KeyspaceId,
         keys: &[RecordKey],
         horizon_ms: u64,
         reached: &AppliedSet,
+        have_all_responded: bool,
         now: Now,
     ) -> Result<(Written, bool), Refusal> {
         let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.delete_bytes(true));
         for key in keys {
             let mut usage = Usage::default();
             let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);
-            let is_stable = |one: &Sibling| reached.includes(one.dot) && one.hlc.millis() <= horizon_ms;
+            let is_stable =
+                |one: &Sibling| reached.includes(one.dot) && (have_all_responded || one.hlc.millis() <= horizon_ms);
             transaction.with(source, |database| database.sweep(key.key_bytes(), is_stable))?;
         }
         let changes: Vec<Change> =

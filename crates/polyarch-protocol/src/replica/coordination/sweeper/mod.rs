@@ -5,7 +5,8 @@
 //! keys: the deletes are computed from the staged records.
 //!
 //! Before it deletes expired values the sweeper runs a barrier, and uses the earliest clock among the members. If a member
-//! does not respond, it may still be extending deadlines, so values stay for a grace period after their deadline.
+//! does not respond, it may still be extending deadlines, so values stay for a grace period after their deadline. If no
+//! other member responds, nothing confirms this node's clock, so that period must first pass on its monotonic clock.
 //!
 //! [`Sweep`] is the state. A [`Sweeper`] borrows it with what it reads of the replica, and returns the next step. Only
 //! [`steps`] has the whole replica, and carries that step out.
@@ -65,6 +66,8 @@ pub(in crate::replica) struct Sweep {
     reached: AppliedSet,
     /// When it started, by the wall clock.
     barrier_started_ms: u64,
+    /// The first and the last tick of the current time without a link, by the monotonic clock.
+    unlinked_ms: Option<(u64, u64)>,
     job: Option<Job>,
     pace: Pace,
     /// The last write set of deletes, and until when the next step waits for linked members to apply it.
@@ -79,6 +82,8 @@ struct Horizon {
     expired_by_ms: u64,
     /// When further garbage needs another barrier, by the wall clock.
     until_ms: u64,
+    /// Whether every member has responded.
+    is_complete: bool,
 }
 
 /// The sweep of one key range.
@@ -238,6 +243,11 @@ impl Sweeper<'_> {
         unreported.map(|id| Event::LateWrite { keyspace: self.catalog.name_of(id), dot: write_set.dot }).collect()
     }
 
+    fn note_links(&mut self, now: Now) {
+        let since_ms = self.state.unlinked_ms.map_or(now.mono_ms, |(since_ms, _)| since_ms);
+        self.state.unlinked_ms = self.peers.established().next().is_none().then_some((since_ms, now.mono_ms));
+    }
+
     /// Begins a pass over the expiring keyspaces and the receipts, if the last one has ended long enough ago.
     fn begin_pass_if_due(&mut self, now: Now) {
         let state = &mut *self.state;
@@ -382,7 +392,10 @@ impl Sweeper<'_> {
         // Another barrier would wait for the missing member again.
         let until_ms =
             if is_complete { self.wall_ms + HORIZON_MS + HORIZON_PER_BARRIER_MS * duration_ms } else { u64::MAX };
-        self.state.horizon = Some(Horizon { clock_ms, expired_by_ms: clock_ms.saturating_sub(grace_ms), until_ms });
+        let alone_ms = self.state.unlinked_ms.map_or(0, |(since_ms, last_ms)| last_ms - since_ms);
+        let is_trusted = reports.len() > 1 || alone_ms >= grace_ms;
+        let expired_by_ms = if is_trusted { clock_ms.saturating_sub(grace_ms) } else { 0 };
+        self.state.horizon = Some(Horizon { clock_ms, expired_by_ms, until_ms, is_complete });
         if let Some(job) = &mut self.state.job {
             job.wait = None;
         }

@@ -41,6 +41,7 @@ impl<S: Storage> Replica<S> {
     /// Takes the next step, which is one page of records unless the sweeper is behind.
     pub(in crate::replica::coordination) fn tick_sweeper(&mut self, now: Now) {
         self.coordination.sweep.ages.advance(self.frontier.heads.applied(), now);
+        self.sweeper().note_links(now);
         self.sweeper().begin_pass_if_due(now);
         if self.coordination.sweep.has_job_to_start() {
             let is_caretaker = self.is_caretaker();
@@ -84,8 +85,10 @@ impl<S: Storage> Replica<S> {
         if job.range == Range::Expiring && job.keyspace.is_redis() && !keys.is_empty() {
             let horizon_ms = self.coordination.sweep.expired_by_ms();
             let reached = self.coordination.sweep.reached.clone();
+            let have_all_responded = self.coordination.sweep.horizon.is_some_and(|horizon| horizon.is_complete);
+            let swept = self.sweep_redis(job.keyspace, keys, horizon_ms, &reached, have_all_responded, now);
             // After an error, the next pass tries again.
-            let Ok((written, is_complete)) = self.sweep_redis(job.keyspace, keys, horizon_ms, &reached, now) else {
+            let Ok((written, is_complete)) = swept else {
                 return true;
             };
             self.coordination.sweep.note_write(written.dot, now);

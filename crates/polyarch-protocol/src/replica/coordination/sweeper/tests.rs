@@ -132,6 +132,19 @@ fn values_expire_by_the_earliest_clock_and_get_a_grace_period_if_a_member_is_mis
 }
 
 #[test]
+fn a_clock_that_no_member_confirms_expires_nothing_until_the_grace_period_has_really_passed() {
+    for is_long_alone in [false, true] {
+        let mut node = Node::new(expiring("cache"));
+        let grace_ms = node.fixture.config.coordination.expiry_grace_ms;
+        node.sweeper().note_links(at(0));
+        node.sweeper().note_links(at(grace_ms - u64::from(!is_long_alone)));
+        node.tick(0).unwrap();
+        node.pass_barrier(&[key("cache")], &[WALL_MS], false);
+        assert_eq!(node.tick(0).unwrap().goal, Goal::Expired(if is_long_alone { WALL_MS - grace_ms } else { 0 }));
+    }
+}
+
+#[test]
 fn a_long_pass_finds_what_has_expired_since_its_barrier_unless_a_member_is_missing() {
     for is_complete in [true, false] {
         let mut node = Node::new(expiring("cache"));

@@ -1,0 +1,59 @@
+//! Which values were written before a deadline.
+//!
+//! A deadline is a wall-clock time, but a value has only an HLC timestamp. That timestamp is never behind its writer's wall
+//! clock, so an earlier one proves that the value precedes the deadline. A later one proves nothing, because timestamps
+//! stay ahead after any member's clock was. The head therefore stores [`Bound`]s. A value without a proof is kept.
+
+use polyarch_crdt::{Hlc, Sibling};
+
+/// The fact that some values precede a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Bound {
+    pub(crate) before_ms: u64,
+    /// The writer of the values. Only the timestamps of one server are in the order of time, but 0.4 names none.
+    pub(crate) server_id: Option<u32>,
+    /// The latest timestamp of the values.
+    pub(crate) last: Hlc,
+}
+
+/// The values that precede one deadline.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Horizon {
+    deadline_ms: u64,
+    bounds: Vec<Bound>,
+}
+
+impl Bound {
+    pub(crate) fn includes(&self, value: &Sibling) -> bool {
+        value.hlc <= self.last && self.server_id.is_none_or(|server_id| server_id == value.dot.origin.server_id)
+    }
+}
+
+impl Horizon {
+    /// Keeps only the bounds that matter, because an index is built again when its horizon differs.
+    pub(crate) fn new(deadline_ms: u64, bounds: &[Bound]) -> Self {
+        let matters = |bound: &&Bound| bound.before_ms <= deadline_ms && bound.last.millis() >= deadline_ms;
+        let mut bounds: Vec<Bound> = bounds.iter().filter(matters).copied().collect();
+        bounds.sort_unstable();
+        Self { deadline_ms, bounds }
+    }
+
+    pub(crate) fn deadline_ms(&self) -> u64 {
+        self.deadline_ms
+    }
+
+    pub(crate) fn covers(&self, value: &Sibling) -> bool {
+        value.hlc.millis() < self.deadline_ms || self.bounds.iter().any(|bound| bound.includes(value))
+    }
+
+    /// Whether it would cover a new value of any server.
+    pub(crate) fn covers_timestamp(&self, timestamp: Hlc) -> bool {
+        let includes = |bound: &Bound| bound.server_id.is_none() && timestamp <= bound.last;
+        timestamp.millis() < self.deadline_ms || self.bounds.iter().any(includes)
+    }
+}
+
+/// Whether a key's horizon, if it has one, covers a value.
+pub(crate) fn hides(horizon: Option<&Horizon>, value: &Sibling) -> bool {
+    horizon.is_some_and(|horizon| horizon.covers(value))
+}
