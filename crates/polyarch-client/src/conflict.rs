@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::Dot;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_protocol::client::{Refusal, Request, Response, Supersede, Written};
+use polyarch_protocol::client::{Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, NewestConflicts, ReviewAction,
     ReviewRequest,
@@ -73,8 +73,8 @@ impl Client {
     /// is the GTID of the original write.
     ///
     /// In a document, only the fields in which that write conflicted are changed. `field`, a JSON Pointer, selects one
-    /// of them. The same holds for the elements of a Redis collection. The key must not have another type by now, and the
-    /// type itself cannot be restored.
+    /// of them. The same holds for the elements of a Redis collection. The key must not have another type by now. The
+    /// field `type` restores a whole collection that another type hides, if the key has not been deleted or created since.
     ///
     /// # Errors
     /// As [`Client::get`] and [`Client::review`]. [`Error::ValueNotKnown`] if the write is in no conflict of the key,
@@ -92,9 +92,9 @@ impl Client {
             let known = conflict.values.into_iter().find_map(|value| value.known);
             values.extend(known.map(|(_, value)| (conflict.field, value)));
         }
-        if values.remove(Component::TYPE_PATH).is_some() && values.is_empty() {
-            let (keyspace, feature) = (keyspace.to_owned(), "restoring a whole hash or other collection".to_owned());
-            return Err(Error::Refused(Refusal::NotForRedis { keyspace, feature }));
+        // The write of an element also conflicts in the type, if the key had several.
+        if values.len() > 1 {
+            values.remove(Component::TYPE_PATH);
         }
         if values.is_empty() {
             return Err(Error::ValueNotKnown { dot });

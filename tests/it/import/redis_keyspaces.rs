@@ -69,9 +69,6 @@ fn conflicts_are_listed_resolved_and_restored_by_logical_key() {
     run(&cluster, &format!("conflicts restore {} --field /c", sibling(&cluster, "user", "two"))).ok();
     assert_eq!(redis.query::<Vec<String>>("HMGET user a/b c"), ["one", "two"]);
 
-    for verb in ["resolve", "restore"] {
-        run(&cluster, &format!("conflicts {verb} {}", sibling(&cluster, "mixed", "set"))).exits(3).says("whole hash");
-    }
     redis.script("SET text three EX 9000");
     for key in ["text", "mixed"] {
         run(&cluster, &format!("conflicts restore {}", sibling(&cluster, key, "one"))).ok();
@@ -84,6 +81,19 @@ fn conflicts_are_listed_resolved_and_restored_by_logical_key() {
     redis.script("PEXPIRE users 1");
     eventually("the expiry", EQUAL_MAX, || (!redis.query::<bool>("EXISTS users")).then_some(()));
     run(&cluster, "conflicts show redis-0/users").exits(1);
+}
+
+#[test]
+fn a_collection_that_another_type_hides_is_restored_also_after_that_type_was_emptied() {
+    let (cluster, mut redis) = after_partition("RPUSH k a b; SADD gone m", "HSET k f 1; HSET gone f 1");
+    let choose = |verb, key, of| run(&cluster, &format!("conflicts {verb} {}", sibling(&cluster, key, of)));
+    choose("resolve", "k", "list").ok();
+    assert_eq!(redis.query::<Vec<String>>("LPOP k 2"), ["a", "b"]);
+    assert!(!redis.query::<bool>("EXISTS k"));
+    choose("restore", "k", "hash").ok();
+    assert_eq!(redis.query::<Vec<String>>("HGETALL k"), ["f", "1"]);
+    redis.script("DEL gone");
+    choose("restore", "gone", "set").exits(3).says("was deleted");
 }
 
 #[test]

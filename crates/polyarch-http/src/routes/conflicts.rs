@@ -276,9 +276,8 @@ async fn written_by(
 
 /// A put of a document would skip the fields that equal the last read, and leave their conflicts open.
 async fn putting(call: &Call, place: &KeyspaceKey, mut fields: Fields) -> Result<Action, Problem> {
-    if fields.remove(Component::TYPE_PATH).is_some() && fields.is_empty() {
-        let (keyspace, feature) = (place.keyspace.clone(), "choosing a whole hash or other collection".to_owned());
-        return Err(Refusal::NotForRedis { keyspace, feature }.into());
+    if fields.len() > 1 {
+        fields.remove(Component::TYPE_PATH);
     }
     let is_document = keyspaces::has_kind(call, &place.keyspace, KeyspaceKind::Doc).await?;
     Ok(match fields.get("") {

@@ -100,6 +100,8 @@ pub enum Feature {
     Placements,
     /// Idempotency keys below a floor that wrong clocks have raised. An older sweeper deletes a receipt however new it is.
     KeysBelowFloor,
+    /// Redis collections that stay hidden while their key is absent. An older member would show them.
+    HiddenCollections,
 }
 
 impl Feature {
@@ -139,6 +141,7 @@ impl Feature {
             Self::CertifiedDatabases => (Level::V4, "a certified Redis database"),
             Self::Placements => (Level::V4, "a placement"),
             Self::KeysBelowFloor => (Level::V5, "an idempotency key after the clocks were set back"),
+            Self::HiddenCollections => (Level::V5, "keeping a hidden collection"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

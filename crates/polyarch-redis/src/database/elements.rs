@@ -182,7 +182,7 @@ impl Database<'_> {
             self.note_modified(&head);
             return Ok(());
         }
-        self.delete(head)
+        self.delete_emptied(head)
     }
 
     /// A new collection must not inherit the elements of an expired one, or the deadline of an emptied one.

@@ -5,6 +5,7 @@ pub(crate) mod copy;
 pub(crate) mod edit;
 pub(crate) mod elements;
 pub(crate) mod evict;
+mod hidden;
 mod indexed;
 pub(crate) mod inspect;
 pub(crate) mod ranks;
@@ -38,6 +39,8 @@ pub struct Transaction {
     now_ms: u64,
     /// See [`Transaction::with_histories`].
     timestamp: Option<Hlc>,
+    /// See [`Transaction::with_hidden_collections`].
+    keeps_hidden_collections: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The messages that the running command has published.
@@ -68,6 +71,7 @@ impl Transaction {
             dot,
             now_ms,
             timestamp: None,
+            keeps_hidden_collections: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             messages: Vec::new(),
@@ -87,6 +91,12 @@ impl Transaction {
     #[must_use]
     pub fn with_histories(self, timestamp: Hlc) -> Self {
         Self { timestamp: Some(timestamp), ..self }
+    }
+
+    /// Keeps a collection that another type hides when the last element of that type is removed. 0.4 would show it.
+    #[must_use]
+    pub fn with_hidden_collections(self) -> Self {
+        Self { keeps_hidden_collections: true, ..self }
     }
 
     fn clock(&self) -> Clock {

@@ -25,11 +25,12 @@ impl Database<'_> {
         draft.remove_unused_marks(is_stable);
         if Place::is_head(&record_key) {
             let mut head = self.interpret(record_key.clone(), draft.clone())?;
-            if head.of.is_none() && is_settled {
+            let is_unused = self.is_unused(&head)?;
+            if is_unused && is_settled {
                 self.delete_elements(&head, 0)?;
                 head.clear();
                 draft = head.draft;
-            } else if head.of.is_some() && head.timeline.horizon().is_some() {
+            } else if !is_unused && head.timeline.horizon().is_some() {
                 self.delete_hidden_elements(&head)?;
                 head.remove_horizon();
                 draft = head.draft;
@@ -43,7 +44,7 @@ impl Database<'_> {
     fn delete_hidden_elements(&mut self, head: &Head) -> Result<(), Aborted> {
         let horizon = head.timeline.horizon();
         for of in head.draft.collections() {
-            let is_marked = head.draft.is_marked(of, horizon);
+            let is_marked = head.draft.markers(of, horizon).next().is_some();
             self.scan(&Place::element(&head.key(), of, b""), None, PAGE_RECORDS, |this, record_key, mut draft| {
                 if draft.written().all(|one| is_marked && !hides(horizon, one)) {
                     return Ok(Continue(()));
@@ -77,6 +78,6 @@ impl Database<'_> {
             return Ok(false);
         }
         let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
-        Ok(head.of.is_none() || head.timeline.horizon().is_some())
+        Ok(self.is_unused(&head)? || head.timeline.horizon().is_some())
     }
 }

@@ -80,29 +80,35 @@ impl Database<'_> {
     /// `inseparable` is the number of visible elements of each type that are deleted only together with the head. With
     /// one, the key exists until the last batch.
     pub(crate) fn delete_elements(&mut self, head: &Head, inseparable: usize) -> Result<(), Aborted> {
-        for of in head.draft.collections() {
-            let elements = head.elements(of);
-            let mut deleted = 0;
-            self.visit_records(elements, None, PAGE_RECORDS, |this, record_key, mut draft| {
-                draft.reset();
-                deleted += 1;
-                if deleted > inseparable {
-                    return Ok(this.store_separable(record_key, draft));
-                }
-                this.store(record_key, draft);
-                Ok(ControlFlow::Continue(()))
-            })?;
-            if self.transaction.is_incomplete || !self.may_hide_elements(elements) {
-                continue;
+        head.draft.collections().try_for_each(|of| self.delete_elements_of(head, of, inseparable))
+    }
+
+    pub(super) fn delete_elements_of(
+        &mut self,
+        head: &Head,
+        of: CollectionType,
+        inseparable: usize,
+    ) -> Result<(), Aborted> {
+        let elements = head.elements(of);
+        let mut deleted = 0;
+        self.visit_records(elements, None, PAGE_RECORDS, |this, record_key, mut draft| {
+            draft.reset();
+            deleted += 1;
+            if deleted > inseparable {
+                return Ok(this.store_separable(record_key, draft));
             }
-            self.scan(&elements.prefix(), None, PAGE_RECORDS, |this, record_key, mut draft| {
-                if !draft.has_value() {
-                    return Ok(ControlFlow::Continue(()));
-                }
-                draft.reset();
-                Ok(this.store_separable(record_key, draft))
-            })?;
+            this.store(record_key, draft);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        if self.transaction.is_incomplete || !self.may_hide_elements(elements) {
+            return Ok(());
         }
-        Ok(())
+        self.scan(&elements.prefix(), None, PAGE_RECORDS, |this, record_key, mut draft| {
+            if !draft.has_value() {
+                return Ok(ControlFlow::Continue(()));
+            }
+            draft.reset();
+            Ok(this.store_separable(record_key, draft))
+        })
     }
 }

@@ -14,6 +14,8 @@ use crate::{COLLECTIONS, CollectionType, HASH, SET};
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
 const VERSION: u8 = 1;
+/// What precedes the name of the type in the marker of a collection that stays hidden although the key is absent.
+pub(crate) const DORMANT: &[u8] = b"hidden ";
 /// Upper bounds of what a change and a superseded dot add to a write set.
 pub(crate) const CHANGE_BYTES: usize = 50;
 const DOT_BYTES: usize = 20;
@@ -146,9 +148,14 @@ impl Draft {
         Part::CONTENT.into_iter().flat_map(|part| self.get(part)).any(|one| !hides(horizon, one))
     }
 
-    /// Whether a head has a marker after its horizon. A marker is no earlier than its elements.
+    /// The markers of a head after its horizon. A marker is no earlier than its elements.
+    pub(crate) fn markers(&self, of: CollectionType, horizon: Option<&Horizon>) -> impl Iterator<Item = &Sibling> {
+        self.get(Part::Marker(of)).iter().filter(move |marker| !hides(horizon, marker))
+    }
+
+    /// Whether a head has a marker that can give the key its type.
     pub(crate) fn is_marked(&self, of: CollectionType, horizon: Option<&Horizon>) -> bool {
-        self.get(Part::Marker(of)).iter().any(|marker| !hides(horizon, marker))
+        self.markers(of, horizon).any(|marker| !marker.value.starts_with(DORMANT))
     }
 
     pub(crate) fn get(&self, part: Part) -> &[Sibling] {

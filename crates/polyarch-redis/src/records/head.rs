@@ -71,7 +71,7 @@ impl Head {
         if of.is_none() {
             return head;
         }
-        let deadline_ms = head.timeline.deadline_ms().unwrap_or_else(|| head.unstated_deadline());
+        let deadline_ms = head.stored_deadline_ms();
         if deadline_ms <= clock.now_ms {
             head.of = None;
             head.expired_at_ms = Some(deadline_ms);
@@ -82,6 +82,11 @@ impl Head {
             head.inherited = head.inherit();
         }
         head
+    }
+
+    /// The deadline of the stored values, whether or not the key exists.
+    pub(crate) fn stored_deadline_ms(&self) -> u64 {
+        self.timeline.deadline_ms().unwrap_or_else(|| self.unstated_deadline())
     }
 
     pub(crate) fn key(&self) -> Bytes {

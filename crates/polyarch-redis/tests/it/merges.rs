@@ -159,6 +159,36 @@ fn concurrent_commands_have_the_documented_outcomes() {
 }
 
 #[test]
+fn a_hidden_collection_can_be_chosen_until_its_key_is_deleted_created_or_has_expired() {
+    for (later, is_stored) in [
+        ("", true),
+        ("HDEL k f", true),
+        ("HDEL k f; DEL k", false),
+        ("HDEL k f; SADD k m", false),
+        ("PEXPIRE k 1000; HDEL k f", true),
+        ("PEXPIRE k 5; HDEL k f", false),
+    ] {
+        let mut world = World::new();
+        world.step(0, "RPUSH k a b");
+        world.step(1, "HSET k f 1");
+        world.heal();
+        world.step(2, later);
+        assert_eq!(
+            world.read(2, "TYPE k") == world.read(2, "TYPE absent"),
+            later.ends_with('f') || later.ends_with('k')
+        );
+        world.step(0, "SWEEP");
+        let site = &mut world.sites[0];
+        let mut transaction = site.transaction(world.now_ms);
+        let chosen = transaction.with(&mut *site, |database| database.choose_type(b"k", b"list")).unwrap();
+        site.commit(&transaction, world.now_ms);
+        world.heal();
+        assert_eq!((chosen.is_ok(), world.read(1, "LRANGE k 0 -1") == "a b"), (is_stored, is_stored), "{later}");
+        world.assert_that_expiry_leaves_nothing();
+    }
+}
+
+#[test]
 fn floats_their_marks_and_registers_have_frozen_bytes() {
     let mut world = World::new();
     for (at, line, path, bytes) in [

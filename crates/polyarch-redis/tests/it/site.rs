@@ -79,7 +79,10 @@ impl Site {
 
     pub(crate) fn transaction(&self, now_ms: u64) -> Transaction {
         let transaction = Transaction::new(self.next_dot(), now_ms, usize::MAX);
-        if self.is_released { transaction } else { transaction.with_histories(self.clock.clone().tick(now_ms)) }
+        if self.is_released {
+            return transaction;
+        }
+        transaction.with_histories(self.clock.clone().tick(now_ms)).with_hidden_collections()
     }
 
     /// Sweeps all records. The site must have every write that any site has made.

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use polyarch_client::{
     Action, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, Error, ExplainedField,
-    Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record, Refusal, ReviewAction, Session, SiblingView,
+    Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record, ReviewAction, Session, SiblingView,
     Supersede, Written,
 };
 use polyarch_crdt::document::{self, DocumentError};
@@ -90,13 +90,8 @@ impl<'a> Reading<'a> {
 
     /// Changes fields; a value that is not a document is one field.
     pub(crate) async fn change(&self, mut edits: Vec<FieldEdit>) -> Result<Written, Error> {
-        if self.is_redis {
+        if self.is_redis && edits.len() > 1 {
             edits.retain(|edit| edit.path.as_str() != Component::TYPE_PATH);
-            if edits.is_empty() {
-                let (keyspace, feature) =
-                    (self.id.keyspace.clone(), "choosing a whole hash or other collection".to_owned());
-                return Err(Error::Refused(Refusal::NotForRedis { keyspace, feature }));
-            }
         }
         let action = match self.is_document() || edits.iter().any(|edit| edit.path != FieldPath::opaque()) {
             true => Action::SetFields(edits),

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use polyarch_crdt::CausalContext;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_redis::{
-    CollectionType, Command, CommandError, EditError, ExpireIf, Expiry, KeyType, Operation, Reply, Source, Summary,
-    Transaction, element_of_path,
+    CollectionType, Command, CommandError, Component, EditError, ExpireIf, Expiry, KeyType, Operation, Reply, Source,
+    Summary, Transaction, element_of_path,
 };
 
 use super::source::Usage;
@@ -128,10 +128,18 @@ enum Step {
         element: Bytes,
         put: Option<Bytes>,
     },
+    /// Chooses one of the collections that concurrent writes have given a key.
+    Type {
+        key: Bytes,
+        marker: Bytes,
+    },
 }
 
 impl Step {
     fn of_field(key: &Bytes, FieldEdit { path, put }: FieldEdit) -> Option<Self> {
+        if path.as_str() == Component::TYPE_PATH {
+            return put.map(|marker| Self::Type { key: key.clone(), marker });
+        }
         let (of, element) = element_of_path(&path)?;
         Some(Self::Element { key: key.clone(), of, element, put })
     }
@@ -142,19 +150,20 @@ impl Step {
         source: impl Source<Error = Refusal>,
         keyspace: impl FnOnce() -> String,
     ) -> Result<(), Refusal> {
-        match self {
+        let edited = match self {
             Self::Command(command) => match transaction.run_typed(source, &command)? {
-                Reply::Error(error) => Err(Refusal::Command(error)),
+                Reply::Error(error) => return Err(Refusal::Command(error)),
                 _ => Ok(()),
             },
             Self::Element { key, of, element, put } => {
-                match transaction.with(source, |database| database.edit_element(&key, of, &element, put))? {
-                    Ok(()) => Ok(()),
-                    Err(EditError::WrongType) => Err(Refusal::Command(CommandError::WrongType)),
-                    Err(EditError::Unsupported(edit)) => Err(unsupported(&keyspace(), edit)),
-                }
+                transaction.with(source, |database| database.edit_element(&key, of, &element, put))?
             }
-        }
+            Self::Type { key, marker } => transaction.with(source, |database| database.choose_type(&key, &marker))?,
+        };
+        edited.map_err(|error| match error {
+            EditError::WrongType => Refusal::Command(CommandError::WrongType),
+            EditError::Unsupported(edit) => unsupported(&keyspace(), edit),
+        })
     }
 }
 

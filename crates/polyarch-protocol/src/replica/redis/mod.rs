@@ -204,8 +204,11 @@ impl<S: Storage> Replica<S> {
             return Transaction::certified(self.next_certified_dot(), self.leader_time_ms(), delete_bytes.max(1))
                 .with_audience(self.audience.clone());
         }
-        let transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
+        let mut transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
             .with_audience(self.audience.clone());
+        if self.catalog.schema().supports(Feature::HiddenCollections) {
+            transaction = transaction.with_hidden_collections();
+        }
         if self.catalog.schema().supports(Feature::DeadlineHistories) {
             transaction.with_histories(self.writes.next_timestamp_min())
         } else {
