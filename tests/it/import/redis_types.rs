@@ -69,6 +69,15 @@ fn every_type_survives_an_import_from_redis_an_export_and_its_import() {
 }
 
 #[test]
+fn a_stream_without_items_is_created() {
+    let cluster = cluster(1);
+    let file = br#"{"key": "s", "redis_type": "stream", "items": []}"#;
+    assert_eq!(import(&cluster, "redis-0 -", file), [1, 0, 0]);
+    assert_eq!(import(&cluster, "redis-0 -", file), [0, 1, 0]);
+    cluster.redis(1).expect("EXISTS s; XLEN s", "1; 0");
+}
+
+#[test]
 fn a_trimmed_stream_is_skipped_without_a_change() {
     let cluster = cluster(1);
     let mut redis = cluster.redis(1);

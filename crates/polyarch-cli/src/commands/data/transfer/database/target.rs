@@ -42,7 +42,8 @@ impl Target {
     pub(crate) async fn import(&self, key: &Key, of: Type, elements: Elements) -> Result<Outcome, Failure> {
         let longest = elements.longest();
         let mut writer = KeyWriter { target: self, key, of, is_created: false };
-        if elements.is_empty() {
+        // Only a stream exists without elements.
+        if elements.is_empty() && of != Type::Stream {
             return Ok(Outcome::Unchanged);
         }
         if writer.exceeds_limits(&longest) {
