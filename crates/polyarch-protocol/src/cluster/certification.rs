@@ -115,12 +115,12 @@ impl Certification {
         self.converting.contains(&keyspace)
     }
 
-    /// The record of an earlier group can return as a sibling. `certifier` sorts before `leader`.
     /// Whether a Redis database is certified or being converted.
     pub(crate) fn has_databases(&self) -> bool {
         !self.reserved.is_empty() || self.databases().next().is_some()
     }
 
+    /// The record of an earlier group can return as a sibling. `certifier` sorts before `leader`.
     pub(super) fn read_leader(&mut self, siblings: &[Sibling]) {
         let leaders = siblings.iter().filter_map(|sibling| match SystemRecord::decode(&sibling.value) {
             Ok(SystemRecord::Leader(leader)) if Some(leader.group) == self.group => Some((sibling, leader)),
