@@ -1,9 +1,34 @@
 //! Replacing voters, and a whole group.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
 use crate::certified::group::{FAST_ELECTIONS, VOTERS, certified, member, other_voters};
+use crate::support::{Cluster, command};
 
 fn listed(voters: &[u32]) -> String {
     voters.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+}
+
+#[test]
+fn a_change_of_the_voters_waits_for_a_node_that_is_about_to_join() {
+    let mut cluster = Cluster::prepare(2);
+    cluster.node(1).found();
+    cluster.node(1).serve();
+    cluster.decided(1, "certify voters 1").ok();
+    cluster.at(1, "certify voters 2,2 --timeout 1h").exits(3).says("listed twice");
+
+    let mut change = command();
+    change.args(["certify", "voters", "1,2", "--timeout", "2m", "--node", &cluster.address(1)]);
+    change.env("POLYARCH_PROFILE", cluster.profile()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let mut change = change.spawn().unwrap();
+    let mut notes = BufReader::new(change.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(notes.next().unwrap(), "note: waiting, because server 2 is not a member");
+    cluster.node(2).found();
+    cluster.node(2).serve();
+    let rest: Vec<String> = notes.collect();
+    assert!(change.wait().unwrap().success(), "{rest:?}");
+    cluster.wait_for_voters(&[1, 2]);
 }
 
 #[test]

@@ -1,10 +1,12 @@
 //! `polyarch certify`: the voters behind certified keyspaces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use futures_util::future::try_join_all;
-use polyarch_client::{CertificationView, Client, Refusal, VoterRole};
+use polyarch_client::{CertificationView, Client, Error, Refusal, VoterRole};
+use polyarch_protocol::certification::VOTERS_MAX;
 
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
@@ -12,6 +14,8 @@ use crate::fan_out::FanOut;
 use crate::json::certify::{CertifyObject, VoterObject, VotersObject};
 use crate::permission::is_forbidden;
 use crate::terminal::{Output, note, printable_line};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Set and inspect the voters behind certified keyspaces.
 #[derive(Debug, Subcommand)]
@@ -22,6 +26,7 @@ Certified keyspaces work while a majority of the voters can reach each other. Ch
 5 for two. Other members still accept transactions, and forward them.
 
 The first run needs every member. A later run needs a majority of the old and of the new voters. If a run fails, repeat it.
+A server that is not an active member yet gets the time of --timeout to become one.
 
 With --json: {\"voters\"}
 
@@ -62,14 +67,37 @@ Example:
 impl Certify {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| match self {
-            Self::Voters { voters, new_group, json } => set_voters(&connection.client, voters, new_group, json).await,
+            Self::Voters { voters, new_group, json } => set_voters(connection, voters, new_group, json).await,
             Self::Status { json } => status(connection, json).await,
         })
     }
 }
 
-async fn set_voters(client: &Client, mut voters: Vec<u32>, is_new_group: bool, json: bool) -> Result<(), Failure> {
-    let result = if is_new_group { client.start_new_group(&voters).await } else { client.set_voters(&voters).await };
+/// Repeats the request while a voter is not an active member. A new node is ready before the others have its record.
+async fn request_voters(client: &Client, voters: &[u32], is_new_group: bool, wait: Duration) -> Result<(), Error> {
+    let deadline = Instant::now() + wait;
+    let is_well_formed = voters.len() <= VOTERS_MAX && BTreeSet::from_iter(voters).len() == voters.len();
+    let mut is_noted = false;
+    loop {
+        let result = if is_new_group { client.start_new_group(voters).await } else { client.set_voters(voters).await };
+        let Err(Error::Refused(Refusal::InvalidVoters(problem))) = &result else { return result };
+        if !is_well_formed || Instant::now() >= deadline {
+            return result;
+        }
+        if !std::mem::replace(&mut is_noted, true) {
+            note(&format!("waiting, because {problem}"));
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn set_voters(
+    connection: &Connection,
+    mut voters: Vec<u32>,
+    is_new_group: bool,
+    json: bool,
+) -> Result<(), Failure> {
+    let result = request_voters(&connection.client, &voters, is_new_group, connection.timeout).await;
     result.map_err(|error| match error.refusal() {
         Some(Refusal::NoQuorum { .. }) => Failure::from(error)
             .hint("if most voters are lost permanently, were restored from backups or have diverged, add --new-group"),
