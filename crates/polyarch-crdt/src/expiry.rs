@@ -92,7 +92,8 @@ pub enum Update {
 /// It waits out a backward step of up to a second, such as a leap second, so that an expired value does not reappear. It
 /// follows a larger step, which is the correction of a wrong clock.
 pub fn clock(last_ms: u64, wall_ms: u64) -> u64 {
-    if last_ms.saturating_sub(wall_ms) > STEP_BACK_MS_MAX { wall_ms } else { last_ms.max(wall_ms) }
+    let ignored_ms = if seeded_bug("clock-correction-ignored") { 3_600_000 } else { STEP_BACK_MS_MAX };
+    if last_ms.saturating_sub(wall_ms) > ignored_ms { wall_ms } else { last_ms.max(wall_ms) }
 }
 
 impl Record {

@@ -66,6 +66,9 @@ impl Bug {
         match self.name {
             "reset-without-marks" => Some(redis::invariants::SUMS_ARE_EXACT),
             "deadline-not-kept" => Some(redis::invariants::NO_DEADLINE_IS_LOST),
+            "passed-deadline-copied" | "timestamp-passes-deadline" | "clock-correction-ignored" => {
+                Some(redis::lifetimes::MEMBERS_STAY_UNTIL_A_DEADLINE)
+            }
             "index-ignores-peers" | "index-survives-snapshot" => Some(redis::queues::INDEXES_EQUAL_SCANS),
             "single-group-cursor" => Some(redis::queues::GROUPS_MISS_NO_ENTRY),
             _ => None,
@@ -100,7 +103,7 @@ impl Bug {
 }
 
 /// All seeded bugs.
-pub const BUGS: [Bug; 84] = [
+pub const BUGS: [Bug; 87] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -206,6 +209,12 @@ pub const BUGS: [Bug; 84] = [
     Bug { name: "future-floor-rejects-keys", what: "idempotency keys stay unusable after the clocks are corrected" },
     Bug { name: "reset-without-marks", what: "an increment brings back the total that a concurrent SET or DEL reset" },
     Bug { name: "deadline-not-kept", what: "a write that is concurrent with a delete leaves a key without a deadline" },
+    Bug { name: "passed-deadline-copied", what: "a deadline removes a key that another site created again in time" },
+    Bug {
+        name: "timestamp-passes-deadline",
+        what: "a write with an HLC timestamp that is ahead makes a deadline pass",
+    },
+    Bug { name: "clock-correction-ignored", what: "keys expire by the time of a clock before its correction" },
     Bug { name: "index-ignores-peers", what: "the write sets of peers do not update the indexes of collections" },
     Bug { name: "index-survives-snapshot", what: "the indexes of collections are kept when a snapshot is merged" },
     Bug { name: "single-group-cursor", what: "a consumer group skips an entry that arrives late from another site" },

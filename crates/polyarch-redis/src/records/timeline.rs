@@ -153,6 +153,8 @@ impl Timeline {
     fn classify(&mut self, draft: &Draft, now_ms: u64) {
         let bounds: Vec<Bound> = draft.kept_bounds().chain(self.stated.iter().copied()).collect();
         let is_empty = draft.written().next().is_none();
+        let latest_ms = draft.committed_writes().filter(|_| seeded_bug("timestamp-passes-deadline")).map(Hlc::millis);
+        let now_ms = latest_ms.fold(now_ms, u64::max);
         self.entries.sort_by_key(|entry| entry.lifetime.deadline_ms);
         for at in 0..self.entries.len() {
             let lifetime = &self.entries[at].lifetime;
@@ -220,6 +222,11 @@ impl Timeline {
                 && entry.lifetime.deadline_ms <= now_ms.min(timestamp.millis())
                 && entry.cutoff.is_some_and(|cutoff| cutoff < timestamp)
         });
+        if seeded_bug("passed-deadline-copied")
+            && let Some(entry) = self.entries.iter().rfind(|entry| entry.lifetime.deadline_ms <= now_ms)
+        {
+            draft.put_encoded(Part::Passed, &vec![(&entry.lifetime, Hlc::default())]);
+        }
     }
 
     /// Removes the deadlines up to a horizon. The values that they hide return, unless the caller has deleted them.
