@@ -22,7 +22,7 @@ type Words = Vec<&'static str>;
 #[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn random_commands_get_the_replies_of_redis() {
     let cluster = super::cluster(1);
-    compare_with_redis(cluster.redis(1), 180);
+    compare_with_redis(cluster.redis(1), 180, with_explicit_ids);
 }
 
 #[test]
@@ -30,14 +30,23 @@ fn random_commands_get_the_replies_of_redis() {
 fn random_commands_get_the_replies_of_redis_in_a_certified_database_at_a_follower() {
     let cluster = super::certified::cluster(3, "");
     let [follower, _] = other_voters(cluster.wait_for_voters(&VOTERS));
-    compare_with_redis(cluster.redis(follower), MIXES.len() as u64);
+    compare_with_redis(cluster.redis(follower), MIXES.len() as u64, |commands| commands);
 }
 
-fn compare_with_redis(mut node: Redis, sequences: u64) {
+/// An active-active database generates sequence numbers that name its server.
+fn with_explicit_ids(mut commands: Vec<Words>) -> Vec<Words> {
+    let generated = commands.iter_mut().flatten().filter(|word| word.ends_with("-*"));
+    for (seq, word) in generated.enumerate() {
+        *word = word.replace('*', &seq.to_string()).leak();
+    }
+    commands
+}
+
+fn compare_with_redis(mut node: Redis, sequences: u64, adapt: fn(Vec<Words>) -> Vec<Words>) {
     let (seed, mut rng) = Rng::from_environment();
     let (_server, mut reference) = RedisServer::start();
     for (_, mix) in (0..size("POLYARCH_SEQUENCES", sequences)).zip(MIXES.iter().cycle()) {
-        let commands = sequence(&mix.concat(), &mut rng);
+        let commands = adapt(sequence(&mix.concat(), &mut rng));
         let expected = replies(&mut reference.0, &commands);
         let actual = replies(&mut node.0, &commands);
         if let Some(at) = (0..commands.len()).find(|at| actual[*at] != expected[*at]) {

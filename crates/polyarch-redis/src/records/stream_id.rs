@@ -64,7 +64,7 @@ impl Id {
         self.number().checked_sub(1).map(Self::from_number)
     }
 
-    /// The id that `XADD *` chooses after this one. Its low 32 bits are the server id, so no other server chooses it. A
+    /// The id that `XADD` generates after this one. Its low 32 bits are the server id, so no other server chooses it. A
     /// certified database has one writer, with the server id 0, and counts as Redis does.
     pub(crate) fn generate_next(self, now_ms: u64, server_id: u32) -> Option<Self> {
         let least = self.next()?.max(Self { ms: now_ms, seq: 0 });

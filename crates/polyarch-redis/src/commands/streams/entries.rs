@@ -32,11 +32,12 @@ impl NewId {
 
     fn after(self, last: Id, db: &Database<'_>) -> Result<Id, ErrorReply> {
         let next = last.next().ok_or(EXHAUSTED)?;
+        let generate = |ms| last.generate_next(ms, db.dot().origin.server_id);
         match self {
-            Self::Generated => last.generate_next(db.now_ms(), db.dot().origin.server_id).ok_or(EXHAUSTED),
-            Self::InMillisecond(ms) if ms >= next.ms => Ok(next.max(Id { ms, seq: 0 })),
+            Self::Generated => generate(db.now_ms()).ok_or(EXHAUSTED),
+            Self::InMillisecond(ms) => generate(ms).filter(|id| id.ms == ms).ok_or(NOT_LATER),
             Self::Exact(id) if id >= next => Ok(id),
-            Self::InMillisecond(_) | Self::Exact(_) => Err(NOT_LATER),
+            Self::Exact(_) => Err(NOT_LATER),
         }
     }
 }

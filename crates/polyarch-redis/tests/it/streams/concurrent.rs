@@ -28,6 +28,7 @@ fn concurrent_commands_merge_without_a_conflict_and_a_copy_behaves_alike() {
     let then_read = |lines: &str| format!("{lines}; {READ_NEW}");
     for (before, at_a, at_b, read, expected) in [
         ("", "XADD k * f a", "XADD k * f b", "XRANGE k - +", "1000000-1 f a 1000000-2 f b"),
+        ("", "XADD k 5-* f a", "XADD k 5-* f b", "XRANGE k - +", "5-1 f a 5-2 f b"),
         (GROUP, "XADD k 1 f a", &then_read("XADD k 2 f b"), READ_NEW, "k 1-0 f a"),
         (ENTRY, READ_NEW, "XREADGROUP GROUP g d STREAMS k >", "XPENDING k g", "1 5-0 5-0 d 1"),
         (GROUP, &then_read("XADD k 1 f a"), &then_read("XADD k 2 f b"), READ_NEW, "nil"),
