@@ -169,6 +169,7 @@ fn the_sweep_waits_for_an_absent_member_during_the_grace_period() {
     assert_eq!(ttl(&mut cluster.nodes[0], "l/k"), Some(37_000));
 
     cluster.part(&[0]);
+    cluster.live_ms(10_000);
     cluster.nodes[0].advance(24 * 3_600_000 + 37_000);
     cluster.live_ms(60_000);
     assert!(cluster.nodes[0].record("l/k").is_empty());
