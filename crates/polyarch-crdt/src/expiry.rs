@@ -189,9 +189,11 @@ pub fn complete(
     if let Some(expiry) = expiry {
         let mut bytes = expiry.encode().to_vec();
         if format == Format::WithHistory {
+            // A patch states nothing, so it must keep every statement that extends a concurrent deadline.
+            let at_ms = (update != Update::Renew).then_some(now_ms);
             let details = Details {
-                at_ms: (update != Update::Renew).then_some(now_ms),
-                earlier: deadlines.history(&replaced, now_ms),
+                at_ms,
+                earlier: deadlines.history(&replaced, now_ms).until(at_ms.unwrap_or(NEVER)),
                 is_sole: replaced.len() == deadlines.stored.len(),
                 is_rewrite,
             };
@@ -286,7 +288,7 @@ impl Deadlines {
     /// What a new expiry stores of those that it replaces. A lifetime that has ended is not continued.
     fn history(&self, replaced: &[Dot], now_ms: u64) -> History {
         let continued = self.stored.iter().filter(|one| replaced.contains(&one.dot) && one.expiry.deadline_ms > now_ms);
-        History::continuing(continued.map(|one| &one.lifetime)).until(now_ms)
+        History::continuing(continued.map(|one| &one.lifetime))
     }
 }
 

@@ -50,7 +50,9 @@ impl Lifetime {
 
     /// Whether this lifetime keeps `other`'s deadline from passing.
     pub fn extends(&self, other: &Self) -> bool {
-        if self.deadline_ms <= other.deadline_ms {
+        // Release 0.4 dates a statement no earlier than a deadline that its writer found to be past.
+        let follows_this = other.history.statements.last().is_some_and(|last| last.at_ms >= self.deadline_ms);
+        if self.deadline_ms <= other.deadline_ms || follows_this {
             return false;
         }
         let History { statements, unlisted_since_ms } = &self.history;
@@ -137,6 +139,12 @@ mod tests {
             assert!(!stated(&common, 2, [200, 500], 9_999).extends(&short));
             assert!(!common.extends(&short));
         }
+    }
+
+    #[test]
+    fn a_statement_that_is_dated_after_a_lifetime_is_not_extended_by_it() {
+        let passed = stated(&shared(0), 1, [10], 300);
+        assert!(!passed.extends(&Lifetime::new(60, History::default().with(300, Dot::new(Origin::new(2, 1), 1)))));
     }
 
     #[test]

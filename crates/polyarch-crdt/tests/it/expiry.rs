@@ -179,6 +179,18 @@ fn a_concurrent_patch_keeps_the_deadline_that_it_saw_and_is_extended_with_it() {
 }
 
 #[test]
+fn a_patch_with_a_slow_clock_keeps_an_extension() {
+    let mut extending = Site::default();
+    extending.run(1, 0, Op::Patch("/a"));
+    let mut cut_off = extending.clone();
+    cut_off.run(3, 100_000, Op::Expire(110_000));
+    extending.run(1, 105_000, Op::Expire(2_000_000));
+    extending.run(2, 104_000, Op::Patch("/b"));
+    extending.pull(&cut_off);
+    assert_eq!(extending.shown(120_000), ["/a", "/b"]);
+}
+
+#[test]
 fn a_value_that_the_expiring_one_did_not_see_is_uncovered() {
     let site = merged(&[], (0, Op::Put("older", NEVER)), (0, Op::Put("newer", 10)));
     assert_eq!(site.shown(10), ["older"]);
