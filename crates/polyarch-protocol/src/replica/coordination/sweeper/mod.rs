@@ -318,6 +318,8 @@ impl Sweeper<'_> {
         let state = &mut *self.state;
         let Some(mut job) = state.job.take() else { return Next::Tick };
         job.wait = None;
+        // The clock was set back since the barrier.
+        state.horizon.take_if(|horizon| self.wall_ms < horizon.clock_ms);
         let Some(Found::Keys(mut keys, mut next)) = found else {
             // An unreadable page must not block the other keyspaces. The next pass tries again.
             match job.range {

@@ -145,6 +145,16 @@ fn a_clock_that_no_member_confirms_expires_nothing_until_the_grace_period_has_re
 }
 
 #[test]
+fn a_pass_does_not_continue_with_the_time_from_before_a_correction() {
+    let mut node = Node::new(expiring("cache"));
+    node.tick(0).unwrap();
+    node.pass_barrier(&[key("cache")], &[WALL_MS], true);
+    node.tick(0).unwrap();
+    node.wall_ms -= 60_000;
+    assert!(matches!(node.sweeper().take_page(Some(Found::Keys(vec![key("cache")], None))), Next::Barrier));
+}
+
+#[test]
 fn a_long_pass_finds_what_has_expired_since_its_barrier_unless_a_member_is_missing() {
     for is_complete in [true, false] {
         let mut node = Node::new(expiring("cache"));
