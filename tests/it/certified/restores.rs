@@ -83,6 +83,26 @@ fn a_voter_that_is_restored_to_a_sole_voter_stops_the_group_when_it_meets_the_ot
     assert_eq!(cluster.keys(1, "accounts"), ["a", "alone", "b", "c"]);
 }
 
+#[test]
+fn a_sole_voter_continues_after_it_is_restored_from_an_image() {
+    let mut cluster = certified(3, FAST_ELECTIONS);
+    cluster.decided(1, "certify voters 1").ok();
+    cluster.wait_for_voters(&[1]);
+    cluster.commit(1, "a", "v");
+    let image = cluster.node(1).stop_and_take_image();
+    cluster.node(1).serve();
+    cluster.decided(1, "put accounts b v --write-concern all --timeout 60s").ok();
+    cluster.node(1).kill();
+
+    cluster.node(1).restore_image(&image);
+    cluster.node(1).serve();
+    cluster.commit(1, "c", "v");
+    cluster.wait_until_equal(&VOTERS, WITHIN);
+    cluster.commit(2, "d", "v");
+    assert_eq!(cluster.keys(2, "accounts"), ["a", "b", "c", "d"]);
+    assert!(VOTERS.iter().all(|id| !cluster.has_alarm(*id, "voters-diverged")));
+}
+
 /// Also commits the key `c` in the new group.
 fn assert_stopped_until_a_new_group(cluster: &mut Cluster) {
     let await_alarm = |cluster: &Cluster, is_active: bool| {

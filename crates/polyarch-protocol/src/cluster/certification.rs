@@ -30,6 +30,11 @@ impl VoterSet {
     pub fn nodes(&self) -> BTreeSet<u32> {
         &self.voters | &self.learners
     }
+
+    /// Whether both have the same single node, so that there is only one Raft log.
+    pub(crate) fn shares_sole_node(&self, other: &Self) -> bool {
+        self.nodes().len() == 1 && self.nodes() == other.nodes()
+    }
 }
 
 /// The record that a leader writes before its first transaction, and whenever the voters change.
@@ -128,9 +133,11 @@ impl Certification {
         });
         let latest = leaders.clone().max_by_key(|(sibling, _)| (sibling.hlc, sibling.dot));
         self.leader = latest.map(|(sibling, leader)| (sibling.dot, leader));
-        // One leadership can propose a record again before the first is applied.
-        let origin = self.leader_dot().map(|dot| dot.origin);
-        if leaders.clone().any(|(sibling, _)| Some(sibling.dot.origin) != origin) && !seeded_bug("divergence-ignored") {
+        let Some((dot, latest)) = &self.leader else { return };
+        let is_foreign = |(sibling, leader): (&Sibling, Leader)| {
+            sibling.dot.origin != dot.origin && !leader.voters.shares_sole_node(&latest.voters)
+        };
+        if leaders.clone().any(is_foreign) && !seeded_bug("divergence-ignored") {
             let newest = leaders.map(|(_, leader)| leader.voters).max_by_key(|voters| voters.version);
             self.diverged = newest.map(|voters| voters.voters);
         }

@@ -74,8 +74,9 @@ impl Certification<'_> {
     /// as a sibling, which stops the group.
     pub(super) fn has_foreign_record(&self) -> bool {
         let head = self.state.leadership.as_ref().and_then(|leadership| leadership.head);
-        let recorded = self.catalog.certification().leader_dot();
-        recorded.is_some_and(|recorded| head.is_none_or(|head| head.origin != recorded.origin))
+        let certification = self.catalog.certification();
+        let Some((dot, recorded)) = certification.leader_dot().zip(certification.leader()) else { return false };
+        head.is_none_or(|head| head.origin != dot.origin) && !recorded.voters.shares_sole_node(&self.state.voters)
     }
 
     /// Whether write sets that this node proposed before a quiesce began can still be committed. Once its leadership has
