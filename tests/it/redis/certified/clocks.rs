@@ -8,7 +8,7 @@ use crate::support::clock::Clock;
 use crate::support::eventually;
 
 #[test]
-#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME"]
+#[ignore = "needs libfaketime, named by POLYARCH_FAKETIME; .ci/long runs it"]
 fn a_voter_that_restarts_with_a_wrong_clock_frees_no_lock() {
     let library = std::env::var("POLYARCH_FAKETIME").expect("POLYARCH_FAKETIME names libfaketime.so.1");
     let mut cluster = cluster(3, FAST_ELECTIONS);

@@ -15,19 +15,17 @@ use crate::replica::Now;
 /// The time between probes, and the same while the time is unknown.
 const PROBE_INTERVAL_MS: u64 = 1_000;
 const PROBE_INTERVAL_MS_MIN: u64 = 200;
-/// How long after a probe its response counts.
-const READING_MS: u64 = 5_000;
+/// How long a response can take.
+const RESPONSE_MS_MAX: u64 = 30_000;
+/// How long the last reading of a lost voter counts, unless a clock is set. The monotonic clock drifts too.
+const READING_MS: u64 = 3_600_000;
 /// How long a dispute delays requests. Most end when the next response arrives.
 const DISPUTE_WAIT_MS: u64 = 2_000;
-/// How long a time stands without a majority. The monotonic clock drifts too.
-const UNCONFIRMED_MS_MAX: u64 = 3_600_000;
 
 /// One voter's view of the time of its group.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct GroupClock {
     time: Time,
-    /// The last agreed time, and when it was confirmed. After a failover, it shows which of two remaining clocks is wrong.
-    remembered: Option<(i64, u64)>,
     /// This node's wall clock at the last update.
     wall: i64,
     /// The ids of the recent probes, and when they were sent.
@@ -105,9 +103,20 @@ impl GroupClock {
     }
 
     /// Takes a member's clock from its response to the call `id`. Returns whether that call was a recent probe.
-    pub(in crate::replica) fn take_response(&mut self, from: u32, id: u64, clock_ms: u64, now: Now) -> bool {
+    pub(in crate::replica) fn take_response(
+        &mut self,
+        from: u32,
+        id: u64,
+        clock_ms: u64,
+        offset_ms_max: u64,
+        now: Now,
+    ) -> bool {
         let Some(&(_, probed_ms)) = self.probes.iter().find(|(probe, _)| *probe == id) else { return false };
         let reading = Reading { min: offset(clock_ms, now.mono_ms), max: offset(clock_ms, probed_ms), probed_ms };
+        // A clock that seems to have been set may instead show that this machine was paused, which outdates all readings.
+        if !self.readings.get(&from).is_some_and(|last| last.is_near(reading.min, reading.max, offset_ms_max)) {
+            self.readings.retain(|_, other| other.probed_ms >= probed_ms);
+        }
         self.readings.insert(from, reading);
         true
     }
@@ -120,15 +129,13 @@ impl GroupClock {
             self.readings.clear();
         }
         self.wall = offset(now.wall_ms, now.mono_ms);
-        self.probes.retain(|(_, sent_ms)| now.mono_ms < sent_ms + READING_MS);
+        self.probes.retain(|(_, sent_ms)| now.mono_ms < sent_ms + RESPONSE_MS_MAX);
         self.readings.retain(|_, reading| now.mono_ms < reading.probed_ms + READING_MS);
         self.readings.insert(own, Reading { min: self.wall, max: self.wall, probed_ms: now.mono_ms });
         let readings = voters.iter().filter_map(|voter| self.readings.get(voter).copied()).collect();
         let clocks = Clocks { readings, majority: voters.len() / 2 + 1, offset_ms_max };
-        let agreed = self.choose(&clocks, now);
-        self.remembered = agreed.or(self.remembered);
-        self.time = match (agreed, clocks.bounds(), self.time) {
-            (Some((time, _)), ..) => Time::Agreed(time),
+        self.time = match (self.choose(&clocks), clocks.bounds(), self.time) {
+            (Some(time), ..) => Time::Agreed(time),
             _ if seeded_bug("unconfirmed-clock-trusted") => Time::Agreed(self.wall),
             (None, None, _) => Time::Unknown,
             (None, Some((reached, _)), Time::Disputed { since_ms, .. }) => Time::Disputed { reached, since_ms },
@@ -136,22 +143,17 @@ impl GroupClock {
         };
     }
 
-    /// The time that the clocks support, and when a majority has last confirmed it.
-    fn choose(&self, clocks: &Clocks, now: Now) -> Option<(i64, u64)> {
-        if let Some((time, confirmed_ms)) = self.remembered {
-            if clocks.confirm(time) {
-                return Some((time, now.mono_ms));
-            }
-            if clocks.allow(time) && now.mono_ms < confirmed_ms + UNCONFIRMED_MS_MAX {
-                return self.remembered;
-            }
+    /// The time that the clocks support.
+    fn choose(&self, clocks: &Clocks) -> Option<i64> {
+        match self.time {
+            Time::Agreed(time) if clocks.confirm(time) => Some(time),
+            _ if clocks.confirm(self.wall) => Some(self.wall),
+            _ => clocks.median(),
         }
-        let time = if clocks.confirm(self.wall) { self.wall } else { clocks.median()? };
-        Some((time, now.mono_ms))
     }
 
     pub(in crate::replica) fn validate(&self) -> Result<(), &'static str> {
-        if self.probes.len() as u64 > READING_MS / PROBE_INTERVAL_MS_MIN {
+        if self.probes.len() as u64 > RESPONSE_MS_MAX / PROBE_INTERVAL_MS_MIN {
             return Err("the probes of the voters' clocks accumulate");
         }
         Ok(())
@@ -173,26 +175,19 @@ impl Clocks {
     /// The middle clock, if the missing clocks and the round trips leave no doubt about it.
     fn median(&self) -> Option<i64> {
         let (min, max) = self.bounds()?;
-        (max.abs_diff(min) <= self.offset_ms_max).then_some(min)
+        (max.abs_diff(min) <= self.offset_ms_max || self.confirm(min)).then_some(min)
     }
 
     /// Whether a majority shows this time.
     fn confirm(&self, time: i64) -> bool {
-        self.showing(time) >= self.majority
+        self.readings.iter().filter(|reading| reading.is_near(time, time, self.offset_ms_max)).count() >= self.majority
     }
+}
 
-    /// Whether a clock shows this time, and no majority contradicts it.
-    fn allow(&self, time: i64) -> bool {
-        self.showing(time) > 0 && self.bounds().is_none_or(|(min, max)| self.is_near(time, min, max))
-    }
-
-    fn showing(&self, time: i64) -> usize {
-        self.readings.iter().filter(|reading| self.is_near(time, reading.min, reading.max)).count()
-    }
-
-    fn is_near(&self, time: i64, min: i64, max: i64) -> bool {
-        (min.saturating_sub_unsigned(self.offset_ms_max)..=max.saturating_add_unsigned(self.offset_ms_max))
-            .contains(&time)
+impl Reading {
+    /// Whether the clock can be within `offset_ms_max` of a time between `min` and `max`.
+    fn is_near(self, min: i64, max: i64, offset_ms_max: u64) -> bool {
+        self.min <= max.saturating_add_unsigned(offset_ms_max) && min <= self.max.saturating_add_unsigned(offset_ms_max)
     }
 }
 
@@ -213,6 +208,7 @@ mod tests {
         clock: GroupClock,
         elapsed_ms: u64,
         slept_ms: u64,
+        round_trip_ms: u64,
     }
 
     impl Voter {
@@ -227,7 +223,8 @@ mod tests {
                 if self.clock.is_probe_due(now) {
                     self.clock.note_probe(now.mono_ms, now);
                     for (voter, error) in (2..).zip(&errors[1..]).filter(|(_, error)| error.is_some()) {
-                        assert!(self.clock.take_response(voter, now.mono_ms, self.now(*error).wall_ms, now));
+                        let arrived = Now { mono_ms: now.mono_ms + self.round_trip_ms, ..now };
+                        assert!(self.clock.take_response(voter, now.mono_ms, self.now(*error).wall_ms, 500, arrived));
                     }
                 }
                 assert_eq!(self.clock.validate(), Ok(()));
@@ -262,13 +259,27 @@ mod tests {
     }
 
     #[test]
-    fn the_remembered_time_decides_between_two_clocks_for_an_hour() {
-        for errors in [[Some(WRONG), Some(0), None], [Some(0), Some(-WRONG), None]] {
+    fn the_clock_of_a_lost_voter_decides_between_two_others_for_an_hour() {
+        for [own, other] in [[Some(WRONG), Some(0)], [Some(0), Some(-WRONG)]] {
             let mut voter = Voter::default();
-            voter.run(1_000, &[Some(0); 3]);
-            assert_eq!(voter.run(UNCONFIRMED_MS_MAX - 1_000, &errors), (Admission::All, 0));
-            assert_eq!(voter.run(10_000, &errors).0, Admission::Untimed);
+            voter.run(1_000, &[own, other, Some(0)]);
+            assert_eq!(voter.run(READING_MS - 2_000, &[own, other, None]), (Admission::All, 0));
+            assert_eq!(voter.run(10_000, &[own, other, None]).0, Admission::Untimed);
         }
+    }
+
+    #[test]
+    fn the_clock_of_a_lost_voter_does_not_confirm_the_time_from_before_a_pause() {
+        let mut voter = Voter::default();
+        voter.run(1_000, &[Some(0); 3]);
+        voter.slept_ms = WRONG as u64;
+        assert_eq!(voter.run(4_000, &[Some(-WRONG), Some(0), None]).0, Admission::Untimed);
+    }
+
+    #[test]
+    fn two_distant_voters_outvote_the_own_clock() {
+        let mut voter = Voter { round_trip_ms: 600, ..Voter::default() };
+        assert_eq!(voter.run(3_000, &[Some(WRONG), Some(0), Some(0)]), (Admission::All, -600));
     }
 
     #[test]

@@ -52,7 +52,9 @@ impl<S: Storage> Replica<S> {
         let id = self.coordination.ids.next();
         clock.note_probe(id, now);
         // Any release responds to the call of a barrier with its clock, over any route.
-        for member in leader.voters.nodes().into_iter().filter(|member| *member != own) {
+        let mut members = leader.voters.nodes();
+        members.retain(|member| *member != own && self.peers.route_to(own, *member).is_some());
+        for member in members {
             self.call_member(member, id, CallBody::Reach { set: AppliedSet::new(), report: Report::Node }, false);
         }
     }
@@ -66,7 +68,8 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> bool {
         let was_agreed = self.is_time_agreed(now);
-        if !self.coordination.certifier.clock.take_response(from, id, clock_ms, now) {
+        let offset_ms_max = self.config.timings.clock_offset_max_ms;
+        if !self.coordination.certifier.clock.take_response(from, id, clock_ms, offset_ms_max, now) {
             return false;
         }
         self.update_group_clock(now);
