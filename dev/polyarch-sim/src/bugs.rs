@@ -97,6 +97,9 @@ impl Bug {
             "sweep-by-own-clock" => 12,
             "sweep-without-grace" => 43,
             "index-survives-snapshot" => 22,
+            "young-receipt-swept" => 36,
+            "owner-ignores-lost-writes" => 35,
+            "move-without-owner" => 9,
             _ => 0,
         }
     }

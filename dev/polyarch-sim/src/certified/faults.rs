@@ -254,6 +254,7 @@ impl Cluster {
     /// Removes a majority of the voters, of which only one learns of it. That one is then invited again, which empties its
     /// log, and is left alone with the others.
     fn reinvite_beside_stale_voters(&mut self, _: usize) -> Checked {
+        self.settle()?;
         let (leader, mut followers) = (self.leader(), self.followers());
         let mut removed: BTreeSet<usize> = followers.drain(..followers.len() / 2).collect();
         let mut voters: Vec<usize> = (0..self.machines.len()).filter(|at| !removed.contains(at)).collect();
