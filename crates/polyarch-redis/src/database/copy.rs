@@ -74,7 +74,7 @@ impl Database<'_> {
 
     fn copy_head(&self, source: &Head, page: &mut CopyPage) {
         let Some(of) = source.of else { return };
-        let clock = Clock { now_ms: self.now_ms(), timestamp: None };
+        let clock = Clock::at(self.now_ms());
         let mut head = Head::new(source.record_key.clone(), self.empty_draft(), Timeline::default(), None, clock);
         match of {
             KeyType::String => head.set_string(source.string().unwrap_or_default()),

@@ -27,7 +27,7 @@ pub fn has_expired(head: &Record, now_ms: u64) -> bool {
     let timeline = Timeline::of(&draft, now_ms);
     draft.hide(timeline.horizon());
     let of = draft.collections().next().map_or(KeyType::String, KeyType::Collection);
-    Head::new(Bytes::new(), draft, timeline, Some(of), Clock { now_ms, timestamp: None }).expired_at_ms.is_some()
+    Head::new(Bytes::new(), draft, timeline, Some(of), Clock::at(now_ms)).expired_at_ms.is_some()
 }
 
 impl Database<'_> {

@@ -20,6 +20,11 @@ impl Database<'_> {
         let Some(of) = self.stored_collections(&head)?.into_iter().find(|of| of.name().as_bytes() == name) else {
             return Ok(Err(EditError::Unsupported("choosing a collection that was deleted or has expired")));
         };
+        let latest = head.draft.committed_writes().max();
+        let is_shown = head.of == Some(KeyType::Collection(of));
+        if !is_shown && self.transaction.timestamp.is_some_and(|timestamp| latest >= Some(timestamp)) {
+            return Ok(Err(EditError::Unsupported("choosing a type at a node whose timestamps are behind the key's")));
+        }
         head.mark_as(of);
         self.store_head(head);
         Ok(Ok(()))
@@ -28,7 +33,7 @@ impl Database<'_> {
     /// Deletes a key whose visible collection has no more elements.
     pub(super) fn delete_emptied(&mut self, mut head: Head) -> Result<(), Aborted> {
         let has_others = head.draft.collections().any(|of| head.of != Some(KeyType::Collection(of)));
-        if !(has_others && self.transaction.keeps_hidden_collections) {
+        if !(has_others && self.transaction.is_level_5) {
             return self.delete(head);
         }
         let hidden = self.stored_collections(&head)?;

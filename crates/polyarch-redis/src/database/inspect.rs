@@ -63,6 +63,16 @@ impl Database<'_> {
         self.head(key).map(|head| head.of.map(|_| head.deadline_ms))
     }
 
+    /// When a deadline next removes the key or a part of it, which may be [`NEVER`]. `None` if the key is absent.
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn next_expiry(&mut self, key: &[u8]) -> Result<Option<u64>, Aborted> {
+        let head = self.head(key)?;
+        let partial_ms = head.timeline.next_horizon_ms(self.now_ms());
+        Ok(head.of.map(|_| head.deadline_ms.min(partial_ms.unwrap_or(NEVER))))
+    }
+
     /// Reads a key of any type as one value.
     ///
     /// # Errors

@@ -39,8 +39,8 @@ pub struct Transaction {
     now_ms: u64,
     /// See [`Transaction::with_histories`].
     timestamp: Option<Hlc>,
-    /// See [`Transaction::with_hidden_collections`].
-    keeps_hidden_collections: bool,
+    /// See [`Transaction::at_level_5`].
+    is_level_5: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
     /// The messages that the running command has published.
@@ -71,7 +71,7 @@ impl Transaction {
             dot,
             now_ms,
             timestamp: None,
-            keeps_hidden_collections: false,
+            is_level_5: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
             messages: Vec::new(),
@@ -93,14 +93,15 @@ impl Transaction {
         Self { timestamp: Some(timestamp), ..self }
     }
 
-    /// Keeps a collection that another type hides when the last element of that type is removed. 0.4 would show it.
+    /// Keeps what 0.4 would misread: a hidden collection when the visible one is emptied, and a passed deadline whose
+    /// writer's timestamps are ahead.
     #[must_use]
-    pub fn with_hidden_collections(self) -> Self {
-        Self { keeps_hidden_collections: true, ..self }
+    pub fn at_level_5(self) -> Self {
+        Self { is_level_5: true, ..self }
     }
 
     fn clock(&self) -> Clock {
-        Clock { now_ms: self.now_ms, timestamp: self.timestamp }
+        Clock { now_ms: self.now_ms, timestamp: self.timestamp, is_level_5: self.is_level_5 }
     }
 
     /// A transaction that will not be committed.

@@ -17,7 +17,7 @@ use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
 use crate::records::decimal::Decimal;
 use crate::records::draft::{Draft, Part};
-use crate::records::horizon::hides;
+use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::timeline::{Details, Subject, Timeline, Ttl, Writers};
 use crate::{CollectionType, KeyType};
@@ -28,9 +28,16 @@ pub(crate) struct Clock {
     pub(crate) now_ms: u64,
     /// At most the timestamp of the commit. `None` if deadlines are written in the format of 0.3.
     pub(crate) timestamp: Option<Hlc>,
+    /// Whether no member runs 0.4.
+    pub(crate) is_level_5: bool,
 }
 
 impl Clock {
+    /// The time of a transaction that writes no histories.
+    pub(crate) fn at(now_ms: u64) -> Self {
+        Self { now_ms, timestamp: None, is_level_5: false }
+    }
+
     /// Whether the timestamp of the commit is unfit to stand for its time.
     fn is_timestamp_ahead(self) -> bool {
         self.timestamp.is_some_and(|timestamp| timestamp.millis() > self.now_ms.saturating_add(CLOCK_OFFSET_MS_MAX))
@@ -100,8 +107,9 @@ impl Head {
     /// Removes the values and the lifetime. The caller has deleted the elements. Without a timestamp, no deadline stays.
     pub(crate) fn clear(&mut self) {
         self.clear_values();
-        self.timeline.end(&mut self.draft, self.clock.now_ms, self.clock.timestamp.unwrap_or_default());
-        self.timeline = Timeline::of(&self.draft, self.clock.now_ms);
+        let Clock { now_ms, timestamp, is_level_5 } = self.clock;
+        self.timeline.end(&mut self.draft, now_ms, timestamp.unwrap_or_default(), is_level_5);
+        self.timeline = Timeline::of(&self.draft, now_ms);
     }
 
     /// As [`Head::clear`], but a counter or a collection leaves its deadline for the writes that are concurrent with the
@@ -177,11 +185,11 @@ impl Head {
 
     /// Stores the deadline and the time of the total or marker that was just written, and removes those of replaced ones.
     pub(crate) fn keep_deadline(&mut self) {
-        let Clock { now_ms, timestamp } = self.clock;
-        // The write of a clock that is far behind must not fall under a deadline that its client was not shown.
-        let ended = self.timeline.ended().filter(|ended| timestamp.is_some_and(|own| ended.covers_timestamp(own)));
-        self.timeline.remove_within(&mut self.draft, ended);
+        let Clock { now_ms, timestamp, .. } = self.clock;
         let own = self.draft.own;
+        // The write of a clock that is far behind must not fall under a deadline that its client was not shown.
+        let is_covered = |ended: &&Horizon| timestamp.is_some_and(|at| ended.covers_write(own.origin.server_id, at));
+        self.timeline.remove_within(&mut self.draft, self.timeline.ended().filter(is_covered));
         let others: Vec<Dot> = self.draft.written().map(|one| one.dot).filter(|dot| *dot != own).collect();
         // The time of a replaced marker still matters to its server's elements if their timestamps are ahead.
         let is_needed = |one: &Sibling| {
@@ -202,7 +210,9 @@ impl Head {
         for part in Part::markers().chain([Part::Kept]) {
             self.draft.remove_if(part, |one| hides(horizon, one));
         }
-        self.timeline.remove_within(&mut self.draft, horizon);
+        if !self.timeline.is_inseparable() {
+            self.timeline.remove_within(&mut self.draft, horizon);
+        }
     }
 
     /// The stored deadlines that can apply to the key's value.

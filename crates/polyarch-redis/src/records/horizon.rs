@@ -24,8 +24,8 @@ pub(crate) struct Horizon {
 }
 
 impl Bound {
-    pub(crate) fn includes(&self, value: &Sibling) -> bool {
-        value.hlc <= self.last && self.server_id.is_none_or(|server_id| server_id == value.dot.origin.server_id)
+    pub(crate) fn includes(&self, server_id: u32, timestamp: Hlc) -> bool {
+        timestamp <= self.last && self.server_id.is_none_or(|writer| writer == server_id)
     }
 }
 
@@ -43,13 +43,11 @@ impl Horizon {
     }
 
     pub(crate) fn covers(&self, value: &Sibling) -> bool {
-        value.hlc.millis() < self.deadline_ms || self.bounds.iter().any(|bound| bound.includes(value))
+        self.covers_write(value.dot.origin.server_id, value.hlc)
     }
 
-    /// Whether it would cover a new value of any server.
-    pub(crate) fn covers_timestamp(&self, timestamp: Hlc) -> bool {
-        let includes = |bound: &Bound| bound.server_id.is_none() && timestamp <= bound.last;
-        timestamp.millis() < self.deadline_ms || self.bounds.iter().any(includes)
+    pub(crate) fn covers_write(&self, server_id: u32, timestamp: Hlc) -> bool {
+        timestamp.millis() < self.deadline_ms || self.bounds.iter().any(|bound| bound.includes(server_id, timestamp))
     }
 }
 

@@ -192,9 +192,22 @@ impl Timeline {
         self.entries.iter().find(|entry| entry.state == State::Current).map(|entry| entry.lifetime.deadline_ms)
     }
 
+    /// The first deadline after `now_ms` that removes only a part of the values.
+    pub(crate) fn next_horizon_ms(&self, now_ms: u64) -> Option<u64> {
+        let ended = self.entries.iter().filter(|entry| entry.state == State::Ended);
+        ended.map(|entry| entry.lifetime.deadline_ms).find(|deadline_ms| *deadline_ms > now_ms)
+    }
+
+    /// Whether [`Part::Passed`] has a deadline beyond the horizon, which would be removed with those within it.
+    pub(crate) fn is_inseparable(&self) -> bool {
+        let copies = self.entries.iter().filter(|entry| matches!(entry.source, Some((Part::Passed, _))));
+        copies.filter(|entry| entry.state != State::Extended).any(|entry| !entry.is_within(self.horizon()))
+    }
+
     /// Whether the writer of a deadline had a value.
     pub(crate) fn is_stated(&self, value: &Sibling) -> bool {
-        self.is_released_format() || self.stated.iter().any(|bound| bound.includes(value))
+        let server_id = value.dot.origin.server_id;
+        self.is_released_format() || self.stated.iter().any(|bound| bound.includes(server_id, value.hlc))
     }
 
     /// What a new statement stores of the key's current lifetime.
@@ -214,13 +227,16 @@ impl Timeline {
         self.retain_last(draft, |entry| entry.is_within(self.horizon()));
     }
 
-    /// Removes the deadlines of a key whose values are all deleted. Those that have passed stay, unless 0.4 would apply
-    /// them to a value with this `timestamp`.
-    pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc) {
+    /// Removes the deadlines of a key whose values are all deleted. Those that have passed stay, unless a member would
+    /// apply them to a new value with this `timestamp`.
+    pub(crate) fn end(&self, draft: &mut Draft, now_ms: u64, timestamp: Hlc, is_level_5: bool) {
+        let server_id = draft.own.origin.server_id;
         self.retain_last(draft, |entry| {
+            let deadline_ms = entry.lifetime.deadline_ms;
             entry.state != State::Extended
-                && entry.lifetime.deadline_ms <= now_ms.min(timestamp.millis())
-                && entry.cutoff.is_some_and(|cutoff| cutoff < timestamp)
+                && deadline_ms <= now_ms
+                && entry.cutoff.is_some_and(|cutoff| is_level_5 || cutoff < timestamp)
+                && !Horizon::new(deadline_ms, &self.stated).covers_write(server_id, timestamp)
         });
         if seeded_bug("passed-deadline-copied")
             && let Some(entry) = self.entries.iter().rfind(|entry| entry.lifetime.deadline_ms <= now_ms)

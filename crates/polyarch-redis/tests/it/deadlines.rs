@@ -127,6 +127,32 @@ fn a_write_with_a_fast_clock_makes_no_deadline_pass_at_other_sites() {
 }
 
 #[test]
+fn a_deadline_of_a_site_whose_timestamps_are_ahead_outlasts_a_new_key() {
+    let shared = format!("B {DAY_MS} SET x; B 0 DEL; B 0 HSET f 1 + PEXPIRE 10; A 0 pull");
+    check(&format!("{shared}; B 5 HSET g 1; A 12 HSET h 1"), "h=1");
+}
+
+#[test]
+fn a_deadline_that_removes_a_part_of_a_key_is_its_next_expiry() {
+    let [site, _] = play([1, 2].map(Site::new), "A 0 HSET a 1 + PEXPIRE 500; B 600000 HSET b 1; A 9 pull");
+    let next_at = |at_ms| site.transaction(START_MS + at_ms).with(&site, |database| database.next_expiry(KEY)).unwrap();
+    assert_eq!([next_at(499), next_at(500)], [Some(START_MS + 500), Some(u64::MAX)]);
+}
+
+#[test]
+fn a_sweep_between_two_deadlines_that_0_4_has_copied_removes_neither() {
+    let mut sites = play([1, 2].map(Site::new), "B 15 HSET between 1; A 30 HSET new 1");
+    let copy = |after_ms: u64| (START_MS + after_ms, [0_u8; 2], Hlc::new(START_MS + after_ms - 1, u16::MAX));
+    let mut passed = vec![1, 2];
+    append_encoded(&(copy(10), copy(20)), &mut passed);
+    let write = FieldWrite { path: "passed".into(), supersedes: Vec::new(), put: Some(passed.into()) };
+    sites[0].commit_changes(vec![(Place::head(KEY), write)], START_MS + 30);
+    let mut sites = play(sites, "A 40 pull");
+    sites[0].sweep(START_MS + 40, START_MS + 12);
+    assert_eq!(shown(sites, "A 50 pull"), "new=1");
+}
+
+#[test]
 fn deadlines_in_the_format_of_0_3_keep_its_rules() {
     let released = || {
         [1, 2].map(|server_id| {

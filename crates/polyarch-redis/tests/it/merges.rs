@@ -189,6 +189,20 @@ fn a_hidden_collection_can_be_chosen_until_its_key_is_deleted_created_or_has_exp
 }
 
 #[test]
+fn a_type_is_not_chosen_by_a_write_that_would_lose_to_the_visible_one() {
+    let mut world = World::new();
+    world.step(0, "RPUSH k a");
+    world.sites[1].advance_timestamps(world.now_ms + 86_400_000);
+    world.step(1, "HSET k f 1");
+    world.heal();
+    let chosen = [0, 1].map(|at| {
+        let site = &mut world.sites[at];
+        site.transaction(world.now_ms).with(site, |database| database.choose_type(b"k", b"list")).unwrap().is_ok()
+    });
+    assert_eq!(chosen, [false, true]);
+}
+
+#[test]
 fn floats_their_marks_and_registers_have_frozen_bytes() {
     let mut world = World::new();
     for (at, line, path, bytes) in [

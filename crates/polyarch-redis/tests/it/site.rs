@@ -82,7 +82,7 @@ impl Site {
         if self.is_released {
             return transaction;
         }
-        transaction.with_histories(self.clock.clone().tick(now_ms)).with_hidden_collections()
+        transaction.with_histories(self.clock.clone().tick(now_ms)).at_level_5()
     }
 
     /// Sweeps all records. The site must have every write that any site has made.

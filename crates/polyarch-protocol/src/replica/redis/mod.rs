@@ -207,7 +207,7 @@ impl<S: Storage> Replica<S> {
         let mut transaction = Transaction::new(self.next_dot(), self.writes.wall_ms(), delete_bytes.max(1))
             .with_audience(self.audience.clone());
         if self.catalog.schema().supports(Feature::HiddenCollections) {
-            transaction = transaction.with_hidden_collections();
+            transaction = transaction.at_level_5();
         }
         if self.catalog.schema().supports(Feature::DeadlineHistories) {
             transaction.with_histories(self.writes.next_timestamp_min())

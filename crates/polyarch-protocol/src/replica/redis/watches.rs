@@ -170,6 +170,6 @@ impl<S: Storage> Replica<S> {
         let source = Staged::new(&mut self.storage, database.resolve(&self.catalog)?, usage)
             .with_proposals(self.coordination.proposals())
             .with_indexes(&mut self.indexes);
-        Transaction::read_only(now_ms).with(source, |records| records.deadline(key))
+        Transaction::read_only(now_ms).with(source, |records| records.next_expiry(key))
     }
 }
