@@ -255,6 +255,9 @@ impl Cluster {
     /// log, and is left alone with the others.
     fn reinvite_beside_stale_voters(&mut self, _: usize) -> Checked {
         self.settle()?;
+        let three = self.draw_machines(3);
+        self.command(&set_voters(&three))?;
+        self.settle()?;
         let (leader, mut followers) = (self.leader(), self.followers());
         let mut removed: BTreeSet<usize> = followers.drain(..followers.len() / 2).collect();
         let mut voters: Vec<usize> = (0..self.machines.len()).filter(|at| !removed.contains(at)).collect();
