@@ -208,8 +208,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Its latest writes that were not yet replicated are unavailable until it runs again. The other members \
             accept reads and writes.",
         action: "On the member's machine, check that the process is running and read the end of its log; `polyarch \
-            serve --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP. \
-            If its disk is lost, run `polyarch join --config FILE` with an empty data directory.",
+            serve --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP, \
+            and that its clock is correct, because certificates are valid only for a period. If its disk is lost, run \
+            `polyarch join --config FILE` with an empty data directory.",
     },
     AlarmGuide {
         name: "no-quorum",
@@ -241,10 +242,12 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "own-stamps-ahead",
-        meaning: "The node accepted writes while its clock was more than an hour ahead. Its timestamps continue from \
-            that time until the clock catches up.",
+        meaning: "The node's timestamps are more than an hour ahead of its clock. Either it accepted writes while \
+            the clock was ahead, or the clock is now behind. The timestamps continue from there until the clock \
+            catches up.",
         risk: "Until then, the node's writes win concurrent writes to lww keys. Keys still expire by the wall clock.",
-        action: "Check that the node's clock is now correct, then wait.",
+        action: "Check that the node's clock is now correct. Nothing else is needed, and the alarm ends when the clock \
+            reaches the timestamps.",
     },
     AlarmGuide {
         name: "own-writes-lost",
@@ -344,10 +347,11 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "stamp-ahead",
-        meaning: "A member wrote with a clock that was more than an hour ahead.",
+        meaning: "A write has a timestamp that is more than an hour ahead of this node's clock.",
         risk: "If the write found its key expired by that clock, it replaced the old contents. It did not advance any \
             other clock.",
-        action: "Correct the clock of the member whose server id begins the GTID.",
+        action: "Compare the clocks of this node and of the writer with a trusted clock, and correct the wrong one. The \
+            writer's server id begins the GTID; 0 stands for the leader of the voters.",
     },
     AlarmGuide {
         name: "state-damaged",
