@@ -273,6 +273,8 @@ impl Cluster {
             let starts = self.observations.empty_starts;
             self.run_until(3_000, |cluster| cluster.observations.empty_starts > starts)?;
             removed.insert(invited);
+            // Otherwise the stale voters would learn of their removal from the invited one's replica.
+            self.network.feeds_stall_until_ms = self.now_ms + 2_000;
             let partition = self.partition(removed);
             self.schedule_within((2_000, 5_000), Event::Heal(partition));
         }

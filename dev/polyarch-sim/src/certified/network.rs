@@ -25,6 +25,8 @@ pub(super) struct Network {
     ends: BTreeMap<(usize, LinkId), End>,
     /// Each partition is the set of machines on one side.
     pub(super) partitions: BTreeMap<u64, BTreeSet<usize>>,
+    /// Until when all feeds are delayed. Raft's messages are not.
+    pub(super) feeds_stall_until_ms: u64,
 }
 
 struct End {
@@ -65,8 +67,10 @@ impl Cluster {
 
     pub(super) fn send(&mut self, at: usize, link: LinkId, frame: Frame) {
         let Some(end) = self.network.ends.get_mut(&(at, link)).filter(|end| !end.is_broken) else { return };
-        let arrival_ms = &mut end.arrival_ms[usize::from(matches!(frame, Frame::Feed(_)))];
-        *arrival_ms = (self.now_ms + self.rng.between((1, self.settings.delay_ms_max))).max(*arrival_ms);
+        let is_feed = matches!(frame, Frame::Feed(_));
+        let sent_ms = if is_feed { self.now_ms.max(self.network.feeds_stall_until_ms) } else { self.now_ms };
+        let arrival_ms = &mut end.arrival_ms[usize::from(is_feed)];
+        *arrival_ms = (sent_ms + self.rng.between((1, self.settings.delay_ms_max))).max(*arrival_ms);
         let (arrival_ms, peer) = (*arrival_ms, end.peer);
         self.schedule(arrival_ms, Event::Frame(peer, link, frame));
     }
