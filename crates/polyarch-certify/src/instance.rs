@@ -141,7 +141,7 @@ impl Instance {
                 Request::Append(append) => {
                     let last = append.last_log_id();
                     let result = raft.append_entries(append).await.ok()?;
-                    Some(Response::Append(AppendResponse::new(result, last)))
+                    Some(Response::Append(AppendResponse::new(&result, last)))
                 }
                 Request::Vote(vote) => raft.vote(vote).await.ok().map(Response::Vote),
                 Request::PreVote(vote) => raft.pre_vote(vote).await.ok().map(Response::Vote),

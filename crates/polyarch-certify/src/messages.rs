@@ -68,8 +68,8 @@ pub(crate) enum AppendResponse {
 
 impl AppendResponse {
     /// `last` is the last log id of the request.
-    pub(crate) fn new(result: AppendResult<Types>, last: Option<LogId>) -> Self {
-        match result {
+    pub(crate) fn new(result: &AppendResult<Types>, last: Option<LogId>) -> Self {
+        match *result {
             Ok(accepted) if accepted == last => Self::Success,
             Ok(accepted) => Self::Partial(accepted),
             Err(AppendError::Conflict { .. }) => Self::Conflict,
