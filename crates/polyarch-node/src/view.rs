@@ -45,6 +45,8 @@ pub(crate) struct View {
     pub(crate) waiters: Waiters,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
+    /// Whether the driver has stopped in order, and has responded to every request that it ran.
+    pub(crate) has_answered_all: AtomicBool,
     published: RwLock<Published>,
     advanced: watch::Sender<u64>,
     catalog: watch::Sender<Arc<Catalog>>,
@@ -74,6 +76,7 @@ impl View {
             availability: SharedAvailability::new(availability),
             waiters: Waiters::default(),
             is_voter_ready: AtomicBool::new(false),
+            has_answered_all: AtomicBool::new(false),
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
             scans,

@@ -379,6 +379,7 @@ impl Driver {
         }
         self.committer.handle(Input::Stop);
         self.perform();
+        self.committer.view.has_answered_all.store(true, std::sync::atomic::Ordering::Release);
         self.voter.stop();
         self.digest_scan.stop();
         self.background_scans.stop();

@@ -305,9 +305,10 @@ impl<T: Transport> Pipeline<T> {
         Ok(self.transport.finish().await?)
     }
 
-    /// Ends the stream after the driver has ended. The driver has responded to every request that it ran.
+    /// Ends the stream after the driver has ended. After a panic, a request without a response may have run.
     async fn stop(&mut self) -> Result<(), End> {
-        self.order.reject_sent(&Refusal::Stopping);
+        let has_answered_all = self.service.view.has_answered_all.load(Ordering::Acquire);
+        self.order.reject_sent(if has_answered_all { &Refusal::Stopping } else { &Refusal::Undecided });
         if let Some(held) = self.held.take() {
             self.reject(held.request.id, Refusal::Stopping);
         }
