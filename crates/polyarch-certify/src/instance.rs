@@ -196,18 +196,18 @@ impl Instance {
     }
 
     /// Does the periodic work. An error means that the instance has stopped.
-    pub(crate) async fn tick(&mut self, group: &Group) -> Result<VoterStatus, VoterError> {
+    pub(crate) async fn tick(&mut self, group: &Group, is_stalled: bool) -> Result<VoterStatus, VoterError> {
         let metrics = self.metrics();
         metrics.running_state.clone()?;
         let last = self.journal.contents().last_log_id();
         if self.reports.take_if(|reports| reports.are_met(last, group)).is_some() {
             self.journal.update_header(|header| header.is_verified = true).await?;
         }
-        if self.is_election_due(&metrics, group) {
+        if !is_stalled && self.is_election_due(&metrics, group) {
             self.early_election = self.contact;
             self.raft.trigger().elect(true).await?;
         }
-        self.raft.runtime_config().elect(self.may_campaign(group));
+        self.raft.runtime_config().elect(!is_stalled && self.may_campaign(group));
         self.compact(&metrics).await?;
         if self.retried.elapsed() >= RETRY {
             self.retried = Instant::now();

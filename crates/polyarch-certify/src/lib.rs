@@ -61,6 +61,11 @@ pub trait Host: Send + Sync + 'static {
 
     /// Passes a message to the replica. Messages must keep their order.
     fn send(&self, group: Dot, message: FromVoter);
+
+    /// Whether the replica is busy with one long task. The voter then votes, but does not stand for election.
+    fn is_stalled(&self) -> bool {
+        false
+    }
 }
 
 /// Whom a voter that has a Raft log waits for after a start.

@@ -1,4 +1,4 @@
-//! Requests between voters. The replica carries them as routed calls, which can be lost.
+//! Requests between voters. They travel as routed calls, which can be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

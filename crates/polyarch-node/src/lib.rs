@@ -53,6 +53,7 @@ mod placements;
 mod pubsub;
 mod reload;
 mod service;
+mod stalls;
 mod view;
 
 pub use availability::Availability;

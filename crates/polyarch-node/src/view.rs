@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::Reader;
 use crate::availability::{Availability, SharedAvailability};
 use crate::blocking::Waiters;
+use crate::stalls::Stalls;
 
 /// The metadata of the published state.
 #[derive(Debug, Clone, Default)]
@@ -43,6 +44,7 @@ pub(crate) struct View {
     pub(crate) records: Reader,
     pub(crate) availability: SharedAvailability,
     pub(crate) waiters: Waiters,
+    pub(crate) stalls: Arc<Stalls>,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
     /// Whether the driver has stopped in order, and has responded to every request that it ran.
@@ -75,6 +77,7 @@ impl View {
             records,
             availability: SharedAvailability::new(availability),
             waiters: Waiters::default(),
+            stalls: Arc::new(Stalls::new()),
             is_voter_ready: AtomicBool::new(false),
             has_answered_all: AtomicBool::new(false),
             published: RwLock::new(published),

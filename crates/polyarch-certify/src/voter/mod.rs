@@ -359,7 +359,7 @@ impl<H: Host> Voter<H> {
     async fn tick_running(&mut self) -> Result<(), VoterError> {
         let is_slow = self.slow_sync().is_some();
         let Phase::Running { instance, .. } = &mut self.phase else { return Ok(()) };
-        let mut status = instance.tick(&self.group).await?;
+        let mut status = instance.tick(&self.group, self.host.is_stalled()).await?;
         if instance.has_caught_up() {
             self.health.note_caught_up();
         }

@@ -1,6 +1,7 @@
 //! The channels between the driver's thread and the node's tasks.
 
 pub(crate) mod answers;
+pub(crate) mod call_router;
 pub(crate) mod calls;
 pub(crate) mod link;
 

@@ -126,7 +126,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("placement_storage", STORAGE_KEYS),
     ("certificates", &["expiry_warning_days"]),
     ("roles", &["admin", "write", "read"]),
-    ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms", "auto_rebuild"]),
+    ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms", "auto_rebuild", "stall_timeout_ms"]),
     ("watch", &["log_mib_min"]),
     (
         "redis",

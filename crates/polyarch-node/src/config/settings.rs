@@ -1,5 +1,6 @@
 //! A node's complete configuration: [`NodeConfig`], whose fields are fixed, and the tables that it has no field for.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
 
@@ -85,6 +86,9 @@ pub struct ClusterConfig {
     pub voter_heartbeat_ms: u64,
     /// Whether a node with a damaged state store prepares a rebuild and requests a restart. Default true.
     pub auto_rebuild: bool,
+    /// How long the thread that commits writes may be blocked before the node counts as failed, in milliseconds. It may
+    /// work on one command for 10 times as long. Default 30,000.
+    pub stall_timeout_ms: NonZeroU32,
 }
 
 impl Default for ClusterConfig {
@@ -94,6 +98,7 @@ impl Default for ClusterConfig {
             expiry_grace_hours: (CoordinationConfig::default().expiry_grace_ms / 3_600_000) as u32,
             voter_heartbeat_ms: VoterConfig::DEFAULT_HEARTBEAT_MS,
             auto_rebuild: true,
+            stall_timeout_ms: NonZeroU32::new(30_000).expect("it is not zero"),
         }
     }
 }

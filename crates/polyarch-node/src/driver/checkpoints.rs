@@ -72,7 +72,7 @@ impl Checkpoints {
         if is_full && let Some(running) = self.running.take() {
             warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
             // The thread always sends a result, because it never panics.
-            if let Ok(result) = running.result.recv() {
+            if let Ok(result) = committer.view.stalls.await_work(|| running.result.recv()) {
                 self.finish_checkpoint(committer, result);
             }
         }

@@ -28,6 +28,8 @@ pub(crate) struct Committer {
     pub(super) failed: bool,
     /// The origin of the replica's monotonic clock.
     pub(super) started: Instant,
+    /// By how much stalls have postponed the replica's deadlines so far.
+    postponed_ms: u64,
 }
 
 impl Committer {
@@ -41,7 +43,19 @@ impl Committer {
         markers: Markers,
     ) -> Self {
         let (synced, started) = (Instant::now(), Instant::now());
-        Self { replica, view, events, inbox, durability, latencies, markers, synced, failed: false, started }
+        Self {
+            replica,
+            view,
+            events,
+            inbox,
+            durability,
+            latencies,
+            markers,
+            synced,
+            failed: false,
+            started,
+            postponed_ms: 0,
+        }
     }
 
     pub(super) fn handle(&mut self, input: Input) {
@@ -50,6 +64,11 @@ impl Committer {
 
     pub(super) fn handle_all(&mut self, inputs: impl IntoIterator<Item = Input>) {
         let now = self.now();
+        let postponed_ms = self.view.stalls.note_step();
+        if postponed_ms > self.postponed_ms {
+            self.replica.postpone_deadlines(postponed_ms - self.postponed_ms);
+            self.postponed_ms = postponed_ms;
+        }
         inputs.into_iter().for_each(|input| self.replica.handle(input, now));
         self.failed |= self.replica.has_failed();
     }

@@ -10,6 +10,7 @@ use polyarch_store::DiskStore;
 use polyarch_transport::{CloseCode, Connection};
 use tokio::sync::watch;
 
+use crate::channels::call_router::CallRouter;
 use crate::channels::link::{Control, LinkHandle, Targets};
 use crate::pubsub::Broker;
 
@@ -20,11 +21,12 @@ pub(crate) struct LinkTable {
     closed_bytes: (u64, u64),
     targets: watch::Sender<Targets>,
     broker: Arc<Broker>,
+    pub(super) router: Arc<CallRouter>,
 }
 
 impl LinkTable {
-    pub(crate) fn new(targets: watch::Sender<Targets>, broker: Arc<Broker>) -> Self {
-        Self { handles: HashMap::new(), closed_bytes: (0, 0), targets, broker }
+    pub(crate) fn new(targets: watch::Sender<Targets>, broker: Arc<Broker>, router: Arc<CallRouter>) -> Self {
+        Self { handles: HashMap::new(), closed_bytes: (0, 0), targets, broker, router }
     }
 
     pub(super) fn get(&self, link: LinkId) -> Option<&LinkHandle> {
@@ -32,10 +34,12 @@ impl LinkTable {
     }
 
     pub(super) fn insert(&mut self, link: LinkId, handle: LinkHandle) {
+        self.router.open_link(link, handle.calls.clone());
         self.handles.insert(link, handle);
     }
 
     pub(super) fn remove(&mut self, link: LinkId) {
+        self.router.close_link(link);
         self.closed_bytes = self.handles.remove(&link).iter().fold(self.closed_bytes, add_bytes);
     }
 
@@ -60,12 +64,8 @@ impl LinkTable {
     }
 
     pub(super) fn send(&self, link: LinkId, control: Control) {
-        if let Control::Message(message @ PeerMessage::Call(call)) = &control {
-            // Calls may use half of the control queue, because the link is closed when that is full.
-            let has_room = |handle: &LinkHandle| handle.control.capacity() > handle.control.max_capacity() / 2;
-            if !(call.is_urgent() && self.get(link).is_some_and(has_room)) {
-                return self.with(link, |handle| handle.calls.push(message.encode()));
-            }
+        if let Control::Message(PeerMessage::Call(call)) = control {
+            return self.with(link, |handle| handle.calls.send(call));
         }
         if let Some(handle) = self.get(link).filter(|handle| handle.control.try_send(control).is_err()) {
             handle.connection.close(CloseCode::NONE, "the peer is not reading its messages");
@@ -88,6 +88,7 @@ impl LinkTable {
 
     pub(super) fn signal_routes(&self, replica: &Replica<DiskStore>) {
         self.broker.follow_routes(replica);
+        self.router.follow_routes(replica);
     }
 
     pub(super) fn signal_targets(&self, replica: &Replica<DiskStore>) {

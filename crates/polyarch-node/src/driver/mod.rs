@@ -20,6 +20,7 @@ mod retention;
 mod salvage;
 mod snapshots;
 mod voter;
+mod watchdog;
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -53,6 +54,7 @@ use salvage::SalvageReplay;
 use snapshots::Snapshots;
 use voter::Voter;
 pub(crate) use voter::hand_over;
+pub(crate) use watchdog::watch_driver;
 
 /// Inputs after which a group is synced. More would only make the first wait.
 const GROUP_INPUTS_MAX: usize = 4_096;
@@ -105,7 +107,7 @@ impl Driver {
         let floor_bytes = storage.disk_reserve_mib << 21;
         Self {
             salvage: SalvageReplay::new(&mut committer, repairs.salvage),
-            voter: Voter::new(settings, committer.replica.server_id(), committer.inbox.clone()),
+            voter: Voter::new(settings, &committer, links.router.clone()),
             reclamation: Reclamation::new(
                 committer.replica.storage_mut(),
                 retention != Retention::All,
@@ -135,10 +137,15 @@ impl Driver {
 
     /// Runs until it is told to stop; everything staged is then synced.
     pub(crate) fn run(mut self) {
+        let stalls = self.committer.view.stalls.clone();
+        stalls.watch_this_thread();
         self.snapshots.find_snapshot(&mut self.committer);
         self.flush();
         loop {
-            match self.inbox.recv_timeout(self.timeout()) {
+            stalls.end_round();
+            let received = self.inbox.recv_timeout(self.timeout());
+            stalls.begin_round();
+            match received {
                 Ok(message) => {
                     if self.take_group(message) {
                         return self.stop();
@@ -354,6 +361,9 @@ impl Driver {
             if status.writes_refused.is_none() {
                 status.writes_refused = availability.refusal().map(|refusal| refusal.to_string());
             }
+        }
+        if let Ok(Response::Coordination(view)) = &mut result {
+            self.links.router.add_counts(&mut view.counters);
         }
         if let Ok(Response::Condition(condition)) = &mut result {
             condition.snapshot = self.snapshots.snapshot_view(&self.committer);

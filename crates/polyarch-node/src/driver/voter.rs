@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use polyarch_certify::{Host, RestartRule, VoterConfig};
@@ -17,9 +17,11 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::Committer;
+use crate::channels::call_router::CallRouter;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::settings::{NodeSettings, RestartCheck};
 use crate::random_u64;
+use crate::stalls::Stalls;
 
 /// The directory of the Raft log, in the data directory.
 const RAFT_DIRECTORY: &str = "raft";
@@ -52,15 +54,20 @@ pub(crate) async fn hand_over(driver: &ToDriverSender, settings: &NodeSettings) 
 }
 
 impl Voter {
-    pub(super) fn new(settings: &NodeSettings, server_id: u32, driver: ToDriverSender) -> Self {
-        let mut config = VoterConfig::new(server_id, random_u64());
+    pub(super) fn new(settings: &NodeSettings, committer: &Committer, router: Arc<CallRouter>) -> Self {
+        let mut config = VoterConfig::new(committer.replica.server_id(), random_u64());
         config.heartbeat = Duration::from_millis(settings.cluster.voter_heartbeat_ms);
         config.restart_rule = match settings.cluster.restart_check {
             RestartCheck::Majority => RestartRule::Majority,
             RestartCheck::AllMembers => RestartRule::AllVoters,
             RestartCheck::TrustDisk => RestartRule::TrustDisk,
         };
-        let host = NodeHost { directory: settings.config.data_dir.join(RAFT_DIRECTORY), driver };
+        let host = NodeHost {
+            directory: settings.config.data_dir.join(RAFT_DIRECTORY),
+            driver: committer.inbox.clone(),
+            router,
+            stalls: committer.view.stalls.clone(),
+        };
         Self { config, host, runtime: Handle::current(), running: None, handover: None }
     }
 
@@ -78,8 +85,11 @@ impl Voter {
             });
             (sender, ended)
         });
-        // The runtime may have stopped.
-        let _ = inbox.send(message);
+        match message {
+            ToVoter::Follow(group) => self.host.router.follow_group(group, inbox),
+            // The runtime may have stopped.
+            message => _ = inbox.send(message),
+        }
     }
 
     /// Begins a handover. `ended` is dropped if there is nothing to hand over.
@@ -110,6 +120,8 @@ impl Voter {
 struct NodeHost {
     directory: PathBuf,
     driver: ToDriverSender,
+    router: Arc<CallRouter>,
+    stalls: Arc<Stalls>,
 }
 
 impl Host for NodeHost {
@@ -127,7 +139,16 @@ impl Host for NodeHost {
     }
 
     fn send(&self, group: Dot, message: FromVoter) {
+        if let FromVoter::Send { to, bytes, is_ordered } = &message
+            && self.router.send_for_voter(group, *to, bytes.clone(), *is_ordered)
+        {
+            return;
+        }
         // The driver may have stopped.
         let _ = self.driver.send(Input::Voter(group, message).into());
+    }
+
+    fn is_stalled(&self) -> bool {
+        self.stalls.own_stall().is_some()
     }
 }

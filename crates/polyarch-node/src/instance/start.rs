@@ -15,11 +15,12 @@ use tracing::{Instrument, Span};
 
 use super::data::Data;
 use super::{Instance, Process};
+use crate::channels::call_router::CallRouter;
 use crate::channels::link::Targets;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::NodeConfig;
 use crate::config::settings::NodeSettings;
-use crate::driver::{Committer, Driver, LinkTable, Repairs};
+use crate::driver::{Committer, Driver, LinkTable, Repairs, watch_driver};
 use crate::error::StartError;
 use crate::events::EventLog;
 use crate::host::Host;
@@ -60,7 +61,10 @@ impl Instance {
         let broker = Arc::new(Broker::new(server_id, view.clone()));
         replica.set_audience(broker.subscriptions.clone());
         let (targets_sender, targets) = watch::channel(Targets::default());
-        let link_table = LinkTable::new(targets_sender, broker.clone());
+        let router = Arc::new(CallRouter::new(view.stalls.clone()));
+        let stall_timeout = Duration::from_millis(settings.cluster.stall_timeout_ms.get().into());
+        let watchdog = watch_driver(view.stalls.clone(), router.clone(), stall_timeout);
+        let link_table = LinkTable::new(targets_sender, broker.clone(), router.clone());
         let latencies = Arc::new(Latencies::default());
         let events = EventLog::open(&config.data_dir);
         let alarms = events.alarm_count();
@@ -85,8 +89,7 @@ impl Instance {
         let dial = dial_config(config, seeds.clone());
         let donor = Arc::new(Donor::new(view.clone(), log, driver.clone(), cluster_id, server_id, dial.compression));
         let endpoint = process.endpoint.for_placement(placement.clone());
-        let links =
-            Arc::new(Links::new(endpoint, server_id, driver.clone(), targets, dial, donor.clone(), broker.clone()));
+        let links = Arc::new(Links::new(endpoint, server_id, router, targets, dial, donor.clone(), broker.clone()));
         let root = placement.as_ref().map(|_| process.placements.root());
         let clients =
             Arc::new(Clients::new(root.map_or_else(|| config.roles.clone(), |root| root.clients.placement_roles())));
@@ -136,6 +139,7 @@ impl Instance {
             tokio::spawn(links.clone().dial().in_current_span()),
             tokio::spawn(accept(connections, links, service.clone(), open.subscribe()).in_current_span()),
             tokio::spawn(broker.deliver_held()),
+            tokio::spawn(watchdog.in_current_span()),
         ];
         Ok(Self {
             service,

@@ -8,15 +8,23 @@ use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_transport::{Connection, FrameReader};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
+use super::backlog::{Backlog, StreamLimits};
+use crate::channels::ToDriverSender;
+use crate::channels::call_router::CallRouter;
 use crate::channels::calls::QueuedCall;
-use crate::channels::{ToDriver, ToDriverSender};
 
 /// Bytes of calls that are written to the stream together.
 const FLUSH_BYTES: usize = 64 << 10;
 /// Calls of a link that may be on their way to the replica, in units of [`FLUSH_BYTES`].
 const INCOMING_UNITS_MAX: usize = wire::FRAME_BYTES_MAX / FLUSH_BYTES + 1;
+const LIMITS: StreamLimits = StreamLimits {
+    frame_bytes_max: wire::FRAME_BYTES_MAX,
+    backlog_bytes_max: 16 << 20,
+    units_max: INCOMING_UNITS_MAX,
+    unit_bytes: FLUSH_BYTES,
+};
 
 /// Sends queued calls until the link ends.
 pub(super) async fn write_calls(connection: Connection, mut queue: mpsc::UnboundedReceiver<QueuedCall>) {
@@ -45,14 +53,12 @@ pub(super) async fn write_calls(connection: Connection, mut queue: mpsc::Unbound
     }
 }
 
-/// Passes the calls on a stream to the replica, until the stream ends.
-pub(super) async fn read_calls(link: LinkId, mut reader: FrameReader, driver: ToDriverSender) {
-    let incoming = Arc::new(Semaphore::new(INCOMING_UNITS_MAX));
-    while let Ok(Some(frame)) = reader.next(wire::FRAME_BYTES_MAX).await {
-        let units = 1 + frame.len() / FLUSH_BYTES;
-        let Ok(permit) = incoming.clone().acquire_many_owned(units as u32).await else { return };
-        let message = match PeerMessage::decode(&frame) {
-            Ok(call @ PeerMessage::Call(_)) => ToDriver::PeerMessage(link, call, permit),
+/// Passes the calls on a stream to the router or the replica, until the stream ends.
+pub(super) async fn read_calls(link: LinkId, mut reader: FrameReader, driver: ToDriverSender, router: Arc<CallRouter>) {
+    let mut backlog = Backlog::new(link, driver.clone(), router, LIMITS);
+    while let Ok(Some(frame)) = backlog.next_frame(&mut reader).await {
+        match PeerMessage::decode(&frame) {
+            Ok(call @ PeerMessage::Call(_)) => backlog.push(call, frame.len()),
             other => {
                 let unreadable =
                     polyarch_protocol::Input::Unreadable(link, other.err().unwrap_or(CodecError::Malformed));
@@ -60,9 +66,7 @@ pub(super) async fn read_calls(link: LinkId, mut reader: FrameReader, driver: To
                 let _ = driver.send(unreadable.into());
                 return;
             }
-        };
-        if driver.send(message).is_err() {
-            return;
         }
     }
+    backlog.drain().await;
 }

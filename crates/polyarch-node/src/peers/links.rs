@@ -21,9 +21,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
+use crate::channels::call_router::CallRouter;
 use crate::channels::calls::CallQueue;
 use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::peers::backlog::{Backlog, StreamLimits};
 use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
 use crate::peers::dialling::Seeds;
@@ -36,6 +38,12 @@ use crate::{CompressionConfig, LogReader};
 const CONTROL_MESSAGES_MAX: usize = 256;
 /// Control messages of a link that may be on their way into the replica.
 const CONTROL_IN_FLIGHT_MAX: usize = 16;
+const CONTROL_LIMITS: StreamLimits = StreamLimits {
+    frame_bytes_max: wire::CONTROL_BYTES_MAX,
+    backlog_bytes_max: 4 << 20,
+    units_max: CONTROL_IN_FLIGHT_MAX,
+    unit_bytes: usize::MAX,
+};
 /// Groups of a feed that may be on their way into the replica.
 const FEED_GROUPS_MAX: usize = 4;
 /// How long a feed whose origins are idle leaves the rest of the log unread. This bounds how much it has to skip later.
@@ -74,6 +82,7 @@ pub(crate) struct Links {
     pub(crate) config: DialConfig,
     pub(crate) donor: Arc<Donor>,
     broker: Arc<Broker>,
+    router: Arc<CallRouter>,
     pub(super) dial_log: Arc<DialLog>,
     next_link: AtomicU64,
     /// The number of links to each linked member, and a signal for each change.
@@ -85,7 +94,7 @@ impl Links {
     pub(crate) fn new(
         endpoint: Endpoint,
         server_id: u32,
-        driver: ToDriverSender,
+        router: Arc<CallRouter>,
         targets: watch::Receiver<Targets>,
         config: DialConfig,
         donor: Arc<Donor>,
@@ -95,12 +104,13 @@ impl Links {
         Self {
             endpoint,
             server_id,
-            driver,
+            driver: donor.driver.clone(),
             log: donor.log.clone(),
             targets,
             config,
             donor,
             broker,
+            router,
             dial_log: Arc::default(),
             next_link,
             linked,
@@ -131,7 +141,7 @@ impl Links {
         let (control, control_queue) = mpsc::channel(CONTROL_MESSAGES_MAX);
         let (feeds, closing) = (Arc::new(NewestFeed::default()), Arc::new(Notify::new()));
         let (more, groups) = (Arc::new(Notify::new()), Arc::new(Semaphore::new(FEED_GROUPS_MAX)));
-        let (calls, call_queue) = CallQueue::new();
+        let (calls, call_queue) = CallQueue::new(control.clone());
         let write_packets = self.broker.open_link(link, connection.clone());
         let handle = LinkHandle {
             calls,
@@ -156,7 +166,7 @@ impl Links {
         tasks.spawn(silent(write_control(connection.clone(), control_writer, control_queue)));
         tasks.spawn(silent(write_calls(connection.clone(), call_queue)));
         tasks.spawn(silent(write_packets));
-        tasks.spawn(read_control(link, control_reader, self.driver.clone()));
+        tasks.spawn(read_control(link, control_reader, self.driver.clone(), self.router.clone()));
         tasks.spawn(silent(self.clone().serve_feeds(connection.clone(), feeds, more, control)));
         let feed = FeedReader {
             link,
@@ -165,13 +175,7 @@ impl Links {
             progress_interval: self.config.feed_progress_interval,
         };
         tasks.spawn(feed.run(connection.clone()));
-        tasks.spawn(silent(serve_streams(
-            link,
-            connection.clone(),
-            self.donor.clone(),
-            self.broker.clone(),
-            server_id,
-        )));
+        tasks.spawn(silent(serve_streams(link, connection.clone(), self.clone(), server_id)));
         tokio::select! {
             reason = connection.closed() => match self.targets.borrow().is_removed {
                 true => debug!(server_id, %reason, "link closed"),
@@ -267,15 +271,16 @@ impl Links {
 }
 
 /// Serves the streams that the peer opens after the control stream: its calls, its pub/sub packets, and requests for snapshots.
-async fn serve_streams(link: LinkId, connection: Connection, donor: Arc<Donor>, broker: Arc<Broker>, server_id: u32) {
+async fn serve_streams(link: LinkId, connection: Connection, links: Arc<Links>, server_id: u32) {
     while let Ok((mut writer, mut reader)) = connection.accept_bi().await {
-        let (donor, request_max) = (donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
-        let broker = broker.clone();
+        let (donor, request_max) = (links.donor.clone(), CONTROL_OPEN_MAX + connection.delay_max());
+        let broker = links.broker.clone();
+        let router = links.router.clone();
         // The task outlives the link, so that an interrupted snapshot keeps its pin for a while.
         tokio::spawn(async move {
             if let Ok(Ok(Some(frame))) = timeout(request_max, reader.next(wire::CONTROL_BYTES_MAX)).await {
                 if frame[..] == CALL_STREAM_HEADER {
-                    return read_calls(link, reader, donor.driver.clone()).await;
+                    return read_calls(link, reader, donor.driver.clone(), router).await;
                 }
                 if frame[..] == PUBSUB_STREAM_HEADER {
                     return broker.read_packets(link, writer, reader).await;
@@ -335,27 +340,32 @@ async fn deliver(writer: &mut FrameWriter) -> Result<(), StreamError> {
 }
 
 /// Returns the peer's protocol violation, if that ended the stream.
-async fn read_control(link: LinkId, mut reader: FrameReader, driver: ToDriverSender) -> Option<String> {
-    let in_flight = Arc::new(Semaphore::new(CONTROL_IN_FLIGHT_MAX));
-    while let Ok(permit) = in_flight.clone().acquire_owned().await {
-        let frame = match reader.next(wire::CONTROL_BYTES_MAX).await {
+async fn read_control(
+    link: LinkId,
+    mut reader: FrameReader,
+    driver: ToDriverSender,
+    router: Arc<CallRouter>,
+) -> Option<String> {
+    let mut backlog = Backlog::new(link, driver.clone(), router, CONTROL_LIMITS);
+    loop {
+        let frame = match backlog.next_frame(&mut reader).await {
             Ok(Some(frame)) => frame,
             // The peer is closing the link, and is about to send the reason.
             Ok(None) => {
+                backlog.drain().await;
                 sleep(2 * last_messages_max(reader.connection())).await;
                 return None;
             }
             Err(error) => return too_large(&error),
         };
-        let message = match PeerMessage::decode(&frame) {
-            Ok(message) => message,
-            Err(error) => return unreadable(link, error, &driver).await,
-        };
-        if driver.send(ToDriver::PeerMessage(link, message, permit)).is_err() {
-            return None;
+        match PeerMessage::decode(&frame) {
+            Ok(message) => backlog.push(message, frame.len()),
+            Err(error) => {
+                backlog.drain().await;
+                return unreadable(link, error, &driver).await;
+            }
         }
     }
-    None
 }
 
 /// Wraps a task that never reports a protocol violation.

@@ -1,5 +1,6 @@
 //! Connections to other members: dialling, links, feeds and snapshot transfers.
 
+mod backlog;
 pub(crate) mod call_stream;
 mod dial_log;
 pub(crate) mod dialling;

@@ -10,11 +10,12 @@ use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{Refusal, Request, Response};
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::Service;
 use super::pipeline::missing;
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::stalls::Deadline;
 
 /// How long a read waits if its request does not say.
 const WAIT_DEFAULT: Duration = Duration::from_secs(2);
@@ -48,12 +49,12 @@ impl Service {
 
     /// Waits until this node has every transaction that was committed before `arrived`.
     pub(super) async fn pass_barrier(&self, arrived: Instant, wait: Duration) -> Result<(), Refusal> {
-        let until = arrived + if wait.is_zero() { WAIT_DEFAULT } else { wait };
+        let deadline = self.view.stalls.deadline(arrived, if wait.is_zero() { WAIT_DEFAULT } else { wait });
         let token =
-            timeout_at(until, self.committed_at(arrived, until)).await.unwrap_or_else(|_| Err(self.no_quorum()))?;
+            deadline.wait(self.committed_at(arrived, deadline)).await.unwrap_or_else(|| Err(self.no_quorum()))?;
         let mut advanced = self.view.advanced();
         while !self.view.published().applied.includes_all(&token) {
-            if !matches!(timeout_at(until, advanced.changed()).await, Ok(Ok(()))) {
+            if !matches!(deadline.wait(advanced.changed()).await, Some(Ok(()))) {
                 return Err(Refusal::Behind { missing: missing(&token, &self.view.published().applied) });
             }
         }
@@ -67,13 +68,14 @@ impl Service {
         Refusal::NoQuorum { voters }
     }
 
-    async fn committed_at(&self, arrived: Instant, until: Instant) -> Result<AppliedSet, Refusal> {
+    async fn committed_at(&self, arrived: Instant, deadline: Deadline<'_>) -> Result<AppliedSet, Refusal> {
         let mut last = self.read_barrier.0.lock().await;
         loop {
             if let Some((_, token)) = last.as_ref().filter(|(sent, _)| *sent > arrived) {
                 return Ok(token.clone());
             }
             let sent = Instant::now();
+            let until = deadline.at();
             match self.ask_leader(until.saturating_duration_since(sent)).await {
                 Ok(token) => return Ok(last.insert((sent, token)).1.clone()),
                 Err(Refusal::LeaderChanged | Refusal::OutcomeUnknown { .. }) if sent < until => {}

@@ -1,11 +1,14 @@
 //! Routed calls: messages between any two members, relayed over the links that are up.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::Kind;
 use crate::model::keyspace::KeyspaceId;
+use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
 
 /// The first frame of the stream that carries a link's calls in one direction. Each further frame is a
@@ -14,7 +17,7 @@ pub const CALL_STREAM_HEADER: [u8; 2] = [Kind::Calls as u8, 1];
 /// The longest Raft message that is urgent.
 const URGENT_BYTES_MAX: usize = 512;
 /// The id of a Raft message that must not overtake earlier ones. The others have the id 0.
-pub(crate) const ORDERED_RAFT_ID: u64 = 1;
+const ORDERED_RAFT_ID: u64 = 1;
 
 /// A call or its response. Delivery is not guaranteed: a caller repeats its call or gives up at a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,20 +59,31 @@ pub enum CallBody {
         /// The message.
         bytes: Bytes,
     },
+    /// The sender's driver has stalled for this many milliseconds, and is not stuck. It has no response.
+    Stalled(u32),
+}
+
+impl CallBody {
+    /// The id and the body of a voter's message.
+    pub fn of_voter(group: Dot, bytes: Bytes, is_ordered: bool) -> (u64, Self) {
+        (if is_ordered { ORDERED_RAFT_ID } else { 0 }, Self::Raft { group, bytes })
+    }
 }
 
 impl Call {
     /// Whether the call travels on a link's control stream, so that no large call can delay it. This holds for Raft's
-    /// heartbeats and votes.
+    /// heartbeats and votes, and for the notice of a stall.
     pub fn is_urgent(&self) -> bool {
-        matches!(&self.body, CallBody::Raft { bytes, .. } if bytes.len() <= URGENT_BYTES_MAX)
-            && self.id != ORDERED_RAFT_ID
+        match &self.body {
+            CallBody::Raft { bytes, .. } => bytes.len() <= URGENT_BYTES_MAX && self.id != ORDERED_RAFT_ID,
+            body => matches!(body, CallBody::Stalled(_)),
+        }
     }
 
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
-            CallBody::Reach { report: Report::NodeOfLevel5, .. } => PeerVersion::V5,
+            CallBody::Reach { report: Report::NodeOfLevel5, .. } | CallBody::Stalled(_) => PeerVersion::V5,
             CallBody::Reach { report: Report::NodeOfLevel4, .. } => PeerVersion::V4,
             _ => PeerVersion::V3,
         }
@@ -77,6 +91,56 @@ impl Call {
 
     pub(crate) fn is_raft(&self) -> bool {
         matches!(self.body, CallBody::Raft { .. })
+    }
+}
+
+/// What a node needs to send and relay calls without its replica, from
+/// [`Replica::call_routes`](crate::Replica::call_routes).
+#[derive(Debug, Clone, Default)]
+pub struct CallRoutes {
+    pub(crate) server_id: u32,
+    pub(crate) boot_id: u128,
+    pub(crate) hops_max: u16,
+    /// The Raft group whose messages the replica passes to its voter.
+    pub(crate) group: Option<Dot>,
+    /// The version of the link states from which the routes were computed.
+    pub(crate) version: u64,
+    /// The established links that carry calls.
+    pub(crate) links: BTreeMap<LinkId, PeerVersion>,
+    /// For each other reachable member, the best links in order.
+    pub(crate) next_hops: BTreeMap<u32, Vec<LinkId>>,
+}
+
+impl CallRoutes {
+    /// A call from this node.
+    pub fn call(&self, to: u32, id: u64, body: CallBody) -> Call {
+        Call { from: self.server_id, to, caller: self.boot_id, id, hops_left: self.hops_max, body }
+    }
+
+    /// Whether this node is the recipient of a call.
+    pub fn ends_here(&self, call: &Call) -> bool {
+        call.to == self.server_id
+    }
+
+    /// Whether this node's voter takes part in a group.
+    pub fn follows(&self, group: Dot) -> bool {
+        self.group == Some(group)
+    }
+
+    /// Whether a link is established, and its protocol version has the call.
+    pub fn carries(&self, link: LinkId, call: &Call) -> bool {
+        self.links.get(&link).is_some_and(|version| call.since() <= *version)
+    }
+
+    /// The best link for a call among those that are `usable`, if that link carries it.
+    pub fn next_hop(&self, call: &Call, is_usable: impl Fn(LinkId) -> bool) -> Option<LinkId> {
+        let best = self.next_hops.get(&call.to)?.iter().copied().find(|link| is_usable(*link));
+        best.filter(|link| self.carries(*link, call))
+    }
+
+    /// The other members that are reachable.
+    pub fn members(&self) -> impl Iterator<Item = u32> {
+        self.next_hops.keys().copied()
     }
 }
 

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 /// The CPU clock of one thread. Any thread can read it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct CpuClock(libc::clockid_t);
+pub struct CpuClock(libc::clockid_t);
 
 impl CpuClock {
     /// The calling thread's clock.
     #[cfg(target_os = "linux")]
     #[expect(unsafe_code, reason = "the standard library has no CPU clocks")]
-    pub(crate) fn of_this_thread() -> Option<Self> {
+    pub fn of_this_thread() -> Option<Self> {
         let mut id = 0;
         // SAFETY: the calling thread exists, and the call only writes the id.
         (unsafe { libc::pthread_getcpuclockid(libc::pthread_self(), &raw mut id) } == 0).then_some(Self(id))
@@ -18,13 +18,13 @@ impl CpuClock {
 
     /// Other systems have no such clock, so every timeout counts as a stall there.
     #[cfg(not(target_os = "linux"))]
-    pub(crate) fn of_this_thread() -> Option<Self> {
+    pub fn of_this_thread() -> Option<Self> {
         None
     }
 
     /// The CPU time that the thread has used; zero once it has ended.
     #[expect(unsafe_code, reason = "the standard library has no CPU clocks")]
-    pub(crate) fn used(self) -> Duration {
+    pub fn used(self) -> Duration {
         // SAFETY: all zeros is a valid `timespec`. The call only writes it, and leaves it as it is for an invalid id.
         let time = unsafe {
             let mut time: libc::timespec = std::mem::zeroed();

@@ -7,7 +7,6 @@ mod cpu_clock;
 mod descriptors;
 mod fault;
 
-pub(crate) use cpu_clock::CpuClock;
-pub use cpu_clock::thread_cpu_time;
+pub use cpu_clock::{CpuClock, thread_cpu_time};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit, raise_descriptor_limit_by};
 pub use fault::HostFault;

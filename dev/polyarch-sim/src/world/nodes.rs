@@ -705,7 +705,9 @@ impl World {
             PeerMessage::Call(call) => {
                 let named = match &call.body {
                     _ if call.from != server_id => None,
-                    CallBody::Forward(_) | CallBody::Forwarded(_) | CallBody::Raft { .. } => None,
+                    CallBody::Forward(_) | CallBody::Forwarded(_) | CallBody::Raft { .. } | CallBody::Stalled(_) => {
+                        None
+                    }
                     CallBody::Reach { set, .. } => Some(set),
                     CallBody::Reached(report) => report.as_ref().map(|report| &report.applied),
                 };

@@ -7,6 +7,7 @@ mod conversion;
 mod failover;
 mod history;
 mod model;
+mod stalls;
 
 use std::net::SocketAddr;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
 use polyarch_protocol::client::{ClientRequest, Execution, Refusal, Request, RequestClass, RequestV3};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
 use crate::service::admission::RequestPermit;
@@ -100,9 +100,10 @@ impl<T: Transport> Pipeline<T> {
 
     /// Only one read fails if they do not arrive: reads must continue while the owner is unreachable.
     async fn await_forwarded_writes(&mut self) -> Result<(), Refusal> {
-        let until = Instant::now() + FORWARDED_WAIT_MAX;
+        let stalls = self.service.view.stalls.clone();
+        let deadline = stalls.deadline(Instant::now(), FORWARDED_WAIT_MAX);
         while !self.has_forwarded_writes() {
-            if !matches!(timeout_at(until, self.advanced.changed()).await, Ok(Ok(()))) {
+            if !matches!(deadline.wait(self.advanced.changed()).await, Some(Ok(()))) {
                 return Err(Refusal::Behind {
                     missing: missing(&std::mem::take(&mut self.forwarded), &AppliedSet::new()),
                 });

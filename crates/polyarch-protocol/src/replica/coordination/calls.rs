@@ -4,7 +4,7 @@ use polyarch_crdt::seeded_bug;
 
 use crate::replica::{Now, Replica};
 use crate::replication::LinkId;
-use crate::replication::call::{Call, CallBody};
+use crate::replication::call::{Call, CallBody, CallRoutes};
 use crate::replication::peer::PeerMessage;
 use crate::storage::Storage;
 
@@ -38,9 +38,27 @@ impl<S: Storage> Replica<S> {
     }
 
     fn addressed(&self, to: u32, caller: u128, id: u64, body: CallBody) -> Call {
-        // While link states are spreading, a route can have a loop. No path without one is longer than this.
-        let hops_left = u16::try_from(self.catalog.members().count()).unwrap_or(u16::MAX);
-        Call { from: self.config.server_id, to, caller, id, hops_left, body }
+        Call { from: self.config.server_id, to, caller, id, hops_left: self.hops_max(), body }
+    }
+
+    /// While link states are spreading, a route can have a loop. No path without one is longer than this.
+    fn hops_max(&self) -> u16 {
+        u16::try_from(self.catalog.members().count()).unwrap_or(u16::MAX)
+    }
+
+    /// The current routes, or `None` if the `known` ones are still valid.
+    pub fn call_routes(&self, known: &CallRoutes) -> Option<CallRoutes> {
+        let group = self.followed_group();
+        let hops_max = self.hops_max();
+        if known.group == group && known.hops_max == hops_max && !self.peers.has_outdated(known) {
+            return None;
+        }
+        Some(CallRoutes {
+            boot_id: self.config.boot_id,
+            hops_max,
+            group,
+            ..self.peers.call_routes(self.config.server_id)
+        })
     }
 
     /// A message that names staged write sets leaves after they are synced.
@@ -84,6 +102,8 @@ impl<S: Storage> Replica<S> {
             }
             CallBody::Forward(group) => self.serve_group(Caller { server_id: from, boot_id: caller, id }, &group, now),
             CallBody::Raft { group, bytes } => self.take_raft_message(from, group, bytes),
+            // The node measures stalls, and calls `postpone_deadlines`.
+            CallBody::Stalled(_) => {}
             // A response to an earlier process of this server, whose ids this process uses again.
             CallBody::Reached(_) | CallBody::Forwarded(_) if caller != self.config.boot_id => {}
             CallBody::Forwarded(results) => self.take_results(from, id, &results, now),

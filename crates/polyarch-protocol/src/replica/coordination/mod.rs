@@ -134,6 +134,12 @@ fn writing_members(catalog: &Catalog, own: u32) -> BTreeSet<u32> {
 }
 
 impl<S: Storage> Replica<S> {
+    /// Gives the waiting requests more time, because the driver of this or another member has stalled for so long.
+    pub fn postpone_deadlines(&mut self, ms: u64) {
+        self.coordination.routing.postpone(ms);
+        self.coordination.certifier.postpone(ms);
+    }
+
     /// Continues whatever waited for this event.
     #[inline]
     pub(super) fn advance_coordination(&mut self, now: Now) {

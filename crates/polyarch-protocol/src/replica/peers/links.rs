@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use polyarch_crdt::Dot;
 
 use super::Peers;
+use super::sessions::PeerSession;
 use crate::api::event::Event;
 use crate::api::{Refusal, Response};
 use crate::cluster::catalog::{Member, MemberStatus};
 use crate::cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::LinkId;
+use crate::replication::call::CallRoutes;
 use crate::replication::peer::{PeerMessage, PeerVersion, Twin};
 use crate::replication::plan::LinkPlanInput;
 use crate::storage::Storage;
@@ -25,6 +27,8 @@ const TWIN_ADDRESS_CHARS_MAX: usize = 256;
 const UNKNOWN_ADDRESS: &str = "an unknown address";
 /// The most replaced processes of one server that are remembered, to recognize them if they return.
 const DISPLACED_MAX: usize = 8;
+/// A call may have come on the best link to its recipient, and the next may have closed since the routes were computed.
+const NEXT_HOPS_MAX: usize = 3;
 
 /// What is known of processes that share a server id.
 #[derive(Debug, Default)]
@@ -47,10 +51,40 @@ impl Peers {
     /// The link on the shortest known path to a member, among those that carry calls. A call never returns on the link
     /// that it came `from`.
     pub(in crate::replica) fn next_hop(&self, to: u32, from: Option<LinkId>) -> Option<LinkId> {
-        let links =
-            self.established().filter(|(link, session)| Some(*link) != from && session.version >= PeerVersion::V3);
-        let paths = links.filter_map(|(link, session)| Some((self.distances.hops(session.server_id, to)?, link)));
-        paths.min().map(|(_, link)| link)
+        self.paths_to(to).filter(|(_, link)| Some(*link) != from).min().map(|(_, link)| link)
+    }
+
+    /// The links that lead to a member, each after the number of further hops.
+    fn paths_to(&self, to: u32) -> impl Iterator<Item = (u32, LinkId)> {
+        self.call_links().filter_map(move |(link, session)| Some((self.distances.hops(session.server_id, to)?, link)))
+    }
+
+    fn call_links(&self) -> impl Iterator<Item = (LinkId, &PeerSession)> {
+        self.established().filter(|(_, session)| session.version >= PeerVersion::V3)
+    }
+
+    /// Whether links or link states have changed since these routes were computed.
+    pub(in crate::replica) fn has_outdated(&self, routes: &CallRoutes) -> bool {
+        routes.version != self.distances_of || !self.call_links().map(|(link, _)| link).eq(routes.links.keys().copied())
+    }
+
+    /// The links of the calls of the member `own`.
+    pub(in crate::replica) fn call_routes(&self, own: u32) -> CallRoutes {
+        let mut members = self.distances.reached(own);
+        members.extend(self.call_links().map(|(_, session)| session.server_id));
+        members.remove(&own);
+        let best_links = |member| {
+            let mut paths: Vec<_> = self.paths_to(member).collect();
+            paths.sort_unstable();
+            paths.into_iter().take(NEXT_HOPS_MAX).map(|(_, link)| link).collect()
+        };
+        CallRoutes {
+            server_id: own,
+            version: self.distances_of,
+            links: self.call_links().map(|(link, session)| (link, session.version)).collect(),
+            next_hops: members.into_iter().map(|member| (member, best_links(member))).collect(),
+            ..CallRoutes::default()
+        }
     }
 
     /// The first link of a call from `own` to `to`, if `to` is reachable.

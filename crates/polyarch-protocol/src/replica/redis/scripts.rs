@@ -1,6 +1,6 @@
 //! Scripts in the replica, and their share of the driver's time.
 //!
-//! Heartbeats and Raft's messages pass through the driver. Once scripts have used a *turn* of it, further ones wait in
+//! All other writes wait for a script. Once scripts have used a *turn* of that time, further ones wait in
 //! their streams until the driver has served its inbox, and then run in the order of their arrival.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -22,6 +22,8 @@ use crate::storage::Storage;
 const TURN: Duration = Duration::from_millis(20);
 /// After a turn of this length, scripts pause for half as long. An exchange between members takes several turns.
 const LONG_TURN: Duration = Duration::from_millis(80);
+/// The longest pause. Unlike a stall, it counts towards the timeouts of the scripts that wait.
+const PAUSE_MS_MAX: u64 = 200;
 
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Scripting {
@@ -76,7 +78,7 @@ impl Scripting {
         let spent = std::mem::take(&mut self.spent);
         self.paused_until_ms.take_if(|until_ms| *until_ms <= now_ms);
         if spent >= LONG_TURN {
-            self.paused_until_ms = Some(now_ms + spent.as_millis() as u64 / 2);
+            self.paused_until_ms = Some(now_ms + PAUSE_MS_MAX.min(spent.as_millis() as u64 / 2));
         }
     }
 

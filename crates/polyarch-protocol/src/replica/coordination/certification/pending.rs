@@ -48,6 +48,10 @@ pub(super) enum Outcome {
 }
 
 impl Certifier {
+    pub(in crate::replica::coordination) fn postpone(&mut self, ms: u64) {
+        self.pending.iter_mut().for_each(|pending| pending.deadline_ms += ms);
+    }
+
     pub(super) fn take_confirmation(&mut self, confirmed: u64, last: Option<Dot>) {
         let Some(leadership) = self.leadership.as_mut().filter(|leadership| leadership.id == confirmed) else {
             return;

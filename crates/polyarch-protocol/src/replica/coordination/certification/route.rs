@@ -44,7 +44,8 @@ impl Certification<'_> {
                 return Ok(Route::Forward(Target { server_id, after, keyspace: None, is_leader: true }));
             }
         }
-        let until_ms = if queued.submission.wait_ms == 0 { queued.deadline_ms } else { queued.reach_until_ms };
+        let reach_until_ms = queued.reach_until_ms + queued.postponed_ms;
+        let until_ms = if queued.submission.wait_ms == 0 { queued.deadline_ms } else { reach_until_ms };
         if now.mono_ms < until_ms {
             return Ok(Route::Wait);
         }

@@ -55,6 +55,8 @@ pub(super) struct Flight {
     path: Option<Path>,
     requests: Vec<Queued>,
     until_ms: u64,
+    /// Whether its path has broken or its leader was replaced. No stall then postpones its end.
+    is_cut_short: bool,
 }
 
 /// The way to another member.
@@ -101,6 +103,18 @@ impl Group {
 }
 
 impl Flight {
+    pub(super) fn postpone(&mut self, ms: u64) {
+        self.requests.iter_mut().for_each(|queued| queued.postpone(ms));
+        if !self.is_cut_short {
+            self.until_ms += ms;
+        }
+    }
+
+    fn cut_short(&mut self, until_ms: u64) {
+        self.until_ms = self.until_ms.min(until_ms);
+        self.is_cut_short = true;
+    }
+
     /// Gives up on the response.
     pub(super) fn lose(self) -> Rejections {
         self.requests.iter().map(|queued| (queued.tag, Refusal::OutcomeUnknown { owner: self.to })).collect()
@@ -137,7 +151,7 @@ impl Router<'_> {
     pub(super) fn flight_to_leader(&mut self, to: u32, bytes: usize, deadline_ms: u64) -> Flight {
         let path = self.path_to(to);
         let until_ms = deadline_ms + self.response_ms(path) + bytes as u64 / BYTES_PER_MS_MIN;
-        Flight { id: self.ids.next(), to, is_leader: true, path, requests: Vec::new(), until_ms }
+        Flight { id: self.ids.next(), to, is_leader: true, path, requests: Vec::new(), until_ms, is_cut_short: false }
     }
 
     /// Gives up on a stream's group if its response is overdue. A change of its path shortens the wait.
@@ -149,11 +163,11 @@ impl Router<'_> {
             !is_restarted && self.peers.is_established(taken.first_link)
         });
         if !is_intact && flight.to != self.config.server_id {
-            flight.until_ms = flight.until_ms.min(now.mono_ms + self.response_ms(path));
+            flight.cut_short(now.mono_ms + self.response_ms(path));
         }
         if flight.is_leader && self.catalog.certification().leader().is_some_and(|leader| leader.server_id != flight.to)
         {
-            flight.until_ms = flight.until_ms.min(now.mono_ms + self.response_ms(path) / FORMER_LEADER_DIVISOR);
+            flight.cut_short(now.mono_ms + self.response_ms(path) / FORMER_LEADER_DIVISOR);
         }
         let Some(flight) = stream.flight.take_if(|flight| now.mono_ms >= flight.until_ms) else { return Vec::new() };
         let is_repeatable =

@@ -42,13 +42,20 @@ pub(in crate::replica::coordination) struct Queued {
     pub(in crate::replica::coordination) reach_until_ms: u64,
     /// Until when it waits for anything else.
     pub(in crate::replica::coordination) deadline_ms: u64,
+    /// How much later stalls have made that deadline.
+    pub(in crate::replica::coordination) postponed_ms: u64,
     /// `None` until it has to wait.
     reservation: Option<Reservation>,
 }
 
 impl Queued {
     pub(super) fn new(tag: Requester, submission: Submission, reach_until_ms: u64, deadline_ms: u64) -> Self {
-        Self { tag, submission, reach_until_ms, deadline_ms, reservation: None }
+        Self { tag, submission, reach_until_ms, deadline_ms, postponed_ms: 0, reservation: None }
+    }
+
+    pub(super) fn postpone(&mut self, ms: u64) {
+        self.deadline_ms += ms;
+        self.postponed_ms += ms;
     }
 
     /// A request that a client of this node has just sent.
@@ -107,6 +114,15 @@ impl Routing {
     pub(super) fn admit(&self, queued: &mut Queued) -> bool {
         queued.reservation = queued.reservation.take().or_else(|| self.budget.reserve(&queued.submission));
         queued.reservation.is_some()
+    }
+
+    /// Moves the deadlines of all waiting requests.
+    pub(in crate::replica::coordination) fn postpone(&mut self, ms: u64) {
+        for stream in self.streams.values_mut() {
+            stream.queue.iter_mut().for_each(|queued| queued.postpone(ms));
+            stream.flight.iter_mut().for_each(|flight| flight.postpone(ms));
+            stream.batch.iter_mut().for_each(|batch| batch.postpone(ms));
+        }
     }
 
     /// The streams to advance, now that this node has received this many write sets.

@@ -222,3 +222,21 @@ fn validation_finds_an_empty_stream_and_leaked_memory() {
     assert!(state.admit(&mut leaked));
     assert!(state.validate().is_err());
 }
+
+#[test]
+fn a_stall_postpones_the_end_of_a_flight_unless_its_path_has_broken() {
+    let mut node = Node::linked();
+    node.forward(1);
+    let lost_at = |node: &mut Node, now_ms| {
+        let mut stream = node.state.take_stream(STREAM).unwrap();
+        let lost = node.router().check_flight(&mut stream, at(now_ms));
+        node.state.keep_stream(STREAM, stream);
+        lost
+    };
+    node.state.postpone(60_000);
+    assert_eq!(lost_at(&mut node, 60_000), []);
+    node.fixture.peers.shut_down();
+    assert_eq!(lost_at(&mut node, 60_000), []);
+    node.state.postpone(60_000);
+    assert_eq!(lost_at(&mut node, 61_000), [(client(0), Refusal::OutcomeUnknown { owner: 2 })]);
+}

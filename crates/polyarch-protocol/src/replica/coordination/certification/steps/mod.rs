@@ -24,7 +24,7 @@ use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
 use crate::replica::coordination::routing::{Queued, Route};
 use crate::replica::{Now, Output, Replica};
-use crate::replication::call::{CallBody, ORDERED_RAFT_ID};
+use crate::replication::call::CallBody;
 use crate::storage::Storage;
 pub(super) use voters::Start;
 
@@ -168,10 +168,15 @@ impl<S: Storage> Replica<S> {
 
     /// Passes the voter of another member's message to this node's voter.
     pub(in crate::replica::coordination) fn take_raft_message(&mut self, from: u32, group: Dot, bytes: Bytes) {
-        let is_followed = self.coordination.certifier.group.as_ref().is_some_and(|followed| followed.id == group);
-        if is_followed && !self.certification().has_diverged() {
+        if self.followed_group() == Some(group) {
             self.send_to_voter(ToVoter::Message { from, bytes });
         }
+    }
+
+    /// The group whose messages reach the voter.
+    pub(in crate::replica::coordination) fn followed_group(&self) -> Option<Dot> {
+        let followed = self.coordination.certifier.group.as_ref()?;
+        (!self.certification().has_diverged()).then_some(followed.id)
     }
 
     pub(in crate::replica) fn take_from_voter(&mut self, group: Dot, message: FromVoter, now: Now) {
@@ -182,8 +187,8 @@ impl<S: Storage> Replica<S> {
         let certifier = &mut self.coordination.certifier;
         match message {
             FromVoter::Send { to, bytes, is_ordered } => {
-                let id = if is_ordered { ORDERED_RAFT_ID } else { 0 };
-                return self.call_member(to, id, CallBody::Raft { group, bytes }, false);
+                let (id, body) = CallBody::of_voter(group, bytes, is_ordered);
+                return self.call_member(to, id, body, false);
             }
             FromVoter::Health(health) => return certifier.voter_health = health,
             FromVoter::Status(status) => return certifier.status = status,

@@ -117,6 +117,10 @@ impl OpenBatch {
         self.requests.is_empty()
     }
 
+    pub(super) fn postpone(&mut self, ms: u64) {
+        self.deadline_ms += ms;
+    }
+
     /// Returns the time that the leader has for the next copy, or `None` if the batch has had its time.
     pub(super) fn time_left_ms(&self, now: Now) -> Option<u64> {
         let remaining_ms = self.deadline_ms.checked_sub(now.mono_ms).filter(|remaining_ms| *remaining_ms > 0)?;

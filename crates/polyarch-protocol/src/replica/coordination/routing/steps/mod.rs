@@ -176,7 +176,8 @@ impl<S: Storage> Replica<S> {
     /// Returns the request if it is a large delete that needs another batch.
     fn run(&mut self, mut queued: Queued, now: Now) -> Option<Queued> {
         if let Work::Commands(request) = &mut queued.submission.work {
-            if let Err(refusal) = check_script_delay(request, now.mono_ms.saturating_sub(queued.deadline_ms)) {
+            let overdue_ms = now.mono_ms.saturating_sub(queued.deadline_ms - queued.postponed_ms);
+            if let Err(refusal) = check_script_delay(request, overdue_ms) {
                 self.answer(queued.tag, Err(refusal));
                 return None;
             }

@@ -1,0 +1,137 @@
+//! The routed calls that do not wait for the driver: Raft's messages, relayed calls, and the notices of stalls.
+//!
+//! The router follows the routes that the replica computed last. It leaves any other call to the replica.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use polyarch_crdt::Dot;
+use polyarch_protocol::admin::CoordinationCounters;
+use polyarch_protocol::call::{Call, CallBody, CallRoutes};
+use polyarch_protocol::voter::{Group, ToVoter};
+use polyarch_protocol::{LinkId, Replica, Storage};
+use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
+
+use super::calls::CallQueue;
+use crate::stalls::Stalls;
+
+pub(crate) struct CallRouter {
+    state: RwLock<State>,
+    stalls: Arc<Stalls>,
+    sent: AtomicU64,
+    relayed: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    routes: CallRoutes,
+    queues: HashMap<LinkId, CallQueue>,
+    /// The voter's group and inbox. The driver ends the voter by closing that.
+    voter: Option<(Dot, WeakUnboundedSender<ToVoter>)>,
+}
+
+impl CallRouter {
+    pub(crate) fn new(stalls: Arc<Stalls>) -> Self {
+        Self { state: RwLock::default(), stalls, sent: AtomicU64::new(0), relayed: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn open_link(&self, link: LinkId, queue: CallQueue) {
+        self.state.write().queues.insert(link, queue);
+    }
+
+    pub(crate) fn close_link(&self, link: LinkId) {
+        self.state.write().queues.remove(&link);
+    }
+
+    pub(crate) fn follow_routes(&self, replica: &Replica<impl Storage>) {
+        let changed = replica.call_routes(&self.state.read().routes);
+        if let Some(routes) = changed {
+            self.state.write().routes = routes;
+        }
+    }
+
+    /// Sends the voter its group. No message of another group follows that.
+    pub(crate) fn follow_group(&self, group: Group, inbox: &UnboundedSender<ToVoter>) {
+        let mut state = self.state.write();
+        state.voter = Some((group.id, inbox.downgrade()));
+        // The runtime may have stopped.
+        let _ = inbox.send(ToVoter::Follow(group));
+    }
+
+    /// Sends a message of this node's voter. Returns false if the replica must do that.
+    ///
+    /// The messages of a node whose driver is stuck wait for that driver, so the other voters elect a new leader.
+    pub(crate) fn send_for_voter(&self, group: Dot, to: u32, bytes: Bytes, is_ordered: bool) -> bool {
+        let state = self.state.read();
+        let (id, body) = CallBody::of_voter(group, bytes, is_ordered);
+        state.routes.follows(group) && !self.stalls.is_stuck() && self.send(&state, state.routes.call(to, id, body))
+    }
+
+    /// Notifies all reachable members that this node's driver has been stalled for this long.
+    pub(crate) fn announce_stall(&self, stall_ms: u64) {
+        let state = self.state.read();
+        let notice = CallBody::Stalled(u32::try_from(stall_ms).unwrap_or(u32::MAX));
+        for member in state.routes.members() {
+            let call = state.routes.call(member, 0, notice.clone());
+            if let Some(queue) = state.queue_for(&call, None) {
+                queue.send(Box::new(call));
+            }
+        }
+    }
+
+    /// Handles a call that arrived on `link`, or returns it for the replica.
+    pub(crate) fn receive(&self, link: LinkId, mut call: Box<Call>) -> Option<Box<Call>> {
+        let state = self.state.read();
+        if !state.routes.carries(link, &call) {
+            return Some(call);
+        }
+        if state.routes.ends_here(&call) {
+            return (!self.deliver(&state, &call)).then_some(call);
+        }
+        let Some(queue) = state.queue_for(&call, Some(link)).filter(|_| call.hops_left > 0) else { return Some(call) };
+        call.hops_left -= 1;
+        self.relayed.fetch_add(1, Ordering::Relaxed);
+        queue.send(call);
+        None
+    }
+
+    /// Adds the router's calls to those of the replica.
+    pub(crate) fn add_counts(&self, counters: &mut CoordinationCounters) {
+        counters.calls_sent += self.sent.load(Ordering::Relaxed);
+        counters.calls_relayed += self.relayed.load(Ordering::Relaxed);
+    }
+
+    fn send(&self, state: &State, call: Call) -> bool {
+        let Some(queue) = state.queue_for(&call, None) else { return false };
+        self.sent.fetch_add(1, Ordering::Relaxed);
+        queue.send(Box::new(call));
+        true
+    }
+
+    fn deliver(&self, state: &State, call: &Call) -> bool {
+        match &call.body {
+            CallBody::Stalled(stall_ms) => {
+                self.stalls.take_notice(*stall_ms);
+                true
+            }
+            CallBody::Raft { group, bytes } if state.routes.follows(*group) && !self.stalls.is_stuck() => {
+                let voter = state.voter.as_ref().filter(|(followed, _)| followed == group);
+                let inbox = voter.and_then(|(_, inbox)| inbox.upgrade());
+                inbox
+                    .is_some_and(|inbox| inbox.send(ToVoter::Message { from: call.from, bytes: bytes.clone() }).is_ok())
+            }
+            _ => false,
+        }
+    }
+}
+
+impl State {
+    /// A call never returns on the link that it came `from`. A stalled driver has not removed the links that closed.
+    fn queue_for(&self, call: &Call, from: Option<LinkId>) -> Option<&CallQueue> {
+        let is_usable = |link| Some(link) != from && self.queues.get(&link).is_some_and(CallQueue::is_open);
+        self.queues.get(&self.routes.next_hop(call, is_usable)?)
+    }
+}
