@@ -15,6 +15,7 @@ const PURE_DEPENDENCIES: &[&str] = &[
     "crdts",
     "indexset",
     "lz4_flex",
+    "memchr",
     "murmur2",
     "polyarch-crdt",
     "polyarch-redis",
