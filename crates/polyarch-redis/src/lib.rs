@@ -42,7 +42,7 @@ pub use database::source::{Aborted, Source, SourcePage};
 pub use database::{Database, Transaction};
 pub use error::{CommandError, ErrorReply, echoed};
 pub use float::{Float, parse_float};
-pub use glob::matches;
+pub use glob::{COMPARISON_COST, matches, search_cost};
 pub use index::Indexes;
 pub use invocation::Invocation;
 pub use records::cell::parse_integer;

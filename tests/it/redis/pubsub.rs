@@ -20,7 +20,7 @@ fn subscribers_receive_the_messages_of_commands_that_took_effect() {
     redis.rejects(&format!("MULTI; PUBLISH a rejected; SET {} v; EXEC", "k".repeat(5_000)), "the limit is 4096");
     redis.rejects(&format!("PUBLISH a {}", "m".repeat(5 << 20)), "the limit is 4194304");
     redis.rejects(&format!("SUBSCRIBE {}", "c".repeat(5_000)), "the limit is 4096");
-    redis.rejects(&format!("PSUBSCRIBE {}", each(0..20_000, " ", |n| n.to_string())), "patterns of a node");
+    redis.rejects(&format!("PSUBSCRIBE {}", each(0..4_000, " ", |n| format!("*{n}??*"))), "patterns of a node");
     redis.expect("PUBLISH a 1; MULTI; SET k v; PUBLISH b 2; EXEC; SPUBLISH a 3", "2; OK; QUEUED; QUEUED; [OK 1]; 1");
     for message in ["[message a 1]", "[pmessage [ab] a 1]", "[pmessage [ab] b 2]", "[smessage a 3]"] {
         assert_eq!(subscriber.receive(), message);
@@ -39,8 +39,8 @@ fn the_work_of_matching_patterns_is_limited() {
     let [mut redis, mut subscriber] = [1, 1].map(|id| cluster.redis(id));
     let long = "a".repeat(4_000);
     subscriber.run(&each(0..10, "; ", |n| format!("SUBSCRIBE {long}{n}")));
-    redis.rejects(&format!("PUBSUB CHANNELS *{long}b"), "a long pattern");
-    subscriber.rejects(&each(0..5, "; ", |n| format!("PSUBSCRIBE *{n}{long}")), "patterns of a node");
+    redis.rejects(&format!("PUBSUB CHANNELS *{long}?*"), "a long pattern");
+    subscriber.rejects(&each(0..5, "; ", |n| format!("PSUBSCRIBE *{n}{long}?*")), "patterns of a node");
     redis.rejects(&format!("MULTI; {}EXEC", format!("PUBLISH {long} m; ").repeat(10)), "200000");
 }
 

@@ -7,14 +7,16 @@ use std::task::Waker;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
-use polyarch_redis::{Audience, ChannelMessage, matches};
+use polyarch_redis::{Audience, COMPARISON_COST, ChannelMessage, matches, search_cost};
 
 use super::mailboxes::{Mailboxes, ReceivedMessage};
 
 /// What a subscription uses in addition to its name.
 const SUBSCRIPTION_BYTES: usize = 256;
-/// The most bytes of distinct patterns, by [`weight_of`]. Each message is compared with all of them.
-pub(crate) const PATTERN_BYTES_MAX: usize = 4 << 20;
+/// The most bytes of distinct patterns, by [`bytes_of`]. Each message is compared with all of them.
+pub(crate) const PATTERN_BYTES_MAX: usize = 32 << 20;
+/// The most comparisons that all patterns together can need for each byte of a channel.
+pub(crate) const PATTERN_COMPARISONS_MAX: usize = 16 << 10;
 /// The most comparisons of bytes for the pattern of a query.
 const QUERY_STEPS_MAX: usize = 100_000_000;
 const KINDS: [SubscriptionKind; 3] = [SubscriptionKind::Channel, SubscriptionKind::Pattern, SubscriptionKind::Shard];
@@ -30,6 +32,8 @@ struct Table {
     /// For each kind, the subscribers of each name.
     names: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
     pattern_bytes: usize,
+    /// The sum of the patterns' [`search_cost`].
+    search_cost: usize,
 }
 
 /// The subscriptions and unread messages of one client, from [`LocalConnection::subscriber`](crate::LocalConnection::subscriber).
@@ -67,7 +71,8 @@ impl Subscriptions {
         let names = &table.names[query.kind as usize];
         if let Some(pattern) = &query.pattern {
             let bytes: usize = names.keys().map(Bytes::len).sum();
-            let steps = bytes.saturating_mul(repeated_bytes(pattern)).saturating_add(names.len() * pattern.len());
+            let steps = (bytes.saturating_mul(search_cost(pattern)) / COMPARISON_COST)
+                .saturating_add(names.len() * pattern.len());
             if steps > QUERY_STEPS_MAX {
                 return None;
             }
@@ -87,7 +92,8 @@ impl Audience for Subscriptions {
     }
 
     fn steps_max(&self, message: &ChannelMessage) -> usize {
-        self.table.read().pattern_bytes / SUBSCRIPTION_BYTES * (1 + message.channel.len())
+        let table = self.table.read();
+        table.pattern_bytes / SUBSCRIPTION_BYTES + table.search_cost * message.channel.len() / COMPARISON_COST
     }
 }
 
@@ -114,8 +120,13 @@ impl Subscriber {
         let all = &mut table.names[kind as usize];
         if kind == SubscriptionKind::Pattern {
             let new: BTreeSet<&Bytes> = names.iter().filter(|name| !all.contains_key(*name)).collect();
-            let bytes = table.pattern_bytes + new.into_iter().map(weight_of).sum::<usize>();
-            table.pattern_bytes = (bytes <= PATTERN_BYTES_MAX).then_some(bytes)?;
+            let bytes = table.pattern_bytes + new.iter().map(|name| bytes_of(name)).sum::<usize>();
+            let cost = table.search_cost + new.iter().map(|name| search_cost(name)).sum::<usize>();
+            if bytes > PATTERN_BYTES_MAX || cost > PATTERN_COMPARISONS_MAX * COMPARISON_COST {
+                return None;
+            }
+            table.pattern_bytes = bytes;
+            table.search_cost = cost;
         }
         let own = &mut self.names[kind as usize];
         let mut counts = Vec::with_capacity(names.len());
@@ -141,7 +152,8 @@ impl Subscriber {
         if ids.is_empty() {
             table.names[kind as usize].remove(name);
             if kind == SubscriptionKind::Pattern {
-                table.pattern_bytes -= weight_of(name);
+                table.pattern_bytes -= bytes_of(name);
+                table.search_cost -= search_cost(name);
             }
         }
     }
@@ -186,16 +198,27 @@ pub(super) fn fit_in_packet<'a>(names: impl ExactSizeIterator<Item = &'a Bytes>)
     names.len() <= NAMES_MAX && names.map(Bytes::len).sum::<usize>() <= NAME_BYTES_MAX
 }
 
-/// What a pattern counts for its memory and for the time of matching it.
-fn weight_of(pattern: &Bytes) -> usize {
-    bytes_of(pattern) + SUBSCRIPTION_BYTES * repeated_bytes(pattern)
-}
-
-/// The bytes after the first `*`, which can be compared at each position of a channel.
-fn repeated_bytes(pattern: &[u8]) -> usize {
-    pattern.iter().skip_while(|byte| **byte != b'*').skip(1).count()
-}
-
 fn bytes_of(name: &Bytes) -> usize {
     SUBSCRIPTION_BYTES + name.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_takes_a_hundred_thousand_ordinary_patterns_and_frees_their_share() {
+        let all = Arc::new(Subscriptions::default());
+        let patterns = |users: std::ops::Range<u32>| -> Vec<Bytes> {
+            users.flat_map(|user| ["events", "*"].map(|end| format!("chat:*:user:{user}:{end}").into())).collect()
+        };
+        let mut subscriber = all.subscriber();
+        assert!(subscriber.subscribe(SubscriptionKind::Pattern, &patterns(0..50_000)).is_some());
+        assert!(subscriber.subscribe(SubscriptionKind::Pattern, &patterns(50_000..70_000)).is_none());
+        let message = ChannelMessage::new(false, "chat:a:user:10000:events".into(), Bytes::new()).unwrap();
+        assert_eq!(all.receivers(&message), 2);
+        drop(subscriber);
+        let table = all.table.read();
+        assert_eq!((table.pattern_bytes, table.search_cost), (0, 0));
+    }
 }

@@ -13,7 +13,7 @@ use polyarch_redis::{Audience, CHANNELS, ChannelMessage};
 use crate::availability::Availability;
 use crate::pubsub::Broker;
 use crate::pubsub::mailboxes::ReceivedMessage;
-use crate::pubsub::subscriptions::{PATTERN_BYTES_MAX, Subscriber};
+use crate::pubsub::subscriptions::{PATTERN_BYTES_MAX, PATTERN_COMPARISONS_MAX, Subscriber};
 use crate::service::access::permissions::Permissions;
 use crate::service::local::LocalConnection;
 
@@ -52,7 +52,10 @@ impl LocalConnection {
     ) -> Result<Vec<usize>, Refusal> {
         self.authorize_channels(if kind == SubscriptionKind::Pattern { &[] } else { names })?;
         subscriber.subscribe(kind, names).ok_or_else(|| {
-            Refusal::Malformed(format!("the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes, and each byte after a `*` counts 256 more"))
+            Refusal::Malformed(format!(
+                "the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes, and \
+                 {PATTERN_COMPARISONS_MAX} bytes in parts between two `*` that have `?`, `[` or `\\`"
+            ))
         })
     }
 
