@@ -164,12 +164,10 @@ impl Connection<'_> {
     fn account(&mut self) -> Result<(), ErrorReply> {
         let bytes = self.input.len() + self.parser.memory_bytes() + self.session.memory_bytes();
         self.has_grown |= self.input.len() + self.session.output().len() > READ_BYTES_MAX;
-        match self.memory.resize(bytes) {
-            true => Ok(()),
-            false => Err(ErrorReply::fixed(
-                "OOM the buffers of all Redis connections are full, so this connection is closed",
-            )),
+        if self.memory.resize(bytes) && !self.session.output().has_overdrawn() {
+            return Ok(());
         }
+        Err(ErrorReply::fixed("OOM the buffers of all Redis connections are full, so this connection is closed"))
     }
 
     /// Sends replies and receives input, until there may be commands to run, messages to send or memory to release.
@@ -178,7 +176,7 @@ impl Connection<'_> {
         let is_sent = poll_fn(|context| Poll::Ready(self.poll_send(context))).await?.is_ready();
         if is_sent && self.has_grown && self.input.len() <= READ_BYTES_MIN {
             (self.input, self.has_grown) = (self.input[..].into(), false);
-            *self.session.output() = BytesMut::new();
+            self.session.output().shrink();
             return Ok(());
         }
         if was_full && !self.is_output_full() {

@@ -9,6 +9,7 @@ mod cursors;
 mod errors;
 mod memory;
 mod monitor;
+mod output;
 mod parser;
 mod session;
 mod table;
@@ -28,7 +29,8 @@ struct Gateway {
     connections: ConnectionCount,
     shutdown: Shutdown,
     cursors: cursors::Cursors,
-    memory: memory::Budget,
+    memory: Arc<memory::Budget>,
+    stream_reads: session::StreamReads,
     monitoring: monitor::Monitoring,
     /// The number of connections so far, which gives each its id.
     accepted: AtomicI64,
@@ -55,6 +57,7 @@ fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + S
             shutdown: listener.shutdown(),
             cursors: Default::default(),
             memory: Default::default(),
+            stream_reads: session::StreamReads::new(),
             monitoring: monitor::Monitoring::new(listener.connector().stats(polyarch_node::Gateway::Redis)),
             accepted: AtomicI64::new(0),
             started: Instant::now(),

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+use crate::redis::blocking::block;
 use crate::redis::{WITHIN, cluster, each};
 use crate::support::redis::open_gateway;
 use crate::support::{Cluster, eventually, gateways};
@@ -88,6 +89,31 @@ fn clients_that_do_not_read_are_disconnected_and_use_bounded_memory() {
         output(send(&cluster, &format!("{}QUIT\r\n", "GET big\r\n".repeat(100)))).len(),
         100 * ((1 << 20) + 12) + 5
     );
+}
+
+/// Copies would exceed the memory of all connections, because no client reads before all have their replies.
+#[test]
+fn one_large_message_or_entry_reaches_many_clients() {
+    let cluster = cluster(1);
+    let mut redis = cluster.redis(1);
+    let field = "v".repeat(1_000_000);
+    let message = field.repeat(4);
+    let mut subscribers: Vec<_> = (0..120).map(|_| cluster.redis(1)).collect();
+    subscribers.iter_mut().for_each(|subscriber| subscriber.expect("SUBSCRIBE c", "[subscribe c 1]"));
+    redis.expect(&format!("PUBLISH c {message}"), "120");
+    for mut subscriber in subscribers {
+        let received: [String; 3] = redis::from_redis_value(subscriber.0.recv_response().unwrap()).unwrap();
+        assert!(received[2] == message);
+        subscriber.expect("PING", "[pong ]");
+    }
+    let readers: Vec<_> = (0..120).map(|_| block(cluster.redis(1), "XREAD BLOCK 0 STREAMS s $")).collect();
+    redis.run(&format!("MULTI; {}; EXEC", each(1..5, "; ", |n| format!("XADD s {n}-1 f {field}"))));
+    for mut reader in readers {
+        type Entries = Vec<(String, [String; 2])>;
+        let streams: Vec<(String, Entries)> = redis::from_redis_value(reader.0.recv_response().unwrap()).unwrap();
+        assert!(streams[0].1.iter().map(|(_, [_, value])| value).eq([&field; 4]));
+        reader.expect("PING", "PONG");
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! **Architecture Invariant:** a timeout never abandons an attempt, because the element that it popped would be lost.
 
 use std::future::poll_fn;
+use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use polyarch_node::KeyWaiter;
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_redis::{CommandError, ErrorReply, Flag, Invocation, Value};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
 use super::Session;
@@ -20,6 +22,30 @@ use crate::errors::refused;
 
 /// What a waiter uses for each key, in addition to its length.
 const KEY_BYTES: usize = 384;
+/// The woken readers of one stream that read at a time.
+const STREAM_READS_MAX: usize = 16;
+
+/// The turns of woken readers of streams. Each has its own copy of the entries until its reply is encoded.
+pub(crate) struct StreamReads {
+    /// By the hash of the first key.
+    turns: [Semaphore; 256],
+    hasher: RandomState,
+}
+
+impl StreamReads {
+    pub(crate) fn new() -> Self {
+        Self { turns: std::array::from_fn(|_| Semaphore::new(STREAM_READS_MAX)), hasher: RandomState::new() }
+    }
+
+    /// Returns `None` for a command that needs no turn.
+    async fn turn(&self, blocked: &Blocked) -> Option<SemaphorePermit<'_>> {
+        if blocked.timer.is_none() || !blocked.invocation.has(Flag::WakesAll) {
+            return None;
+        }
+        let hash = self.hasher.hash_one(blocked.invocation.awaited_keys().next());
+        self.turns[hash as usize % self.turns.len()].acquire().await.ok()
+    }
+}
 
 /// A blocking command without a reply. No later command of its connection runs.
 pub(super) struct Blocked {
@@ -76,6 +102,8 @@ impl Session<'_> {
 
     /// Returns `None` if the command stays blocked.
     async fn attempt(&mut self, blocked: &mut Blocked) -> Result<Option<Value>, ErrorReply> {
+        let gateway = self.gateway;
+        let _turn = gateway.stream_reads.turn(blocked).await;
         let mut value = Some(self.call(Mode::Single, vec![blocked.invocation.clone()], Layout::Single).await?);
         // A consumer group is gone with its stream, so its readers get the error.
         if blocked.timer.is_some() && blocked.invocation.spec().name != "xreadgroup" && value.iter().any(is_wrong_type)

@@ -13,7 +13,7 @@ mod transaction;
 
 use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use polyarch_node::{LocalConnection, Principal, Subscriber};
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
@@ -23,9 +23,11 @@ use crate::Gateway;
 use crate::close_watch::Retries;
 use crate::errors::NO_AUTH;
 use crate::monitor::Monitor;
+use crate::output::Output;
 use crate::parser::{RequestLimits, memory_bytes};
 use crate::table::{Control, Databases, Handler, Spec};
 use blocking::Blocked;
+pub(crate) use blocking::StreamReads;
 pub(crate) use pubsub::MESSAGE_OUTPUT_BYTES;
 pub(crate) use replication::Wait;
 use replies::{Layout, ReplyQueue};
@@ -58,7 +60,7 @@ pub(crate) enum Next {
 impl<'a> Session<'a> {
     pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
         let (login, retries, queue, watch, blocked, subscriber) = Default::default();
-        let replies = ReplyQueue::new(Monitor::new(&client));
+        let replies = ReplyQueue::new(Monitor::new(&client), Output::new(gateway.memory.clone()));
         let mut session = Self {
             gateway,
             client,
@@ -105,12 +107,12 @@ impl<'a> Session<'a> {
     }
 
     /// The encoded replies.
-    pub(crate) fn output(&mut self) -> &mut BytesMut {
+    pub(crate) fn output(&mut self) -> &mut Output {
         &mut self.replies.output
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.replies.output.len()
+        self.replies.output.own_bytes()
             + self.queue.as_ref().map_or(0, Queue::memory_bytes)
             + self.blocked.as_ref().map_or(0, |blocked| blocked.memory_bytes)
             + self.subscriber.as_ref().map_or(0, Subscriber::memory_bytes)

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use bytes::BytesMut;
 use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_node::PendingResponse;
 use polyarch_protocol::client::{Refusal, Response};
@@ -11,6 +10,7 @@ use polyarch_redis::{ErrorReply, Value, encode_resp};
 use crate::cursors::Cursors;
 use crate::errors::refused;
 use crate::monitor::Monitor;
+use crate::output::Output;
 
 /// The gateway collects replies before it sends more when this many commands are with the node, or when those can return
 /// this many stored values.
@@ -42,7 +42,7 @@ enum Slot {
 pub(super) struct ReplyQueue {
     pub(super) monitor: Monitor,
     /// Encoded replies that the client has not received.
-    pub(super) output: BytesMut,
+    pub(super) output: Output,
     /// The write sets of this connection.
     pub(super) written: AppliedSet,
     pub(super) last_write: Option<Dot>,
@@ -53,10 +53,10 @@ pub(super) struct ReplyQueue {
 }
 
 impl ReplyQueue {
-    pub(super) fn new(monitor: Monitor) -> Self {
+    pub(super) fn new(monitor: Monitor, output: Output) -> Self {
         Self {
             monitor,
-            output: BytesMut::new(),
+            output,
             written: AppliedSet::new(),
             last_write: None,
             is_undecided: false,
@@ -99,11 +99,13 @@ impl ReplyQueue {
     /// Appends an array that RESP3 sends as a push: a message, or the confirmation of a subscription.
     pub(super) fn push_out_of_band(&mut self, array: &Value, is_resp3: bool) {
         debug_assert!(self.is_idle() && matches!(array, Value::Array(_)));
-        let start = self.output.len();
-        encode_resp(array, is_resp3, &|_| 0, &mut self.output);
-        if is_resp3 {
-            self.output[start] = b'>';
-        }
+        self.output.push(|buffer| {
+            let start = buffer.len();
+            encode_resp(array, is_resp3, &|_| 0, buffer);
+            if is_resp3 {
+                buffer[start] = b'>';
+            }
+        });
     }
 
     /// Waits for all responses and encodes them.
@@ -124,7 +126,7 @@ impl ReplyQueue {
 
     fn encode(&mut self, value: &Value, is_resp3: bool, cursors: &Cursors) {
         if !self.is_undecided {
-            encode_resp(value, is_resp3, &|position| cursors.issue(position), &mut self.output);
+            self.output.push(|buffer| encode_resp(value, is_resp3, &|position| cursors.issue(position), buffer));
         }
     }
 
