@@ -89,16 +89,25 @@ impl<'a> Arguments<'a> {
 
     /// The index after the option `STREAMS`, or the number of arguments. A group or a consumer can have that name too.
     pub(crate) fn first_stream(self) -> usize {
+        self.stream_options().0
+    }
+
+    /// [`Self::first_stream`], and the name of the group.
+    pub(crate) fn stream_options(self) -> (usize, Option<&'a Bytes>) {
         let mut index = 1;
+        let mut group = None;
         while index < self.all.len() {
             index += match self.keyword(index).as_str() {
-                "streams" => return index + 1,
-                "group" => 3,
+                "streams" => return (index + 1, group),
+                "group" => {
+                    group = self.all.get(index + 1);
+                    3
+                }
                 "block" | "count" => 2,
                 _ => 1,
             };
         }
-        self.all.len()
+        (self.all.len(), group)
     }
 
     /// Whether an argument from `first` on is this option.

@@ -114,6 +114,11 @@ impl Invocation {
         self.keys().take(if self.spec.keys == TWO { 1 } else { usize::MAX })
     }
 
+    /// The group for which an `XREADGROUP` reads.
+    pub fn consumer_group(&self) -> Option<&Bytes> {
+        (self.spec.name == "xreadgroup").then(|| self.arguments().stream_options().1).flatten()
+    }
+
     /// Replaces the [awaited keys](Self::awaited_keys) with as many others.
     pub fn set_awaited_keys(&mut self, keys: Vec<Bytes>) {
         let count = self.awaited_keys().count();

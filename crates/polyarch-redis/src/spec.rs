@@ -55,7 +55,7 @@ pub enum Flag {
     Script,
     /// If it finds nothing, it can return [`Value::Blocked`].
     Blocks,
-    /// A change of a key is of interest to all clients that this command has blocked, not only to the first.
+    /// One entry can serve many clients that this command has blocked: all readers, and one consumer of each group.
     WakesAll,
 }
 

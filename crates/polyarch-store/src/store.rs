@@ -225,10 +225,12 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.sync()
     }
 
-    /// Frees the records that were only read, which [`Store::publish_staged`] would otherwise do first. A caller that
-    /// blocks readers during the publication calls this right before it.
-    pub fn prepare_publication(&mut self) {
-        self.staged_records.prepare();
+    /// Does the part of [`Store::publish_staged`] that readers need not wait for. A caller that blocks readers during the
+    /// publication calls this right before it, and reads and writes no record in between.
+    ///
+    /// Returns whether the publication is large. [`Store::staged_keys`] is then empty.
+    pub fn prepare_publication(&mut self) -> bool {
+        self.staged_records.prepare_large()
     }
 
     /// Publishes all staged data to this node's readers without waiting for the disk. This is only for `durability =

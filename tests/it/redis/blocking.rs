@@ -13,6 +13,12 @@ pub(super) fn block(mut redis: Redis, commands: &str) -> Redis {
     redis
 }
 
+/// A first attempt can wait behind that of a woken client, and has no place in the order before it has found nothing.
+fn wait_for_blocked(redis: &mut Redis, clients: usize) {
+    let line = format!(r"blocked_clients:{clients}\r");
+    eventually("the clients to block", WITHIN, || redis.run("INFO clients").contains(&line).then_some(()));
+}
+
 #[test]
 fn blocked_clients_are_served_in_order_and_one_that_disconnects_takes_nothing() {
     let cluster = cluster(1);
@@ -90,4 +96,32 @@ fn blocked_and_subscribed_clients_outlast_the_stall_timeout_and_do_not_delay_a_s
     assert_eq!([waiter.receive(), subscriber.receive()], ["[q a]", "[message c m]"]);
     cluster.stop();
     assert!(waiter.0.recv_response().is_err());
+}
+
+#[test]
+fn waiters_keep_their_order_at_the_first_write_of_a_database() {
+    let cluster = cluster(1);
+    let mut waiters: Vec<_> = (0..100).map(|_| block(cluster.redis(1), "BLPOP q 0")).collect();
+    wait_for_blocked(&mut cluster.redis(1), 100);
+    cluster.redis(1).expect(&format!("RPUSH q {}", each(0..100, " ", |job| job.to_string())), "100");
+    for (job, waiter) in waiters.iter_mut().enumerate() {
+        assert_eq!(waiter.receive(), format!("[q {job}]"));
+    }
+}
+
+#[test]
+fn each_group_serves_its_consumers_in_order_and_its_end_wakes_all_of_them() {
+    let cluster = cluster(1);
+    let mut redis = cluster.redis(1);
+    redis.expect("XGROUP CREATE s g $ MKSTREAM; XGROUP CREATE s h $", "OK; OK");
+    let consumer =
+        |group, n| block(cluster.redis(1), &format!("XREADGROUP COUNT 1 GROUP {group} {n} BLOCK 0 STREAMS s >"));
+    let mut groups = ["g", "h"].map(|group| (1..=20).map(|n| consumer(group, n)).collect::<Vec<_>>());
+    wait_for_blocked(&mut redis, 40);
+    redis.run(&each(1..11, "; ", |n| format!("XADD s {n}-1 f v")));
+    for consumers in &mut groups {
+        (1..=10).for_each(|n| assert_eq!(consumers.remove(0).receive(), format!("[[s [[{n}-1 [f v]]]]]")));
+    }
+    redis.expect("XGROUP DESTROY s g; DEL s", "1; 1");
+    groups.iter_mut().flatten().for_each(|consumer| assert!(consumer.receive().starts_with("NOGROUP")));
 }

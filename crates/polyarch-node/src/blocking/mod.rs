@@ -26,7 +26,7 @@ pub(crate) struct Waiters(Arc<Mutex<Queues>>);
 /// While this exists, no waiter joins or starts an attempt.
 #[must_use]
 pub(crate) struct PausedWaiters<'a> {
-    _queues: MutexGuard<'a, Queues>,
+    queues: MutexGuard<'a, Queues>,
 }
 
 /// A blocking command's place in the queues of its keys. Drop it when the command has its reply.
@@ -37,8 +37,10 @@ pub struct KeyWaiter {
 }
 
 impl Waiters {
-    pub(crate) fn join(&self, database: DatabaseId, invocation: &Invocation) -> KeyWaiter {
-        let awaited = if invocation.has(Flag::WakesAll) {
+    pub(crate) fn join(&self, database: DatabaseId, invocation: &Invocation, client: &str) -> KeyWaiter {
+        let awaited = if let Some(group) = invocation.consumer_group() {
+            Awaited::Group(group.clone())
+        } else if invocation.has(Flag::WakesAll) {
             Awaited::Stream
         } else if invocation.spec().name.starts_with("bz") {
             Awaited::SortedSet
@@ -46,7 +48,7 @@ impl Waiters {
             Awaited::List
         };
         let keys = invocation.awaited_keys().cloned().collect();
-        KeyWaiter { waiters: self.clone(), id: self.0.lock().join(database, keys, awaited), awaited }
+        KeyWaiter { waiters: self.clone(), id: self.0.lock().join(database, keys, awaited.clone(), client), awaited }
     }
 
     /// Wakes the waiters of records that are about to be published. The caller keeps the result until they are, because
@@ -68,12 +70,25 @@ impl Waiters {
                 last = Some(key);
             }
         }
-        PausedWaiters { _queues: queues }
+        PausedWaiters { queues }
     }
 
-    /// For a change that can affect any key, or what a client may do.
+    /// Wakes the waiters of the clients whose access may have changed. They can overtake others.
+    pub(crate) fn follow_users(&self, before: &Catalog, after: &Catalog) {
+        let has_revocations = before.schema().revoked() != after.schema().revoked();
+        self.0.lock().wake_clients(|name| has_revocations || before.users().get(name) != after.users().get(name));
+    }
+
+    /// For a change that ends all waits.
     pub(crate) fn wake_all(&self) {
-        self.0.lock().wake_all();
+        self.0.lock().wake_clients(|_| true);
+    }
+}
+
+impl PausedWaiters<'_> {
+    /// For a change that can affect any key.
+    pub(crate) fn wake_every_key(&mut self) {
+        self.queues.wake_every_key();
     }
 }
 
@@ -94,7 +109,7 @@ impl KeyWaiter {
         match self.awaited {
             Awaited::List => "list",
             Awaited::SortedSet => "zset",
-            Awaited::Stream => "stream",
+            Awaited::Stream | Awaited::Group(_) => "stream",
         }
     }
 }

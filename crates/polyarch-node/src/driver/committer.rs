@@ -111,9 +111,13 @@ impl Committer {
 
     pub(super) fn publish(&mut self) {
         let (view, replica) = (self.view.clone(), &mut self.replica);
-        replica.storage_mut().prepare_publication();
-        let has_new_catalog = !Arc::ptr_eq(&view.published().catalog, replica.catalog());
-        let paused = view.waiters.wake(&replica.storage().staged_keys(), replica.catalog());
+        let is_large = replica.storage_mut().prepare_publication();
+        let old_catalog = view.published().catalog;
+        let has_new_catalog = !Arc::ptr_eq(&old_catalog, replica.catalog());
+        let mut paused = view.waiters.wake(&replica.storage().staged_keys(), replica.catalog());
+        if is_large || has_new_catalog {
+            paused.wake_every_key();
+        }
         view.advance(|| {
             replica.storage_mut().publish_staged();
             let applied = match self.durability {
@@ -124,7 +128,7 @@ impl Committer {
         });
         drop(paused);
         if has_new_catalog {
-            view.waiters.wake_all();
+            view.waiters.follow_users(&old_catalog, replica.catalog());
         }
     }
 

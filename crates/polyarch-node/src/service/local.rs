@@ -140,7 +140,7 @@ impl LocalConnection {
     /// # Errors
     /// If the node serves no data.
     pub fn wait_for_keys(&self, database: DatabaseId, invocation: &Invocation) -> Result<KeyWaiter, Refusal> {
-        Ok(self.direct()?.0.view.waiters.join(database, invocation))
+        Ok(self.direct()?.0.view.waiters.join(database, invocation, &self.client.name))
     }
 
     /// The service of a node that serves data, and this connection's permissions.

@@ -34,7 +34,7 @@ const SPARE_BYTES: usize = 4;
 const LONG: u16 = u16::MAX;
 
 /// Cells, each with a key and a record. None is ever freed or moved.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Arena {
     pieces: Vec<Vec<u8>>,
     long: BTreeMap<Cell, Arc<Record>>,

@@ -34,6 +34,10 @@ use table::{Order, Table};
 
 /// The number of keys that a scan copies at a time for sorting. The writer waits during each copy.
 const KEYS_COPIED_MAX: usize = 4_096;
+/// A publication of this many records would block readers noticeably.
+const LARGE_RECORDS_MIN: usize = 100_000;
+/// Inserting a record takes about as long as copying this many.
+const COPIES_PER_INSERT: usize = 16;
 
 /// A key and its record. An empty record hides a key that the state store may still have.
 pub type Entry = (RecordKey, Arc<Record>);
@@ -213,6 +217,28 @@ impl<S> Memtable<S> {
         let active = &mut self.generations.write().active;
         active.settled.append(settled);
         records.into_iter().for_each(|changed| active.records.insert(changed));
+    }
+
+    /// Whether so many records are better published by way of [`Memtable::extended`].
+    fn is_large(&self, records: usize) -> bool {
+        records >= LARGE_RECORDS_MIN && records * COPIES_PER_INSERT >= self.generations.read().active.records.len()
+    }
+
+    /// A copy of the active records with more records. Readers do not wait for it.
+    fn extended(&self, records: impl IntoIterator<Item = Changed>) -> Table {
+        let mut table = self.generations.read().active.records.clone();
+        records.into_iter().for_each(|changed| table.insert(changed));
+        table
+    }
+
+    /// Publishes the result of [`Memtable::extended`]. Nothing may have been published or frozen since.
+    fn publish_extended(&self, settled: &mut SettledFields, table: Table) {
+        let mut generations = self.generations.write();
+        generations.active.settled.append(settled);
+        let old = mem::replace(&mut generations.active.records, table);
+        // Readers must not wait while it is freed.
+        drop(generations);
+        drop(old);
     }
 
     /// The bytes of resolved entries in the active generation.
@@ -414,6 +440,20 @@ mod tests {
             }
             scans.into_iter().for_each(|scan| scan.join().unwrap());
         });
+    }
+
+    #[test]
+    fn an_extended_copy_is_invisible_until_it_is_published() {
+        let memtable = Memtable::new(Arc::new(()));
+        let entry = |key: u8, number| (any_key(key), any_record(Some(usize::from(key) * 200), number));
+        let scan = || memtable.page(&ScanRange::everything(), ScanBudget::UNLIMITED).records;
+        let before = [entry(1, 1), entry(16, 1), entry(18, 1)];
+        memtable.publish(&mut SettledFields::default(), before.clone().map(Changed::from));
+        let table = memtable.extended([entry(18, 2), entry(17, 2), entry(0, 2)].map(Changed::from));
+        assert_eq!(scan(), before);
+        memtable.publish_extended(&mut SettledFields::default(), table);
+        memtable.publish(&mut SettledFields::default(), [entry(15, 3).into()]);
+        assert_eq!(scan(), [entry(0, 2), entry(1, 1), entry(15, 3), entry(16, 1), entry(17, 2), entry(18, 2)]);
     }
 
     #[derive(Debug, Clone)]

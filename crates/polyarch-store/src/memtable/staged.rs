@@ -11,6 +11,7 @@ use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageErro
 
 use crate::memtable::hashing::BuildKeyHasher;
 use crate::memtable::published::Published;
+use crate::memtable::table::Table;
 use crate::memtable::{Changed, Entry, newest_first};
 use crate::state::{ScanBudget, ScanPage, ScanRange, StateError, StateStore, paged, record_footprint};
 
@@ -26,6 +27,8 @@ pub(crate) struct StagedRecords<S> {
     order: Option<BTreeSet<RecordKey>>,
     // A state store that replaces all published data at the next publication.
     adopted: Option<Arc<S>>,
+    /// The active generation's records after a large publication, from its preparation until it happens.
+    extended: Option<Table>,
     // Pending entries of the conflict ledger. Resolved entries are not read before they are published.
     notes: LedgerNotes,
     // Whether records can be newer than the write sets replayed over them, as after a crash of a backend whose batches
@@ -74,6 +77,7 @@ impl<S: StateStore> StagedRecords<S> {
             staged: 0,
             order: None,
             adopted: None,
+            extended: None,
             notes: LedgerNotes::default(),
             is_torn,
             deleted_bytes: 0,
@@ -178,16 +182,30 @@ impl<S: StateStore> StagedRecords<S> {
         self.order = None;
     }
 
+    /// Moves the records of a large publication into a copy of the memtable, and returns whether it did.
+    pub(crate) fn prepare_large(&mut self) -> bool {
+        self.prepare();
+        let published = Arc::clone(&self.published);
+        if self.adopted.is_some() || !published.memtable.is_large(self.staged) {
+            return false;
+        }
+        self.extended = Some(published.memtable.extended(drain(&mut self.records, &mut self.deleted_bytes)));
+        self.staged = 0;
+        self.records.shrink_to(CAPACITY_KEPT);
+        true
+    }
+
     /// Atomically publishes an installed state store, and then all staged records. Returns the replaced state store, if
     /// any.
     pub(crate) fn publish(&mut self) -> Option<Arc<S>> {
         self.prepare();
         let retired = self.adopted.take().map(|state| self.published.memtable.replace(state));
         assert_eq!(self.records.len(), self.staged, "a staged record that is not counted would be lost");
-        if !self.is_empty() {
-            self.deleted_bytes += self.records.iter().map(|(key, held)| held.deleted_bytes(key)).sum::<u64>();
-            let changed = |(key, Held { record, is_contested, .. })| Changed { key, record, is_contested };
-            let records = self.records.drain(..).map(changed);
+        if let Some(table) = self.extended.take() {
+            assert_eq!(self.staged, 0, "nothing is staged between a publication and its preparation");
+            self.published.memtable.publish_extended(&mut self.notes.settled, table);
+        } else if !self.is_empty() {
+            let records = drain(&mut self.records, &mut self.deleted_bytes);
             self.published.memtable.publish(&mut self.notes.settled, records);
         }
         self.staged = 0;
@@ -220,6 +238,15 @@ impl<S: StateStore> StagedRecords<S> {
             Arc::make_mut(&mut held.record).drop_void_absorb(applied);
         }
     }
+}
+
+/// Takes all records for their publication, and adds the bytes that they delete.
+fn drain<'a>(
+    records: &'a mut IndexMap<RecordKey, Held, BuildKeyHasher>,
+    deleted_bytes: &mut u64,
+) -> impl Iterator<Item = Changed> + use<'a> {
+    *deleted_bytes += records.iter().map(|(key, held)| held.deleted_bytes(key)).sum::<u64>();
+    records.drain(..).map(|(key, Held { record, is_contested, .. })| Changed { key, record, is_contested })
 }
 
 /// The record without the staged changes.

@@ -18,8 +18,8 @@ use crate::state::ScanRange;
 /// The overhead of a key outside its cell, allowing for partly empty tables.
 const KEY_BYTES: usize = 32;
 
-/// Records by their keys.
-#[derive(Debug, Default)]
+/// Records by their keys. A clone shares the [`Order`], so it can be scanned only once it has replaced the original.
+#[derive(Debug, Default, Clone)]
 pub(super) struct Table {
     arena: Arena,
     slots: HashTable<Slot>,
@@ -35,7 +35,7 @@ pub(super) struct Table {
     open_bytes: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Slot {
     /// Stored so that the table can grow without reading any key.
     hash: u32,
