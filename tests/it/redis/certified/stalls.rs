@@ -81,12 +81,15 @@ fn the_stalled_hub_of_a_star_relays_between_the_voters() {
 
 #[test]
 fn a_stuck_leader_is_replaced() {
-    let cluster = cluster(3, 65_000, "stall_timeout_ms = 200\n");
+    let mut cluster = cluster(3, 65_000, "stall_timeout_ms = 200\n");
     let leader = cluster.wait_for_voters(&VOTERS);
     let [other, _] = other_voters(leader);
+    // A stuck node does not respond to `events`.
+    let logs = [leader, other].map(|id| cluster.node(id).log());
+    let count = |log: usize, text: &str| std::fs::read_to_string(&logs[log]).unwrap().matches(text).count();
+    let leaders = count(1, "is the leader of term");
     let _script = stall(&cluster, leader, 1);
-    eventually("the log line", WITHIN, || cluster.has_logged(leader, "is stuck").then_some(()));
-    cluster
-        .wait_for_group(other, "the next leader", |status| status["has_quorum"] == true && status["leader"] != leader);
-    cluster.commit(other, "a", "meanwhile");
+    eventually("the log line", WITHIN, || (count(0, "is stuck") > 0).then_some(()));
+    eventually("the next leader", WITHIN, || (count(1, "is the leader of term") > leaders).then_some(()));
+    cluster.redis(other).expect("INCR n", "1");
 }
