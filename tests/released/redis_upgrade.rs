@@ -48,6 +48,33 @@ fn all_releases_return_the_same_redis_data_during_an_upgrade() {
     write_and_compare(&cluster, 5);
 }
 
+#[test]
+#[ignore = "needs a released binary in POLYARCH_OLD_BINARY; .ci/long runs it, and .ci/run as a restart"]
+fn a_large_transaction_waits_for_the_end_of_the_upgrade() {
+    let older = OldBinary::at_least((0, 4));
+    let mut cluster = Cluster::start_of(&older.path, 2, &open_gateway());
+    cluster.at(1, "keyspace create redis-1 --kind redis").ok();
+    cluster.at(1, "keyspace pin redis-1 2").ok();
+    upgrade(&mut cluster, 1);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    let large = format!("MSET a {0} b {0}", "v".repeat(9 << 20));
+    let many = format!("SADD s {}", (0..70_000).map(|member| member.to_string()).collect::<Vec<_>>().join(" "));
+    let mut redis = cluster.redis(1);
+    if !older.is_current() {
+        redis.rejects(&large, "the limit is 8388608");
+        redis.rejects(&many, "the limit is 65534");
+        redis.expect(&format!("SET c {}; SELECT 1; SET k 1", "v".repeat(7 << 20)), "OK; OK; OK");
+        redis.rejects(&large, "the limit is 15728640");
+        redis.rejects(&format!("MULTI; {}EXEC", "INCR k; ".repeat(70_000)), "the limit is 65535");
+        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    }
+    upgrade(&mut cluster, 2);
+    cluster.at(1, "upgrade finish").ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    redis.expect(&format!("SELECT 0; {large}; {many}; SELECT 1; {large}"), "OK; OK; 70000; OK; OK");
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+}
+
 /// Database `N` is pinned to node `N`, and each node writes to that of the other.
 fn forward_both_ways(cluster: &Cluster) {
     cluster.wait_for_links(EQUAL_MAX);

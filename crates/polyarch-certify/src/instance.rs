@@ -127,7 +127,9 @@ impl Instance {
             Request::Append(append) => {
                 self.contact = Some(Instant::now());
                 self.leader_commit = self.leader_commit.max(append.leader_commit);
-                append.entries.is_empty() || self.journal.contents().bytes < LOG_BYTES_MAX
+                let has_room = self.journal.contents().bytes < LOG_BYTES_MAX;
+                // One write set can exceed the limit, and cannot be stored before all its entries have arrived.
+                append.entries.is_empty() || has_room || self.machine.is_stored()
             }
             Request::Vote(vote) | Request::PreVote(vote) => vote.last_log_id >= self.floor(group),
             Request::Snapshot(_, summary) => self.machine.has_data_of(summary),

@@ -27,6 +27,8 @@ use crate::{Host, VoterConfig};
 const ENTRY_BYTES: usize = 128;
 /// Jobs that share one sync.
 const JOBS_MAX: usize = 1_024;
+/// A longer write is synced in steps of this size, so that it needs no copy of all its entries.
+const SYNC_BYTES: usize = 16 << 20;
 
 /// All persistent state except the entries.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -277,9 +279,16 @@ impl<F: Files> Writer<F> {
     }
 
     fn write(&mut self, records: &[Record]) -> Result<(), LogError> {
+        let mut unsynced = 0;
         for record in records {
+            if unsynced >= SYNC_BYTES {
+                self.log.sync()?;
+                unsynced = 0;
+            }
             self.note(record, self.log.staged_end());
-            self.log.append(&encode(record), &ChainHeads::default())?;
+            let bytes = encode(record);
+            unsynced += bytes.len();
+            self.log.append(&bytes, &ChainHeads::default())?;
         }
         if seeded_bug("raft-log-not-synced") {
             return Ok(());
@@ -308,8 +317,9 @@ impl<F: Files> Writer<F> {
                     Job::Close => is_closed = true,
                 }
             }
-            // Without records there is no sync, which says nothing about the disk.
-            let is_timed = !records.is_empty();
+            // Without records there is no sync, and a long write is slow on any disk.
+            let bytes_of = |record: &Record| if let Record::Entry(entry) = record { entry_bytes(entry) } else { 0 };
+            let is_timed = !records.is_empty() && records.iter().map(bytes_of).sum::<usize>() < SYNC_BYTES;
             if is_timed {
                 timer.lock().begin();
             }

@@ -19,12 +19,15 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::machine::Machine;
+use crate::parts;
 use crate::types::{Batch, Outbox, Raft, Types};
 
 /// How often the role is checked.
 const POLL: Duration = Duration::from_millis(50);
 /// Proposals share a log entry up to this size.
 const BATCH_BYTES_MAX: usize = 256 << 10;
+/// A longer proposal takes several entries.
+const WHOLE_BYTES_MAX: usize = 1 << 20;
 const COMMANDS_MAX: usize = 4_096;
 
 pub(crate) struct Leader {
@@ -129,10 +132,14 @@ impl Leader {
 fn batches(id: u64, commands: impl Iterator<Item = ToVoter>) -> Vec<Batch> {
     let (mut batches, mut bytes) = (Vec::<Batch>::new(), 0);
     for command in commands {
-        if let ToVoter::Propose { leadership, after, write_set } = command
+        if let ToVoter::Propose { leadership, after, write_set, may_split } = command
             && leadership == id
         {
             bytes += write_set.len();
+            if may_split && write_set.len() > WHOLE_BYTES_MAX {
+                batches.extend(parts::split(after, &write_set));
+                continue;
+            }
             match batches.last_mut().filter(|_| bytes <= BATCH_BYTES_MAX) {
                 Some(batch) => batch.write_sets.push(write_set),
                 None => {

@@ -24,6 +24,7 @@ mod machine;
 mod membership;
 mod messages;
 mod network;
+mod parts;
 mod peer;
 mod pipeline;
 #[cfg(test)]

@@ -19,6 +19,7 @@ use polyarch_protocol::voter::FromVoter;
 use tokio::sync::watch;
 
 use crate::journal::Journal;
+use crate::parts::{self, Joined, Partial};
 use crate::types::{Batch, Entry, LogId, Outbox, StoredMembership, Summary, Types, voter_set};
 
 /// Bytes of write sets that are sent to the replica again at one time.
@@ -55,37 +56,57 @@ struct State {
     first: Option<Dot>,
     /// Each leadership's first write set that had no effect, since the last one that had.
     void: BTreeMap<Origin, Dot>,
+    partial: Option<Partial>,
 }
 
 impl State {
     fn new(summary: Summary) -> Self {
-        Self { summary, unapplied: VecDeque::new(), first: None, void: BTreeMap::new() }
+        Self { summary, unapplied: VecDeque::new(), first: None, void: BTreeMap::new(), partial: None }
+    }
+
+    fn snapshot_summary(&self) -> &Summary {
+        self.partial.as_ref().map_or(&self.summary, |partial| &partial.before)
     }
 
     /// Returns whether the entry takes effect, and adds its write sets to `committed`.
     fn apply(&mut self, entry: Entry, committed: &mut Vec<Bytes>) -> bool {
-        self.summary.log_id = Some(entry.log_id);
+        let mut has_effect = true;
         match entry.payload {
-            EntryPayload::Blank => {}
+            // A leadership begins with it, so no further part of an earlier proposal follows.
+            EntryPayload::Blank => self.partial = None,
             EntryPayload::Membership(membership) => {
                 self.summary.membership = StoredMembership::new(Some(entry.log_id), membership);
             }
-            EntryPayload::Normal(Batch { after, write_sets }) if after != self.summary.last => {
-                if let Some(dot) = write_sets.first().and_then(|bytes| WriteSet::peek_dot(bytes).ok()) {
-                    self.void.entry(dot.origin).or_insert(dot);
-                }
-                return false;
+            EntryPayload::Normal(batch) => has_effect = self.apply_batch(batch, committed),
+        }
+        self.summary.log_id = Some(entry.log_id);
+        has_effect
+    }
+
+    fn apply_batch(&mut self, batch: Batch, committed: &mut Vec<Bytes>) -> bool {
+        let earlier = self.partial.take();
+        let part = parts::part_of(&batch);
+        if batch.after != self.summary.last {
+            let first = || batch.write_sets.first().and_then(|bytes| WriteSet::peek_dot(bytes).ok());
+            if let Some(dot) = part.map(|(header, _)| header.dot).or_else(first) {
+                self.void.entry(dot.origin).or_insert(dot);
             }
-            EntryPayload::Normal(Batch { write_sets, .. }) => {
-                self.void.clear();
-                for (dot, bytes) in
-                    write_sets.into_iter().filter_map(|bytes| Some((WriteSet::peek_dot(&bytes).ok()?, bytes)))
-                {
-                    self.summary.last = Some(dot);
-                    committed.push(bytes.clone());
-                    self.unapplied.push_back((dot, bytes));
-                }
+            return false;
+        }
+        let write_sets = match part.map(|(header, bytes)| parts::join(earlier, &header, bytes, &self.summary)) {
+            None => batch.write_sets,
+            Some(Joined::Complete(write_set)) => vec![write_set],
+            Some(Joined::Incomplete(partial)) => {
+                self.partial = Some(partial);
+                return true;
             }
+            Some(Joined::Void) => return false,
+        };
+        self.void.clear();
+        for (dot, bytes) in write_sets.into_iter().filter_map(|bytes| Some((WriteSet::peek_dot(&bytes).ok()?, bytes))) {
+            self.summary.last = Some(dot);
+            committed.push(bytes.clone());
+            self.unapplied.push_back((dot, bytes));
         }
         true
     }
@@ -152,8 +173,16 @@ impl RaftStateMachine<Types> for Machine {
     {
         let (mut committed, mut responses) = (Vec::new(), Vec::new());
         while let Some((entry, responder)) = entries.try_next().await? {
+            // After a restart, hundreds of parts can follow each other.
+            if self.state.lock().partial.is_some() {
+                tokio::task::yield_now().await;
+            }
             let (mut state, is_membership) = (self.state.lock(), matches!(entry.payload, EntryPayload::Membership(_)));
+            let had_partial = state.partial.is_some();
             let has_effect = state.apply(entry, &mut committed);
+            if had_partial || state.partial.is_some() {
+                (self.outbox)(FromVoter::PartCommitted { continues: state.partial.is_some() });
+            }
             responses.extend(responder.map(|responder| (responder, has_effect)));
             if is_membership {
                 (self.outbox)(FromVoter::Voters(voter_set(&state.summary.membership)));
@@ -166,8 +195,13 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+        let is_between_parts = self.state.lock().partial.is_some();
+        if is_between_parts && !force { None } else { Some(self.get_snapshot_builder().await) }
+    }
+
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder { summary: self.state.lock().summary.clone(), machine: self.clone() }
+        Builder { summary: self.state.lock().snapshot_summary().clone(), machine: self.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, last: Option<Dot>) -> io::Result<()> {
@@ -225,6 +259,37 @@ mod tests {
         let write_set = WriteSet { dot, hlc: Hlc::default(), dependencies, changes: Vec::new() };
         let payload = EntryPayload::Normal(Batch { after, write_sets: vec![write_set.encode()] });
         machine.state.lock().apply(Entry { log_id: log_id::<Types>(1, 1, 1), payload }, &mut Vec::new())
+    }
+
+    #[test]
+    fn a_write_set_in_parts_takes_effect_only_with_all_of_them_and_no_snapshot_ends_between_them() {
+        let dependencies = Dependencies::Changed(AppliedSet::new());
+        let start = WriteSet { dot: dot(1, 1), hlc: Hlc::default(), dependencies, changes: Vec::new() }.encode();
+        let write_set: Bytes = start.into_iter().chain((0..600_000).map(|at| (at / 999) as u8)).collect();
+        let payloads: Vec<_> = parts::split(None, &write_set).map(EntryPayload::Normal).collect();
+        let blank = EntryPayload::Blank;
+        let [first, second, last] = [0, 1, 2].map(|index| &payloads[index]);
+        // Each entry, whether it takes effect, and the index at which a snapshot ends then.
+        let log = [
+            (&blank, true, 0),
+            (first, true, 0),
+            (last, false, 2),
+            (first, true, 2),
+            (&blank, true, 4),
+            (second, false, 5),
+            (first, true, 5),
+            (second, true, 5),
+            (last, true, 8),
+        ];
+        let mut state = State::new(Summary::default());
+        let mut committed = Vec::new();
+        for (index, (payload, has_effect, snapshot_index)) in (0..).zip(log) {
+            assert!(committed.is_empty());
+            let entry = Entry { log_id: log_id::<Types>(1, 1, index), payload: payload.clone() };
+            assert_eq!(state.apply(entry, &mut committed), has_effect, "{index}");
+            assert_eq!(state.snapshot_summary().log_id.map(|at| at.index), Some(snapshot_index));
+        }
+        assert!(committed == [write_set]);
     }
 
     #[tokio::test]

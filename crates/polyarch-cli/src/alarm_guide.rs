@@ -291,6 +291,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             away, and run `polyarch join --config FILE` and `polyarch serve --config FILE`.",
     },
     AlarmGuide {
+        name: "redis-limit",
+        meaning: "A Redis command, transaction or script was rejected at a limit. The alarm names the limit and the key. \
+            It is logged at most once in 10 seconds for each limit.",
+        risk: "The request had no effect. A job queue that repeats it stays stopped, and its library may drop the job.",
+        action: "If an upgrade is not finished, run `polyarch upgrade finish`, which raises the limits. Otherwise \
+            raise the limit under [redis] in the configuration, or make the key smaller with separate commands.",
+    },
+    AlarmGuide {
         name: "refused",
         meaning: "A connection from another node was rejected, usually because that node belongs to a different \
             cluster: it ran `polyarch init` instead of `polyarch join`.",

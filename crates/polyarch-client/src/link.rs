@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
-use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
+use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
 use polyarch_transport::{CloseCode, CloseReason, Connection, ConnectionStats, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
@@ -439,7 +439,7 @@ async fn read_answers(mut reader: FrameReader, ender: Ender) {
     let codec = ClientCodec::new(ender.1.version());
     let mut answers = Vec::new();
     let end = loop {
-        let next = reader.next(FRAME_BYTES_MAX).await;
+        let next = reader.next(LARGE_FRAME_BYTES_MAX).await;
         let failure = read_batch(&mut reader, codec, next, &mut answers);
         // Responses that arrived before the failure are still delivered.
         let answered = ender.0.answer(&mut answers);
@@ -468,7 +468,7 @@ fn read_batch(
         if answers.len() >= ANSWERS_PER_BATCH {
             return Ok(());
         }
-        match reader.try_next(FRAME_BYTES_MAX).map_err(|error| stream_end(&error))? {
+        match reader.try_next(LARGE_FRAME_BYTES_MAX).map_err(|error| stream_end(&error))? {
             Some(next) => frame = next,
             None => return Ok(()),
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
+use polyarch_protocol::limits::wire::LARGE_FRAME_BYTES_MAX;
 use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
 use polyarch_transport::{CloseReason, FrameReader, StreamError};
 
@@ -79,7 +79,7 @@ impl SnapshotStream {
             return Ok(Some(first));
         }
         let stall_max = SILENT_MAX + self.reader.connection().delay_max();
-        let frame = match self.reader.next_unless_stalled(FRAME_BYTES_MAX, stall_max).await {
+        let frame = match self.reader.next_unless_stalled(LARGE_FRAME_BYTES_MAX, stall_max).await {
             Ok(Some(frame)) => frame,
             Ok(None) if self.is_over => return Ok(None),
             Ok(None) => return Err(self.broke_off("the stream ended before the last frame".to_owned())),
@@ -129,7 +129,7 @@ async fn ask(
         false => SnapshotRequest { resume: fetch.resume }.encode(),
     });
     writer.flush_unless_stalled(stall_max).await?;
-    let first = reader.next_unless_stalled(FRAME_BYTES_MAX, stall_max).await?;
+    let first = reader.next_unless_stalled(LARGE_FRAME_BYTES_MAX, stall_max).await?;
     Ok((first, reader))
 }
 

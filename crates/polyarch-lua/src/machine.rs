@@ -107,7 +107,7 @@ impl Machine {
                 _ => return Ok(Err(ErrorReply::fixed("ERR Command arguments must be strings or integers"))),
             };
             bytes += word.len();
-            self.meter.check_length(bytes)?;
+            self.meter.check_message(bytes)?;
             self.meter.count(VALUE_WORK)?;
             command.push(word);
         }

@@ -7,7 +7,9 @@ use mlua::{Error, Result};
 use polyarch_redis::Stop;
 
 /// The longest string that a library function returns.
-pub(crate) const STRING_BYTES_MAX: usize = 16 << 20;
+pub(crate) const STRING_BYTES_MAX: usize = 32 << 20;
+/// The longest command or reply.
+const MESSAGE_BYTES_MAX: usize = 256 << 20;
 /// The work between two readings of the clock. A unit is about the time to examine one byte.
 const WORK_MAX: usize = 8_192;
 /// The work of converting one value.
@@ -81,6 +83,11 @@ impl Meter {
         }
         self.work.set(0);
         self.check()
+    }
+
+    /// Checks the size of a command or a reply, which is copied out of Lua's heap.
+    pub(crate) fn check_message(&self, bytes: usize) -> Result<()> {
+        if bytes > MESSAGE_BYTES_MAX { Err(self.stop(Stop::Length)) } else { Ok(()) }
     }
 
     /// Checks the length of a buffer outside Lua's heap.

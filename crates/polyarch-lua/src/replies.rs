@@ -10,8 +10,8 @@ use crate::meter::{Meter, VALUE_WORK};
 const DEPTH_MAX: usize = 30;
 /// A status or an error is cut to this length.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// What a value counts in addition to its length.
-const ITEM_BYTES: usize = 16;
+/// What a value counts in addition to its length: its place in an array that grows by doubling.
+const ITEM_BYTES: usize = 2 * size_of::<Value>();
 
 /// Converts the reply to a command.
 #[derive(Clone, Copy)]
@@ -139,7 +139,7 @@ impl<'a> FromScript<'a> {
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         self.meter.count(VALUE_WORK)?;
-        self.meter.check_length(self.bytes)
+        self.meter.check_message(self.bytes)
     }
 }
 

@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
 /// One-time alarms. They leave no state that shows whether an operator has dealt with them.
-const ONE_TIME_ALARMS: [&str; 9] = [
+const ONE_TIME_ALARMS: [&str; 10] = [
     "refused",
     "epoch-closed",
     "rule-failed",
@@ -41,6 +41,7 @@ const ONE_TIME_ALARMS: [&str; 9] = [
     "creation-dropped",
     "creation-renamed",
     "certified-branch",
+    "redis-limit",
 ];
 /// How long a one-time alarm is listed among the alarms.
 const ONE_TIME_LISTED_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -277,6 +278,7 @@ mod tests {
             Event::CreationDropped { keyspace: text(), dot: Dot::new(origin, 1) },
             Event::CreationRenamed { keyspace: text(), name: text(), dot: Dot::new(origin, 1) },
             Event::CertifiedBranch { dot: Dot::new(origin, 1) },
+            Event::RedisLimit { limit: "value", keyspace: text(), key: text(), reason: text() },
         ];
         assert_eq!(moments.each_ref().map(Event::name), ONE_TIME_ALARMS);
         moments.iter().for_each(|event| event_log.log(event));

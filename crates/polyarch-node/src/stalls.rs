@@ -1,6 +1,7 @@
 //! Stalls: the times in which the driver of this or another member serves no input, because of one long task.
 //!
-//! Such a time hardly counts towards the timeouts of requests, so their responses are late instead of errors.
+//! Such a time hardly counts towards the timeouts of requests, so their responses are late instead of errors. The same holds
+//! while a large request, reply or certified write set is in transit.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -19,6 +20,8 @@ pub(crate) const STALL_MIN: Duration = Duration::from_millis(500);
 const SLOWDOWN: u64 = 50;
 /// The most time that one notice of another member accounts for. It makes up for a few lost ones.
 const NOTICE_MS_MAX: u64 = 2_000;
+/// How long a transfer counts after its last part. That is the time of a part at 256 kbit/s.
+const PART_MS_MAX: u64 = 10_000;
 const RECENT_MAX: usize = 256;
 const IDLE: u64 = u64::MAX;
 
@@ -35,6 +38,7 @@ pub(crate) struct Stalls {
     /// The beginnings and ends of the last stalls, which do not overlap.
     recent: Mutex<VecDeque<(u64, u64)>>,
     total_ms: AtomicU64,
+    transfer_until_ms: AtomicU64,
 }
 
 /// The end of a timeout, which stalls postpone.
@@ -56,6 +60,7 @@ impl Stalls {
             is_stuck: AtomicBool::new(false),
             recent: Mutex::default(),
             total_ms: AtomicU64::new(0),
+            transfer_until_ms: AtomicU64::new(0),
         }
     }
 
@@ -116,6 +121,16 @@ impl Stalls {
     pub(crate) fn take_notice(&self, stall_ms: u32) {
         let now_ms = self.ms_at(Instant::now());
         self.record(now_ms.saturating_sub(NOTICE_MS_MAX.min(stall_ms.into())), now_ms);
+    }
+
+    /// Records that a part of a large message has arrived, and whether more follow.
+    pub(crate) fn note_transfer(&self, continues: bool) {
+        let until_ms = if continues { self.ms_at(Instant::now()) + PART_MS_MAX } else { 0 };
+        self.transfer_until_ms.store(until_ms, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_transfer(&self) -> bool {
+        self.ms_at(Instant::now()) < self.transfer_until_ms.load(Ordering::Relaxed)
     }
 
     /// Whether the node treats its driver as failed, until that finishes a task.

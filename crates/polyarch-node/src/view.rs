@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::Reader;
 use crate::availability::{Availability, SharedAvailability};
 use crate::blocking::Waiters;
+use crate::rejections::Rejections;
 use crate::stalls::Stalls;
 
 /// The metadata of the published state.
@@ -45,6 +46,7 @@ pub(crate) struct View {
     pub(crate) availability: SharedAvailability,
     pub(crate) waiters: Waiters,
     pub(crate) stalls: Arc<Stalls>,
+    pub(crate) rejections: Rejections,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
     /// Whether the driver has stopped in order, and has responded to every request that it ran.
@@ -78,6 +80,7 @@ impl View {
             availability: SharedAvailability::new(availability),
             waiters: Waiters::default(),
             stalls: Arc::new(Stalls::new()),
+            rejections: Rejections::default(),
             is_voter_ready: AtomicBool::new(false),
             has_answered_all: AtomicBool::new(false),
             published: RwLock::new(published),

@@ -46,6 +46,8 @@ pub enum Kind {
     RequestV3 = b'q',
     /// A response that only client protocol 3 has.
     ResponseV3 = b'a',
+    /// A [part](crate::parts) of a large message between members.
+    Part = b'L',
 }
 
 /// Why a frame cannot be decoded.
@@ -89,6 +91,13 @@ pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecE
 /// Reads the changes of a write. More than [`wire::CHANGES_MAX`] are rejected before they are read.
 pub(crate) fn changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::CHANGES_MAX, items: PhantomData })
+}
+
+/// Reads the changes, commands or replies of a large transaction, up to [`wire::LARGE_CHANGES_MAX`].
+pub(crate) fn many_changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    deserializer.deserialize_seq(AtMost { max: wire::LARGE_CHANGES_MAX, items: PhantomData })
 }
 
 /// Reads any number of large items. Serde would allocate for their announced number before it reads the first.

@@ -38,6 +38,7 @@ pub use api::health as condition;
 pub use api::placements;
 pub use api::ranges;
 pub use api::redis;
+pub use api::redis_limit::RedisLimit;
 pub use api::users;
 pub use api::voter;
 pub use background_scan::{BackgroundScan, Scanned};
@@ -72,6 +73,7 @@ pub use replication::digest_diff::{
     BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
 pub use replication::feed::{Feed, FeedStep};
+pub use replication::parts;
 pub use replication::peer;
 pub use replication::plan::{FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
 pub use replication::pubsub;

@@ -57,15 +57,61 @@ impl Limits {
     }
 }
 
+/// A node's size limits for Redis commands. They are the same for one command, a transaction and a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RedisLimits {
+    /// Longest value, in bytes.
+    pub value_bytes_max: usize,
+    /// Most values that one request writes. With its deletes, it can have the [greatest](Self::MAX) number of changes.
+    pub changes_max: usize,
+    /// Most bytes in the changes of one request.
+    pub write_set_bytes_max: usize,
+}
+
+impl RedisLimits {
+    /// The greatest limits. A write set has space for 256 MiB of keys and values, and for the overhead of a million changes.
+    pub const MAX: Self =
+        Self { value_bytes_max: 16 << 20, changes_max: polyarch_redis::RECORDS_MAX, write_set_bytes_max: 320 << 20 };
+    /// The greatest limits until upgrade level 5. One change is left for a receipt.
+    pub(crate) const OF_0_4: Self =
+        Self { value_bytes_max: 8 << 20, changes_max: wire::CHANGES_MAX - 1, write_set_bytes_max: 8 << 20 };
+
+    /// The greatest limits, except for those that `limits` sets below their defaults.
+    pub fn following(limits: &Limits) -> Self {
+        let defaults = Limits::default();
+        let lowered = |limit: fn(&Limits) -> usize| Some(limit(limits)).filter(|set| *set < limit(&defaults));
+        Self {
+            value_bytes_max: lowered(|of| of.value_bytes_max).unwrap_or(Self::MAX.value_bytes_max),
+            changes_max: lowered(|of| of.changes_max).unwrap_or(Self::MAX.changes_max),
+            write_set_bytes_max: lowered(|of| of.write_set_bytes_max).unwrap_or(Self::MAX.write_set_bytes_max),
+        }
+    }
+
+    pub(crate) fn within(self, other: Self) -> Self {
+        Self {
+            value_bytes_max: self.value_bytes_max.min(other.value_bytes_max),
+            changes_max: self.changes_max.min(other.changes_max),
+            write_set_bytes_max: self.write_set_bytes_max.min(other.write_set_bytes_max),
+        }
+    }
+}
+
 /// The number of siblings of one field that raises an alarm: its writers do not resolve the conflicts that they read.
 pub const SIBLINGS_WARNING: usize = 32;
 
 /// The wire format's fixed limits, which apply to every member regardless of its configuration.
 pub mod wire {
-    /// Longest encoded write set.
+    /// Longest encoded write set, except for a [large](LARGE_WRITE_SET_BYTES_MAX) one.
     pub const WRITE_SET_BYTES_MAX: usize = 16 << 20;
     /// Longest frame: an almost full feed group, one more write set, and the envelope.
     pub const FRAME_BYTES_MAX: usize = WRITE_SET_BYTES_MAX + (1 << 20);
+    /// Longest write set of Redis commands, from upgrade level 5 on. A certified one also holds their replies.
+    pub const LARGE_WRITE_SET_BYTES_MAX: usize = 640 << 20;
+    /// Longest message that holds such a write set, its request or its replies.
+    pub const LARGE_FRAME_BYTES_MAX: usize = LARGE_WRITE_SET_BYTES_MAX + (1 << 20);
+    /// Most changes in such a write set.
+    pub const LARGE_CHANGES_MAX: usize = 1 << 21;
     /// Longest frame of a control stream: heartbeats and subscriptions of some ten thousand origins.
     pub const CONTROL_BYTES_MAX: usize = 4 << 20;
     /// Most bytes of write sets that a feed message collects; its last write set may exceed the limit.
@@ -92,7 +138,7 @@ pub mod wire {
     pub const CONFLICT_RATES_MAX: usize = 256;
     /// Most hot keys that a node reports for each keyspace.
     pub const HOT_KEYS_MAX: usize = 8;
-    /// Most changes in a write set.
+    /// Most changes in a client's write, and in a write set that is not [large](LARGE_CHANGES_MAX).
     pub const CHANGES_MAX: usize = u16::MAX as usize;
     /// Most records in one part of a snapshot.
     pub(crate) const PART_RECORDS_MAX: usize = 4_096;

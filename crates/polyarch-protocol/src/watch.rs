@@ -78,6 +78,11 @@ impl Watcher {
         request.prefix == self.prefix && request.after.as_ref() == Some(&self.cursor())
     }
 
+    /// Where the next step reads the log, unless it has to seek.
+    pub fn position(&self) -> Option<LogPosition> {
+        self.next
+    }
+
     /// A response with these events and the current position.
     pub fn page(&self, events: Vec<WriteEvent>) -> WatchPage {
         WatchPage { events, cursor: self.cursor() }

@@ -199,15 +199,16 @@ fn many_small_items_cost_a_small_multiple_of_what_was_sent() {
     }
 }
 
-/// More changes than a write may have are rejected unread. The maximum number needs no more memory than a frame.
+/// More changes than a write may have are rejected unread. The maximum of a client needs no more memory than a frame.
 #[test]
 fn the_maximum_number_of_minimal_changes_needs_no_more_memory_than_a_frame() {
     let changes =
         |head: &[u8], len: usize, item: usize| [head, &postcard_number(len as u64), &vec![0; len * item]].concat();
-    for (head, item) in [(&[b'Q', 1, 1, 0, 0, 1][..], 4), (&[b'W', 1, 1, 1, 2, 0, 1, 0], 8)] {
+    let (request, write_set) = (&[b'Q', 1, 1, 0, 0, 1][..], &[b'W', 1, 1, 1, 2, 0, 1, 0][..]);
+    for (head, item, max) in [(request, 4, wire::CHANGES_MAX), (write_set, 8, wire::LARGE_CHANGES_MAX)] {
         let (reader, held) = greatest(&changes(head, wire::CHANGES_MAX, item));
         assert!((1 << 20..wire::FRAME_BYTES_MAX).contains(&held), "{reader} held {held}");
-        let (reader, held) = greatest(&changes(head, wire::CHANGES_MAX + 1, item));
+        let (reader, held) = greatest(&changes(head, max + 1, item));
         assert!(held < wire::FRAME_BYTES_MAX / 8, "{reader} held {held}");
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::Gateway;
 use crate::close_watch::CloseWatch;
 use crate::memory::Reservation;
-use crate::parser::Parser;
+use crate::parser::{Parser, ProtocolError};
 use crate::session::server::Client;
 use crate::session::{MESSAGE_OUTPUT_BYTES, Next, Session, Wait};
 
@@ -105,8 +105,11 @@ impl Connection<'_> {
                 Ok(Next::Wait(wait)) => Box::pin(self.wait(wait)).await?,
                 Ok(Next::Close) => return self.close().await,
                 Err(error) => {
-                    self.session.reply(Err(error));
                     // A client that does not read must not keep its memory.
+                    if self.session.output().len() > 2 * OUTPUT_BYTES_MAX {
+                        return Err(io::Error::other(error));
+                    }
+                    self.session.reply(Err(error));
                     return timeout(2 * LINGER, self.close()).await?;
                 }
             }
@@ -135,6 +138,9 @@ impl Connection<'_> {
     async fn execute_input(&mut self) -> Result<Next, ErrorReply> {
         while !self.is_output_full() && !self.session.is_blocked() && !self.session.is_undecided() {
             let request = self.parser.parse(&mut self.input, self.session.limits());
+            if let Err(error @ (ProtocolError::Count(_) | ProtocolError::Length(_))) = &request {
+                self.session.report_large_request(self.parser.arguments(), &error.to_string());
+            }
             let code = if self.session.has_logged_in() { "ERR" } else { "NOAUTH Authentication required." };
             let Some(request) =
                 request.map_err(|error| ErrorReply::with_code(code, format_args!("Protocol error: {error}")))?

@@ -38,7 +38,7 @@ pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
         RefusalKind::ReadOnly => "READONLY",
         _ => "ERR",
     };
-    ErrorReply::with_code(code, refusal)
+    ErrorReply::with_code(code, refusal.for_redis())
 }
 
 #[cfg(test)]

@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 const BYTES_MAX: usize = 256 << 20;
+/// What one connection at a time can use instead of its part of that, for a large transaction or reply.
+const LARGE_BYTES_MAX: usize = 640 << 20;
 /// What each connection can use even if others have exhausted the budget.
 pub(crate) const FREE_BYTES: usize = 128 << 10;
 /// The number of a reply's bytes, at even distances, that its fingerprint covers.
@@ -16,6 +18,8 @@ const SAMPLES: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
+    /// Whether a connection uses [`LARGE_BYTES_MAX`].
+    has_large: AtomicBool,
     used: AtomicUsize,
     /// The large replies that any connection has not sent, by their fingerprints.
     shared: Mutex<HashMap<u64, Vec<Weak<SharedReply>>>>,
@@ -34,12 +38,14 @@ pub(crate) struct SharedReply {
 #[derive(Debug)]
 pub(crate) struct Reservation<'a> {
     budget: &'a Budget,
+    /// Its part of [`BYTES_MAX`].
     bytes: usize,
+    is_large: bool,
 }
 
 impl Budget {
     pub(crate) fn reservation(&self) -> Reservation<'_> {
-        Reservation { budget: self, bytes: 0 }
+        Reservation { budget: self, bytes: 0, is_large: false }
     }
 
     /// Returns an equal reply that is in memory already, or else this one. The flag is false if that exceeds the budget.
@@ -84,6 +90,24 @@ impl Drop for SharedReply {
 impl Reservation<'_> {
     /// Records what the connection uses now. Returns false if that has grown and the budget is exceeded.
     pub(crate) fn resize(&mut self, bytes: usize) -> bool {
+        if self.is_large && bytes <= FREE_BYTES {
+            self.is_large = false;
+            self.budget.has_large.store(false, Ordering::Relaxed);
+        }
+        if !self.is_large {
+            if self.resize_part(bytes) {
+                return true;
+            }
+            if bytes < BYTES_MAX / 4 || self.budget.has_large.swap(true, Ordering::Relaxed) {
+                return false;
+            }
+            self.is_large = true;
+            self.resize_part(0);
+        }
+        bytes <= LARGE_BYTES_MAX
+    }
+
+    fn resize_part(&mut self, bytes: usize) -> bool {
         let before = std::mem::replace(&mut self.bytes, bytes.saturating_sub(FREE_BYTES));
         if self.bytes < before {
             self.budget.used.fetch_sub(before - self.bytes, Ordering::Relaxed);
@@ -95,5 +119,22 @@ impl Reservation<'_> {
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_connection_at_a_time_can_exceed_the_budget_and_leaves_it_to_the_others() {
+        let budget = Budget::default();
+        let [mut first, mut second] = [(); 2].map(|()| budget.reservation());
+        assert!(first.resize(LARGE_BYTES_MAX));
+        assert!(second.resize(BYTES_MAX));
+        assert!(!second.resize(2 * BYTES_MAX));
+        assert!(!first.resize(LARGE_BYTES_MAX + 1));
+        drop(first);
+        assert!(second.resize(LARGE_BYTES_MAX));
     }
 }

@@ -7,6 +7,9 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use crate::memory::{Budget, FREE_BYTES, SharedReply};
 
+/// The rest of a longer output is not shared, so it counts towards the allowance of one large connection.
+const SHARED_BYTES_MAX: usize = 64 << 20;
+
 /// Unsent bytes. Connections share the memory of equal large replies, such as a message for many subscribers.
 pub(crate) struct Output {
     budget: Arc<Budget>,
@@ -56,7 +59,7 @@ impl Output {
     pub(crate) fn push(&mut self, encode: impl FnOnce(&mut BytesMut)) {
         let start = self.tail.len();
         encode(&mut self.tail);
-        if self.tail.len() - start <= FREE_BYTES {
+        if self.tail.len() - start <= FREE_BYTES || self.len() > SHARED_BYTES_MAX {
             return;
         }
         let buffer = std::mem::take(&mut self.tail).freeze();

@@ -10,6 +10,8 @@ use polyarch_redis::parse_integer;
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// The longest `*COUNT` or `$LENGTH` line.
 const HEADER_BYTES_MAX: usize = 32;
+/// The longest argument. The connection's input buffer must hold all of it.
+const BULK_BYTES_MAX: usize = 48 << 20;
 /// The memory of an argument in addition to its length.
 const ARGUMENT_BYTES: usize = 64;
 
@@ -27,7 +29,7 @@ impl RequestLimits {
     /// Before authentication.
     pub const UNAUTHENTICATED: Self = Self { arguments_max: 10, bytes_max: 16 << 10 };
     /// After authentication.
-    pub const AUTHENTICATED: Self = Self { arguments_max: 1 << 17, bytes_max: 16 << 20 };
+    pub const AUTHENTICATED: Self = Self { arguments_max: 1 << 22, bytes_max: 320 << 20 };
 }
 
 /// Why input is not a request. The connection cannot continue.
@@ -38,7 +40,7 @@ pub enum ProtocolError {
     #[error("invalid multibulk length (a command can have {0} arguments)")]
     Count(usize),
     /// A length is malformed, or the lengths total more than this limit.
-    #[error("invalid bulk length (a command can have {0} bytes)")]
+    #[error("invalid bulk length (a command can have {0} bytes, and one argument {max})", max = .0.min(&BULK_BYTES_MAX))]
     Length(usize),
     /// An argument starts with this byte.
     #[error("expected '$', got '{}'", .0.escape_ascii())]
@@ -89,6 +91,11 @@ impl Parser {
         }
     }
 
+    /// The arguments of the incomplete request.
+    pub(crate) fn arguments(&self) -> &[Bytes] {
+        &self.arguments
+    }
+
     /// The memory of the incomplete request, or 0 between requests.
     pub fn memory_bytes(&self) -> usize {
         self.bytes + (self.arguments.len() + self.missing.min(1)) * ARGUMENT_BYTES
@@ -108,7 +115,7 @@ impl Parser {
         let Some((len, start)) = header(input).map_err(|()| invalid())? else { return Ok(false) };
         let len = usize::try_from(len)
             .ok()
-            .filter(|len| *len <= limits.bytes_max.saturating_sub(self.bytes))
+            .filter(|len| *len <= limits.bytes_max.saturating_sub(self.bytes).min(BULK_BYTES_MAX))
             .ok_or_else(invalid)?;
         let Some(argument) = input.get(start..start + len + 2) else { return Ok(false) };
         // A copy, because a stored value must not keep the whole input buffer alive.

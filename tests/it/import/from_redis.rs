@@ -79,7 +79,7 @@ fn existing_values_stay_unless_they_are_replaced() {
 #[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
-    let (long, value) = ("k".repeat(5_000), "v".repeat(1_100_000));
+    let (long, value) = ("k".repeat(5_000), "v".repeat(17 << 20));
     source.script(&format!("SET {long} 1; SADD set a {long}; SET value {value}; HSET hash {} f {value}", words(8_000)));
     source.script(&format!("RPUSH jobs {} {value}; XADD log 1 f v; XADD log 2 f {value}", words(3_000)));
     source.script("SETRANGE huge 30000000 x; SET fits 1; SELECT 17; SET far 1");
@@ -110,7 +110,7 @@ fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
     source.script(&format!(
         "HSET field {many} {name} 1; HSET small f {value}; SET text {value}; RPUSH list {many} {value}"
     ));
-    source.script(&format!("HSET default {many} f {}; SETRANGE huge 30000000 x", "v".repeat(1_100_000)));
+    source.script(&format!("HSET default {many} f {}; SETRANGE huge 30000000 x", "v".repeat(17 << 20)));
     let keys: Vec<String> = source.query("KEYS *");
     keys.iter().for_each(|key| target.script(&format!("HSET {key} old 1")));
     // This hash is too large to delete in one write, and has the oversized field too.

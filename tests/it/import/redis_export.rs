@@ -86,7 +86,7 @@ fn an_expired_truncated_or_oversized_key_replaces_nothing() {
         (line("1", r#","deadline_ms":1000"#), 0, "deadline has passed"),
         (first.clone(), 2, "line 1: the last line of key `k` is missing"),
         (format!("{first}\n{{\"key\":\"other\",\"value\":1}}"), 2, "is missing"),
-        (format!("{first}\n{}", line(&"v".repeat(1_100_000), "")), 3, "over the size limits"),
+        (format!("{first}\n{}", line(&"v".repeat(17 << 20), "")), 3, "over the size limits"),
         (first.replace("hash", "tree"), 2, "not string, hash, set, list, zset or stream"),
         (line("1", ","), 2, "invalid JSON"),
         (first.replace("hash", "list"), 2, "has no `name`"),

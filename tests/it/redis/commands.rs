@@ -7,7 +7,8 @@ use polyarch_client::{Action, Error, Refusal, ReviewAction, ReviewRequest};
 use redis::Commands as _;
 
 use crate::redis::{WITHIN, cluster, each};
-use crate::support::{eventually, finish};
+use crate::support::redis::open_gateway;
+use crate::support::{Cluster, eventually, finish};
 
 #[test]
 fn commands_have_the_replies_of_redis() {
@@ -66,7 +67,7 @@ fn commands_have_the_replies_of_redis() {
     redis.rejects("SET n 01; INCR n", "not an integer");
     redis.rejects("SETRANGE r -1 v", "out of range");
     redis.rejects("SETRANGE r 9223372036854775807 v", "maximum allowed size");
-    redis.rejects("SETRANGE r 2000000 v", "the limit is");
+    redis.rejects("SETRANGE r 20000000 v", "the limit is");
     redis.rejects("SETRANGE r 500000000 v", "ERR");
     redis.rejects("COPY s s", "are the same");
     redis.rejects("COPY s t DB 1", "only within a database");
@@ -120,15 +121,15 @@ fn a_read_of_several_keys_sees_whole_writes() {
 
 #[test]
 fn a_collection_larger_than_a_write_set_is_scanned_and_deleted_in_pipeline_order() {
-    let cluster = cluster(1);
+    let cluster = Cluster::start_with(1, &format!("{}write_set_bytes_max = 4000000\n", open_gateway()));
     let mut redis = cluster.redis(1);
     let fill =
         each(0..6, "; ", |part| format!("SADD big {}", each(0..1_000, " ", |member| format!("{part}-{member:0900}"))));
     for (delete, reply) in [("DEL big", "1"), ("FLUSHALL", "OK")] {
         redis.run(&fill);
         assert_eq!(redis.0.sscan::<_, String>("big").unwrap().count(), 6_000);
-        redis.rejects("MULTI; DEL big; EXEC", "outside MULTI");
-        redis.rejects(&format!("SET big {}", "x".repeat(2 << 20)), "the limit is 1048576");
+        redis.rejects("MULTI; DEL big; EXEC", "a separate DEL");
+        redis.rejects(&format!("SET big {}", "x".repeat(17 << 20)), "the limit is 16777216");
         redis.expect("SCARD big", "6000");
         redis.expect(&format!("{delete}; SADD big new; SMEMBERS big; DEL big"), &format!("{reply}; 1; [new]; 1"));
     }

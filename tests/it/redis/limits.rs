@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use crate::redis::blocking::block;
-use crate::redis::{WITHIN, cluster, each};
+use crate::redis::{WITHIN, cluster};
 use crate::support::redis::open_gateway;
 use crate::support::{Cluster, eventually, gateways};
 
@@ -60,10 +60,9 @@ fn a_command_over_a_limit_is_rejected_and_writes_nothing() {
     redis.expect(&format!("GET {long}; HGET h {long}; HDEL h f {long}; DEL {long}"), "nil; nil; 1; 0");
     redis.rejects(&format!("MSET a v {long} v"), "key is 200000 bytes, the limit is 4096");
     redis.rejects(&format!("SADD s {long}"), "the limit is 4096");
-    redis.rejects("APPEND big x", "the limit is 1048576");
-    redis.rejects(&format!("SADD s {}", each(0..5_000, " ", |member| member.to_string())), "the limit is 4096");
-    redis.rejects(&format!("MGET{}", " big".repeat(10_000)), "more than 15728640 bytes");
-    redis.rejects(&format!("MULTI; {}EXEC", format!("SET a {largest}; ").repeat(17)), "EXECABORT");
+    redis.rejects("SETRANGE big 16777216 x", "the limit is 16777216");
+    redis.rejects(&format!("MGET{}", " big".repeat(10_000)), "more than 268435456 bytes");
+    redis.rejects(&format!("MULTI; SET a v; {}EXEC", "CLIENT LIST; ".repeat(17)), "EXECABORT");
     redis.expect(&format!("MULTI; SET a {largest}"), "OK; QUEUED");
     redis.expect("DISCARD", "OK");
     redis.rejects("SCAN 12345", "invalid cursor");

@@ -7,6 +7,7 @@ mod commands;
 mod deadlines;
 mod differential;
 mod eviction;
+mod large;
 mod limits;
 mod monitoring;
 mod pubsub;
@@ -23,9 +24,9 @@ use crate::support::{Cluster, gateways};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// A cluster whose gateways need no credentials, and whose scripts do not depend on the speed of the machine.
+/// A cluster whose gateways need no credentials.
 fn cluster(nodes: u32) -> Cluster {
-    Cluster::start_with(nodes, &gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 60000"))
+    Cluster::start_with(nodes, &gateways::settings("redis", "anonymous_role = 'write'"))
 }
 
 /// The text for each number of a range, joined by `separator`.

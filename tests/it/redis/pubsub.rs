@@ -35,13 +35,13 @@ fn subscribers_receive_the_messages_of_commands_that_took_effect() {
 
 #[test]
 fn the_work_of_matching_patterns_is_limited() {
-    let cluster = cluster(1);
+    let cluster = Cluster::start_with(1, &gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 1"));
     let [mut redis, mut subscriber] = [1, 1].map(|id| cluster.redis(id));
     let long = "a".repeat(4_000);
     subscriber.run(&each(0..10, "; ", |n| format!("SUBSCRIBE {long}{n}")));
     redis.rejects(&format!("PUBSUB CHANNELS *{long}?*"), "a long pattern");
     subscriber.rejects(&each(0..5, "; ", |n| format!("PSUBSCRIBE *{n}{long}?*")), "patterns of a node");
-    redis.rejects(&format!("MULTI; {}EXEC", format!("PUBLISH {long} m; ").repeat(10)), "200000");
+    redis.rejects(&format!("MULTI; {}EXEC", format!("PUBLISH {long} m; ").repeat(2_000)), "time limit");
 }
 
 #[test]
@@ -118,8 +118,7 @@ fn grants_apply_to_each_message_and_to_clients_that_already_wait() {
 
 #[test]
 fn a_script_publishes_within_its_grants_and_only_if_it_takes_effect() {
-    let cluster =
-        Cluster::start_with(2, &gateways::settings("redis", "anonymous_role = 'read'\nscript_ms_max = 60000"));
+    let cluster = Cluster::start_with(2, &gateways::settings("redis", "anonymous_role = 'read'"));
     let [mut redis, mut near, mut far] = [1, 1, 2].map(|id| cluster.redis(id));
     [&mut near, &mut far].into_iter().for_each(|subscriber| subscriber.expect("PSUBSCRIBE *", "[psubscribe * 1]"));
     redis.expect(&add_user(&cluster, "tenant", "--write redis-*:t"), "OK");

@@ -1,9 +1,11 @@
 //! Redis clients at two sites with a long link between them.
 
+use crate::certified::group::SLOW_ELECTIONS;
 use crate::support::eventually;
 use crate::support::redis::open_gateway;
-use crate::wan::links::{BRANCH, INTERCONTINENTAL};
-use crate::wan::sites::{ARRIVES_WITHIN, Sites};
+use crate::support::writers::Rng;
+use crate::wan::links::{BRANCH, INTERCONTINENTAL, Link};
+use crate::wan::sites::{ARRIVES_WITHIN, Sites, noise};
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
@@ -46,4 +48,24 @@ fn messages_keep_their_order_on_a_slow_link_and_a_flood_is_dropped_without_losin
     let rest: Vec<u32> = (0..300).map(|_| next()).take_while(|n| *n < 300).collect();
     assert!(rest.is_sorted_by(|a, b| a < b) && (60..200).contains(&rest.len()), "{rest:?}");
     sites.assert_no_alarm_was_raised();
+}
+
+/// Each transfer takes longer than the timeouts of a small request.
+#[test]
+#[ignore = "long; .ci/long runs it"]
+fn large_transactions_cross_a_slow_link_in_both_kinds_of_databases() {
+    let mut sites = Sites::start(Link { kbit_per_second: 10_000, ..BRANCH }, 2, &(open_gateway() + SLOW_ELECTIONS));
+    sites.start_far();
+    eventually("the far node to join", ARRIVES_WITHIN, || sites.cluster.status(2).filter(|s| s["status"] == "active"));
+    sites.converge();
+    sites.cluster.decided(1, "certify voters 1,2 --timeout 60s").ok();
+    sites.cluster.decided(1, "keyspace certify redis-1").ok();
+    let value = noise(&mut Rng(1), 10 << 20);
+    let mut far = sites.cluster.redis(2);
+    far.0.set_read_timeout(Some(ARRIVES_WITHIN)).unwrap();
+    for database in [0, 1] {
+        far.expect(&format!("SELECT {database}; MSET a {value} b {value}"), "OK; OK");
+        sites.converge();
+    }
+    assert!(far.run("MGET a b") == format!("[{0} {0}]", value.as_bytes().escape_ascii()));
 }

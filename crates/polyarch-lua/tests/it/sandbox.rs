@@ -43,10 +43,9 @@ fn endless_work_is_stopped() {
 #[test]
 fn no_other_limit_can_be_caught_either() {
     for (body, stop) in [
-        ("local s = 'a' while true do s = s .. s end", Stop::Memory),
-        ("local t = {} for i = 1, 100 do t[i] = ('a'):rep(1e6 + i) end", Stop::Memory),
+        ("local t, s = {}, ('a'):rep(1e6) for i = 1, 600 do t[i] = s end table.concat(t)", Stop::Memory),
         ("string.rep('a', 1e12)", Stop::Length),
-        ("local s = ('a'):rep(9e6) redis.call(s, s)", Stop::Length),
+        ("local t, s = {}, ('a'):rep(9e6) for i = 1, 30 do t[i] = s end redis.call(unpack(t))", Stop::Length),
         ("f()", Stop::Depth),
         ("pcall(f)", Stop::Depth),
         ("coroutine.wrap(f)()", Stop::Depth),
@@ -58,6 +57,7 @@ fn no_other_limit_can_be_caught_either() {
             assert_eq!(run(&source), Err(stop), "{source}");
         }
     }
+    assert_eq!(run("local s = 'a' while true do s = s .. s end"), Err(Stop::Memory));
     assert_eq!(run("local t = ('a'):rep(1e6) for i = 1, 25 do t = {t, t} end return t"), Err(Stop::Length));
     assert_eq!(reply("return 1"), "1");
 }

@@ -82,6 +82,11 @@ impl CallRouter {
         }
     }
 
+    /// See [`Stalls::note_transfer`].
+    pub(crate) fn note_transfer(&self, continues: bool) {
+        self.stalls.note_transfer(continues);
+    }
+
     /// Handles a call that arrived on `link`, or returns it for the replica.
     pub(crate) fn receive(&self, link: LinkId, mut call: Box<Call>) -> Option<Box<Call>> {
         let state = self.state.read();

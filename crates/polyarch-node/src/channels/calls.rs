@@ -13,6 +13,8 @@ use super::link::Control;
 const QUEUED_BYTES_MAX: usize = 2 * wire::FRAME_BYTES_MAX;
 /// The least that a call counts for, which limits their number.
 const CALL_BYTES_MIN: usize = 4 << 10;
+/// The most that a call counts for, so that large calls leave space for others.
+const CALL_BYTES_MAX: usize = QUEUED_BYTES_MAX / 5;
 
 /// An encoded call, and its share of the queue.
 pub(crate) type QueuedCall = (Vec<u8>, OwnedSemaphorePermit);
@@ -51,8 +53,8 @@ impl CallQueue {
 
     /// Queues a frame, or drops it if the queue is full: every caller repeats its call or has a deadline.
     fn push(&self, frame: Vec<u8>) {
-        let bytes = frame.len().max(CALL_BYTES_MIN);
-        if bytes <= wire::FRAME_BYTES_MAX
+        let bytes = frame.len().clamp(CALL_BYTES_MIN, CALL_BYTES_MAX);
+        if frame.len() <= wire::LARGE_FRAME_BYTES_MAX
             && let Ok(share) = self.free_bytes.clone().try_acquire_many_owned(bytes as u32)
         {
             // The link may have ended.

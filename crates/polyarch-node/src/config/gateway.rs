@@ -5,6 +5,7 @@ use std::num::NonZeroU16;
 use std::path::PathBuf;
 
 use polyarch_protocol::INDEX_BYTES_DEFAULT;
+use polyarch_protocol::limits::RedisLimits;
 use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::users::Access;
 use polyarch_transport::CredentialsError;
@@ -71,9 +72,16 @@ pub struct GatewayConfig {
     pub cache_databases: Vec<DatabaseId>,
     /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
     pub index_mib: u32,
-    /// `[redis]` only: the time for the scripts of one request, in milliseconds. The default is 500, or
-    /// `voter_heartbeat_ms` if that is less. It applies even without `listen`.
+    /// `[redis]` only: the time for the scripts and commands of one request, in milliseconds. Default 30,000. It applies
+    /// even without `listen`, as do the following limits.
     pub script_ms_max: Option<NonZeroU16>,
+    /// `[redis]` only: the maximum value size, in bytes, up to 16 MiB. The default of this and the next two settings is
+    /// their maximum, or the setting of the same name in `[limits]` if that is below its own default.
+    pub value_bytes_max: Option<usize>,
+    /// `[redis]` only: the maximum number of values that one request writes, up to 2,000,000.
+    pub changes_max: Option<usize>,
+    /// `[redis]` only: the maximum size of the changes of one request, in bytes, up to 320 MiB.
+    pub write_set_bytes_max: Option<usize>,
 }
 
 impl Default for GatewayConfig {
@@ -92,6 +100,9 @@ impl Default for GatewayConfig {
             cache_databases,
             index_mib: (INDEX_BYTES_DEFAULT >> 20) as u32,
             script_ms_max: None,
+            value_bytes_max: None,
+            changes_max: None,
+            write_set_bytes_max: None,
         }
     }
 }
@@ -123,6 +134,16 @@ impl GatewayConfig {
                 "has {origin:?} in `allowed_origins`; write an origin as browsers send it, such as \
                  \"https://app.example.com\": without a path, a final slash, a wildcard or the scheme's default port"
             ));
+        }
+        let max = RedisLimits::MAX;
+        for (name, value, range) in [
+            ("value_bytes_max", self.value_bytes_max, 1..=max.value_bytes_max),
+            ("changes_max", self.changes_max, 1..=max.changes_max),
+            ("write_set_bytes_max", self.write_set_bytes_max, 1_024..=max.write_set_bytes_max),
+        ] {
+            if value.is_some_and(|value| !range.contains(&value)) {
+                return Some(format!("needs a `{name}` from {} to {}", range.start(), range.end()));
+            }
         }
         let problem = match self {
             Self { tls: true, plaintext: true, .. } => "sets both `tls` and `plaintext`; remove one of them",

@@ -141,6 +141,9 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "cache_databases",
             "index_mib",
             "script_ms_max",
+            "value_bytes_max",
+            "changes_max",
+            "write_set_bytes_max",
         ],
     ),
     (

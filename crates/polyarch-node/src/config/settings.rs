@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use polyarch_certify::VoterConfig;
 use polyarch_protocol::CoordinationConfig;
+use polyarch_protocol::limits::RedisLimits;
 use polyarch_store::state::StateBackend;
 use polyarch_transport::CongestionControl;
 use serde::Deserialize;
@@ -137,10 +138,17 @@ pub struct NetworkConfig {
 }
 
 impl NodeSettings {
-    /// Raft's messages wait for a script, so by default it cannot outlast a heartbeat.
+    /// The default is long, because a script that is stopped stops its queue for good.
     pub(crate) fn script_time_max(&self) -> Duration {
-        let default_ms = self.cluster.voter_heartbeat_ms.min(500);
-        Duration::from_millis(self.redis.script_ms_max.map_or(default_ms, |ms| ms.get().into()))
+        Duration::from_millis(self.redis.script_ms_max.map_or(30_000, |ms| ms.get().into()))
+    }
+
+    pub(crate) fn redis_limits(&self) -> RedisLimits {
+        let mut limits = RedisLimits::following(&self.config.replica_limits());
+        limits.value_bytes_max = self.redis.value_bytes_max.unwrap_or(limits.value_bytes_max);
+        limits.changes_max = self.redis.changes_max.unwrap_or(limits.changes_max);
+        limits.write_set_bytes_max = self.redis.write_set_bytes_max.unwrap_or(limits.write_set_bytes_max);
+        limits
     }
 
     /// Reads and checks a file of at most 1 MiB, in UTF-8 or UTF-16. Relative paths in it start at the file's directory.

@@ -332,7 +332,11 @@ impl Driver {
                 Output::CloseLink(link, reason) => self.links.close(link, reason),
                 Output::ScanBuckets(wanted) => self.digest_scan.scan_buckets(&mut self.committer, wanted),
                 Output::Scan(scan) => self.background_scans.run(&mut self.committer, scan),
-                Output::Event(event) => self.committer.events.log(&event),
+                Output::Event(event) => {
+                    if self.committer.view.rejections.note(&event) {
+                        self.committer.events.log(&event);
+                    }
+                }
                 Output::Voter(message) => self.voter.send(message),
             }
         }

@@ -27,6 +27,12 @@ pub(crate) async fn watch_driver(stalls: Arc<Stalls>, router: Arc<CallRouter>, t
     let mut task = Task::default();
     loop {
         sleep(STALL_MIN).await;
+        if stalls.has_transfer() {
+            // Twice the interval, so that the notices leave no gap.
+            let transfer_ms = 2 * STALL_MIN.as_millis() as u32;
+            stalls.take_notice(transfer_ms);
+            router.announce_stall(transfer_ms.into());
+        }
         let Some(stall_ms) = stalls.own_stall() else { continue };
         task.check(stalls.steps(), stalls.cpu_time());
         if !task.is_stuck(timeout) {

@@ -1,5 +1,7 @@
 //! The first step of a start, which opens the data directory and the replica.
 
+use std::time::Instant;
+
 use polyarch_crdt::merge::MergeRules;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{CoordinationConfig, Replica, ReplicaConfig};
@@ -64,6 +66,9 @@ impl Data {
         let mut replica = Replica::open(replica_config, store, frontier, now()).map_err(StartError::Storage)?;
         replica.set_cache_databases(settings.redis.cache_databases.clone());
         replica.limit_indexes((settings.redis.index_mib as usize) << 20);
+        replica.limit_redis_sizes(settings.redis_limits());
+        let opened = Instant::now();
+        replica.limit_redis_time(settings.script_time_max(), move || opened.elapsed());
         markers.raise_format(&replica);
         let salvage = Salvage::open(&config.data_dir).map_err(|error| error.to_string());
         let has_salvage = !matches!(salvage, Ok(None));

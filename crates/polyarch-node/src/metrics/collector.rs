@@ -136,6 +136,7 @@ impl Collector {
             memtable_bytes: self.service.view.records.memtable_bytes(),
             request_bytes: self.service.clients.request_bytes(),
             contested_reads: self.service.contested_reads.load(Ordering::Relaxed),
+            rejections: &self.service.view.rejections.counts(),
             gateways: &self.service.gateways,
             latencies: &self.service.latencies,
         };

@@ -41,6 +41,8 @@ pub(super) struct Measured<'a> {
     pub(super) request_bytes: usize,
     /// Reads that found a field with siblings.
     pub(super) contested_reads: u64,
+    /// Redis requests that were rejected, by limit.
+    pub(super) rejections: &'a [(&'static str, u64)],
     pub(super) gateways: &'a AllGatewayStats,
     pub(super) latencies: &'a Latencies,
 }
@@ -72,6 +74,8 @@ impl Measured<'_> {
         self.coordination(text);
         self.certification(text);
         self.eviction(text);
+        text.counter("polyarch_redis_limit_rejections_total", "Redis requests that were rejected at a limit.")
+            .by("limit", self.rejections.iter().copied());
     }
 
     fn node(&self, text: &mut Exposition) {
@@ -369,6 +373,7 @@ mod tests {
             memtable_bytes: 4_096,
             request_bytes: 2_048,
             contested_reads: 6,
+            rejections: &[("value", 3)],
             gateways: &AllGatewayStats::default(),
             latencies: &latencies,
         };

@@ -81,6 +81,7 @@ impl Backlog {
     /// Cancel safe.
     async fn pass_first(&mut self) {
         let units = self.waiting.front().map_or(0, |(_, len)| 1 + len / self.limits.unit_bytes);
+        let units = units.min(self.limits.units_max);
         let permit = self.units.clone().acquire_many_owned(units as u32).await.expect("it is never closed");
         if let Some((message, len)) = self.waiting.pop_front() {
             self.bytes -= ENTRY_BYTES + len;

@@ -8,16 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Buf;
 use parking_lot::Mutex;
 use polyarch_protocol::call::CALL_STREAM_HEADER;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire;
+use polyarch_protocol::parts::next_part;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::pubsub::PUBSUB_STREAM_HEADER;
 use polyarch_protocol::{FeedStep, Input, LinkId};
 use polyarch_transport::{CloseCode, Connection, Endpoint, FrameError, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -25,6 +27,7 @@ use crate::channels::call_router::CallRouter;
 use crate::channels::calls::CallQueue;
 use crate::channels::link::{Control, LinkHandle, NewestFeed, Targets};
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::long_work::work_on_log;
 use crate::peers::backlog::{Backlog, StreamLimits};
 use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
@@ -45,7 +48,7 @@ const CONTROL_LIMITS: StreamLimits = StreamLimits {
     unit_bytes: usize::MAX,
 };
 /// Groups of a feed that may be on their way into the replica.
-const FEED_GROUPS_MAX: usize = 4;
+pub(super) const FEED_GROUPS_MAX: usize = 4;
 /// How long a feed whose origins are idle leaves the rest of the log unread. This bounds how much it has to skip later.
 const FEED_SILENT_MAX: Duration = Duration::from_secs(5);
 /// Smaller groups are sent uncompressed.
@@ -161,10 +164,11 @@ impl Links {
         *self.linked.lock().entry(server_id).or_default() += 1;
         self.changed.send_replace(());
 
+        let compresses = self.config.compression.applies_to(connection.remote_address());
         let mut tasks = JoinSet::new();
         // Each task returns the peer's protocol violation, if that ended it.
         tasks.spawn(silent(write_control(connection.clone(), control_writer, control_queue)));
-        tasks.spawn(silent(write_calls(connection.clone(), call_queue)));
+        tasks.spawn(silent(write_calls(connection.clone(), call_queue, compresses)));
         tasks.spawn(silent(write_packets));
         tasks.spawn(read_control(link, control_reader, self.driver.clone(), self.router.clone()));
         tasks.spawn(silent(self.clone().serve_feeds(connection.clone(), feeds, more, control)));
@@ -230,11 +234,10 @@ impl Links {
             };
             let mut paused_until = Instant::now();
             newer = loop {
-                match feed.poll(&self.log, self.config.feed_group_bytes) {
+                match work_on_log(&self.log, feed.position(), || feed.poll(&self.log, self.config.feed_group_bytes)) {
                     FeedStep::Group(group) => {
-                        queue_group(&mut writer, &group, compresses);
                         tokio::select! {
-                            flushed = writer.flush() => if flushed.is_err() { return },
+                            sent = send_group(&mut writer, group, compresses) => if sent.is_err() { return },
                             newer = feeds.take() => break newer,
                         }
                         paused_until = Instant::now() + self.config.feed_coalesce;
@@ -246,7 +249,7 @@ impl Links {
                             }
                         }
                     }
-                    FeedStep::Again => tokio::task::yield_now().await,
+                    FeedStep::Again => yield_now().await,
                     FeedStep::Idle => tokio::select! {
                         () = self.until_more_to_feed(&more, paused_until) => {}
                         newer = feeds.take() => break newer,
@@ -385,6 +388,22 @@ pub(crate) async fn unreadable(link: LinkId, error: CodecError, driver: &ToDrive
         sleep(2 * LAST_MESSAGES_MAX).await;
     }
     None
+}
+
+/// Sends a group in one frame, or in parts if it has a large write set.
+async fn send_group(writer: &mut FrameWriter, group: FeedGroup, compresses: bool) -> Result<(), StreamError> {
+    if group.write_sets.last().is_none_or(|last| last.len() <= wire::WRITE_SET_BYTES_MAX) {
+        queue_group(writer, &group, compresses);
+        drop(group);
+        return writer.flush().await;
+    }
+    let mut rest = group.into_buf();
+    while rest.has_remaining() {
+        writer.queue(&next_part(&mut rest, compresses));
+        writer.flush().await?;
+        yield_now().await;
+    }
+    Ok(())
 }
 
 /// Queues a group, compressed if that is worthwhile.

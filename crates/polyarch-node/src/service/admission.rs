@@ -105,7 +105,7 @@ impl Client {
         *self.role.read()
     }
 
-    /// Waits for the permit for a request of this many bytes, which must be at most a frame.
+    /// Waits for the permit for a request of this many bytes.
     pub(crate) async fn reserve(&self, len: usize) -> RequestPermit {
         Some(self.budget.clone().acquire_many_owned(units(len)).await.expect("it is never closed"))
     }
@@ -137,6 +137,6 @@ pub(crate) type RequestPermit = Option<OwnedSemaphorePermit>;
 
 /// An empty request also needs a permit, because a request uses more memory than its bytes.
 fn units(len: usize) -> u32 {
-    // A frame is much shorter than 4 GiB.
-    (1 + len / PERMIT_UNIT_BYTES) as u32
+    // A large Redis transaction is in memory already. It excludes a second one, but not the client's small requests.
+    (1 + len.min(CLIENT_BYTES_MAX / 2) / PERMIT_UNIT_BYTES) as u32
 }

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use polyarch_protocol::RedisLimit;
 use polyarch_protocol::client::{
     ClientRequest, ClientResponse, Execution, Refusal, Request, RequestV3, Response, ResponseV3,
 };
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
+use polyarch_protocol::redis::{COMMANDS_MAX, Commands, DatabaseId, LARGE_REQUEST_BYTES_MAX, Replies};
 use polyarch_redis::Invocation;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -23,6 +24,7 @@ use super::access::principal::{CachedPermissions, Principal};
 use super::admission::Client;
 use super::pipeline::{Pipeline, Received, Transport};
 use crate::blocking::KeyWaiter;
+use crate::long_work::work_on;
 
 type Caller = oneshot::Sender<Result<Response, Refusal>>;
 
@@ -126,6 +128,7 @@ impl LocalConnection {
     pub fn try_read(&self, request: &mut Request) -> Option<Result<Response, Refusal>> {
         let Request::Commands(commands) = request else { return None };
         commands.sync_invocations();
+        commands.allow_large(true);
         let is_read = request.class().execution == Execution::Published;
         let (service, permissions) = self.direct.as_ref().filter(|_| is_read && !self.requests.is_closed())?;
         // Only the pipeline knows which forwarded writes a read must wait for.
@@ -143,6 +146,14 @@ impl LocalConnection {
         Ok(self.direct()?.0.view.waiters.join(database, invocation, &self.client.name))
     }
 
+    /// Raises the alarm for a Redis request that a gateway has rejected for its size.
+    #[doc(hidden)]
+    pub fn report_large_request(&self, database: DatabaseId, key: &[u8], reason: &str) {
+        if let Ok((service, _)) = self.direct() {
+            service.report_rejection(RedisLimit::Request.alarm(database, key, reason));
+        }
+    }
+
     /// The service of a node that serves data, and this connection's permissions.
     pub(super) fn direct(&self) -> Result<(Arc<Service>, &Mutex<CachedPermissions>), Refusal> {
         let (service, permissions) =
@@ -158,16 +169,14 @@ impl LocalConnection {
         if let Request::Commands(commands) = &mut request.request {
             commands.sync_invocations();
         }
-        let received = match &request.request {
-            // Within these bounds the decoder accepts all commands, so they need not be encoded.
-            Request::Commands(commands)
-                if let (None, 0..=wire::CHANGES_MAX, bytes @ 0..=wire::WRITE_SET_BYTES_MAX) =
-                    (&request.token, commands.invocations().len(), commands.encoded_bytes()) =>
-            {
+        let mut received = match &request.request {
+            // Within these bounds members can decode all commands, so they need not be encoded.
+            Request::Commands(commands) if let (None, Some(bytes)) = (&request.token, admissible_bytes(commands)) => {
                 Received::Request(request.map(RequestV3::Frozen), self.client.reserve(bytes).await)
             }
             _ => self.admit(&request.encode()).await,
         };
+        received.allow_large();
         let (caller, response) = oneshot::channel();
         // If the node has stopped, the dropped sender reports that.
         let _ = self.requests.send((received, caller)).await;
@@ -187,6 +196,17 @@ impl LocalConnection {
             Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
         }
     }
+}
+
+/// The encoded size of commands, if their number and that size are within the limits.
+fn admissible_bytes(commands: &Commands) -> Option<usize> {
+    let (count_max, bytes_max) = match commands.typed() {
+        Some(_) => (wire::CHANGES_MAX, wire::WRITE_SET_BYTES_MAX),
+        None => (COMMANDS_MAX, LARGE_REQUEST_BYTES_MAX),
+    };
+    let invocations = commands.invocations();
+    let bytes = work_on(size_of_val(invocations), || commands.encoded_bytes());
+    (invocations.len() <= count_max && bytes <= bytes_max).then_some(bytes)
 }
 
 impl fmt::Debug for LocalConnection {

@@ -140,7 +140,13 @@ impl Transport for QuicStream {
 /// Decodes a request. A malformed one gets an error response if its id is readable, and otherwise ends the connection.
 fn decode(codec: &mut NodeCodec, (frame, permit): (Bytes, RequestPermit)) -> Result<Received, String> {
     match codec.decode(&frame) {
-        Ok(request) => Ok(Received::Request(request, permit)),
+        Ok(request) => {
+            let mut received = Received::Request(request, permit);
+            if codec.reads_large_frames() {
+                received.allow_large();
+            }
+            Ok(received)
+        }
         Err(error) => {
             let id = ClientRequest::peek_id(&frame).ok_or_else(|| error.to_string())?;
             Ok(Received::Rejected(id, Refusal::Malformed(error.to_string())))

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Service;
 use super::access::principal::CachedPermissions;
+use crate::long_work::work_on_log;
 
 /// The longest that a request may wait for a change.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -37,7 +38,8 @@ impl Service {
         let mut events = Vec::new();
         while request.after.is_some() {
             let published = self.view.published();
-            match watcher.poll(&self.donor.log, &published.catalog, &published.applied)? {
+            let log = &self.donor.log;
+            match work_on_log(log, watcher.position(), || watcher.poll(log, &published.catalog, &published.applied))? {
                 WatchStep::Events(found) => events = found,
                 WatchStep::Again => yield_now().await,
                 WatchStep::Idle => _ = timeout_at(until, advanced.changed()).await,

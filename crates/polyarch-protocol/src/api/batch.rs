@@ -19,7 +19,7 @@ pub struct Batch {
     /// Whether an earlier copy may have run, or may still run.
     pub(crate) is_repeat: bool,
     /// Each with the watch that it starts, extends or checks.
-    #[serde(deserialize_with = "codec::link_states")]
+    #[serde(deserialize_with = "crate::api::adapter::batched_commands")]
     pub(crate) requests: Vec<(Commands, Option<WatchId>)>,
     /// Watches of any connection of the sender that the leader can discard.
     #[serde(deserialize_with = "codec::link_states")]

@@ -2,8 +2,9 @@
 
 use crate::api::adapter::KnownErrors;
 use crate::api::v3::{self, RequestV3, ResponseV3};
-use crate::api::{ClientRequest, ClientResponse, Request, Response};
+use crate::api::{ClientRequest, ClientResponse, Refusal, Request, Response};
 use crate::codec::CodecError;
+use crate::limits::wire;
 
 const V3: u8 = 3;
 
@@ -34,6 +35,11 @@ impl NodeCodec {
         Ok(request.map(RequestV3::from))
     }
 
+    /// Whether the client reads frames of up to [`wire::LARGE_FRAME_BYTES_MAX`].
+    pub fn reads_large_frames(&self) -> bool {
+        self.version >= V3
+    }
+
     /// Encodes a response as a frame.
     pub fn encode(&self, response: ClientResponse<ResponseV3>) -> Vec<u8> {
         let result = match response.result {
@@ -41,7 +47,13 @@ impl NodeCodec {
             Ok(result) => Ok(result.into_frozen()),
             Err(refusal) => Err(self.errors.adapt(refusal, self.server_id)),
         };
-        ClientResponse { id: response.id, result }.encode()
+        let response = ClientResponse { id: response.id, result };
+        let frame = response.encode();
+        // The watcher must read the keys again, as after any other gap.
+        if frame.len() > wire::FRAME_BYTES_MAX && matches!(response.result, Ok(Response::Changes(_))) {
+            return self.encode(ClientResponse { id: response.id, result: Err(Refusal::WatchGap) });
+        }
+        frame
     }
 }
 

@@ -492,6 +492,17 @@ pub enum Event {
         /// Its limit.
         limit_bytes: u64,
     },
+    /// Alarm: a Redis request was rejected at a limit.
+    RedisLimit {
+        /// The limit's label in the metrics.
+        limit: &'static str,
+        /// The database.
+        keyspace: String,
+        /// The start of the key that the limit concerns, escaped. Empty if the request names none.
+        key: String,
+        /// The error that the client got.
+        reason: String,
+    },
     /// Alarm: the node does not serve a placement that it stores or should store.
     PlacementClosed {
         /// The name.
@@ -573,6 +584,7 @@ impl Event {
             Self::StateDamaged { .. } => "state-damaged",
             Self::MemoryLow { .. } => "memory-low",
             Self::DatabaseOverLimit { .. } => "database-over-limit",
+            Self::RedisLimit { .. } => "redis-limit",
             Self::PlacementClosed { .. } => "placement-closed",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskHasRoom => "disk-has-room",

@@ -365,6 +365,12 @@ impl fmt::Display for Event {
                 "the Redis database `{keyspace}` has been above its size limit of {limit_bytes} bytes for a minute or \
                  more, and has {bytes} bytes. Write less, raise the limit, or end a quiesce"
             ),
+            Self::RedisLimit { limit, keyspace, key, reason } => {
+                write!(
+                    f,
+                    "a request for key '{key}' of `{keyspace}` was rejected at the Redis limit `{limit}`: {reason}"
+                )
+            }
             Self::DiskFull { reason } => {
                 write!(f, "the disk is full, and this node rejects writes until space is freed: {reason}")
             }

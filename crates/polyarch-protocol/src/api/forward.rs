@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
 use polyarch_redis::Reply;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::api::admin::Command;
@@ -68,7 +67,7 @@ pub enum Work {
         timeout_ms: u32,
     },
     /// Redis commands.
-    Commands(Commands),
+    Commands(#[serde(deserialize_with = "crate::api::adapter::forwarded_commands")] Commands),
     /// Redis commands for certified databases, which the client's node has sent to the leader.
     Batch(Batch),
 }
@@ -115,12 +114,13 @@ impl Work {
 
 /// The body of [`CallBody::Forward`](crate::call::CallBody::Forward): consecutive requests of one client connection.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ForwardedGroup {
+#[serde(bound(deserialize = "R: Deserialize<'de>"))]
+pub(crate) struct ForwardedGroup<R = Bytes> {
     /// What the recipient applies first: the client's session, and the boundaries that make it the owner.
     pub(crate) after: AppliedSet,
     /// Each is an encoded `(client name, timeout in milliseconds, wait for a quorum in milliseconds, Work)`.
     #[serde(deserialize_with = "codec::link_states")]
-    pub(crate) requests: Vec<Bytes>,
+    pub(crate) requests: Vec<R>,
 }
 
 /// The body of [`CallBody::Forwarded`](crate::call::CallBody::Forwarded).
@@ -138,17 +138,20 @@ pub(crate) struct ForwardedResults {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ForwardedReplies {
-    #[serde(deserialize_with = "codec::changes")]
+    #[serde(deserialize_with = "codec::many_changes")]
     pub(crate) replies: Vec<Reply>,
 }
 
 pub(crate) fn encode(value: &impl Serialize) -> Bytes {
     let mut bytes = Vec::new();
     polyarch_crdt::append_encoded(value, &mut bytes);
+    if bytes.len() > 1 << 20 {
+        bytes.shrink_to_fit();
+    }
     bytes.into()
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Some(value),
         _ => None,

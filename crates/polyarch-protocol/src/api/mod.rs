@@ -18,6 +18,7 @@ pub mod health;
 pub mod placements;
 pub mod ranges;
 pub mod redis;
+pub(crate) mod redis_limit;
 mod refusal;
 mod status;
 pub mod users;

@@ -8,7 +8,7 @@ use polyarch_redis::{Command, ErrorReply, Flag, Invocation, KeySpec, Reply, Repl
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 
-use crate::api::adapter::EncodedCommands;
+use crate::api::adapter::{EncodedCommands, NotFromClients};
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::Catalog;
 use crate::codec;
@@ -18,8 +18,14 @@ use crate::scan::ScanPage;
 
 /// The most bytes of stored keys and values that the replies to one request can have. They fit in a frame.
 pub const REPLY_BYTES_MAX: usize = 15 << 20;
+/// The same for a request that [may be large](Commands::allow_large).
+pub const LARGE_REPLY_BYTES_MAX: usize = 256 << 20;
+/// The most commands in such a request.
+pub const COMMANDS_MAX: usize = 1 << 20;
+/// The longest encoding of such a request.
+pub const LARGE_REQUEST_BYTES_MAX: usize = 512 << 20;
 /// What each key or value counts in addition to its length.
-const ITEM_BYTES: usize = 16;
+const ITEM_BYTES: usize = size_of::<Value>();
 
 const KEYSPACES: [&str; 16] = [
     "redis-0", "redis-1", "redis-2", "redis-3", "redis-4", "redis-5", "redis-6", "redis-7", "redis-8", "redis-9",
@@ -88,7 +94,7 @@ impl TryFrom<u8> for DatabaseId {
 
 /// Commands that run in order, at one moment, and become one write set. A command that fails does not affect the others.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "EncodedCommands")]
+#[serde(from = "EncodedCommands<NotFromClients>")]
 #[non_exhaustive]
 pub struct Commands {
     /// How they run.
@@ -98,6 +104,9 @@ pub struct Commands {
     /// What is authorized, routed and run, whatever the form.
     invocations: Vec<(DatabaseId, Invocation)>,
     form: Form,
+    may_be_large: bool,
+    /// How often the leader has discarded a run to build an index.
+    pub(crate) postponements: u8,
 }
 
 /// The form in which [`Commands`] are sent and their replies return.
@@ -148,7 +157,7 @@ impl Mode {
 #[non_exhaustive]
 pub struct Replies {
     /// One for each typed command that ran.
-    #[serde(deserialize_with = "codec::changes")]
+    #[serde(deserialize_with = "codec::many_changes")]
     pub replies: Vec<Reply>,
     /// One for each [`Invocation`] that ran.
     #[serde(skip)]
@@ -173,7 +182,7 @@ impl Replies {
 impl Commands {
     /// A request of argument lists.
     pub fn of(mode: Mode, invocations: Vec<(DatabaseId, Invocation)>) -> Self {
-        Self { mode, commands: Vec::new(), invocations, form: Form::Invocations }
+        Self { mode, commands: Vec::new(), invocations, form: Form::Invocations, may_be_large: false, postponements: 0 }
     }
 
     /// One argument list, or several as a transaction.
@@ -203,6 +212,22 @@ impl Commands {
             self.invocations =
                 self.commands.iter().map(|(database, command)| (*database, command.to_invocation())).collect();
         }
+    }
+
+    /// Lets the request and its replies exceed a frame of release 0.4. The node that receives the request decides this.
+    #[doc(hidden)]
+    pub fn allow_large(&mut self, is_allowed: bool) {
+        self.may_be_large = is_allowed;
+    }
+
+    pub(crate) fn may_be_large(&self) -> bool {
+        self.may_be_large
+    }
+
+    /// An empty count of the replies.
+    #[doc(hidden)]
+    pub fn reply_bytes(&self) -> ReplyBytes {
+        ReplyBytes { bytes: 0, max: if self.may_be_large { LARGE_REPLY_BYTES_MAX } else { REPLY_BYTES_MAX } }
     }
 
     /// The request that ends a connection's watch.
@@ -359,9 +384,18 @@ impl Commands {
     }
 }
 
-/// Counts the replies to one request against [`REPLY_BYTES_MAX`].
-#[derive(Debug, Default)]
-pub struct ReplyBytes(usize);
+/// Counts the replies to one request against their limit, by default [`REPLY_BYTES_MAX`].
+#[derive(Debug, Clone, Copy)]
+pub struct ReplyBytes {
+    bytes: usize,
+    max: usize,
+}
+
+impl Default for ReplyBytes {
+    fn default() -> Self {
+        Self { bytes: 0, max: REPLY_BYTES_MAX }
+    }
+}
 
 impl ReplyBytes {
     /// Adds one key or value.
@@ -369,8 +403,12 @@ impl ReplyBytes {
     /// # Errors
     /// If the limit is exceeded.
     pub fn add(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.0 += ITEM_BYTES + bytes;
-        if self.0 > REPLY_BYTES_MAX { Err(Refusal::ReplyTooLong { max: REPLY_BYTES_MAX as u64 }) } else { Ok(()) }
+        self.bytes += ITEM_BYTES + bytes;
+        if self.bytes > self.max { Err(Refusal::ReplyTooLong { max: self.max as u64 }) } else { Ok(()) }
+    }
+
+    pub(crate) fn total_mut(&mut self) -> &mut usize {
+        &mut self.bytes
     }
 }
 

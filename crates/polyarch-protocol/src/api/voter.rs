@@ -60,6 +60,8 @@ pub enum ToVoter {
         after: Option<Dot>,
         /// The encoded write set.
         write_set: Bytes,
+        /// Whether all voters can join a write set from several entries.
+        may_split: bool,
     },
     /// Checks with a majority that this node still leads.
     Confirm {
@@ -91,6 +93,11 @@ pub enum FromVoter {
     },
     /// Committed write sets, in order. They are repeated until the replica has them on disk.
     Committed(Vec<Bytes>),
+    /// A part of a large write set is committed.
+    PartCommitted {
+        /// Whether more parts follow.
+        continues: bool,
+    },
     /// A configuration is committed.
     Voters(VoterSet),
     /// This node leads, and nothing that was proposed earlier can still be committed.

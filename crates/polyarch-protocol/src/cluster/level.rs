@@ -102,6 +102,8 @@ pub enum Feature {
     KeysBelowFloor,
     /// Redis collections that stay hidden while their key is absent. An older member would show them.
     HiddenCollections,
+    /// Redis requests, replies and write sets that exceed the frames of an older member.
+    LargeTransactions,
 }
 
 impl Feature {
@@ -142,6 +144,7 @@ impl Feature {
             Self::Placements => (Level::V4, "a placement"),
             Self::KeysBelowFloor => (Level::V5, "an idempotency key after the clocks were set back"),
             Self::HiddenCollections => (Level::V5, "keeping a hidden collection"),
+            Self::LargeTransactions => (Level::V5, "a large Redis transaction"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -31,7 +31,7 @@ pub struct WriteSet {
     /// The write sets that must be applied first.
     pub dependencies: Dependencies,
     /// Each change has a different `(keyspace, key, field)`.
-    #[serde(deserialize_with = "codec::changes")]
+    #[serde(deserialize_with = "codec::many_changes")]
     pub changes: Vec<Change>,
 }
 
@@ -176,8 +176,8 @@ impl WriteSet {
         if self.dependencies.applied().seq(self.dot.origin) != 0 {
             return malformed("it lists its own origin as a dependency");
         }
-        if self.changes.is_empty() || self.changes.len() > wire::CHANGES_MAX {
-            return malformed("it must have 1 to 65,535 changes");
+        if self.changes.is_empty() || self.changes.len() > wire::LARGE_CHANGES_MAX {
+            return malformed("it must have 1 to 2,097,152 changes");
         }
         if self
             .changes
@@ -219,8 +219,8 @@ fn body(bytes: &[u8]) -> Result<&[u8], WriteSetError> {
 /// The version of a write set, and what follows it.
 fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), WriteSetError> {
     match bytes {
-        _ if bytes.len() > wire::WRITE_SET_BYTES_MAX => {
-            Err(WriteSetError::TooLong { len: bytes.len(), max: wire::WRITE_SET_BYTES_MAX })
+        _ if bytes.len() > wire::LARGE_WRITE_SET_BYTES_MAX => {
+            Err(WriteSetError::TooLong { len: bytes.len(), max: wire::LARGE_WRITE_SET_BYTES_MAX })
         }
         [KIND, version, body @ ..] => Ok((*version, body)),
         [kind, ..] => Err(WriteSetError::Kind(*kind)),

@@ -54,7 +54,7 @@ use outputs::OutputQueue;
 use peers::Peers;
 use peers::sessions::PeerSession;
 pub use redis::INDEX_BYTES_DEFAULT;
-use redis::{IndexCache, Scripting, Watches};
+use redis::{IndexCache, RequestLimits, Scripting, Watches};
 use requester::{Requester, StreamId};
 use ticks::Ticks;
 use write::WritePath;
@@ -85,6 +85,7 @@ pub struct Replica<S> {
     watches: Watches,
     indexes: IndexCache,
     scripting: Scripting,
+    redis_limits: RequestLimits,
     outputs: OutputQueue,
 }
 
@@ -123,6 +124,7 @@ impl<S: Storage> Replica<S> {
             watches: Watches::default(),
             indexes: IndexCache::default(),
             scripting: Scripting::default(),
+            redis_limits: RequestLimits::default(),
             outputs: OutputQueue::default(),
         };
         replica.note_drain();

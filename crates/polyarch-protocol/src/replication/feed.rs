@@ -60,6 +60,11 @@ impl Feed {
         Self { subscription: subscribe.subscription, wanted: wanted.collect(), next: None }
     }
 
+    /// Where the next step reads the log, unless it has to seek.
+    pub fn position(&self) -> Option<LogPosition> {
+        self.next
+    }
+
     /// Reads about `bytes_max` of the log and returns the next step.
     pub fn poll(&mut self, log: &impl LogSource, bytes_max: usize) -> FeedStep {
         if self.wanted.is_empty() {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
@@ -330,7 +330,7 @@ impl FeedGroup {
     /// The bytes of its frame, in parts: the write sets are not copied.
     ///
     /// # Panics
-    /// When a write set is longer than [`wire::WRITE_SET_BYTES_MAX`]. A write set that was decoded never is.
+    /// When a write set is longer than [`wire::LARGE_WRITE_SET_BYTES_MAX`]. A write set that was decoded never is.
     pub fn encode_to<T>(&self, take: impl FnOnce(&[&[u8]]) -> T) -> T {
         let mut header = [0; Self::HEADER_BYTES];
         header[..2].copy_from_slice(&[Kind::Feed as u8, 1]);
@@ -348,6 +348,16 @@ impl FeedGroup {
     /// The bytes of its frame.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_to(|parts| parts.concat())
+    }
+
+    /// The bytes of its frame, without a copy of the last write set. Only that one can be large.
+    pub fn into_buf(mut self) -> impl Buf {
+        let last = self.write_sets.pop().unwrap_or_default();
+        let mut start = self.encode();
+        if !last.is_empty() {
+            start.extend_from_slice(&(last.len() as u32).to_le_bytes());
+        }
+        Bytes::from(start).chain(last)
     }
 
     /// The bytes of its compressed frame, if compression saves at least an eighth.
@@ -392,7 +402,7 @@ impl FeedGroup {
             let (len, behind) = rest.split_first_chunk::<4>().ok_or(CodecError::Malformed)?;
             let len = u32::from_le_bytes(*len) as usize;
             let is_full = gathered > wire::FEED_GROUP_BYTES_MAX;
-            if is_full || len == 0 || len > wire::WRITE_SET_BYTES_MAX || len > behind.len() {
+            if is_full || len == 0 || len > wire::LARGE_WRITE_SET_BYTES_MAX || len > behind.len() {
                 return Err(CodecError::Malformed);
             }
             gathered += len;

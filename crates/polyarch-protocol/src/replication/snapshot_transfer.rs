@@ -59,5 +59,5 @@ pub fn decompress_part(frame: Bytes) -> Result<Bytes, CodecError> {
         return Ok(frame);
     }
     let body = codec::body(Kind::CompressedSnapshotPart, &frame)?;
-    decompress(body, wire::FRAME_BYTES_MAX).map(Bytes::from).ok_or(CodecError::Malformed)
+    decompress(body, wire::LARGE_FRAME_BYTES_MAX).map(Bytes::from).ok_or(CodecError::Malformed)
 }

@@ -1,5 +1,8 @@
 //! Redis commands in the replica: batches, limits, watches, forwarding, the sweeper and the ledger.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
 use bytes::Bytes;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, Written};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
@@ -119,9 +122,13 @@ fn a_flush_reads_deleted_counters_in_batches() {
 }
 
 #[test]
-fn own_changes_large_values_and_patterns_count_towards_the_limit_of_a_transaction() {
+fn own_changes_large_values_and_patterns_count_towards_the_time_limit_of_a_transaction() {
     let (mut node, long) = (Node::upgraded(), "a".repeat(1 << 20));
     run(&mut node, [set("k", &long), set(&long[..4_000], "v")]);
+    // Each reading of the clock takes a millisecond.
+    let readings = AtomicU64::new(0);
+    let clock = move || Duration::from_millis(readings.fetch_add(1, Ordering::Relaxed));
+    node.replica.limit_redis_time(Duration::from_millis(100), clock);
     let own_changes =
         [vec![add("s", 0..1_000)], vec![Command::Combine(SetOperator::Union, vec!["s".into()]); 300]].concat();
     let values = vec![Command::Exists(vec!["k".into(); 1_000])];

@@ -23,14 +23,19 @@ use polyarch_crdt::{Dot, Hlc, Origin, lww};
 
 use crate::commands::publish::{Audience, ChannelMessage};
 use crate::database::elements::Elements;
-use crate::database::source::{Aborted, Erased, Source};
+use crate::database::source::{Aborted, Erased, Held, Source};
 use crate::records::draft::{Draft, Part};
 use crate::records::head::{Clock, Head};
 use crate::records::timeline::Timeline;
-use crate::{COLLECTIONS, CollectionType, CommandError, ErrorReply, Indexes, Invocation, KeyType, Place, Value, glob};
+use crate::{
+    COLLECTIONS, CollectionType, CommandError, ErrorReply, Flag, Indexes, Invocation, KeyType, Place, Value, glob,
+};
 
 /// The most records that are requested from a [`Source`] at a time.
 pub(crate) const PAGE_RECORDS: usize = 512;
+
+/// The most records that a transaction changes.
+pub const RECORDS_MAX: usize = 2_000_000;
 
 /// The uncommitted changes of commands to one keyspace.
 #[derive(Debug)]
@@ -43,6 +48,8 @@ pub struct Transaction {
     is_level_5: bool,
     drafts: BTreeMap<Bytes, Draft>,
     modified: Vec<Bytes>,
+    /// The size of `drafts` and `modified`.
+    held_bytes: usize,
     /// The messages that the running command has published.
     pub(crate) messages: Vec<ChannelMessage>,
     pub(crate) audience: Option<Arc<dyn Audience>>,
@@ -74,6 +81,7 @@ impl Transaction {
             is_level_5: false,
             drafts: BTreeMap::new(),
             modified: Vec::new(),
+            held_bytes: 0,
             messages: Vec::new(),
             audience: None,
             delete_bytes: delete_bytes_max,
@@ -142,9 +150,32 @@ impl Transaction {
         self.drafts.retain(|_, draft| draft.is_separable);
     }
 
+    /// Frees the changed records, once the caller has taken the [writes](Self::writes). Their commit needs the memory.
+    pub fn release_records(&mut self) {
+        self.drafts.clear();
+    }
+
     /// The keys that changed in the sense of `WATCH`.
     pub fn modified(&self) -> &[Bytes] {
         &self.modified
+    }
+
+    /// What the transaction holds in memory until its commit.
+    pub fn held(&self) -> Held {
+        Held { records: self.drafts.len(), bytes: self.held_bytes }
+    }
+
+    /// The record key and the size of each changed record, in key order.
+    pub fn held_records(&self) -> impl Iterator<Item = (&Bytes, usize)> {
+        self.drafts.iter().map(|(key, draft)| (key, key.len() + draft.record.encoded_bytes()))
+    }
+
+    fn hold(&mut self, record_key: Bytes, draft: Draft) {
+        let key_bytes = record_key.len();
+        self.held_bytes += key_bytes + draft.record.encoded_bytes();
+        if let Some(replaced) = self.drafts.insert(record_key, draft) {
+            self.held_bytes -= key_bytes + replaced.record.encoded_bytes();
+        }
     }
 
     /// The changes, each with its record key.
@@ -216,6 +247,7 @@ impl Database<'_> {
     }
 
     pub(crate) fn draft(&mut self, record_key: &[u8]) -> Result<Draft, Aborted> {
+        self.source.check_held(self.transaction.held())?;
         match self.transaction.drafts.get(record_key) {
             Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
             None => Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot)),
@@ -229,7 +261,7 @@ impl Database<'_> {
         if !(*is_incomplete && drafts.get(&record_key).is_some_and(|held| held.is_separable)) {
             draft.is_separable = false;
             self.index_change(&record_key, &draft);
-            self.transaction.drafts.insert(record_key, draft);
+            self.transaction.hold(record_key, draft);
         }
     }
 
@@ -237,14 +269,14 @@ impl Database<'_> {
     pub(crate) fn store_separable(&mut self, record_key: Bytes, mut draft: Draft) -> ControlFlow<()> {
         let transaction = &mut *self.transaction;
         transaction.has_stored = true;
-        transaction.is_incomplete |= transaction.delete_bytes == 0;
+        transaction.is_incomplete |= transaction.delete_bytes == 0 || transaction.drafts.len() >= RECORDS_MAX;
         if transaction.is_incomplete {
             return ControlFlow::Break(());
         }
         transaction.delete_bytes = transaction.delete_bytes.saturating_sub(draft.write_bytes(&record_key));
         draft.is_separable = true;
         self.index_change(&record_key, &draft);
-        self.transaction.drafts.insert(record_key, draft);
+        self.transaction.hold(record_key, draft);
         ControlFlow::Continue(())
     }
 
@@ -256,7 +288,11 @@ impl Database<'_> {
     }
 
     pub(crate) fn note_modified(&mut self, head: &Head) {
-        self.transaction.modified.push(head.key());
+        let key = head.key();
+        if self.transaction.modified.last() != Some(&key) {
+            self.transaction.held_bytes += key.len();
+            self.transaction.modified.push(key);
+        }
     }
 
     /// Stores the head of a key that a command has modified.
@@ -268,6 +304,16 @@ impl Database<'_> {
     /// Counts bytes towards the memory of the transaction.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<(), Aborted> {
         self.source.reserve(bytes)
+    }
+
+    /// Runs a script's command. Its reply moves to the script's heap, so it does not stay reserved.
+    pub(crate) fn run_for_script(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
+        let before = self.source.reserved_total().map_or(0, |total| *total);
+        let reply = self.run(invocation)?;
+        if let Some(total) = self.source.reserved_total().filter(|_| !invocation.has(Flag::Publishes)) {
+            *total = before;
+        }
+        Ok(reply)
     }
 
     /// Counts work that takes about as long as reading `bytes` of a record.
@@ -346,6 +392,7 @@ impl Database<'_> {
         let (mut stored, mut has_more) = (Vec::new().into_iter().peekable(), true);
         let mut limit = expected.clamp(1, PAGE_RECORDS);
         loop {
+            self.source.check_held(self.transaction.held())?;
             if has_more && stored.peek().is_none() {
                 let page = self.source.scan(prefix, after.as_deref(), limit)?;
                 (stored, has_more) = (page.records.into_iter().peekable(), page.has_more);
@@ -378,7 +425,7 @@ mod tests {
 
     use super::*;
     use crate::spec::{ONE, spec};
-    use crate::{Flag, SET, SourcePage, Spec};
+    use crate::{SET, SourcePage, Spec};
 
     struct Empty;
 

@@ -28,6 +28,19 @@ pub trait Source {
     /// If the transaction would use too much memory.
     fn reserve(&mut self, bytes: usize) -> Result<(), Self::Error>;
 
+    /// The total of [`Source::reserve`], if it is counted. A script lowers it when it has received a reply.
+    fn reserved_total(&mut self) -> Option<&mut usize> {
+        None
+    }
+
+    /// Checks what the transaction holds in memory until its commit. By default it is unlimited.
+    ///
+    /// # Errors
+    /// If that is more than any write set can have.
+    fn check_held(&mut self, _held: Held) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// Accounts for work that reads no stored record, and takes about as long as reading `bytes` of one. By default it
     /// is unlimited.
     ///
@@ -63,6 +76,16 @@ pub trait Source {
     ) -> Result<SourcePage, Self::Error> {
         self.scan(prefix, after, limit)
     }
+}
+
+/// The records that a transaction has changed.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct Held {
+    /// Their number.
+    pub records: usize,
+    /// The size of their keys and values.
+    pub bytes: usize,
 }
 
 /// The result of [`Source::scan`].
@@ -104,6 +127,14 @@ impl<S: Source> Source for Erased<S> {
 
     fn reserve(&mut self, bytes: usize) -> Result<(), Aborted> {
         self.source.reserve(bytes).map_err(|error| self.keep(error))
+    }
+
+    fn reserved_total(&mut self) -> Option<&mut usize> {
+        self.source.reserved_total()
+    }
+
+    fn check_held(&mut self, held: Held) -> Result<(), Aborted> {
+        self.source.check_held(held).map_err(|error| self.keep(error))
     }
 
     fn count_work(&mut self, bytes: usize) -> Result<(), Aborted> {

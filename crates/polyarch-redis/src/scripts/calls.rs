@@ -4,11 +4,8 @@
 
 use bytes::Bytes;
 
-use super::{CheckOwner, Cursors, Host, SCRIPT_MEMORY_BYTES_MAX, ScriptGrants, Stop};
+use super::{CheckOwner, Cursors, Host, ScriptGrants, Stop};
 use crate::{Aborted, Arguments, Database, ErrorReply, Flag, Invocation, KeySpec, Value, command_named, echoed};
-
-/// What an argument of a write counts in addition to its length.
-const ARGUMENT_BYTES: usize = 64;
 
 pub(super) struct Calls<'a, 'd> {
     pub(super) database: &'a mut Database<'d>,
@@ -16,7 +13,6 @@ pub(super) struct Calls<'a, 'd> {
     pub(super) can_write: bool,
     pub(super) check_owner: CheckOwner<'a>,
     pub(super) cursors: &'a mut Cursors,
-    pub(super) written_bytes: &'a mut usize,
     pub(super) seed: u64,
     pub(super) aborted: Option<Aborted>,
 }
@@ -26,18 +22,11 @@ impl Host for Calls<'_, '_> {
         if let Some(reply) = self.without_data(&command) {
             return Ok(reply);
         }
-        let bytes: usize = command.iter().map(|word| ARGUMENT_BYTES + word.len()).sum();
         let mut invocation = match self.admit(command) {
             Ok(invocation) => invocation,
             Err(error) => return Ok(Value::Error(error)),
         };
-        if invocation.writes() {
-            *self.written_bytes += bytes;
-        }
-        if *self.written_bytes > SCRIPT_MEMORY_BYTES_MAX {
-            return Err(Stop::Memory);
-        }
-        match self.database.run(&mut invocation) {
+        match self.database.run_for_script(&mut invocation) {
             Err(aborted) => {
                 self.aborted = Some(aborted);
                 Err(Stop::Host)

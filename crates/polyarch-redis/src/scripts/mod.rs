@@ -19,8 +19,8 @@ use cursors::Cursors;
 pub(crate) use prepare::Prepared;
 pub use prepare::{ScriptGrants, ScriptTexts};
 
-/// The limit of a script's heap, and of the arguments of the writes that the scripts of one request make.
-pub const SCRIPT_MEMORY_BYTES_MAX: usize = 64 << 20;
+/// The limit of a script's heap, including its garbage.
+pub const SCRIPT_MEMORY_BYTES_MAX: usize = 512 << 20;
 
 pub(crate) const NO_INTERPRETER: ErrorReply = ErrorReply::fixed("ERR scripts cannot run here");
 
@@ -92,7 +92,7 @@ pub enum Stop {
     #[error("it used more than {} MiB of memory", SCRIPT_MEMORY_BYTES_MAX >> 20)]
     Memory,
     /// One of its values is too long.
-    #[error("it built a string, a command or a reply of more than 16 MiB")]
+    #[error("it built a string of more than 32 MiB, or a command or a reply of more than 256 MiB")]
     Length,
     /// Its stack overflowed.
     #[error("its recursion is too deep")]
@@ -116,19 +116,16 @@ pub struct ScriptRunner {
     cursors: Cursors,
     /// The texts that the request has brought, by their names.
     texts: BTreeMap<Bytes, Bytes>,
-    /// The arguments of the request's writes, which its transactions hold.
-    written_bytes: usize,
 }
 
 impl ScriptRunner {
     /// A runner on this interpreter.
     pub fn new(interpreter: Box<dyn Scripts>) -> Self {
-        Self { interpreter, cursors: Cursors::default(), texts: BTreeMap::new(), written_bytes: 0 }
+        Self { interpreter, cursors: Cursors::default(), texts: BTreeMap::new() }
     }
 
     /// Starts the limits that the scripts of one request share.
     pub fn start_request(&mut self) {
-        self.written_bytes = 0;
         self.texts.clear();
         self.interpreter.start_request();
     }
@@ -171,7 +168,6 @@ impl ScriptRunner {
                     can_write: invocation.writes() && !is_read_only,
                     check_owner,
                     cursors: &mut self.cursors,
-                    written_bytes: &mut self.written_bytes,
                     seed,
                     aborted: None,
                 };
@@ -184,7 +180,7 @@ impl ScriptRunner {
     }
 }
 
-/// The replies of a request must fit in a frame.
+/// The replies of a request have a limit together.
 fn reserve_reply(database: &mut Database<'_>, value: &Value) -> Result<(), Aborted> {
     if let Value::Array(items) | Value::Set(items) | Value::Map(items) = value {
         database.reserve(0)?;

@@ -167,8 +167,8 @@ impl<'a> Session<'a> {
                 self.reply(result);
                 Ok(Next::Continue)
             }
-            Ok(spec) if let Some(queue) = self.queue.as_mut().filter(|_| Queue::takes(spec)) => {
-                let result = queue.push(spec, request);
+            Ok(spec) if self.queue.is_some() && Queue::takes(spec) => {
+                let result = self.enqueue(spec, request);
                 self.reply(result);
                 Ok(Next::Continue)
             }

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use bytes::BytesMut;
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_node::PendingResponse;
+use polyarch_node::{PendingResponse, work_on};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_redis::{ErrorReply, Value, encode_resp};
 
@@ -126,7 +127,9 @@ impl ReplyQueue {
 
     fn encode(&mut self, value: &Value, is_resp3: bool, cursors: &Cursors) {
         if !self.is_undecided {
-            self.output.push(|buffer| encode_resp(value, is_resp3, &|position| cursors.issue(position), buffer));
+            let encode =
+                |buffer: &mut BytesMut| encode_resp(value, is_resp3, &|position| cursors.issue(position), buffer);
+            work_on(bytes_of(value), || self.output.push(encode));
         }
     }
 
@@ -154,6 +157,17 @@ impl ReplyQueue {
             Layout::Single => value(Step::Sent(last)),
             Layout::Transaction(steps) => Value::Array(steps.into_iter().map(value).collect()),
         }
+    }
+}
+
+/// About the size of a reply.
+fn bytes_of(value: &Value) -> usize {
+    match value {
+        Value::Bulk(bytes) => bytes.len(),
+        Value::Array(items) | Value::Set(items) | Value::Map(items) | Value::Pairs(items) | Value::Entries(items) => {
+            size_of_val(&items[..]) + items.iter().map(bytes_of).sum::<usize>()
+        }
+        _ => 0,
     }
 }
 

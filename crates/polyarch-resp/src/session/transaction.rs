@@ -1,17 +1,21 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`. A transaction is one request to the node.
 
 use bytes::Bytes;
+use polyarch_node::work_on;
 use polyarch_protocol::client::Request;
-use polyarch_protocol::redis::{Commands, Mode};
-use polyarch_redis::{Arguments, ErrorReply, Invocation, Value};
+use polyarch_protocol::redis::{COMMANDS_MAX, Commands, Mode};
+use polyarch_redis::{Arguments, ErrorReply, Invocation, KeySpec, Value, command_named};
 
 use super::replies::{Layout, Step};
 use super::{Session, replication};
 use crate::errors::refused;
-use crate::parser::memory_bytes;
+use crate::parser::{RequestLimits, memory_bytes};
 use crate::table::{Control, Handler, PubSub, Spec};
 
-const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// The memory of the queued commands: their arguments, and the overhead of a million commands.
+const QUEUED_BYTES_MAX: usize = 512 << 20;
+/// The same for the replies that the gateway makes.
+const LOCAL_BYTES_MAX: usize = 16 << 20;
 /// What a command counts for its reply, if the gateway makes that.
 const LOCAL_REPLY_BYTES: usize = 16 << 10;
 /// The same for `CLIENT LIST`, `PUBSUB` and `SLOWLOG GET`.
@@ -22,6 +26,8 @@ const LISTING_REPLY_BYTES: usize = 1 << 20;
 pub(super) struct Queue {
     commands: Vec<(&'static Spec, Vec<Bytes>)>,
     bytes: usize,
+    argument_bytes: usize,
+    local_bytes: usize,
     /// Whether a command could not be queued, so that `EXEC` fails.
     has_failed: bool,
 }
@@ -54,7 +60,7 @@ impl Queue {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.local_bytes
     }
 
     fn pubsub_commands(&self) -> Vec<QueuedPubSub> {
@@ -65,27 +71,63 @@ impl Queue {
         queued.collect()
     }
 
-    pub(super) fn push(&mut self, spec: &'static Spec, request: Vec<Bytes>) -> Result<Value, ErrorReply> {
-        let bytes = memory_bytes(&request) + reply_bytes(spec, &request);
-        let error = match spec.handler {
-            Handler::Control(control) if !matches!(control, Control::Unwatch | Control::Wait | Control::PubSub(_)) => {
-                ErrorReply::new(format_args!("Command '{}' not allowed inside a transaction", spec.name))
-            }
-            _ if self.bytes + bytes > QUEUED_BYTES_MAX => {
-                ErrorReply::new(format_args!("the transaction uses more than {QUEUED_BYTES_MAX} bytes; split it"))
-            }
-            _ => {
-                self.bytes += bytes;
-                self.commands.push((spec, request));
-                return Ok(Value::status("QUEUED"));
-            }
+    /// Counts a command, and returns the error if the transaction exceeds a limit with it.
+    fn count(&mut self, spec: &Spec, request: &[Bytes]) -> Option<ErrorReply> {
+        self.bytes += memory_bytes(request);
+        self.argument_bytes += request.iter().map(Bytes::len).sum::<usize>();
+        let RequestLimits { bytes_max, .. } = RequestLimits::AUTHENTICATED;
+        self.local_bytes += reply_bytes(spec, request);
+        let excess = if self.commands.len() >= COMMANDS_MAX {
+            format!("has more than {COMMANDS_MAX} commands")
+        } else if self.argument_bytes > bytes_max {
+            format!("has more than {bytes_max} bytes of arguments")
+        } else if self.bytes > QUEUED_BYTES_MAX {
+            format!("uses more than {QUEUED_BYTES_MAX} bytes")
+        } else if self.local_bytes > LOCAL_BYTES_MAX {
+            "has too many commands about the connection or the server".to_owned()
+        } else {
+            return None;
         };
-        self.has_failed = true;
-        Err(error)
+        Some(ErrorReply::new(format_args!("the transaction {excess}; split it")))
+    }
+
+    /// Frees the commands, because `EXEC` will not run them.
+    fn fail(&mut self) {
+        work_on(self.bytes, || *self = Self { has_failed: true, ..Self::default() });
     }
 }
 
 impl Session<'_> {
+    /// Adds a command to the open transaction.
+    pub(super) fn enqueue(&mut self, spec: &'static Spec, request: Vec<Bytes>) -> Result<Value, ErrorReply> {
+        let queue = self.queue.get_or_insert_default();
+        if let Handler::Control(control) = spec.handler
+            && !matches!(control, Control::Unwatch | Control::Wait | Control::PubSub(_))
+        {
+            queue.fail();
+            return Err(ErrorReply::new(format_args!("Command '{}' not allowed inside a transaction", spec.name)));
+        }
+        if !queue.has_failed {
+            if let Some(error) = queue.count(spec, &request) {
+                queue.fail();
+                self.report_large_request(&request, error.text().trim_start_matches("ERR "));
+                return Err(error);
+            }
+            queue.commands.push((spec, request));
+        }
+        Ok(Value::status("QUEUED"))
+    }
+
+    /// Raises the alarm for a request that the node never receives.
+    pub(crate) fn report_large_request(&self, request: &[Bytes], reason: &str) {
+        let starts_with_key = |spec: &polyarch_redis::Spec| matches!(spec.keys, KeySpec::Arguments { first: 1, .. });
+        let has_key = request.first().and_then(|name| command_named(name)).is_some_and(starts_with_key);
+        let key = request.get(1).filter(|_| has_key).cloned().unwrap_or_default();
+        if let Ok(node) = self.node() {
+            node.report_large_request(self.client.database, &key, reason);
+        }
+    }
+
     pub(super) fn multi(&mut self) -> Result<Value, ErrorReply> {
         self.queue = Some(Queue::default());
         Ok(Value::OK)
@@ -98,7 +140,7 @@ impl Session<'_> {
 
     /// Handles a request that cannot even be queued, and returns its reply.
     pub(super) async fn fail_transaction(&mut self, request: &[Bytes], error: ErrorReply) -> ErrorReply {
-        self.queue.iter_mut().for_each(|queue| queue.has_failed = true);
+        self.queue.iter_mut().for_each(Queue::fail);
         match request[0].eq_ignore_ascii_case(b"exec") && self.discard().await.is_ok() {
             true => ErrorReply::with_code("EXECABORT", format_args!("Transaction discarded because of: {error}")),
             false => error,
@@ -115,7 +157,7 @@ impl Session<'_> {
         let changes_client =
             !pubsub.is_empty() || queue.commands.iter().any(|(spec, _)| matches!(spec.handler, Handler::Local(_)));
         let before = changes_client.then(|| self.client.clone());
-        let (request, layout) = self.request_of(queue);
+        let (request, layout) = work_on(queue.bytes, || self.request_of(queue));
         let Some(before) = before else { return self.send(request, layout).await };
         // `SELECT` takes effect only if the transaction runs.
         let result = self.node()?.call(Request::Commands(request)).await;

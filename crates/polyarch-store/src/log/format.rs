@@ -26,7 +26,7 @@
 //!
 //! frame                                                 at a multiple of 8
 //! +--------+------+-----------------------------------------------------------------+
-//! |      0 |    4 | L, the length of the write set, 1 to 16 MiB                     |
+//! |      0 |    4 | L, the length of the write set, 1 to 640 MiB                    |
 //! |      4 |    4 | offset of this frame                                            |
 //! |      8 |    8 | number of this segment                                          |
 //! |     16 |    8 | position known synced when this was staged: segment ...         |
@@ -232,7 +232,7 @@ impl FrameHeader {
             return Err(Invalid("a frame header with a wrong checksum"));
         }
         let len = u32_at(bytes, 0) as usize;
-        if len == 0 || len > wire::WRITE_SET_BYTES_MAX {
+        if len == 0 || len > wire::LARGE_WRITE_SET_BYTES_MAX {
             return Err(Invalid("a frame with an invalid length"));
         }
         Ok(Self {

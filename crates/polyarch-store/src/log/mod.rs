@@ -191,8 +191,8 @@ impl<F: Files> Log<F> {
     /// error is permanent.
     pub fn append(&mut self, write_set: &[u8], before: &ChainHeads) -> Result<LogPosition, LogError> {
         self.check_poison()?;
-        if write_set.is_empty() || write_set.len() > wire::WRITE_SET_BYTES_MAX {
-            return Err(LogError::WriteSetLength { len: write_set.len(), max: wire::WRITE_SET_BYTES_MAX });
+        if write_set.is_empty() || write_set.len() > wire::LARGE_WRITE_SET_BYTES_MAX {
+            return Err(LogError::WriteSetLength { len: write_set.len(), max: wire::LARGE_WRITE_SET_BYTES_MAX });
         }
         let bytes = frame_bytes(write_set.len());
         match self.reserve_space(bytes, before)? {
@@ -543,7 +543,9 @@ impl<F: Files> Log<F> {
 
     fn publish(&mut self, staged: &[StagedGroup]) {
         self.durable_end = self.end;
-        let blocks: Vec<_> = staged.iter().filter_map(StagedGroup::frames).map(Bytes::copy_from_slice).collect();
+        let tail_bytes_max = self.config.tail_bytes_max;
+        let copy = |frames: &[u8]| (frames.len() <= tail_bytes_max).then(|| Bytes::copy_from_slice(frames));
+        let blocks: Vec<_> = staged.iter().filter_map(StagedGroup::frames).map(copy).collect();
         let mut blocks = blocks.into_iter();
         let mut published = self.published.lock();
         for group in staged {
@@ -554,8 +556,10 @@ impl<F: Files> Log<F> {
             let segment = published.segments.back_mut().expect("a log has a current segment");
             let start = LogPosition { segment: segment.number, offset: segment.end };
             segment.end += frames.len() as u64;
-            let block = blocks.next().expect("one for each group with frames");
-            published.tail.push(start, block, self.config.tail_bytes_max);
+            match blocks.next().expect("one for each group with frames") {
+                Some(block) => published.tail.push(start, block, tail_bytes_max),
+                None => published.tail = Default::default(),
+            }
         }
         published.end = self.durable_end;
         published.add_marks(&mut self.staged_marks, self.config.marks_max);

@@ -186,9 +186,9 @@ fn a_write_set_of_invalid_length_is_rejected() {
     let mut log = open(&disk);
     let heads = ChainHeads::default();
     assert!(matches!(log.append(&[], &heads), Err(LogError::WriteSetLength { len: 0, .. })));
-    let long = vec![0; wire::WRITE_SET_BYTES_MAX + 1];
+    let long = vec![0; wire::LARGE_WRITE_SET_BYTES_MAX + 1];
     assert!(matches!(log.append(&long, &heads), Err(LogError::WriteSetLength { .. })));
-    log.append(&long[1..], &heads).unwrap();
+    log.append(&long[..=wire::WRITE_SET_BYTES_MAX], &heads).unwrap();
     log.sync().unwrap();
 }
 

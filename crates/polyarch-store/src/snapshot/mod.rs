@@ -333,7 +333,7 @@ fn remove<F: Files>(files: &F, name: &str) -> Result<(), SnapshotError> {
 }
 
 fn decode(part: &[u8]) -> Result<SnapshotPart, SnapshotError> {
-    match part.len() > wire::FRAME_BYTES_MAX {
+    match part.len() > wire::LARGE_FRAME_BYTES_MAX {
         true => Err(SnapshotError::TooLong(part.len())),
         false => Ok(SnapshotPart::decode(part)?),
     }

@@ -86,7 +86,7 @@ impl<L: LogFile> Frames<L> {
             return Ok(None);
         }
         let len = u32_at(&fixed, 0) as usize;
-        if len > wire::FRAME_BYTES_MAX {
+        if len > wire::LARGE_FRAME_BYTES_MAX {
             return Ok(None);
         }
         let part = self.bytes(self.at + FRAME_HEADER_BYTES as u64, len)?;

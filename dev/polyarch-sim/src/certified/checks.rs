@@ -151,7 +151,7 @@ impl Cluster {
             require(EVIDENCE_IS_TRUE, is_true, || format!("voter {id}: {health:?}"))?;
         }
         match message {
-            FromVoter::Send { .. } | FromVoter::Confirmed { .. } => {}
+            FromVoter::Send { .. } | FromVoter::Confirmed { .. } | FromVoter::PartCommitted { .. } => {}
             FromVoter::Committed(write_sets) => {
                 let dots: Vec<Dot> = write_sets.iter().map(dot_of).collect();
                 self.note(format_args!("voter {id} commits {} up to {:?}", dots.len(), dots.last()));

@@ -75,7 +75,7 @@ fn pipelined_writes_of_different_keys_share_proposals() {
 
 #[test]
 fn a_large_or_rejected_write_does_not_change_the_others_in_its_pipeline() {
-    let cluster = cluster(3, "");
+    let cluster = cluster(3, "[limits]\nchanges_max = 4000\n");
     let [mut redis, mut other] = [1, 2].map(|id| cluster.redis(id));
     let numbers = |count| each(0..count, " ", |number| number.to_string());
     let replies = redis.run(&format!(

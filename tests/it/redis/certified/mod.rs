@@ -28,7 +28,7 @@ fn prepare(nodes: u32) -> Cluster {
     let mut cluster = Cluster::prepare(nodes);
     for id in cluster.server_ids() {
         let listen = gateway(&cluster, id);
-        let settings = format!("[redis]\nlisten = '{listen}'\nanonymous_role = 'write'\nscript_ms_max = 60000");
+        let settings = format!("[redis]\nlisten = '{listen}'\nanonymous_role = 'write'");
         cluster.node(id).configure(&settings);
     }
     cluster

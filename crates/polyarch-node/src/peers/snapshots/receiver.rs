@@ -68,7 +68,7 @@ impl Fetch {
             PartWriter { held, files, floor_bytes, donor, cluster_id, progress, is_first, has_advanced: false };
         let written = tokio::task::spawn_blocking(move || (part_writer.all(incoming), part_writer.has_advanced));
         let broken = loop {
-            match reader.next_unless_stalled(wire::FRAME_BYTES_MAX, SILENT_MAX + connection.delay_max()).await {
+            match reader.next_unless_stalled(wire::LARGE_FRAME_BYTES_MAX, SILENT_MAX + connection.delay_max()).await {
                 Ok(Some(frame)) => {
                     // After an error the writer accepts no more frames, and returns that error.
                     if frames.send(frame).await.is_err() {

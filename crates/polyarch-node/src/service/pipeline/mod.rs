@@ -25,6 +25,7 @@ use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, RequestPermit};
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
+use crate::long_work::work_on;
 use order::{Deferred, Due, Order, Sent, Start};
 use submission::named_write_sets;
 pub(super) use transport::{End, Received, Transport};
@@ -153,6 +154,10 @@ impl<T: Transport> Pipeline<T> {
     }
 
     fn receive(&mut self, received: Received) {
+        work_on(received.command_bytes(), || self.admit(received));
+    }
+
+    fn admit(&mut self, received: Received) {
         let (request, permit) = match received {
             Received::Request(request, permit) => (request, permit),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),

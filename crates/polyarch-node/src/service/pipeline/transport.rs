@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, RequestV3, ResponseV3};
+use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, RequestV3, ResponseV3};
 
 use crate::service::admission::RequestPermit;
 
@@ -43,5 +43,24 @@ pub(in crate::service) enum End {
 impl From<String> for End {
     fn from(reason: String) -> Self {
         Self::Client(reason)
+    }
+}
+
+impl Received {
+    /// Marks Redis commands whose sender can receive a large reply.
+    pub(in crate::service) fn allow_large(&mut self) {
+        if let Self::Request(ClientRequest { request: RequestV3::Frozen(Request::Commands(commands)), .. }, _) = self {
+            commands.allow_large(true);
+        }
+    }
+
+    /// The size of its list of Redis commands, through which the pipeline passes several times.
+    pub(super) fn command_bytes(&self) -> usize {
+        match self {
+            Self::Request(ClientRequest { request: RequestV3::Frozen(Request::Commands(commands)), .. }, _) => {
+                size_of_val(commands.invocations())
+            }
+            _ => 0,
+        }
     }
 }

@@ -10,10 +10,10 @@ mod source;
 
 use std::sync::Arc;
 
-use polyarch_protocol::Input;
 use polyarch_protocol::client::{Refusal, Response, Written};
 use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_protocol::users::Access;
+use polyarch_protocol::{Event, Input, RedisLimit};
 use polyarch_redis::{Flag, KeySpec, Transaction};
 
 use super::access::permissions::Permissions;
@@ -48,6 +48,14 @@ impl Service {
     pub(crate) fn stop_retries(&self, connection: u64) {
         // The driver may have stopped.
         let _ = self.driver.send(ToDriver::Requests(vec![Input::StopRetries(connection)]));
+    }
+
+    /// Counts a rejection that the replica has not made, and raises its alarm.
+    pub(super) fn report_rejection(&self, alarm: Event) {
+        if self.view.rejections.note(&alarm) {
+            // The driver may have stopped.
+            let _ = self.driver.send(ToDriver::LogEvent(alarm));
+        }
     }
 
     /// Runs a read of a few single records on the calling thread. Returns `None` for any other read, or if a write
@@ -93,9 +101,18 @@ impl Service {
             return Ok(None);
         }
         let now_ms = self.view.expiry_clock();
+        usage.reply_bytes = request.reply_bytes();
         let values = request.run_each(|database, invocation| {
             let mut transaction = Transaction::read_only(now_ms);
-            transaction.run(PublishedRecords::new(&self.view, database.resolve(&before.catalog)?, usage), invocation)
+            let source = PublishedRecords::new(&self.view, database.resolve(&before.catalog)?, usage);
+            let result = transaction.run(source, invocation);
+            if let Err(ReadError::Refused(refusal)) = &result
+                && let Some(limit) = RedisLimit::of(refusal)
+            {
+                let key = invocation.keys().next().cloned().unwrap_or_default();
+                self.report_rejection(limit.alarm(database, &key, refusal));
+            }
+            result
         })?;
         let after = self.view.published();
         let is_valid = usage.records <= 1

@@ -13,6 +13,8 @@ use crate::view::View;
 
 /// The most single records that a request reads on a network thread.
 const NONBLOCKING_RECORDS_MAX: usize = 128;
+/// The same for the bytes that it returns, which allow one value of any size.
+const NONBLOCKING_BYTES_MAX: usize = 17 << 20;
 /// The most records of a request that builds an index of its own, which no memory limit covers.
 const INDEXED_RECORDS_MAX: usize = 1_000_000;
 const PAGE_BYTES: usize = 1 << 20;
@@ -50,7 +52,8 @@ pub(super) struct Usage {
     /// Whether the read is passed to the driver if it would profit from an index.
     pub(super) prefers_index: bool,
     is_nonblocking: bool,
-    reply_bytes: ReplyBytes,
+    returned_bytes: usize,
+    pub(super) reply_bytes: ReplyBytes,
 }
 
 impl Usage {
@@ -101,6 +104,10 @@ impl Source for PublishedRecords<'_> {
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<(), ReadError> {
+        self.usage.returned_bytes += bytes;
+        if self.usage.is_nonblocking && self.usage.returned_bytes > NONBLOCKING_BYTES_MAX {
+            return Err(ReadError::WouldBlock);
+        }
         Ok(self.usage.reply_bytes.add(bytes)?)
     }
 

@@ -11,4 +11,4 @@ mod redis;
 mod reports;
 
 pub(super) use errors::KnownErrors;
-pub(super) use redis::EncodedCommands;
+pub(super) use redis::{EncodedCommands, NotFromClients, batched_commands, forwarded_commands};

@@ -3,37 +3,74 @@
 use std::borrow::Cow;
 
 use polyarch_redis::{Command, Invocation, Reply};
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::api::batch::WatchId;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value, malformed_value};
 use crate::api::{Request, Response, forward};
 use crate::codec;
 
 /// The first five variants have the numbers of their modes.
 #[derive(Deserialize)]
-pub(in crate::api) enum EncodedCommands {
+pub(in crate::api) enum EncodedCommands<L> {
     Single(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     Transaction(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     Watched(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     Watch(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     WatchMore(#[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Command)>),
     Invocations(Mode, #[serde(deserialize_with = "codec::changes")] Vec<(DatabaseId, Invocation)>),
+    /// A request that [may be large](Commands::allow_large).
+    Large(Mode, L),
+}
+
+/// The commands of a large request. Only members send them, because they are decoded before any authorization.
+#[derive(Deserialize)]
+struct FromMembers(#[serde(deserialize_with = "codec::many_changes")] Vec<(DatabaseId, Invocation)>);
+
+/// No bytes decode to it.
+#[derive(Deserialize)]
+pub(in crate::api) enum NotFromClients {}
+
+impl From<FromMembers> for Vec<(DatabaseId, Invocation)> {
+    fn from(FromMembers(invocations): FromMembers) -> Self {
+        invocations
+    }
+}
+
+impl From<NotFromClients> for Vec<(DatabaseId, Invocation)> {
+    fn from(never: NotFromClients) -> Self {
+        match never {}
+    }
+}
+
+pub(in crate::api) fn forwarded_commands<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Commands, D::Error> {
+    EncodedCommands::<FromMembers>::deserialize(deserializer).map(Commands::from)
+}
+
+pub(in crate::api) fn batched_commands<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<(Commands, Option<WatchId>)>, D::Error> {
+    let requests: Vec<(EncodedCommands<FromMembers>, _)> = codec::link_states(deserializer)?;
+    Ok(requests.into_iter().map(|(request, watch)| (request.into(), watch)).collect())
 }
 
 /// The number of [`EncodedCommands::Invocations`].
 const INVOCATIONS_TAG: u32 = 5;
+/// The number of [`EncodedCommands::Large`].
+const LARGE_TAG: u32 = 6;
 
 impl Serialize for Commands {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.typed() {
             Some(commands) if self.mode != Mode::Unwatch => (self.mode, commands).serialize(serializer),
+            _ if self.may_be_large() => (LARGE_TAG, self.mode, self.invocations()).serialize(serializer),
             _ => (INVOCATIONS_TAG, self.mode, self.invocations()).serialize(serializer),
         }
     }
 }
 
-impl From<EncodedCommands> for Commands {
-    fn from(encoded: EncodedCommands) -> Self {
+impl<L: Into<Vec<(DatabaseId, Invocation)>>> From<EncodedCommands<L>> for Commands {
+    fn from(encoded: EncodedCommands<L>) -> Self {
         match encoded {
             EncodedCommands::Single(commands) => Self::new(Mode::Single, commands),
             EncodedCommands::Transaction(commands) => Self::new(Mode::Transaction, commands),
@@ -41,6 +78,11 @@ impl From<EncodedCommands> for Commands {
             EncodedCommands::Watch(commands) => Self::new(Mode::Watch, commands),
             EncodedCommands::WatchMore(commands) => Self::new(Mode::WatchMore, commands),
             EncodedCommands::Invocations(mode, invocations) => Self::of(mode, invocations),
+            EncodedCommands::Large(mode, invocations) => {
+                let mut request = Self::of(mode, invocations.into());
+                request.allow_large(true);
+                request
+            }
         }
     }
 }

@@ -519,23 +519,23 @@ pub enum Refusal {
     #[error("{0}; nothing was written")]
     Command(CommandError),
     /// Redis commands return or copy too much data.
-    #[error(
-        "the request returns or copies more than {max} bytes; nothing was written. Split it, or use SCAN, HSCAN or SSCAN"
-    )]
+    #[error("the request returns or copies more than {max} bytes; nothing was written. Ask for less data at a time")]
     ReplyTooLong {
         /// The limit, in bytes.
         max: u64,
     },
-    /// A Redis transaction reads too many records.
+    /// Redis commands have read so many records that they reached their time limit.
     #[error(
-        "the transaction reads more than {records_max} records; nothing was written. Send large reads outside MULTI"
+        "the request reached its time limit (`redis.script_ms_max`) after {records_max} records; nothing was written. Do less work at a time"
     )]
     TransactionTooLarge {
-        /// The limit.
+        /// The records that were read within the limit.
         records_max: u64,
     },
     /// An atomic write deletes a large collection or database.
-    #[error("the delete does not fit in one atomic write; nothing was written. Send DEL or FLUSHDB outside MULTI")]
+    #[error(
+        "the request removes too many elements for one atomic write; nothing was written. Remove fewer at a time, or first empty the key or database with a separate DEL or FLUSHDB"
+    )]
     DeleteTooLarge,
     /// A Redis watch is not possible.
     #[error("cannot use WATCH: {0}")]
@@ -565,7 +565,7 @@ pub enum Refusal {
     ConversionCancelled(String),
     /// A request removes more elements from a certified Redis database than one write set can hold.
     #[error(
-        "the request removes too many elements for one certified write; nothing was written. Remove smaller ranges, or send DEL or FLUSHDB as a command of its own"
+        "the request removes too many elements for one certified write; nothing was written. Remove fewer at a time, or first empty the key or database with a separate DEL or FLUSHDB"
     )]
     CertifiedDeleteTooLarge,
     /// A placement cannot be created, erased or changed in this way.

@@ -100,7 +100,7 @@ impl<S: Storage> Replica<S> {
             CallBody::Reach { set, report } => {
                 self.take_reach(Caller { server_id: from, boot_id: caller, id }, set, report, now);
             }
-            CallBody::Forward(group) => self.serve_group(Caller { server_id: from, boot_id: caller, id }, &group, now),
+            CallBody::Forward(group) => self.serve_group(Caller { server_id: from, boot_id: caller, id }, group, now),
             CallBody::Raft { group, bytes } => self.take_raft_message(from, group, bytes),
             // The node measures stalls, and calls `postpone_deadlines`.
             CallBody::Stalled(_) => {}

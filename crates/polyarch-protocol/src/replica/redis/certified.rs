@@ -50,24 +50,38 @@ impl<S: Storage> Replica<S> {
         if has_scripts && !self.scripting.start_request(stream) {
             return Ok(Decision::Later);
         }
-        let delete_bytes = if has_scripts { self.script_write_bytes_max() } else { self.delete_bytes(false) };
         let mut opened = Opened::new();
-        let values = self.execute(request, delete_bytes, &mut opened);
+        let decision = self.decide(request, &mut opened, now);
         if has_scripts {
             self.scripting.end_request();
         }
-        if opened.iter().any(|open| open.transaction.is_incomplete()) {
-            return self.decide_large_delete(request, &opened);
+        // The gateway repeats a rejected `FLUSHALL` for each database.
+        if let Some(refusal) = decision.as_ref().err().filter(|_| !only_flushes(request)) {
+            self.report_limit_of(refusal, request, &opened);
         }
-        let Some(values) = values? else { return Ok(Decision::Later) };
+        decision
+    }
+
+    fn decide(&mut self, request: &mut Commands, opened: &mut Opened, now: Now) -> Result<Decision, Refusal> {
+        // A larger flush is a truncation, whose cost does not depend on the size.
+        let delete_bytes = if only_flushes(request) { 2 * self.batch_bytes() } else { self.delete_bytes() };
+        let could_build = self.indexes.can_build();
+        let values = self.execute(request, delete_bytes, opened);
+        if opened.iter().any(|open| open.transaction.is_incomplete()) {
+            return self.decide_large_delete(request, opened);
+        }
+        let Some(values) = values? else {
+            request.postponements += u8::from(could_build);
+            return Ok(Decision::Later);
+        };
         let mut usage = Usage::default();
-        for Open { keyspace, transaction, .. } in &mut opened {
+        for Open { keyspace, transaction, .. } in opened.iter_mut() {
             let source = Staged::new(&mut self.storage, *keyspace, &mut usage)
                 .with_proposals(self.coordination.proposals())
                 .with_indexes(&mut self.indexes);
             transaction.with(source, |database| database.record_expiries())?;
         }
-        let changes = self.redis_changes(&opened, has_scripts, now)?;
+        let changes = self.redis_changes(opened, now)?;
         let modified = opened.iter().map(|open| (open.database, open.transaction.modified().to_vec())).collect();
         Ok(Decision::Run(Effects { values, changes, modified }))
     }
@@ -84,7 +98,9 @@ impl<S: Storage> Replica<S> {
         for open in opened {
             let Some(keyspace) = open.keyspace else { continue };
             self.check_not_quiesced(keyspace)?;
-            let (changes, _) = self.certified_garbage(keyspace, open.transaction.expired_heads().cloned())?;
+            // Each step runs the request again, so the steps are large.
+            let heads = open.transaction.expired_heads().cloned();
+            let (changes, _) = self.garbage_within(self.delete_bytes() / 4, keyspace, heads)?;
             if !changes.is_empty() {
                 return Ok(Decision::After(changes));
             }
@@ -98,7 +114,16 @@ impl<S: Storage> Replica<S> {
         keyspace: KeyspaceId,
         record_keys: impl Iterator<Item = Bytes>,
     ) -> Result<(Vec<Change>, bool), Refusal> {
-        let mut transaction = self.redis_transaction(Some(keyspace), self.delete_bytes(true));
+        self.garbage_within(self.batch_bytes(), keyspace, record_keys)
+    }
+
+    fn garbage_within(
+        &mut self,
+        bytes_max: usize,
+        keyspace: KeyspaceId,
+        record_keys: impl Iterator<Item = Bytes>,
+    ) -> Result<(Vec<Change>, bool), Refusal> {
+        let mut transaction = self.redis_transaction(Some(keyspace), bytes_max);
         let mut usage = Usage::default();
         for record_key in record_keys {
             transaction.with(self.records_of(keyspace, &mut usage), |database| database.sweep_certified(record_key))?;
@@ -122,4 +147,8 @@ impl<S: Storage> Replica<S> {
         let mut usage = Usage::default();
         transaction.with(self.records_of(source, &mut usage), |database| database.copy_page(position, COPY_PAGE_BYTES))
     }
+}
+
+fn only_flushes(request: &Commands) -> bool {
+    request.mode == Mode::Single && request.invocations().iter().all(is_flush)
 }

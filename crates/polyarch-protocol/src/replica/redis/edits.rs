@@ -10,6 +10,7 @@ use polyarch_redis::{
     Summary, Transaction, element_of_path,
 };
 
+use super::limits::is_value;
 use super::source::Usage;
 use crate::api::commit::{Check, Condition, KeyExpiry};
 use crate::api::edit::{Action, Edit};
@@ -51,7 +52,7 @@ impl<S: Storage> Replica<S> {
         for (keyspace, step) in commands {
             let transaction = transactions
                 .entry(keyspace)
-                .or_insert_with(|| self.redis_transaction(Some(keyspace), self.delete_bytes(false)));
+                .or_insert_with(|| self.redis_transaction(Some(keyspace), self.config.limits.write_set_bytes_max / 2));
             let name = self.catalog.name_of(keyspace);
             let result = step.run(transaction, self.records_of(keyspace, &mut usage), || name);
             if transaction.is_incomplete() {
@@ -59,9 +60,10 @@ impl<S: Storage> Replica<S> {
             }
             result?;
         }
-        transactions
-            .iter()
-            .try_for_each(|(keyspace, transaction)| self.append_changes(*keyspace, transaction, false, changes))
+        for (keyspace, transaction) in &transactions {
+            self.append_changes(*keyspace, transaction, changes)?;
+        }
+        self.check_count(changes.iter().filter(|change| is_value(change)).count())
     }
 
     fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Step>, Refusal> {

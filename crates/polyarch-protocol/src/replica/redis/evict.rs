@@ -40,7 +40,7 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Evicted, Refusal> {
         let (mut changes, mut bytes, mut keys) = (Vec::new(), 0, 0);
-        while bytes < self.delete_bytes(true)
+        while bytes < self.batch_bytes()
             && let Some(head) = victims.heads.front()
         {
             let result = self.evict_key(head, victims);
@@ -65,7 +65,7 @@ impl<S: Storage> Replica<S> {
     /// Also returns whether the key had no new write.
     fn evict_key(&mut self, head: &RecordKey, victims: &Victims) -> Result<(Transaction, bool), Refusal> {
         // A transaction for each key, because an incomplete one keeps only the deletes of elements.
-        let mut transaction = self.redis_transaction(Some(head.keyspace()), self.delete_bytes(true));
+        let mut transaction = self.redis_transaction(Some(head.keyspace()), self.batch_bytes());
         let mut usage = Usage::default();
         let source = Staged::new(&mut self.storage, Some(head.keyspace()), &mut usage).with_indexes(&mut self.indexes);
         let key = head.logical_key();

@@ -4,17 +4,18 @@ mod certified;
 mod edits;
 mod evict;
 mod index_cache;
+mod limits;
 mod scripts;
 mod source;
 mod sweep;
 mod watches;
 
+use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_redis::{Flag, Invocation, KeySpec, Part, Place, Transaction, Value};
+use polyarch_redis::{Flag, Held, Invocation, KeySpec, Part, Place, Transaction, Value};
 use smallvec::SmallVec;
 
 use super::write::schema::redis_creation;
-use super::write::sizes::check_wire_count;
 use super::{Now, Replica, Requester};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
@@ -27,6 +28,7 @@ pub(super) use certified::{Decision, Effects};
 pub(super) use evict::{Evicted, Victims};
 pub use index_cache::INDEX_BYTES_DEFAULT;
 pub(super) use index_cache::IndexCache;
+pub(super) use limits::RequestLimits;
 pub(super) use scripts::{Scripting, check_script_delay};
 use source::{Staged, Usage};
 pub(super) use watches::Watches;
@@ -34,12 +36,17 @@ pub(super) use watches::Watches;
 /// The size of one batch of a large delete.
 const BATCH_BYTES: usize = 1 << 20;
 
+/// A certified request has a timeout, so after this many slices it builds the rest of an index at once.
+const POSTPONEMENTS_MAX: u8 = 8;
+
 /// The part of a request in one database.
 struct Open {
     database: DatabaseId,
     /// `None` until the database's first write.
     keyspace: Option<KeyspaceId>,
     transaction: Transaction,
+    /// The first key of the command at which the request failed.
+    failed_key: Option<Bytes>,
 }
 
 type Opened = SmallVec<[Open; 1]>;
@@ -47,6 +54,9 @@ type Opened = SmallVec<[Open; 1]>;
 impl<S: Storage> Replica<S> {
     /// Runs new commands without routing if no key has an owner. Returns false if the request must be queued instead.
     pub(super) fn answer_or_prepare_commands(&mut self, tag: Requester, request: &mut Commands, now: Now) -> bool {
+        if !self.catalog.schema().supports(Feature::LargeTransactions) {
+            request.allow_large(false);
+        }
         if !self.routes_writes() && self.answer_commands(tag, request, now) {
             return true;
         }
@@ -80,7 +90,11 @@ impl<S: Storage> Replica<S> {
             (Mode::Watched, Requester::Client(tag)) if !self.is_connection_watch_intact(tag.connection) => {
                 Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
             }
-            (Mode::Single | Mode::Transaction | Mode::Watched, _) => self.run_commands(request, now),
+            (Mode::Single | Mode::Transaction | Mode::Watched, _) => {
+                let mut opened = Opened::new();
+                let result = self.run_commands(request, &mut opened, now);
+                result.inspect_err(|refusal| self.report_limit_of(refusal, request, &opened))
+            }
         };
         self.refresh_indexes(&[]);
         if has_scripts {
@@ -115,7 +129,12 @@ impl<S: Storage> Replica<S> {
         Replies::new(Vec::new(), self.nothing_written())
     }
 
-    fn run_commands(&mut self, request: &mut Commands, now: Now) -> Result<Option<Replies>, Refusal> {
+    fn run_commands(
+        &mut self,
+        request: &mut Commands,
+        opened: &mut Opened,
+        now: Now,
+    ) -> Result<Option<Replies>, Refusal> {
         if request.writes() {
             self.check_feature(Feature::RedisWrites)?;
             self.check_writable()?;
@@ -126,24 +145,23 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::WritesStopped(reason.to_owned()));
         }
         let is_batched = is_batched(request);
-        let has_scripts = request.has(Flag::Script);
-        let delete_bytes = if has_scripts {
-            self.script_write_bytes_max()
+        let delete_bytes = if is_batched {
+            self.batch_bytes() / request.invocations().len().clamp(1, 16)
         } else {
-            self.delete_bytes(is_batched) / if is_batched { request.invocations().len().clamp(1, 16) } else { 1 }
+            self.delete_bytes()
         };
-        let mut opened = Opened::new();
-        let Some(values) = self.execute(request, delete_bytes, &mut opened)? else { return Ok(None) };
+        let Some(values) = self.execute(request, delete_bytes, opened)? else { return Ok(None) };
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
-        // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
-        let mut changes = self.redis_changes(&opened, has_scripts, now)?;
-        if !is_complete {
-            if !is_batched {
-                return Err(Refusal::DeleteTooLarge);
-            }
-            opened.iter_mut().for_each(|open| open.transaction.keep_separable_deletes());
-            changes = self.redis_changes(&opened, has_scripts, now)?;
+        if !is_complete && !is_batched {
+            return Err(Refusal::DeleteTooLarge);
         }
+        // Also checks an incomplete command, which must not delete anything if it would be rejected in the end.
+        let mut changes = self.redis_changes(opened, now)?;
+        if !is_complete {
+            opened.iter_mut().for_each(|open| open.transaction.keep_separable_deletes());
+            changes = self.redis_changes(opened, now)?;
+        }
+        opened.iter_mut().for_each(|open| open.transaction.release_records());
         let written = self.write_unwatched(changes, now)?;
         opened.iter().for_each(|open| self.watches.note_modified(open.database, open.transaction.modified()));
         Ok(is_complete.then(|| request.replies(values, written)))
@@ -157,21 +175,23 @@ impl<S: Storage> Replica<S> {
         opened: &mut Opened,
     ) -> Result<Option<Vec<Value>>, Refusal> {
         let is_batched = is_batched(request);
-        let mut usage = Usage::default();
+        let mut usage = Usage::of(request, self.redis_limits.time.clone());
         // A flush stores its position as it runs, so it cannot be repeated.
-        usage.can_postpone = !request.invocations().iter().any(is_flush);
+        usage.can_postpone = !request.invocations().iter().any(is_flush) && request.postponements < POSTPONEMENTS_MAX;
         let values = request.run_each(|database, invocation| {
             let at = opened.iter().position(|open| open.database == database).unwrap_or(opened.len());
             if at == opened.len() {
                 let keyspace = database.resolve(&self.catalog)?;
-                opened.push(Open { database, keyspace, transaction: self.redis_transaction(keyspace, delete_bytes) });
+                let transaction = self.redis_transaction(keyspace, delete_bytes);
+                opened.push(Open { database, keyspace, transaction, failed_key: None });
             }
-            let Open { keyspace, transaction, .. } = &mut opened[at];
+            usage.held_elsewhere = held_outside(opened, database);
+            let Open { keyspace, transaction, failed_key, .. } = &mut opened[at];
             usage.limits_reads = !is_batched || !invocation.writes();
             let source = Staged::new(&mut self.storage, *keyspace, &mut usage)
                 .with_proposals(self.coordination.proposals())
                 .with_indexes(&mut self.indexes);
-            self.scripting.run(transaction, source, invocation, &|call| {
+            let result = self.scripting.run(transaction, source, invocation, &|call| {
                 let ownership = keyspace.and_then(|id| self.catalog.ownership(id));
                 scripts::check_owner(
                     ownership,
@@ -179,7 +199,8 @@ impl<S: Storage> Replica<S> {
                     |tenure| self.coordination.has_confirmed(tenure),
                     call,
                 )
-            })
+            });
+            result.inspect_err(|_| *failed_key = invocation.keys().next().cloned())
         });
         // Building an index, as after a failover, must not use up a script's time. The index keeps its progress.
         let was_delayed = matches!(values, Err(Refusal::ScriptStopped(_))) && usage.has_built_index();
@@ -194,9 +215,14 @@ impl<S: Storage> Replica<S> {
         Staged::new(&mut self.storage, Some(keyspace), usage).with_proposals(self.coordination.proposals())
     }
 
-    fn delete_bytes(&self, is_batched: bool) -> usize {
-        let max = self.config.limits.write_set_bytes_max;
-        if is_batched { BATCH_BYTES.min(max / 4) } else { max / 2 }
+    /// The size of the deletes in one batch.
+    fn batch_bytes(&self) -> usize {
+        BATCH_BYTES.min(self.redis_limits().write_set_bytes_max / 4)
+    }
+
+    /// The size of the deletes in an atomic request.
+    fn delete_bytes(&self) -> usize {
+        self.redis_limits().write_set_bytes_max
     }
 
     fn redis_transaction(&self, keyspace: Option<KeyspaceId>, delete_bytes: usize) -> Transaction {
@@ -223,9 +249,9 @@ impl<S: Storage> Replica<S> {
     }
 
     /// The changes of a request, including the creation of its databases.
-    fn redis_changes(&mut self, opened: &[Open], has_scripts: bool, now: Now) -> Result<Vec<Change>, Refusal> {
+    fn redis_changes(&mut self, opened: &[Open], now: Now) -> Result<Vec<Change>, Refusal> {
         let mut changes = Vec::new();
-        for Open { database, keyspace, transaction } in opened {
+        for Open { database, keyspace, transaction, .. } in opened {
             let keyspace = match keyspace {
                 Some(keyspace) => *keyspace,
                 None if transaction.writes().next().is_none() => continue,
@@ -235,12 +261,9 @@ impl<S: Storage> Replica<S> {
                     keyspace
                 }
             };
-            self.append_changes(keyspace, transaction, has_scripts, &mut changes)?;
+            self.append_changes(keyspace, transaction, &mut changes)?;
         }
-        check_wire_count(&changes)?;
-        let bytes_max =
-            if has_scripts { self.script_write_bytes_max() } else { self.config.limits.write_set_bytes_max };
-        self.check_length_within(&changes, bytes_max)?;
+        self.check_redis_changes(&changes)?;
         Ok(changes)
     }
 
@@ -249,10 +272,9 @@ impl<S: Storage> Replica<S> {
         &self,
         keyspace: KeyspaceId,
         transaction: &Transaction,
-        has_scripts: bool,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let (before, mut puts) = (changes.len(), 0);
+        let before = changes.len();
         for (key, write) in transaction.writes() {
             let part = Part::of(&write.path);
             if part.is_some_and(Part::needs_level_4) {
@@ -262,12 +284,8 @@ impl<S: Storage> Replica<S> {
                 && part.is_some_and(Part::is_content)
             {
                 self.check_redis_put(key, value)?;
-                puts += 1;
             }
             changes.push(Change::of_field(keyspace, key.clone(), write));
-        }
-        if !has_scripts {
-            self.check_count(puts)?;
         }
         if changes.len() > before { self.check_not_quiesced(keyspace) } else { Ok(()) }
     }
@@ -284,10 +302,8 @@ impl<S: Storage> Replica<S> {
                 (len, max) => return Err(Refusal::KeyTooLong { len, max }),
             }
         }
-        match value.len() > limits.value_bytes_max {
-            true => Err(Refusal::ValueTooLong { len: value.len() as u64, max: limits.value_bytes_max as u64 }),
-            false => Ok(()),
-        }
+        let max = self.redis_limits().value_bytes_max;
+        if value.len() > max { Err(Refusal::ValueTooLong { len: value.len() as u64, max: max as u64 }) } else { Ok(()) }
     }
 
     /// Commits changes that abort no watch by themselves. For example, `SADD` of an existing member writes but modifies
@@ -298,6 +314,16 @@ impl<S: Storage> Replica<S> {
         }
         self.with_watches(|this, _| this.write_changes(now, |_, _| changes))
     }
+}
+
+/// What a request holds in the other databases.
+fn held_outside(opened: &[Open], database: DatabaseId) -> Held {
+    let mut total = Held::default();
+    for held in opened.iter().filter(|open| open.database != database).map(|open| open.transaction.held()) {
+        total.records += held.records;
+        total.bytes += held.bytes;
+    }
+    total
 }
 
 /// Whether a request gets the same replies if its deletes are committed ahead of it.

@@ -13,7 +13,6 @@ use polyarch_redis::{
 use crate::api::Refusal;
 use crate::api::redis::Commands;
 use crate::cluster::ownership::{Ownership, Tenure};
-use crate::limits::wire;
 use crate::model::range::Owner;
 use crate::replica::{Now, Replica, StreamId};
 use crate::storage::Storage;
@@ -109,12 +108,6 @@ impl<S: Storage> Replica<S> {
     /// The monotonic time from which [`Input::ScriptTurn`](crate::Input::ScriptTurn) is due, if it is needed.
     pub fn script_turn_due_ms(&self) -> Option<u64> {
         self.scripting.paused_until_ms.or((!self.scripting.spent.is_zero()).then_some(0))
-    }
-
-    /// An application cannot split the scripts of its libraries, which move thousands of jobs at a time. They get twice
-    /// the bytes of another write, up to the largest valid setting, and as many changes as the wire format allows.
-    pub(super) fn script_write_bytes_max(&self) -> usize {
-        (self.config.limits.write_set_bytes_max * 2).min(wire::WRITE_SET_BYTES_MAX / 2)
     }
 
     pub(in crate::replica) fn start_script_turn(&mut self, now: Now) {

@@ -1,23 +1,29 @@
 //! The staged records as the source of a Redis transaction.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::{Record, seeded_bug};
-use polyarch_redis::{Indexes, Source, SourcePage};
+use polyarch_redis::{Held, Indexes, Source, SourcePage};
 
 use super::IndexCache;
+use super::limits::{TimeLimit, check_held};
 use crate::api::Refusal;
-use crate::api::redis::ReplyBytes;
+use crate::api::redis::{Commands, ReplyBytes};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::coordination::Proposals;
 use crate::scan::ScanBudget;
 use crate::storage::{Storage, StorageError};
 
-/// The most records that a transaction reads. All other writes wait meanwhile.
-const RECORDS_MAX: usize = 200_000;
+/// The records between two readings of the clock.
+const TIMED_RECORDS: usize = 1_024;
+/// A request that has read this many records is not postponed, because it would have to read them again.
+const REPEATED_RECORDS_MAX: usize = 65_536;
 /// A record counts once more for each of these that it has.
 const RECORD_BYTES: usize = 4 << 10;
+/// The most work in one step that no clock can interrupt, such as the match of a pattern.
+const STEP_BYTES_MAX: usize = 1 << 30;
 const PAGE_BYTES: usize = 1 << 20;
 /// A request can always add this many records to indexes, so small collections never wait for a large one.
 const PROMPT_INDEX_RECORDS: usize = 512;
@@ -25,21 +31,36 @@ const PROMPT_INDEX_RECORDS: usize = 512;
 /// What one request has read so far.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// Whether [`RECORDS_MAX`] applies. A single write must succeed on a collection of any size.
+    /// Whether the time limit applies. A single write must succeed on a collection of any size.
     pub(super) limits_reads: bool,
     /// Whether the request can run again later, when more of an index can be built.
     pub(super) can_postpone: bool,
     /// Whether the source has failed for that reason.
     pub(super) is_postponed: bool,
+    /// What the request's transactions in other databases hold.
+    pub(super) held_elsewhere: Held,
+    time_limit: Option<TimeLimit>,
+    /// The first reading of the clock. Most requests never read it.
+    started: Option<Duration>,
     records: usize,
     indexed_records: usize,
     reply_bytes: ReplyBytes,
 }
 
 impl Usage {
-    /// Whether the request has added many records to indexes, and can run again.
+    pub(super) fn of(request: &Commands, time_limit: Option<TimeLimit>) -> Self {
+        Self { time_limit, reply_bytes: request.reply_bytes(), ..Self::default() }
+    }
+
+    fn is_overdue(&mut self) -> bool {
+        let Some(TimeLimit { max, clock }) = &self.time_limit else { return false };
+        let now = clock();
+        now.saturating_sub(*self.started.get_or_insert(now)) > *max
+    }
+
+    /// Whether the request has added many records to indexes, and can run again at little cost.
     pub(super) fn has_built_index(&self) -> bool {
-        self.can_postpone && self.indexed_records >= PROMPT_INDEX_RECORDS
+        self.can_postpone && self.indexed_records >= PROMPT_INDEX_RECORDS && self.records < REPEATED_RECORDS_MAX
     }
 }
 
@@ -71,11 +92,14 @@ impl<'a, S> Staged<'a, S> {
         if !self.usage.limits_reads {
             return Ok(());
         }
-        self.usage.records += 1 + bytes() / RECORD_BYTES;
-        match self.usage.records > RECORDS_MAX {
-            true => Err(Refusal::TransactionTooLarge { records_max: RECORDS_MAX as u64 }),
-            false => Ok(()),
+        let before = self.usage.records;
+        let bytes = bytes();
+        self.usage.records += 1 + bytes / RECORD_BYTES;
+        let is_timed = self.usage.records / TIMED_RECORDS > before / TIMED_RECORDS;
+        if bytes > STEP_BYTES_MAX || (is_timed && self.usage.is_overdue()) {
+            return Err(Refusal::TransactionTooLarge { records_max: before as u64 });
         }
+        Ok(())
     }
 }
 
@@ -118,6 +142,16 @@ impl<S: Storage> Source for Staged<'_, S> {
         self.usage.reply_bytes.add(bytes)
     }
 
+    fn reserved_total(&mut self) -> Option<&mut usize> {
+        Some(self.usage.reply_bytes.total_mut())
+    }
+
+    fn check_held(&mut self, mut held: Held) -> Result<(), Refusal> {
+        held.records += self.usage.held_elsewhere.records;
+        held.bytes += self.usage.held_elsewhere.bytes;
+        check_held(held)
+    }
+
     fn count_work(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.count(|| bytes)
     }
@@ -136,7 +170,7 @@ impl<S: Storage> Source for Staged<'_, S> {
         let (Some(keyspace), Some(indexes)) = (self.keyspace, &self.indexes) else {
             return self.scan(prefix, after, limit);
         };
-        let is_paced = can_postpone && self.usage.can_postpone && self.usage.indexed_records >= PROMPT_INDEX_RECORDS;
+        let is_paced = can_postpone && self.usage.has_built_index();
         if is_paced && !indexes.can_build() {
             self.usage.is_postponed = true;
             return Err(Refusal::Busy);

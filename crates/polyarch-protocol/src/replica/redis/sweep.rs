@@ -23,7 +23,7 @@ impl<S: Storage> Replica<S> {
         have_all_responded: bool,
         now: Now,
     ) -> Result<(Written, bool), Refusal> {
-        let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.delete_bytes(true));
+        let mut transaction = Transaction::new(self.next_dot(), horizon_ms, self.batch_bytes());
         for key in keys {
             let mut usage = Usage::default();
             let source = Staged::new(&mut self.storage, Some(keyspace), &mut usage);

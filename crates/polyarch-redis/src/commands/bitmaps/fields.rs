@@ -7,7 +7,7 @@ use crate::database::{Database, Outcome};
 use crate::{Arguments, ErrorReply, KeyType, Part, Value, parse_integer};
 
 /// No configuration allows a longer value, so it is rejected before it is allocated.
-const STRING_BYTES_MAX: usize = 8 << 20;
+const STRING_BYTES_MAX: usize = 16 << 20;
 const OVERFLOWS: [(&str, Overflow); 3] =
     [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
 

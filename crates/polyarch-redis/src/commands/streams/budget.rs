@@ -5,7 +5,7 @@ use crate::Value;
 
 /// The most entries that `XREADGROUP` and `XAUTOCLAIM` deliver at a time. Each delivery is a write.
 pub(super) const DELIVERIES_MAX: usize = 2_000;
-/// About half of the limit for replies, which leaves room for the entry that exceeds it.
+/// About half of the lowest limit for replies, which leaves room for the entry that exceeds it.
 const REPLY_BYTES: usize = 8 << 20;
 /// What an id, a field or a value counts in addition to its length.
 const ITEM_BYTES: usize = 48;

@@ -13,6 +13,8 @@ use crate::api::edit::Edit;
 use crate::api::forward::{Submission, Work};
 
 const BYTES_MAX: usize = 256 << 20;
+/// The most that a large request counts for, so that it can wait too and leaves space for others.
+const COUNTED_BYTES_MAX: usize = BYTES_MAX / 4;
 /// What a request uses in addition to its contents, including its stream.
 const REQUEST_BYTES: usize = 1 << 10;
 /// What each origin of a session token uses.
@@ -36,7 +38,7 @@ impl Budget {
 
     /// `None` if the request does not fit.
     pub(super) fn reserve(&self, submission: &Submission) -> Option<Reservation> {
-        let bytes = bytes_of(submission)?;
+        let bytes = bytes_of(submission)?.min(COUNTED_BYTES_MAX);
         (self.0.load(Ordering::Relaxed) + bytes <= BYTES_MAX).then(|| {
             self.0.fetch_add(bytes, Ordering::Relaxed);
             Reservation { used: self.0.clone(), bytes }

@@ -11,6 +11,7 @@ use super::streams::{Queued, Rejections, Stream};
 use super::{Router, Routing, Target, session_of};
 use crate::api::commit::WriteConcern;
 use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
+use crate::api::redis::{Commands, LARGE_REQUEST_BYTES_MAX};
 use crate::api::{Refusal, RefusalOutcome, Response, Written};
 use crate::limits::wire;
 use crate::replica::{Now, Requester, StreamId};
@@ -20,7 +21,7 @@ use crate::replication::LinkId;
 const GROUP_REQUESTS_MAX: usize = 1_024;
 const GROUP_BYTES: usize = 256 << 10;
 /// The longest request that is forwarded. With a group before it and a token, it still fits in a frame.
-pub(super) const REQUEST_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - wire::TOKEN_BYTES_MAX;
+const REQUEST_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - wire::TOKEN_BYTES_MAX;
 /// How long a response may take after the owner's deadline, or after its route has changed, on a LAN.
 const RESPONSE_MS: u64 = 1_000;
 /// A former leader responds when it learns of its successor, so only this fraction of that time is waited for.
@@ -244,10 +245,22 @@ pub(super) fn encode_request(queued: &Queued, now: Now) -> Result<Bytes, Refusal
         }
     };
     let encoded = forward::encode(&(&queued.submission.client, timeout_ms, wait_ms, &queued.submission.work));
-    if encoded.len() > REQUEST_BYTES_MAX {
+    if let Work::Commands(request) = &queued.submission.work {
+        check_commands(request, encoded.len())?;
+    } else if encoded.len() > REQUEST_BYTES_MAX {
         return Err(Refusal::WriteTooLong { len: encoded.len() as u64, max: REQUEST_BYTES_MAX as u64 });
     }
     Ok(encoded)
+}
+
+/// Rejects commands that their recipient could not read in a message of `bytes` bytes.
+pub(super) fn check_commands(request: &Commands, bytes: usize) -> Result<(), Refusal> {
+    let count = request.invocations().len();
+    if !request.may_be_large() && count > wire::CHANGES_MAX {
+        return Err(Refusal::TooManyChanges { len: count as u64, max: wire::CHANGES_MAX as u64 });
+    }
+    let max = if request.may_be_large() { LARGE_REQUEST_BYTES_MAX + REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX };
+    if bytes > max { Err(Refusal::WriteTooLong { len: bytes as u64, max: max as u64 }) } else { Ok(()) }
 }
 
 /// Like [`of_owner`]. A leader that rejects writes hands over to another voter.

@@ -11,7 +11,8 @@ use crate::api::{Refusal, Response};
 use crate::replica::coordination::calls::Caller;
 use crate::replica::{Now, Requester, StreamId};
 
-/// Bytes of forwarded groups that may be waiting on this node. Each counts as at least [`SERVED_BYTES_MIN`].
+/// Bytes of forwarded groups that may be waiting on this node. Each counts as at least [`SERVED_BYTES_MIN`],
+/// and as at most a quarter.
 const SERVED_BYTES_MAX: usize = 64 << 20;
 const SERVED_BYTES_MIN: usize = 4 << 10;
 /// The longest client name in a group. It becomes part of a write set, and certificates allow far less.
@@ -53,9 +54,9 @@ impl Router<'_> {
     /// group is invalid.
     pub(super) fn accept_group(&mut self, caller: Caller, body: &[u8], now: Now) -> Option<(StreamId, Rejections)> {
         let ForwardedGroup { after, requests } =
-            forward::decode(body).filter(|group: &ForwardedGroup| !group.requests.is_empty())?;
+            forward::decode(body).filter(|group: &ForwardedGroup<&[u8]>| !group.requests.is_empty())?;
         let group = self.ids.next();
-        let bytes = body.len().max(SERVED_BYTES_MIN);
+        let bytes = body.len().clamp(SERVED_BYTES_MIN, SERVED_BYTES_MAX / 4);
         let served = &mut self.state.served;
         let is_full = served.bytes > SERVED_BYTES_MAX;
         served.bytes += bytes;
@@ -66,7 +67,7 @@ impl Router<'_> {
         let mut rejections = Vec::new();
         for (index, encoded) in requests.into_iter().enumerate() {
             let tag = Requester::Member { group, index };
-            let Some(mut queued) = decode_request(tag, &encoded, now) else {
+            let Some(mut queued) = decode_request(tag, encoded, now) else {
                 rejections.push((tag, Refusal::Malformed("the forwarded request is invalid".to_owned())));
                 continue;
             };

@@ -15,11 +15,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use polyarch_client::redis::{DatabaseId, Invocation};
+use polyarch_protocol::limits::RedisLimits;
 
 use calls::{invocation, text};
 
 /// Longer values are not imported, whatever the node's limits.
-pub(super) const VALUE_BYTES_MAX: usize = 4 << 20;
+pub(super) const VALUE_BYTES_MAX: usize = RedisLimits::MAX.value_bytes_max;
 
 /// A key to import.
 pub(crate) struct Key {

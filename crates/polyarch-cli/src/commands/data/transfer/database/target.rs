@@ -155,7 +155,7 @@ impl KeyWriter<'_> {
     /// The node applies its own limits. A dry run has to assume the defaults.
     fn exceeds_limits(&self, chunk: &[Element]) -> bool {
         let (key_max, value_max) = if self.target.is_dry_run {
-            (Limits::default().key_bytes_max, Limits::default().value_bytes_max)
+            (Limits::default().key_bytes_max, VALUE_BYTES_MAX)
         } else {
             (KEY_BYTES_MAX / 2 - 2, VALUE_BYTES_MAX)
         };

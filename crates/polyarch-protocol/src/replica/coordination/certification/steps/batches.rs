@@ -9,7 +9,6 @@ use polyarch_crdt::{Record, seeded_bug};
 use crate::api::batch::{Batch, Ticket, WatchId};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Written, forward};
-use crate::limits::wire;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::Change;
 use crate::replica::coordination::certification::databases::draft::{Draft, Part};
@@ -188,9 +187,6 @@ impl<S: Storage> Replica<S> {
             abort_watches(watches, &modified);
             return Ok(Some(outcome(request.replies(values, unwritten()))));
         }
-        if changes.len() >= wire::CHANGES_MAX {
-            return Err(Refusal::TooManyChanges { len: changes.len() as u64 + 1, max: wire::CHANGES_MAX as u64 });
-        }
         let hlc = match &run.draft {
             Some(draft) => draft.hlc,
             None => self.writes.next_timestamp(now),
@@ -201,7 +197,7 @@ impl<S: Storage> Replica<S> {
         if let Some(draft) = &mut run.draft {
             return Ok(draft.add(request, part, own.len()).then_some(own));
         }
-        run.draft = Some(Draft::new(hlc, request, part, own.len(), self.config.limits.write_set_bytes_max));
+        run.draft = Some(Draft::new(hlc, request, part, own.len(), self.redis_limits().write_set_bytes_max));
         Ok(Some(own))
     }
 

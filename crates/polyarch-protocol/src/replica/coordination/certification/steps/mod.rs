@@ -190,6 +190,7 @@ impl<S: Storage> Replica<S> {
                 let (id, body) = CallBody::of_voter(group, bytes, is_ordered);
                 return self.call_member(to, id, body, false);
             }
+            FromVoter::PartCommitted { .. } => return,
             FromVoter::Health(health) => return certifier.voter_health = health,
             FromVoter::Status(status) => return certifier.status = status,
             FromVoter::Committed(mut write_sets) => {

@@ -10,6 +10,7 @@ use crate::api::voter::ToVoter;
 use crate::api::{Refusal, Written};
 use crate::cluster::catalog::SystemRecord;
 use crate::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
+use crate::cluster::level::Feature;
 use crate::limits::wire;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::certification::leader::Leadership;
@@ -19,7 +20,7 @@ use crate::replica::write::coordinator::system_change;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
-/// A Raft log record holds the write set and a header.
+/// A Raft log record of release 0.4 holds the write set and a header.
 const WRITE_SET_BYTES_MAX: usize = wire::WRITE_SET_BYTES_MAX - (1 << 10);
 
 impl<S: Storage> Replica<S> {
@@ -156,8 +157,10 @@ impl<S: Storage> Replica<S> {
         let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()));
         let bytes = write_set.encode();
-        if bytes.len() > WRITE_SET_BYTES_MAX {
-            return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: WRITE_SET_BYTES_MAX as u64 });
+        let may_be_large = self.catalog.schema().supports(Feature::LargeTransactions);
+        let max = if may_be_large { wire::LARGE_WRITE_SET_BYTES_MAX } else { WRITE_SET_BYTES_MAX };
+        if bytes.len() > max {
+            return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
         }
         let mut stored = BTreeMap::new();
         for key in write_set.changes.iter().map(Change::record_key) {
@@ -171,7 +174,7 @@ impl<S: Storage> Replica<S> {
             leadership.databases.watches.note_changes(&write_set.changes, &self.catalog);
         }
         self.refresh_indexes(&write_set.changes);
-        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes });
+        self.send_to_voter(ToVoter::Propose { leadership: id, after: head, write_set: bytes, may_split: may_be_large });
         Ok(Written { dot: Some(dot), hlc: Some(hlc), token: Default::default() })
     }
 

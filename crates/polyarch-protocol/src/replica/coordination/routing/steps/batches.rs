@@ -5,7 +5,7 @@ use crate::api::forward::{self, ForwardedGroup, ForwardedResults, Work};
 use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::replica::coordination::calls::Caller;
 use crate::replica::coordination::routing::batches::{Arrival, commands_of};
-use crate::replica::coordination::routing::flight::REQUEST_BYTES_MAX;
+use crate::replica::coordination::routing::flight::check_commands;
 use crate::replica::coordination::routing::streams::Stream;
 use crate::replica::coordination::routing::{Queued, Route, session_of};
 use crate::replica::{Now, Replica, Requester, StreamId};
@@ -42,12 +42,8 @@ impl<S: Storage> Replica<S> {
         if request.writes() {
             self.check_writable()?;
         }
-        match request.encoded_bytes() {
-            len if len > REQUEST_BYTES_MAX - BATCH_BYTES => {
-                Err(Refusal::WriteTooLong { len: len as u64, max: (REQUEST_BYTES_MAX - BATCH_BYTES) as u64 })
-            }
-            _ => Ok(Some(Route::Batch)),
-        }
+        check_commands(request, BATCH_BYTES + request.encoded_bytes())?;
+        Ok(Some(Route::Batch))
     }
 
     /// Ends the watch that a request replaces. Returns whether the request continues a watch that the leader has.
@@ -113,7 +109,7 @@ impl<S: Storage> Replica<S> {
         let id = stream.flight.insert(flight).id;
         let body = forward::encode(&ForwardedGroup { after: [leader_dot].into_iter().collect(), requests: vec![copy] });
         if to == own {
-            self.serve_group(Caller { server_id: own, boot_id: self.config.boot_id, id }, &body, now);
+            self.serve_group(Caller { server_id: own, boot_id: self.config.boot_id, id }, body, now);
         } else {
             self.call_member(to, id, CallBody::Forward(body), false);
         }

@@ -2,6 +2,7 @@
 
 mod batches;
 
+use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
 
 use super::flight::{Arrival, Departure, Group, encode_request};
@@ -104,11 +105,18 @@ impl<S: Storage> Replica<S> {
                 let rest = std::mem::take(&mut stream.queue);
                 [first].into_iter().chain(rest).for_each(|queued| self.answer(queued.tag, Err(refusal.clone())));
             }
-            Route::Reject(refusal) => self.answer(first.tag, Err(refusal)),
+            Route::Reject(refusal) => self.reject(&first, refusal),
         }
         let Some(unfinished) = unfinished else { return true };
         stream.queue.push_front(unfinished);
         false
+    }
+
+    fn reject(&mut self, queued: &Queued, refusal: Refusal) {
+        if let Work::Commands(request) = &queued.submission.work {
+            self.report_limit(&refusal, request);
+        }
+        self.answer(queued.tag, Err(refusal));
     }
 
     fn route(&mut self, queued: &Queued, now: Now) -> Route {
@@ -178,7 +186,7 @@ impl<S: Storage> Replica<S> {
         if let Work::Commands(request) = &mut queued.submission.work {
             let overdue_ms = now.mono_ms.saturating_sub(queued.deadline_ms - queued.postponed_ms);
             if let Err(refusal) = check_script_delay(request, overdue_ms) {
-                self.answer(queued.tag, Err(refusal));
+                self.reject(&queued, refusal);
                 return None;
             }
             return (!self.answer_commands(queued.tag, request, now)).then_some(queued);
@@ -209,7 +217,7 @@ impl<S: Storage> Replica<S> {
         let mut group = Group::new(&first, target);
         match encode_request(&first, now) {
             Ok(encoded) => self.router().add_to_group(&mut group, first, encoded, target),
-            Err(refusal) => return self.answer(first.tag, Err(refusal)),
+            Err(refusal) => return self.reject(&first, refusal),
         }
         while let Some(next) = stream.queue.pop_front_if(|next| group.has_room_for(next)) {
             if let Route::Forward(target) = self.route(&next, now)
@@ -242,8 +250,11 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Runs a group that another member has forwarded.
-    pub(in crate::replica::coordination) fn serve_group(&mut self, caller: Caller, body: &[u8], now: Now) {
-        if let Some((stream, rejections)) = self.router().accept_group(caller, body, now) {
+    pub(in crate::replica::coordination) fn serve_group(&mut self, caller: Caller, body: Bytes, now: Now) {
+        let accepted = self.router().accept_group(caller, &body, now);
+        // A large request needs the memory.
+        drop(body);
+        if let Some((stream, rejections)) = accepted {
             self.reject_all(rejections);
             self.advance_stream(stream, now);
         }
