@@ -423,6 +423,11 @@ impl ScanRange {
         self.start.as_ref()
     }
 
+    /// Whether the range has a prefix, and starts at its beginning.
+    pub(crate) fn is_whole_prefix(&self) -> bool {
+        matches!(&self.start, Bound::Included(start) if start.as_bytes() == self.prefix)
+    }
+
     /// Whether `key` is before the start.
     pub(crate) fn starts_after(&self, key: &RecordKey) -> bool {
         match &self.start {

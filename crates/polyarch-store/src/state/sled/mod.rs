@@ -23,6 +23,8 @@
 //!   not dropped either, because the last one flushes, and aborts the process when that fails.
 //! - Its own comments mention a deadlock between node merges and batches. Batches merge nothing, and
 //!   [`Tree::remove`](sled::Tree::remove), which does, is not called.
+//! - Leaves that batches empty therefore stay. A forward iterator passes over any number of them, and ignores its upper
+//!   bound until it finds a key within its bounds. Only a backward iterator stops at its bound.
 //! - It damages some of its own files, which `repair.rs` undoes before each open.
 //! - It treats every invalid frame of its index as the end of a torn log, and continues with older locations of leaves.
 //!   `check.rs` finds the frame, or the records that no longer match the digest.
@@ -118,6 +120,27 @@ impl BorrowedHandle<'_> {
     fn step(&self) -> &Tree {
         self.watch.step(self.beat);
         self.tree
+    }
+
+    /// Like [`BorrowedHandle::entries`], but the first page of a prefix ends without a look at the leaves that follow it.
+    /// Later pages do look, because each would otherwise pass over the empty leaves at the end of the range.
+    fn entries_of_page(
+        &self,
+        range: &ScanRange,
+    ) -> Result<impl Iterator<Item = Result<(InlineArray, InlineArray), StateError>>, StateError> {
+        let mut last = None;
+        let mut is_finished = false;
+        if range.is_whole_prefix() {
+            let found = self.step().range(LAYOUT.first(range)..LAYOUT.end(range)).next_back();
+            last = found.transpose().map_err(failed("read"))?.map(|(key, _)| key);
+            is_finished = last.is_none();
+        }
+        let mut entries = self.entries(range);
+        Ok(std::iter::from_fn(move || {
+            let entry = if is_finished { None } else { entries.next() }?;
+            is_finished = entry.as_ref().is_ok_and(|(key, _)| last.as_ref().is_some_and(|last| key >= last));
+            Some(entry)
+        }))
     }
 
     /// The stored entries of records, from the start of a range on.
@@ -291,7 +314,7 @@ impl StateStore for SledState {
 
     fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
         let records = range.clone().before_settled();
-        let mut found = self.with_tree(|lent| LAYOUT.scan(&records, budget, lent.entries(range)))?;
+        let mut found = self.with_tree(|lent| LAYOUT.scan(&records, budget, lent.entries_of_page(range)?))?;
         if found.is_full() || !range.reaches_into(KeyspaceId::SETTLED) {
             return Ok(found);
         }

@@ -294,3 +294,28 @@ fn errors_omit_the_locations_in_sleds_source() {
     );
     assert_eq!(said("a -> b"), "the state store cannot be read: a -> b");
 }
+
+/// An entry beyond the range would show that the scan has passed over the empty leaves before it.
+#[test]
+fn the_first_page_of_a_prefix_ends_without_reading_the_leaves_after_it() {
+    let data = tempfile::tempdir().unwrap();
+    let state = SledState::open(data.path(), &StateConfig::default()).unwrap();
+    let write = |numbers: Vec<usize>, record: Option<Record>| {
+        let batch = numbers.into_iter().map(|number| (key(number), record.clone().map(|one| Arc::new(one).into())));
+        state.apply_sorted(batch.collect(), &Checkpoint::default()).unwrap();
+    };
+    let is_kept = |number: &usize| (1_100..1_400).contains(number) || [2_000, 3_999, 5_999].contains(number);
+    write((0..6_000).collect(), Some(record(vec![0])));
+    write((0..6_000).filter(|number| !is_kept(number)).collect(), None);
+    for width in [1, 100, 1_000] {
+        for start in (0..7_000).step_by(width.max(100)) {
+            let prefix = &format!("{start:08}")[..8 - width.ilog10() as usize];
+            let range = ScanRange::prefix(KeyspaceId::SYSTEM, prefix.as_bytes());
+            let expected: Vec<RecordKey> = (start..start + width).filter(is_kept).map(key).collect();
+            let page = state.scan(&range, ScanBudget::new(1_000, usize::MAX)).unwrap();
+            assert!(page.records.iter().map(|(key, _)| key).eq(&expected), "{prefix}");
+            let read = state.with_tree(|lent| Ok(lent.entries_of_page(&range)?.count())).unwrap();
+            assert_eq!(read, expected.len(), "{prefix}");
+        }
+    }
+}
