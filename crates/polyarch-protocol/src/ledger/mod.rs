@@ -390,7 +390,10 @@ pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
     if changes.len() < 2 || changes.iter().all(|change| change.field.as_str().is_empty()) {
         return shapes;
     }
-    let superseding = changes.iter().enumerate().filter(|(_, change)| !change.supersedes.is_empty());
+    // The elements of a Redis collection have no shapes, and a write set can delete very many.
+    let has_shapes = |change: &Change| !change.keyspace.is_redis() || Place::is_head(&change.key);
+    let superseding =
+        changes.iter().enumerate().filter(|(_, change)| !change.supersedes.is_empty() && has_shapes(change));
     let place = |change: &'_ Change| (change.keyspace, change.key.clone());
     let places: BTreeMap<_, usize> =
         superseding.map(|(at, change)| ((place(change), change.field.as_str()), at)).collect();

@@ -9,7 +9,8 @@
 //! stream      'x'  escaped key  00 02  element
 //! ```
 //!
-//! Escaping replaces each byte `00` with `00 FF`. Heads are adjacent, so a scan of keys reads no elements.
+//! Escaping replaces each byte `00` with `00 FF`. Heads are adjacent, so a scan of keys reads no elements. A long field or
+//! member is [abbreviated](super::name).
 
 use std::borrow::Cow;
 
@@ -68,7 +69,8 @@ impl<'a> Place<'a> {
         }
     }
 
-    pub(crate) fn is_head(record_key: &[u8]) -> bool {
+    /// Whether a record key is that of a head.
+    pub fn is_head(record_key: &[u8]) -> bool {
         record_key.starts_with(b"k")
     }
 
