@@ -7,7 +7,7 @@
 /// the limits of the wire format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest key, in bytes. Default 4 KiB.
+    /// Longest key, in bytes. Default 4 KiB. [Redis keys](Limits::redis_key_bytes_max) can be longer.
     pub key_bytes_max: usize,
     /// Longest value, in bytes. Default 1 MiB.
     pub value_bytes_max: usize,
@@ -47,6 +47,15 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// Longest Redis key, in bytes. It is `key_bytes_max` up to 32,766, but at least 16 KiB unless that limit is below its
+    /// default.
+    pub fn redis_key_bytes_max(&self) -> usize {
+        if self.key_bytes_max < Self::default().key_bytes_max {
+            return self.key_bytes_max;
+        }
+        self.key_bytes_max.clamp(16 << 10, polyarch_redis::NAME_BYTES_MAX)
+    }
+
     /// These limits, capped at the limits of the wire format.
     pub fn within_wire(mut self) -> Self {
         self.key_bytes_max = self.key_bytes_max.min(wire::KEY_BYTES_MAX);

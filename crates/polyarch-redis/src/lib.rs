@@ -48,6 +48,7 @@ pub use invocation::Invocation;
 pub use records::cell::parse_integer;
 pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
 pub use records::draft::{Draft, Part};
+pub use records::name::{NAME_BYTES_MAX, is_long_name};
 pub use records::place::{Place, field_of_path, path_of_field};
 pub use scripts::{
     CheckOwner, Host, SCRIPT_MEMORY_BYTES_MAX, Script, ScriptGrants, ScriptRunner, ScriptTexts, Scripts, Stop,

@@ -56,10 +56,10 @@ fn a_malformed_request_ends_its_connection_after_the_earlier_replies() {
 fn a_command_over_a_limit_is_rejected_and_writes_nothing() {
     let cluster = Cluster::start_with(1, &format!("{}[storage]\nstate_backend = 'fjall'\n", open_gateway()));
     let (mut redis, long, largest) = (cluster.redis(1), "k".repeat(200_000), "v".repeat(1 << 20));
-    redis.expect(&format!("SET big {largest}; HSET h f v; SET {} v", &long[..4_096]), "OK; 1; OK");
+    redis.expect(&format!("SET big {largest}; HSET h f v; SET {} v", &long[..16_384]), "OK; 1; OK");
     redis.expect(&format!("GET {long}; HGET h {long}; HDEL h f {long}; DEL {long}"), "nil; nil; 1; 0");
-    redis.rejects(&format!("MSET a v {long} v"), "key is 200000 bytes, the limit is 4096");
-    redis.rejects(&format!("SADD s {long}"), "the limit is 4096");
+    redis.rejects(&format!("MSET a v {long} v"), "key is 200000 bytes, the limit is 16384");
+    redis.rejects(&format!("SADD {} m", &long[..16_385]), "the limit is 16384");
     redis.rejects("SETRANGE big 16777216 x", "the limit is 16777216");
     redis.rejects(&format!("MGET{}", " big".repeat(10_000)), "more than 268435456 bytes");
     redis.rejects(&format!("MULTI; SET a v; {}EXEC", "CLIENT LIST; ".repeat(17)), "EXECABORT");

@@ -9,6 +9,7 @@ mod differential;
 mod eviction;
 mod large;
 mod limits;
+mod long_names;
 mod monitoring;
 mod pubsub;
 mod queues;

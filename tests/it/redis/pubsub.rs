@@ -17,7 +17,7 @@ fn subscribers_receive_the_messages_of_commands_that_took_effect() {
     subscriber.rejects("GET k", "Can't execute 'get'");
     redis.expect("PUBSUB CHANNELS; PUBSUB NUMSUB a b; PUBSUB NUMPAT; PUBSUB SHARDCHANNELS b*", "[a]; [a 1 b 0]; 1; []");
     redis.expect("WATCH k; SET k v; MULTI; PUBLISH a aborted; EXEC", "OK; OK; OK; QUEUED; nil");
-    redis.rejects(&format!("MULTI; PUBLISH a rejected; SET {} v; EXEC", "k".repeat(5_000)), "the limit is 4096");
+    redis.rejects(&format!("MULTI; PUBLISH a rejected; SET {} v; EXEC", "k".repeat(20_000)), "the limit is 16384");
     redis.rejects(&format!("PUBLISH a {}", "m".repeat(5 << 20)), "the limit is 4194304");
     redis.rejects(&format!("SUBSCRIBE {}", "c".repeat(5_000)), "the limit is 4096");
     redis.rejects(&format!("PSUBSCRIBE {}", each(0..4_000, " ", |n| format!("*{n}??*"))), "patterns of a node");

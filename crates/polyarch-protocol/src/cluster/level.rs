@@ -104,6 +104,8 @@ pub enum Feature {
     HiddenCollections,
     /// Redis requests, replies and write sets that exceed the frames of an older member.
     LargeTransactions,
+    /// Redis fields and members whose record keys are abbreviated. An older member would return the abbreviation.
+    LongNames,
 }
 
 impl Feature {
@@ -145,6 +147,7 @@ impl Feature {
             Self::KeysBelowFloor => (Level::V5, "an idempotency key after the clocks were set back"),
             Self::HiddenCollections => (Level::V5, "keeping a hidden collection"),
             Self::LargeTransactions => (Level::V5, "a large Redis transaction"),
+            Self::LongNames => (Level::V5, "a Redis field or member that has more than 32,766 bytes with its key"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, Refusal, Request, Response, Written};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode, Replies};
-use polyarch_protocol::{Work, admin};
+use polyarch_protocol::{Input, Level, Work, admin};
 use polyarch_redis::Reply::{Done, Integer};
 use polyarch_redis::{
     Command, ExpireIf, Expiry, HASH, Invocation, KeyFilter, Operation, Part, Reply, SET, SetOperator, Value,
@@ -200,7 +200,7 @@ fn forwarded_commands_get_their_own_replies() {
     let lock = || Command::SetManyIfAbsent(vec![("lock".into(), "v".into())]);
     let pipeline = [
         (increment("n"), Some(Integer(1))),
-        (set(&"k".repeat(5_000), "v"), None),
+        (set(&"k".repeat(20_000), "v"), None),
         (increment("n"), Some(Integer(2))),
         (on("n", Operation::GetAndDelete), Some(Reply::Value(Some("2".into())))),
         (lock(), Some(Integer(1))),
@@ -221,6 +221,26 @@ fn forwarded_commands_get_their_own_replies() {
 fn argument_lists(mode: Mode, lines: &[&'static str]) -> Commands {
     let invocation = |line: &&'static str| Invocation::new(line.split(' ')).expect("the table has the command");
     Commands::of(mode, lines.iter().map(|line| (DatabaseId::default(), invocation(line))).collect())
+}
+
+#[test]
+fn an_abbreviated_member_needs_level_5_and_is_limited_like_a_value() {
+    let mut config = config(1, 1);
+    config.limits.value_bytes_max = 40_000;
+    let mut node = Node::with(config);
+    node.found();
+    node.handle(Input::RaiseLevel(Level::V4));
+    let add = |node: &mut Node, len| {
+        let command = on("k", Operation::AddMembers(vec![vec![b'm'; len].into()]));
+        call(node, Mode::Single, [command]).map(|result| result.replies)
+    };
+    assert_eq!(add(&mut node, 32_765), Ok(vec![Integer(1)]));
+    assert!(matches!(add(&mut node, 32_766), Err(Refusal::UpgradeNotFinished { .. })));
+    node.command(admin::Command::FinishUpgrade).expect("it is the only member");
+    assert_eq!(add(&mut node, 32_765), Ok(vec![Integer(0)]));
+    assert_eq!(add(&mut node, 32_766), Ok(vec![Integer(1)]));
+    assert_eq!(add(&mut node, 40_000), Ok(vec![Integer(1)]));
+    assert_eq!(add(&mut node, 40_001), Err(Refusal::ValueTooLong { len: 40_001, max: 40_000 }));
 }
 
 #[test]

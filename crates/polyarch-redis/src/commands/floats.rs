@@ -54,12 +54,12 @@ pub(super) fn increment_element_to(
     sum: Bytes,
 ) -> Outcome<()> {
     let mut head = db.collection_to_extend(key, of)?;
-    let record_key = db.reserved(head.elements(of).record_key(element))?;
+    let record_key = db.element_key(head.elements(of), element)?;
     let mut draft = db.element_draft(&head, &record_key)?;
     if !draft.increment_to(&sum) {
         draft.set_value(sum);
     }
-    db.store(record_key, draft);
+    db.store_element(head.elements(of), element, record_key, draft)?;
     head.mark_as(of);
     db.store_head(head);
     Ok(())

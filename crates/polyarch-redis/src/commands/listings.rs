@@ -181,6 +181,7 @@ fn scan_elements(db: &mut Database<'_>, args: Arguments<'_>, of: CollectionType)
             }
             Ok(flow)
         })?;
+        page.next = page.next.map(|name| head.elements(of).stored_name(&name).into_owned().into());
     }
     Ok(page.finish())
 }

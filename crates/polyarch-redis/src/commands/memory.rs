@@ -5,7 +5,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use crate::Flag::{Range, Read};
 use crate::database::{Database, Outcome};
 use crate::spec::spec;
-use crate::{Arguments, ErrorReply, KeySpec, KeyType, Spec, Value, echoed};
+use crate::{Arguments, ErrorReply, KeySpec, KeyType, NAME_BYTES_MAX, Spec, Value, echoed};
 
 pub(super) const COMMANDS: &[Spec] =
     &[spec("memory", -2, &[Read, Range], KeySpec::Arguments { first: 2, last: 2, step: 1 }, usage)];
@@ -25,7 +25,7 @@ fn usage(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let mut bytes = 0;
     db.visit_elements(head.elements(of), None, samples, |_, element, draft| {
         sampled += 1;
-        bytes += key.len() + element.len() + draft.record.encoded_bytes();
+        bytes += key.len() + element.len().min(NAME_BYTES_MAX) + draft.record.encoded_bytes();
         Ok(if sampled < samples { Continue(()) } else { Break(()) })
     })?;
     if sampled == samples {

@@ -11,7 +11,7 @@ use crate::index::By;
 use crate::records::head::Head;
 use crate::spec::{ONE, spec};
 use crate::types::sorted_set::score_of;
-use crate::{Aborted, Arguments, CollectionType, ErrorReply, HASH, SET, SORTED_SET, Spec, Value};
+use crate::{Aborted, Arguments, CollectionType, ErrorReply, HASH, KeyType, SET, SORTED_SET, Spec, Value};
 
 const TAKES_ONE: &[Flag] = &[Write, Conditional, ReturnsOne, Random];
 
@@ -69,6 +69,7 @@ fn sample(db: &mut Database<'_>, args: Arguments<'_>, of: CollectionType, option
 
 /// Up to `count` distinct elements, or `-count` independent ones.
 fn choose(db: &mut Database<'_>, head: &Head, count: i64, mut seed: u64) -> Result<Vec<Bytes>, Aborted> {
+    let Some(KeyType::Collection(of)) = head.of else { return Ok(Vec::new()) };
     let mut remaining = db.order(head, By::Element)?.len();
     let takes_all = count >= remaining as i64;
     // The ranks that a Fisher-Yates shuffle has moved.
@@ -83,7 +84,8 @@ fn choose(db: &mut Database<'_>, head: &Head, count: i64, mut seed: u64) -> Resu
             moved.insert(slot, last);
         }
         let element = db.at_rank(head, By::Element, rank)?.unwrap_or_default();
-        chosen.push(db.reserved(element)?);
+        let name = db.whole_name(head.elements(of), element)?;
+        chosen.push(db.reserved(name)?);
     }
     Ok(chosen)
 }

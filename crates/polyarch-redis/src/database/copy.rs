@@ -18,7 +18,7 @@ use crate::{Aborted, KeyType, Place};
 pub struct CopyPosition {
     /// The last key whose head was examined.
     key: Option<Bytes>,
-    /// The last element of that key that was copied, if more may follow.
+    /// The stored name of the last element of that key that was copied, if more may follow.
     element: Option<Bytes>,
 }
 
@@ -100,11 +100,15 @@ impl Database<'_> {
             let (part, value) = source.content();
             let mut draft = this.empty_draft();
             draft.put(part, value);
-            page.push(&elements.record_key(&element), &draft);
+            if let Some(name) = source.long_name() {
+                draft.set_long_name(name);
+            }
+            let stored_name = elements.stored_name(&element);
+            page.push(&elements.record_key(&stored_name), &draft);
             if page.bytes < bytes_max {
                 return Ok(Continue(()));
             }
-            page.next = Some(CopyPosition { key: Some(head.key()), element: Some(element) });
+            page.next = Some(CopyPosition { key: Some(head.key()), element: Some(stored_name.into_owned().into()) });
             Ok(Break(()))
         })
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::database::Database;
+use crate::records::name::is_abbreviation;
 use crate::{Aborted, CollectionType, KeyType};
 
 /// Why an element cannot be edited.
@@ -16,6 +17,7 @@ pub enum EditError {
 
 impl Database<'_> {
     /// Sets an element, or removes it if `shown` is `None`. An absent key is created, if its type allows a new element.
+    /// A long element can be named by its abbreviation.
     ///
     /// # Errors
     /// If the source fails.
@@ -30,6 +32,15 @@ impl Database<'_> {
         if head.of.is_some_and(|held| held != KeyType::Collection(of)) {
             return Ok(Err(EditError::WrongType));
         }
+        let mut element = Bytes::copy_from_slice(element);
+        if is_abbreviation(key, of, &element) {
+            element = match self.draft(&head.elements(of).record_key(&element))?.long_name() {
+                Some(name) => name,
+                None if shown.is_none() => return Ok(Ok(())),
+                None => return Ok(Err(EditError::Unsupported("writing a deleted element by its abbreviated name"))),
+            };
+        }
+        let element = &element;
         let Some(shown) = shown else {
             if self.remove_element(&head, element)?.is_some() {
                 self.finish_removal(head)?;

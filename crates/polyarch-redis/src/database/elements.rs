@@ -1,5 +1,6 @@
 //! Reads and writes of the elements of collections.
 
+use std::borrow::Cow;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::records::draft::{CHANGE_BYTES, Draft, Part};
 use crate::records::head::Head;
 use crate::records::horizon::Horizon;
+use crate::records::name::{is_long_name, stored_name};
 use crate::{Aborted, CollectionType, CommandError, KeyType, Place};
 
 /// The visible elements of one type that a key has.
@@ -24,8 +26,19 @@ impl Elements<'_> {
         self.record_key(b"")
     }
 
-    pub(crate) fn record_key(self, element: &[u8]) -> Bytes {
-        Place::element(self.key, self.of, element)
+    /// The record key of an element with a [stored name](Elements::stored_name).
+    pub(crate) fn record_key(self, stored_name: &[u8]) -> Bytes {
+        Place::element(self.key, self.of, stored_name)
+    }
+
+    /// A name as record keys, indexes and the positions of scans have it.
+    pub(crate) fn stored_name(self, name: &[u8]) -> Cow<'_, [u8]> {
+        stored_name(self.key, self.of, name)
+    }
+
+    /// Whether a name needs an abbreviation, or is one.
+    pub(crate) fn is_long(self, name: &[u8]) -> bool {
+        is_long_name(self.key, self.of, name)
     }
 }
 
@@ -43,7 +56,42 @@ impl Database<'_> {
 
     pub(crate) fn element_of(&mut self, head: &Head, element: &[u8]) -> Result<Option<Bytes>, Aborted> {
         let Some(KeyType::Collection(of)) = head.of else { return Ok(None) };
-        Ok(self.element_draft(head, &Place::element(&head.key(), of, element))?.value())
+        let record_key = self.element_key(head.elements(of), element)?;
+        Ok(self.element_draft(head, &record_key)?.value())
+    }
+
+    /// The record key of the element that a client names.
+    pub(crate) fn element_key(&mut self, elements: Elements<'_>, name: &[u8]) -> Result<Bytes, Aborted> {
+        if elements.is_long(name) {
+            self.count_work(name.len())?;
+        }
+        Ok(elements.record_key(&elements.stored_name(name)))
+    }
+
+    /// The whole name of an existing element.
+    pub(crate) fn whole_name(&mut self, elements: Elements<'_>, stored_name: Bytes) -> Result<Bytes, Aborted> {
+        if !elements.is_long(&stored_name) {
+            return Ok(stored_name);
+        }
+        Ok(self.draft(&elements.record_key(&stored_name))?.long_name().unwrap_or(stored_name))
+    }
+
+    /// Stores an element that a command has written.
+    pub(crate) fn store_element(
+        &mut self,
+        elements: Elements<'_>,
+        name: &[u8],
+        record_key: Bytes,
+        mut draft: Draft,
+    ) -> Result<(), Aborted> {
+        // Each element repeats the key.
+        self.reserve(record_key.len())?;
+        if elements.is_long(name) {
+            self.reserve(name.len())?;
+            draft.set_long_name(Bytes::copy_from_slice(name));
+        }
+        self.store(record_key, draft);
+        Ok(())
     }
 
     /// An element's record without the values that the key's horizon hides.
@@ -119,13 +167,12 @@ impl Database<'_> {
         part: Part,
         value: Bytes,
     ) -> Result<bool, Aborted> {
-        // Each element repeats the key.
-        let record_key = self.reserved(head.elements(of).record_key(element))?;
+        let record_key = self.element_key(head.elements(of), element)?;
         let mut draft = self.element_draft(head, &record_key)?;
         let is_new = !draft.has_value();
         draft.reset();
         draft.put(part, value);
-        self.store(record_key, draft);
+        self.store_element(head.elements(of), element, record_key, draft)?;
         Ok(is_new)
     }
 
@@ -137,10 +184,10 @@ impl Database<'_> {
         amount: i64,
     ) -> Outcome<i64> {
         let mut head = self.collection_to_extend(key, of)?;
-        let record_key = Place::element(key, of, element);
+        let record_key = self.element_key(head.elements(of), element)?;
         let mut draft = self.element_draft(&head, &record_key)?;
         let sum = draft.increment(amount, CommandError::FieldNotInteger)?;
-        self.store(record_key, draft);
+        self.store_element(head.elements(of), element, record_key, draft)?;
         head.mark_as(of);
         self.store_head(head);
         Ok(sum)
@@ -161,7 +208,7 @@ impl Database<'_> {
     /// Returns the value of the element, if it existed. The caller then calls [`Database::finish_removal`].
     pub(crate) fn remove_element(&mut self, head: &Head, element: &[u8]) -> Result<Option<Bytes>, Aborted> {
         let Some(KeyType::Collection(of)) = head.of else { return Ok(None) };
-        let record_key = head.elements(of).record_key(element);
+        let record_key = self.element_key(head.elements(of), element)?;
         let mut draft = self.element_draft(head, &record_key)?;
         if !draft.has_value() {
             return Ok(None);
@@ -217,7 +264,7 @@ impl Database<'_> {
         })
     }
 
-    /// Visits the live elements after the element `after`.
+    /// Visits the live elements after the stored name `after`, each with its whole name.
     pub(crate) fn visit_elements(
         &mut self,
         elements: Elements<'_>,
@@ -229,7 +276,8 @@ impl Database<'_> {
         self.visit_records(elements, after, expected, |this, record_key, mut draft| {
             draft.hide(elements.horizon);
             // A slice would keep a copy of the key in memory for each element.
-            visit(this, Bytes::copy_from_slice(&record_key[prefix.len()..]), &draft)
+            let name = draft.long_name().unwrap_or_else(|| Bytes::copy_from_slice(&record_key[prefix.len()..]));
+            visit(this, name, &draft)
         })
     }
 }

@@ -17,6 +17,8 @@ static NO_ELEMENTS: LazyLock<Order> = LazyLock::new(Order::default);
 
 /// A scan asks for an index once it has passed over this many more deleted elements than live ones.
 const SKIPPED_MAX: isize = 256;
+/// The fewest records in the first scan for an index. One scan then reads a small collection, however it is used.
+const FIRST_PAGE_RECORDS: usize = 128;
 
 impl Database<'_> {
     /// The ranks of a collection. It is empty for an absent key, and once the transaction is incomplete.
@@ -63,7 +65,7 @@ impl Database<'_> {
         index.has_hidden || index.coverage != Coverage::All
     }
 
-    /// Visits the records of the visible elements after the element `after`, each with its record key.
+    /// Visits the records of the visible elements after the stored name `after`, each with its record key.
     pub(super) fn visit_records(
         &mut self,
         elements: Elements<'_>,
@@ -73,7 +75,7 @@ impl Database<'_> {
     ) -> Result<(), Aborted> {
         let prefix = elements.prefix();
         let mut after = after.map(Bytes::copy_from_slice);
-        let mut limit = expected.clamp(1, PAGE_RECORDS);
+        let mut limit = expected.clamp(FIRST_PAGE_RECORDS, PAGE_RECORDS);
         while self.uses_indexes() {
             let index = self.open_index(&prefix, elements);
             if index.coverage == Coverage::Abandoned || after.as_ref().is_some_and(|after| !index.covers(after)) {
@@ -120,7 +122,7 @@ impl Database<'_> {
         !self.transaction.is_incomplete && self.source.indexes().is_some()
     }
 
-    fn indexes(&mut self) -> &mut Indexes {
+    pub(super) fn indexes(&mut self) -> &mut Indexes {
         self.source.indexes().unwrap_or(&mut self.transaction.temporary_indexes)
     }
 
@@ -144,9 +146,13 @@ impl Database<'_> {
             Some((last, _)) if page.has_more => Coverage::UpTo(Bytes::copy_from_slice(&last[prefix.len()..])),
             _ => Coverage::All,
         };
+        let mut records = Vec::with_capacity(page.records.len());
         for (record_key, record) in page.records {
-            indexes.set_stored(&record_key, &Draft::read_only(record));
+            let draft = Draft::read_only(record);
+            indexes.set_stored(&record_key, &draft);
+            records.push((record_key, draft.record));
         }
+        self.last_page = records;
         self.index_drafts(prefix, after.as_deref());
         Ok(())
     }

@@ -132,7 +132,7 @@ impl Database<'_> {
         Ok(json!({ "type": of.name(), name: content, "truncated": is_truncated }).to_string().into())
     }
 
-    /// The first elements, and whether more follow.
+    /// The first elements with their stored names, and whether more follow.
     fn first_elements(&mut self, all: Elements<'_>) -> Result<(Vec<Element>, bool), Aborted> {
         let (mut elements, mut bytes, mut is_truncated) = (Vec::new(), 0, false);
         let prefix = all.of.shown_prefix();
@@ -145,7 +145,7 @@ impl Database<'_> {
                 return Ok(Break(()));
             }
             bytes += element.len() + draft.record.encoded_bytes();
-            elements.push((element, draft.clone()));
+            elements.push((all.stored_name(&element).into_owned().into(), draft.clone()));
             Ok(Continue(()))
         })?;
         Ok((elements, is_truncated))

@@ -11,6 +11,7 @@ pub(crate) mod inspect;
 pub(crate) mod ranks;
 pub(crate) mod source;
 mod sweep;
+pub(crate) mod ties;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{Dot, Hlc, Origin, lww};
+use polyarch_crdt::{Dot, Hlc, Origin, Record, lww};
 
 use crate::commands::publish::{Audience, ChannelMessage};
 use crate::database::elements::Elements;
@@ -135,7 +136,7 @@ impl Transaction {
         use_database: impl FnOnce(&mut Database<'_>) -> Result<T, Aborted>,
     ) -> Result<T, S::Error> {
         let mut source = Erased { source, error: None };
-        let result = use_database(&mut Database { source: &mut source, transaction: self });
+        let result = use_database(&mut Database { source: &mut source, transaction: self, last_page: Vec::new() });
         result.map_err(|_| source.error.expect("only the source aborts a transaction"))
     }
 
@@ -188,6 +189,8 @@ impl Transaction {
 pub struct Database<'a> {
     source: &'a mut dyn Source<Error = Aborted>,
     pub(crate) transaction: &'a mut Transaction,
+    /// The stored records that were last read for an index, in key order. The command is likely to need them.
+    last_page: Vec<(Bytes, Record)>,
 }
 
 /// Why a command ended early.
@@ -250,8 +253,17 @@ impl Database<'_> {
         self.source.check_held(self.transaction.held())?;
         match self.transaction.drafts.get(record_key) {
             Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
-            None => Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot)),
+            None => Ok(Draft::new(self.stored(record_key)?, self.transaction.dot)),
         }
+    }
+
+    fn stored(&mut self, record_key: &[u8]) -> Result<Record, Aborted> {
+        let Ok(at) = self.last_page.binary_search_by(|(key, _)| key[..].cmp(record_key)) else {
+            return self.source.get(record_key);
+        };
+        let (_, record) = &self.last_page[at];
+        self.source.count_work(record_key.len() + record.encoded_bytes())?;
+        Ok(record.clone())
     }
 
     pub(crate) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
@@ -420,8 +432,6 @@ impl Database<'_> {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
-
-    use polyarch_crdt::Record;
 
     use super::*;
     use crate::spec::{ONE, spec};

@@ -1,11 +1,11 @@
 //! The index of one collection.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Order;
+use super::{Key, Order, fingerprint};
 use crate::CollectionType;
 use crate::records::draft::Draft;
 use crate::records::horizon::Horizon;
@@ -13,8 +13,8 @@ use crate::records::horizon::Horizon;
 /// What an index counts in addition to its keys. It is more than it uses, which limits the number of tiny indexes.
 const INDEX_BYTES: usize = 4 << 10;
 /// What an element and a sort key use in addition to their lengths.
-const ELEMENT_BYTES: usize = 56;
-const SORT_KEY_BYTES: usize = 112;
+const ELEMENT_BYTES: usize = 68;
+const SORT_KEY_BYTES: usize = 124;
 
 /// One of the two orders of an index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +45,13 @@ pub(crate) struct Index {
     pub(crate) has_hidden: bool,
     /// Whether a command has needed ranks, for which a scan is no substitute.
     pub(crate) is_ranked: bool,
+    /// The abbreviated elements that commands had to compare, in the order of their whole names.
+    pub(crate) by_long_name: Vec<Key>,
     pub(super) used_tick: u64,
     pub(super) bytes: usize,
     elements: Order,
     sorted: Order,
-    sort_keys: BTreeMap<Arc<[u8]>, Arc<[u8]>>,
+    sort_keys: BTreeMap<Key, Key>,
 }
 
 impl Index {
@@ -60,6 +62,7 @@ impl Index {
             coverage,
             has_hidden: false,
             is_ranked: false,
+            by_long_name: Vec::new(),
             used_tick: 0,
             bytes: INDEX_BYTES,
             elements: Order::default(),
@@ -83,39 +86,70 @@ impl Index {
         }
     }
 
+    /// The index's own key of an element.
+    pub(crate) fn element(&self, element: &[u8]) -> Option<&Key> {
+        self.elements.find(element)
+    }
+
     /// Makes the index agree with an element's record, whatever it had before.
     pub(super) fn set(&mut self, element: &[u8], draft: &Draft) {
         if !self.covers(element) {
             return;
         }
-        if let Some(old) = self.sort_keys.remove(element) {
-            self.sorted.remove(&old);
-            self.bytes -= SORT_KEY_BYTES + old.len();
-        }
         if !draft.is_visible(self.horizon.as_ref()) {
             self.has_hidden |= draft.has_value();
-            if self.elements.remove(element) {
-                self.bytes -= ELEMENT_BYTES + element.len();
+            if self.remove(element) {
+                // Abbreviations differ at their ends.
+                self.by_long_name.retain(|other| !other.iter().rev().eq(element.iter().rev()));
             }
             return;
         }
-        let element: Arc<[u8]> = element.into();
-        if self.elements.insert(element.clone()) {
-            self.bytes += ELEMENT_BYTES + element.len();
+        let (sort_key, fingerprint) = self.derive(element, draft);
+        if let Some(held) = self.elements.find(element) {
+            if held.fingerprint == fingerprint && self.sort_keys.get(element).map(|key| &key[..]) == sort_key.as_deref()
+            {
+                return;
+            }
+            self.remove(element);
         }
-        if let Some(key) = self.sort_key(&element, draft) {
-            self.bytes += SORT_KEY_BYTES + key.len();
-            self.sorted.insert(key.clone());
-            self.sort_keys.insert(element, key);
-        }
+        self.insert(element, sort_key.map(|key| Key::new(&key, 0)), fingerprint);
     }
 
-    fn sort_key(&self, element: &[u8], draft: &Draft) -> Option<Arc<[u8]>> {
-        if self.horizon.is_none() {
-            return self.of.sort_key(element, draft).map(Arc::from);
+    fn insert(&mut self, element: &[u8], sort_key: Option<Key>, fingerprint: u32) {
+        let shared = sort_key.as_ref().and_then(|key| key.suffix(element, fingerprint));
+        let element = shared.unwrap_or_else(|| Key::new(element, fingerprint));
+        self.bytes += ELEMENT_BYTES + element.len();
+        if let Some(key) = sort_key {
+            self.bytes += sort_key_bytes(&key, &element);
+            self.sorted.insert(key.clone());
+            self.sort_keys.insert(element.clone(), key);
         }
-        let mut visible = draft.clone();
-        visible.hide(self.horizon.as_ref());
-        self.of.sort_key(element, &visible).map(Arc::from)
+        self.elements.insert(element);
     }
+
+    fn remove(&mut self, element: &[u8]) -> bool {
+        if let Some(key) = self.sort_keys.remove(element) {
+            self.sorted.remove(&key);
+            self.bytes -= sort_key_bytes(&key, element);
+        }
+        let is_removed = self.elements.remove(element);
+        if is_removed {
+            self.bytes -= ELEMENT_BYTES + element.len();
+        }
+        is_removed
+    }
+
+    /// The sort key and the fingerprint of a visible element.
+    fn derive(&self, element: &[u8], draft: &Draft) -> (Option<Vec<u8>>, u32) {
+        let mut visible = Cow::Borrowed(draft);
+        if self.horizon.is_some() {
+            visible.to_mut().hide(self.horizon.as_ref());
+        }
+        let value = if self.of.is_searched() { visible.value() } else { None };
+        (self.of.sort_key(element, &visible), value.map_or(0, |value| fingerprint(&value)))
+    }
+}
+
+fn sort_key_bytes(sort_key: &[u8], element: &[u8]) -> usize {
+    SORT_KEY_BYTES + sort_key.strip_suffix(element).unwrap_or(sort_key).len()
 }

@@ -7,6 +7,7 @@
 //! write set. [`Indexes::refresh`] reads those records again, which also undoes a discarded transaction.
 
 mod collection;
+mod key;
 mod order;
 
 use std::cmp::Reverse;
@@ -20,6 +21,7 @@ use crate::records::draft::Draft;
 use crate::records::horizon::Horizon;
 use crate::{CollectionType, Source};
 pub(crate) use collection::{By, Coverage, Index};
+pub(crate) use key::{Key, fingerprint};
 pub(crate) use order::Order;
 
 /// An index that was used within this many ticks is not evicted.

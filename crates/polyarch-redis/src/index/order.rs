@@ -1,16 +1,18 @@
 //! A sorted set of byte strings that are also found by rank.
 
 use std::ops::Range;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use indexset::BTreeSet;
 
+use super::Key;
+
 /// A new tree allocates a full node. A clone of an empty one grows as needed, and most collections are small.
-static EMPTY: LazyLock<BTreeSet<Arc<[u8]>>> = LazyLock::new(|| BTreeSet::with_maximum_node_size(512));
+static EMPTY: LazyLock<BTreeSet<Key>> = LazyLock::new(|| BTreeSet::with_maximum_node_size(512));
 
 #[derive(Debug, Clone)]
-pub(crate) struct Order(BTreeSet<Arc<[u8]>>);
+pub(crate) struct Order(BTreeSet<Key>);
 
 impl Default for Order {
     fn default() -> Self {
@@ -20,7 +22,7 @@ impl Default for Order {
 
 impl PartialEq for Order {
     fn eq(&self, other: &Self) -> bool {
-        self.0.iter().eq(other.0.iter())
+        self.0.iter().eq(other.0.iter()) && self.fingerprints().eq(other.fingerprints())
     }
 }
 
@@ -49,13 +51,26 @@ impl Order {
     }
 
     pub(crate) fn get(&self, rank: usize) -> Option<Bytes> {
+        self.key(rank).map(|key| Bytes::copy_from_slice(key))
+    }
+
+    pub(crate) fn key(&self, rank: usize) -> Option<&Key> {
         if rank >= self.len() {
             return None;
         }
-        self.0.get_index(rank).map(|key| Bytes::copy_from_slice(key))
+        self.0.get_index(rank)
     }
 
-    pub(super) fn insert(&mut self, key: Arc<[u8]>) -> bool {
+    /// In the order of the keys.
+    pub(crate) fn fingerprints(&self) -> impl DoubleEndedIterator<Item = u32> {
+        self.0.iter().map(|key| key.fingerprint)
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Option<&Key> {
+        self.0.get(key)
+    }
+
+    pub(super) fn insert(&mut self, key: Key) -> bool {
         self.0.insert(key)
     }
 
@@ -79,11 +94,12 @@ mod tests {
                 Ok(rank) => assert!(order.remove(&model.remove(rank))),
                 Err(rank) => {
                     model.insert(rank, key);
-                    assert!(order.insert(key.into()));
+                    assert!(order.insert(Key::new(&key, 0)));
                 }
             }
             let rank = model.partition_point(|other| *other < key);
             assert_eq!(order.rank(&key), rank);
+            assert_eq!(order.find(&key).is_some(), model.get(rank) == Some(&key));
             assert_eq!(order.get(rank).as_deref(), model.get(rank).map(|key| &key[..]));
             assert_eq!(order.with_prefix(&key), rank..order.rank_after(&key));
         }

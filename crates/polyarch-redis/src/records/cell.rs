@@ -87,6 +87,7 @@ impl Draft {
         self.remove_if(Part::Registers, &is_reset);
         self.reset_totals::<i128>(&is_reset);
         self.reset_totals::<Decimal>(&is_reset);
+        self.remove_unused_name();
     }
 
     /// Adds to the cell and returns its new value. `not_integer` is the error for a cell that holds other text.
@@ -121,6 +122,8 @@ impl Draft {
     pub(crate) fn remove_unused_marks(&mut self, is_stable: impl Fn(&Sibling) -> bool) {
         self.remove_unused_marks_of::<i128>(&is_stable);
         self.remove_unused_marks_of::<Decimal>(&is_stable);
+        // Two sites can each remove a part of the values.
+        self.remove_unused_name();
     }
 }
 

@@ -45,6 +45,8 @@ pub enum Part {
     Floats,
     /// HyperLogLogs, of which a read returns the union.
     Registers,
+    /// The whole name of a [long](crate::is_long_name) field or member.
+    Name,
 }
 
 impl Part {
@@ -69,6 +71,7 @@ impl Part {
             Self::FloatMarks,
             Self::Floats,
             Self::Registers,
+            Self::Name,
         ];
         [Self::Value].into_iter().chain(Self::markers()).chain(others)
     }
@@ -92,6 +95,7 @@ impl Part {
             Self::FloatMarks => "float-marks",
             Self::Floats => "floats",
             Self::Registers => "registers",
+            Self::Name => "name",
         }
     }
 
@@ -99,7 +103,7 @@ impl Part {
     pub fn needs_level_4(self) -> bool {
         match self {
             Self::Marker(of) => of != HASH && of != SET,
-            Self::State | Self::FloatMarks | Self::Floats | Self::Registers => true,
+            Self::State | Self::FloatMarks | Self::Floats | Self::Registers | Self::Name => true,
             // No transaction adds passed deadlines.
             Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
         }
@@ -223,7 +227,10 @@ impl Draft {
     }
 
     pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
-        Part::all().filter_map(|part| {
+        // Most records of a large transaction are deletes of one part.
+        let has_puts = self.record.fields().iter().flat_map(|field| field.siblings()).any(|one| one.dot == self.own);
+        let may_be_changed = move |part: &Part| has_puts || self.superseded.iter().any(|(of, _)| of == part);
+        Part::all().filter(may_be_changed).filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
             let mut supersedes: Vec<Dot> =
                 self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();

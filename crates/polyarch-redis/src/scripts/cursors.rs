@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use crate::{ErrorReply, parse_integer};
 
-/// Beyond this, the oldest cursors expire.
+/// Beyond these, the oldest cursors expire.
 const CURSORS_MAX: usize = 4_096;
+const POSITION_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Cursors(VecDeque<(i64, Bytes)>);
@@ -17,7 +18,12 @@ impl Cursors {
     pub(super) fn issue(&mut self, position: Bytes, random: u64) -> i64 {
         let cursor = (random >> 18) as i64 + 1;
         self.0.push_front((cursor, position));
-        self.0.truncate(CURSORS_MAX);
+        let mut bytes = 0;
+        let fitting = self.0.iter().take(CURSORS_MAX).take_while(|(_, position)| {
+            bytes += position.len();
+            bytes <= POSITION_BYTES_MAX
+        });
+        self.0.truncate(fitting.count());
         cursor
     }
 

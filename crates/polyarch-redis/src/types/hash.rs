@@ -25,6 +25,10 @@ impl Collection for Hash {
         2
     }
 
+    fn has_long_names(&self) -> bool {
+        true
+    }
+
     fn has_values(&self) -> bool {
         true
     }

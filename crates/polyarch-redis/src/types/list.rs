@@ -24,6 +24,10 @@ impl Collection for List {
         2
     }
 
+    fn is_searched(&self) -> bool {
+        true
+    }
+
     fn has_values(&self) -> bool {
         true
     }

@@ -45,6 +45,16 @@ pub trait Collection: Debug + Sync {
     /// Whether an element has a value. Otherwise it is only present or absent, and concurrent writes cannot conflict.
     fn has_values(&self) -> bool;
 
+    /// Whether clients name the elements, with up to the length of a value.
+    fn has_long_names(&self) -> bool {
+        false
+    }
+
+    /// Whether commands look for elements by their values.
+    fn is_searched(&self) -> bool {
+        false
+    }
+
     /// The key of an element in the second order of the index, if it has one. No two elements may have the same.
     fn sort_key(&self, _element: &[u8], _record: &Draft) -> Option<Vec<u8>> {
         None

@@ -22,6 +22,10 @@ impl Collection for Set {
         1
     }
 
+    fn has_long_names(&self) -> bool {
+        true
+    }
+
     fn has_values(&self) -> bool {
         false
     }

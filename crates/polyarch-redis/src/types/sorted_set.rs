@@ -27,6 +27,10 @@ impl Collection for SortedSet {
         2
     }
 
+    fn has_long_names(&self) -> bool {
+        true
+    }
+
     fn has_values(&self) -> bool {
         true
     }

@@ -1,5 +1,7 @@
 //! The indexes: they change no reply, and they bound the records that a command reads.
 
+use std::collections::BTreeMap;
+
 use polyarch_redis::{Indexes, Value};
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -12,6 +14,9 @@ const COMMANDS: &[&str] = &[
     "LPOP k",
     "LTRIM k 1 -1",
     "LRANGE k 0 -1",
+    "LSET k 0 b",
+    "LPOS k b COUNT 0",
+    "LREM k -1 a",
     "LMOVE k other LEFT RIGHT",
     "HINCRBY k f 1",
     "HSET k g 1",
@@ -57,6 +62,41 @@ fn lengths_ranks_pushes_and_pops_read_a_few_records_of_a_large_collection() {
             assert!(reads_of(&mut site, line) < 10, "{line}");
         }
     }
+}
+
+#[test]
+fn a_search_in_a_list_reads_only_its_matches() {
+    let mut site = Site::new(1);
+    let values = (0..2_000).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    run(&mut site, &format!("RPUSH k {values}"));
+    run(&mut site, "LSET k 700 0");
+    assert_eq!(run(&mut site, "LPOS k 0 RANK -1"), Value::Integer(700));
+    assert_eq!(run(&mut site, "LPOS k 0 RANK 2 MAXLEN 700"), Value::Null);
+    for line in ["LPOS k 1999", "LPOS k 0 COUNT 0", "LPOS k 700", "LINSERT k BEFORE 1998 v", "LREM k 1 1999"] {
+        assert!(reads_of(&mut site, line) < 10, "{line}");
+    }
+    assert_eq!(run(&mut site, "LRANGE k -2 -1"), Value::Array(vec![Value::bulk("v"), Value::bulk(1998)]));
+}
+
+#[test]
+fn a_search_passes_over_other_values_with_the_same_fingerprint() {
+    let mut seen = BTreeMap::new();
+    let fingerprint = |number: u32| murmur2::murmur64a(format!("{:x}", u64::from(number).pow(3)).as_bytes(), 0) as u32;
+    let twins = (0..).find_map(|number| Some([seen.insert(fingerprint(number), number)?, number])).unwrap();
+    let [wanted, twin] = twins.map(|number| format!("{:x}", u64::from(number).pow(3)));
+    let mut site = Site::new(1);
+    run(&mut site, &format!("RPUSH k {twin} x {twin} {twin} {twin} {wanted} {twin} {twin}"));
+    assert_eq!(run(&mut site, &format!("LPOS k {wanted}")), Value::Integer(5));
+    assert_eq!(run(&mut site, &format!("LPOS k {wanted} RANK -1")), Value::Integer(5));
+    assert_eq!(run(&mut site, &format!("LREM k 0 {wanted}")), Value::Integer(1));
+}
+
+#[test]
+fn a_delete_reads_each_record_of_a_small_hash_once() {
+    let mut site = Site::new(1);
+    run(&mut site, "HSET job a 1 b 2 c 3 d 4 e 5 f 6");
+    assert_eq!(reads_of(&mut site, "DEL job job:logs"), 2 + 6);
+    assert!(site.records.is_empty());
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod deadlines;
 mod histories;
 mod indexes;
 mod lists;
+mod long_names;
 mod merges;
 mod model;
 mod replies;

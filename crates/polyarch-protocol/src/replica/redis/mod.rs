@@ -5,6 +5,7 @@ mod edits;
 mod evict;
 mod index_cache;
 mod limits;
+mod names;
 mod scripts;
 mod source;
 mod sweep;
@@ -12,7 +13,7 @@ mod watches;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_redis::{Flag, Held, Invocation, KeySpec, Part, Place, Transaction, Value};
+use polyarch_redis::{Flag, Held, Invocation, KeySpec, Part, Transaction, Value};
 use smallvec::SmallVec;
 
 use super::write::schema::redis_creation;
@@ -20,7 +21,6 @@ use super::{Now, Replica, Requester};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
-use crate::limits::wire;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::storage::Storage;
@@ -280,6 +280,10 @@ impl<S: Storage> Replica<S> {
             if part.is_some_and(Part::needs_level_4) {
                 self.check_feature(Feature::RedisTypes)?;
             }
+            if let (Some(Part::Name), Some(name)) = (part, &write.put) {
+                self.check_feature(Feature::LongNames)?;
+                self.check_redis_put(key, name)?;
+            }
             if let Some(value) = &write.put
                 && part.is_some_and(Part::is_content)
             {
@@ -292,16 +296,8 @@ impl<S: Storage> Replica<S> {
 
     fn check_redis_put(&self, record_key: &[u8], value: &[u8]) -> Result<(), Refusal> {
         let limits = &self.config.limits;
-        // Escaping can double a key.
-        let max = limits.key_bytes_max.min(wire::KEY_BYTES_MAX / 2 - 2);
-        if let Some(Place { key, element }) = Some(record_key).filter(|key| key.len() > max).and_then(Place::parse) {
-            let len = key.len() + element.map_or(0, |(_, element)| element.len());
-            match (len as u64, max as u64) {
-                (len, max) if len <= max => {}
-                (len, max) if element.is_some() => return Err(Refusal::ElementTooLong { len, max }),
-                (len, max) => return Err(Refusal::KeyTooLong { len, max }),
-            }
-        }
+        let name = names::check(limits, record_key)?;
+        let value = if name.len() > value.len() { name } else { value };
         let max = self.redis_limits().value_bytes_max;
         if value.len() > max { Err(Refusal::ValueTooLong { len: value.len() as u64, max: max as u64 }) } else { Ok(()) }
     }

@@ -176,7 +176,8 @@ impl<S: Storage> Source for Staged<'_, S> {
             return Err(Refusal::Busy);
         }
         let page = self.page(keyspace, prefix, after, limit)?;
-        let records = page.records.iter().map(|(_, record)| 1 + record.encoded_bytes() / RECORD_BYTES).sum();
+        let records =
+            page.records.iter().map(|(key, record)| 1 + (key.len() + record.encoded_bytes()) / RECORD_BYTES).sum();
         self.usage.indexed_records += records;
         if is_paced && let Some(indexes) = &mut self.indexes {
             indexes.count_built(records);

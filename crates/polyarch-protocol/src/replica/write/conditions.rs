@@ -19,7 +19,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn check_conditions(&mut self, conditions: &[Condition]) -> Result<(), Refusal> {
         self.check_count(conditions.len())?;
         for condition in conditions {
-            self.check_key(&condition.key)?;
+            self.check_key(&condition.keyspace, &condition.key)?;
             let (keyspace, definition) = self.definition(&condition.keyspace)?;
             let kind = definition.kind;
             let record_key = RecordKey::new(keyspace, &condition.key);

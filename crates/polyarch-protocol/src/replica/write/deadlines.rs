@@ -61,7 +61,7 @@ impl<S: Storage> Replica<S> {
             expiries.iter().filter(|expiry| !self.is_redis(&expiry.keyspace))
         {
             self.check_feature(Feature::Expiry)?;
-            self.check_key(key)?;
+            self.check_key(name, key)?;
             let (keyspace, definition) = self.definition(name)?;
             if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
                 let keyspace = name.clone();

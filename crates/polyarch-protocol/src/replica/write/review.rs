@@ -33,7 +33,7 @@ impl<S: Storage> Replica<S> {
         let Some((id, _)) = self.catalog.keyspace(&keyspace) else {
             return Err(Refusal::UnknownKeyspace(keyspace));
         };
-        self.check_key(&key)?;
+        self.check_key(&keyspace, &key)?;
         self.check_not_quiesced(id)?;
         let review_key = Review::key(&RecordKey::new(id, &key));
         let reviews = self.storage.record(&review_key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;

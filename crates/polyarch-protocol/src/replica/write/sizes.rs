@@ -21,7 +21,7 @@ impl<S: Storage> Replica<S> {
         let limits = &self.config.limits;
         self.check_count(request.edits.iter().map(|edit| edit.action.changes()).sum())?;
         for edit in &request.edits {
-            self.check_key(&edit.key)?;
+            self.check_key(&edit.keyspace, &edit.key)?;
             let value = edit.action.value_bytes();
             if value > limits.value_bytes_max {
                 return Err(Refusal::ValueTooLong { len: value as u64, max: limits.value_bytes_max as u64 });
@@ -30,8 +30,8 @@ impl<S: Storage> Replica<S> {
         Ok(())
     }
 
-    pub(in crate::replica) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
-        check_key(&self.config.limits, key)
+    pub(in crate::replica) fn check_key(&self, keyspace: &str, key: &[u8]) -> Result<(), Refusal> {
+        check_key(&self.config.limits, key, || self.is_redis(keyspace))
     }
 
     pub(in crate::replica) fn check_count(&self, changes: usize) -> Result<(), Refusal> {
@@ -60,12 +60,13 @@ impl<S: Storage> Replica<S> {
     }
 }
 
-pub(in crate::replica) fn check_key(limits: &Limits, key: &[u8]) -> Result<(), Refusal> {
+/// `is_redis` returns whether the key is in a `redis` keyspace.
+pub(in crate::replica) fn check_key(limits: &Limits, key: &[u8], is_redis: impl Fn() -> bool) -> Result<(), Refusal> {
+    let is_over = key.len() > limits.key_bytes_max;
+    let max = if is_over && is_redis() { limits.redis_key_bytes_max() } else { limits.key_bytes_max };
     match key.len() {
         0 => Err(Refusal::KeyEmpty),
-        len if len > limits.key_bytes_max => {
-            Err(Refusal::KeyTooLong { len: len as u64, max: limits.key_bytes_max as u64 })
-        }
+        len if len > max => Err(Refusal::KeyTooLong { len: len as u64, max: max as u64 }),
         _ => Ok(()),
     }
 }

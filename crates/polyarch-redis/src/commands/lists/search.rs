@@ -1,8 +1,11 @@
 //! Commands that look for a value in a list.
 
+use std::ops::Range;
+
 use super::List;
 use super::ends::{push, rank_from};
 use crate::database::{Database, Outcome};
+use crate::index::{By, Order, fingerprint};
 use crate::records::position::{self, End};
 use crate::{Aborted, Arguments, ErrorReply, LIST, Value};
 
@@ -22,24 +25,45 @@ struct Search {
 impl Search {
     const FIRST: Self = Self { from: End::Left, skipped: 0, count: 1, examined_max: usize::MAX };
 
+    /// Reads only the values whose fingerprints match.
     fn ranks(mut self, db: &mut Database<'_>, list: &List, value: &[u8]) -> Result<Vec<usize>, Aborted> {
+        let wanted = fingerprint(value);
         let mut ranks = Vec::new();
-        for distance in 0..list.len.min(self.examined_max) {
-            let rank = rank_from(self.from, distance, list.len);
-            if list.value(db, rank)? != value {
-                continue;
-            }
-            if self.skipped > 0 {
-                self.skipped -= 1;
-                continue;
-            }
-            db.reserve(0)?;
-            ranks.push(rank);
-            if ranks.len() == self.count {
-                break;
+        let mut distances = 0..list.len.min(self.examined_max);
+        let mut candidates_max = self.count.saturating_add(self.skipped as usize);
+        while !distances.is_empty() {
+            let candidates = self.candidates(db.order(&list.head, By::Element)?, wanted, &distances, candidates_max);
+            distances.start = candidates.get(candidates_max - 1).map_or(distances.end, |last| last + 1);
+            db.count_work(distances.start * size_of_val(&wanted))?;
+            // Each round passes over the earlier elements again, so there must be few.
+            candidates_max = candidates_max.saturating_mul(2);
+            for rank in candidates.into_iter().map(|distance| rank_from(self.from, distance, list.len)) {
+                if list.value(db, rank)? != value {
+                    continue;
+                }
+                if self.skipped > 0 {
+                    self.skipped -= 1;
+                    continue;
+                }
+                db.reserve(0)?;
+                ranks.push(rank);
+                if ranks.len() == self.count {
+                    return Ok(ranks);
+                }
             }
         }
         Ok(ranks)
+    }
+
+    /// The first `max` of these distances whose elements have a fingerprint.
+    fn candidates(&self, order: &Order, wanted: u32, distances: &Range<usize>, max: usize) -> Vec<usize> {
+        let mut fingerprints = order.fingerprints();
+        let from_end = std::iter::from_fn(|| match self.from {
+            End::Left => fingerprints.next(),
+            End::Right => fingerprints.next_back(),
+        });
+        let examined = from_end.enumerate().take(distances.end).skip(distances.start);
+        examined.filter(|(_, found)| *found == wanted).map(|(distance, _)| distance).take(max).collect()
     }
 }
 

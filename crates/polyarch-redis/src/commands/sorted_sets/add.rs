@@ -79,12 +79,12 @@ pub(super) fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
     let mut added = 0;
     let mut changed = 0;
     for (new, member) in scores.into_iter().zip(args.rest(first + 1).iter().step_by(2)) {
-        let record_key = db.reserved(head.elements(SORTED_SET).record_key(member))?;
+        let record_key = db.element_key(head.elements(SORTED_SET), member)?;
         let mut draft = db.element_draft(&head, &record_key)?;
         let old = draft.value().as_deref().map(score_of);
         if options.allows(old, new) {
             draft.set_value(score_text(new));
-            db.store(record_key, draft);
+            db.store_element(head.elements(SORTED_SET), member, record_key, draft)?;
             is_written = true;
             added += i64::from(old.is_none());
             changed += i64::from(old != Some(new));

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::Flag::{self, Blocks, Conditional, Range, Read, ReturnsOne, Write};
 use crate::SetOperator::{Difference, Intersection, Union};
 use crate::commands::sets::STORES;
+use crate::database::ties::Tie;
 use crate::database::{Database, Outcome};
 use crate::index::By;
 use crate::records::head::Head;
@@ -109,8 +110,9 @@ fn rank(db: &mut Database<'_>, args: Arguments<'_>, direction: Direction) -> Out
     let Some(score) = score(db, &head, &args.all[2])? else {
         return Ok(if has_score { Value::NullArray } else { Value::Null });
     };
-    let order = db.order(&head, By::SortKey)?;
-    let rank = Value::count(direction.rank(order.rank(&sort_key(score, &args.all[2])), order.len()));
+    let key = sort_key(score, &head.elements(SORTED_SET).stored_name(&args.all[2]));
+    let ascending = db.rank_of_member(&head, By::SortKey, &key.into(), &args.all[2])?;
+    let rank = Value::count(direction.rank(ascending, db.order(&head, By::SortKey)?.len()));
     Ok(if has_score { Value::Array(vec![rank, Value::Double(score.into())]) } else { rank })
 }
 
@@ -126,12 +128,18 @@ fn at_ranks(
     ranks: impl Iterator<Item = usize>,
 ) -> Result<Vec<Scored>, Aborted> {
     let mut members = Vec::new();
+    let mut tie = Tie::default();
+    let elements = head.elements(SORTED_SET);
     for rank in ranks {
-        let Some(key) = db.at_rank(head, by, rank)? else { break };
-        let (member, score) = match by {
+        let Some(key) = db.member_at_rank(head, by, rank, &mut tie)? else { break };
+        let (stored_name, score) = match by {
             By::SortKey => split_sort_key(key),
-            By::Element => (key.clone(), score(db, head, &key)?.unwrap_or_default()),
+            By::Element => {
+                let value = db.element_draft(head, &elements.record_key(&key))?.value();
+                (key, score_of(&value.unwrap_or_default()))
+            }
         };
+        let member = db.whole_name(elements, stored_name)?;
         db.reserve(member.len() + SCORE_BYTES)?;
         members.push((member, score));
     }

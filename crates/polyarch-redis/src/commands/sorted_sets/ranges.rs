@@ -2,14 +2,16 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use super::Direction::{self, Ascending, Descending};
 use super::{Scored, at_ranks, replace, reply};
 use crate::database::ranks::rank_range;
 use crate::database::{Database, Outcome};
-use crate::index::{By, Order};
+use crate::index::By;
 use crate::records::head::Head;
 use crate::types::sorted_set::sort_key;
-use crate::{Arguments, ErrorReply, SORTED_SET, Value};
+use crate::{Aborted, Arguments, ErrorReply, SORTED_SET, Value};
 
 /// What the bounds of a range are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,15 +61,19 @@ impl<'a> Cut<'a> {
     }
 
     /// The number of members before the cut.
-    fn rank(&self, order: &Order) -> usize {
-        match *self {
+    fn rank(&self, db: &mut Database<'_>, head: &Head, by: By) -> Result<usize, Aborted> {
+        let order = db.order(head, by)?;
+        Ok(match *self {
             Self::Start => 0,
             Self::End => order.len(),
             Self::BeforeScore(score) => order.rank(&sort_key(score, b"")),
             Self::AfterScore(score) => order.with_prefix(&sort_key(score, b"")).end,
-            Self::BeforeMember(member) => order.rank(member),
-            Self::AfterMember(member) => order.rank_after(member),
-        }
+            Self::BeforeMember(member) | Self::AfterMember(member) => {
+                let key = Bytes::from(head.elements(SORTED_SET).stored_name(member).into_owned());
+                let is_counted = matches!(self, Self::AfterMember(_)) && order.rank_after(&key) > order.rank(&key);
+                db.rank_of_member(head, by, &key, member)? + usize::from(is_counted)
+            }
+        })
     }
 }
 
@@ -140,7 +146,8 @@ pub(super) fn count(db: &mut Database<'_>, args: Arguments<'_>, unit: Unit) -> O
 
 pub(super) fn remove(db: &mut Database<'_>, args: Arguments<'_>, unit: Unit) -> Outcome<Value> {
     let (head, ranks) = locate(db, args, 1, unit, Ascending)?;
-    Ok(Value::Integer(db.trim(head, unit.by(), [ranks], args)?))
+    let ranges = db.index_ranks(&head, unit.by(), ranks)?;
+    Ok(Value::Integer(db.trim(head, unit.by(), ranges, args)?))
 }
 
 /// The ascending ranks between the two bounds that follow the argument `key`.
@@ -164,6 +171,6 @@ fn locate(
     let start = parse(&args.all[lower], false)?;
     let end = parse(&args.all[upper], true)?;
     let head = db.collection(&args.all[key], SORTED_SET)?;
-    let order = db.order(&head, unit.by())?;
-    Ok((head, start.rank(order)..end.rank(order)))
+    let ranks = start.rank(db, &head, unit.by())?..end.rank(db, &head, unit.by())?;
+    Ok((head, ranks))
 }

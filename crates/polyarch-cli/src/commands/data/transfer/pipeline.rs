@@ -246,7 +246,7 @@ impl Pipeline {
     async fn accept(&mut self, job: Job, dropped: u64) {
         let Job { record, first_line: line, .. } = &job;
         self.summary.dropped.add(dropped, *line, &record.key);
-        if self.target.is_dry_run && exceeds_default_limits(record, self.target.kind) {
+        if self.target.is_dry_run && job.redis.is_none() && exceeds_default_limits(record, self.target.kind) {
             self.summary.oversized.add(1, *line, &record.key);
         }
         if self.target.kind != KeyspaceKind::Set {

@@ -152,7 +152,7 @@ impl Router<'_> {
     fn owners_of<'a>(&self, keys: impl IntoIterator<Item = (&'a str, &'a Bytes)>) -> Result<Owners, Refusal> {
         let mut owners = Owners::default();
         for (name, key) in keys {
-            check_key(&self.config.limits, key)?;
+            check_key(&self.config.limits, key, || self.catalog.keyspace(name).is_some_and(|(id, _)| id.is_redis()))?;
             let Some(ownership) = self.ownership(name)? else { continue };
             owners.add_key(self.config.server_id, ownership, name, key)?;
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use polyarch_client::redis::{Invocation, Value};
 use polyarch_client::{Error, Refusal};
-use polyarch_protocol::Limits;
+use polyarch_redis::NAME_BYTES_MAX;
 
 use super::elements::Elements;
 use super::export::{page_command, parse_page};
@@ -168,17 +168,17 @@ impl Writer<'_> {
     }
 
     /// The longest element cannot be written first, so a string of its length tests the node's limit. That string also
-    /// replaces an old value of any size. Names are compared with the default limit.
+    /// replaces an old value of any size.
     async fn probe(&self, longest: &[Element]) -> Result<Option<Outcome>, Error> {
         let Self { target, key, of, .. } = *self;
         let name_bytes = longest.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-        if key.name.len() + name_bytes + STORED_OVERHEAD_BYTES > Limits::default().key_bytes_max {
+        if key.name.len() + name_bytes + STORED_OVERHEAD_BYTES > NAME_BYTES_MAX {
             return Ok(Some(Outcome::TooLarge));
         }
         if target.is_dry_run {
             return Ok(Some(Outcome::Put));
         }
-        let value_bytes = longest.iter().map(|(_, value)| value.len()).max().unwrap_or(0);
+        let value_bytes = longest.iter().map(|(_, value)| value.len()).max().unwrap_or(0).max(name_bytes);
         let string = vec![b' '; value_bytes + if of == Type::Stream { STORED_OVERHEAD_BYTES } else { 0 }];
         let mut arguments = vec![Bytes::from(string), "px".into(), PROBE_TTL_MS.into()];
         arguments.extend((!target.replaces).then(|| Bytes::from("nx")));

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use polyarch_client::redis::{Invocation, Value};
 use polyarch_client::{Client, Error, Refusal};
 use polyarch_protocol::Limits;
-use polyarch_protocol::limits::wire::KEY_BYTES_MAX;
+use polyarch_redis::NAME_BYTES_MAX;
 
 use super::elements::Elements;
 use super::{Key, VALUE_BYTES_MAX, calls, chunks, sequence};
@@ -155,11 +155,11 @@ impl KeyWriter<'_> {
     /// The node applies its own limits. A dry run has to assume the defaults.
     fn exceeds_limits(&self, chunk: &[Element]) -> bool {
         let (key_max, value_max) = if self.target.is_dry_run {
-            (Limits::default().key_bytes_max, VALUE_BYTES_MAX)
+            (Limits::default().redis_key_bytes_max(), VALUE_BYTES_MAX)
         } else {
-            (KEY_BYTES_MAX / 2 - 2, VALUE_BYTES_MAX)
+            (NAME_BYTES_MAX, VALUE_BYTES_MAX)
         };
-        chunk.iter().any(|(name, value)| self.key.name.len() + name.len() > key_max || value.len() > value_max)
+        self.key.name.len() > key_max || chunk.iter().any(|(name, value)| name.len().max(value.len()) > value_max)
     }
 
     /// Atomic, unless the old value is too large to delete in one write set.
