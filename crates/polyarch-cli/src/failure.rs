@@ -41,6 +41,7 @@ pub(crate) enum Status {
     Refused = 3,
     Unreachable = 4,
     Unreplicated = 5,
+    Incomplete = 6,
     /// `EX_CONFIG` of sysexits.h.
     Misconfigured = 78,
     // As in shells: 128 plus the number of the signal.
@@ -69,6 +70,11 @@ impl Failure {
     /// Invalid arguments, input or configuration, or a local error.
     pub(crate) fn usage(message: impl Display) -> Self {
         Self::new(Status::Usage, message)
+    }
+
+    /// An import has ended, but left out keys.
+    pub(crate) fn incomplete(message: impl Display) -> Self {
+        Self::new(Status::Incomplete, message)
     }
 
     /// A node rejected the request, or its data cannot be used.

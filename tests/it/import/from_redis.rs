@@ -68,7 +68,8 @@ fn existing_values_stay_unless_they_are_replaced() {
         ["MGET text", "HVALS hash", "SMEMBERS partial"].map(|line| target.query::<Vec<String>>(line).join(" "))
     };
 
-    assert_eq!(counts(&import(&cluster, &server.url(), "")), [1, 0, 3]);
+    let partial = run(&cluster, &format!("import --from-redis {} --json", server.url())).exits(6);
+    assert_eq!(counts(&partial.json()), [1, 0, 3]);
     assert_eq!(state(&mut target), ["ours", "ours theirs ours", "a b"]);
     assert_eq!(counts(&import(&cluster, &server.url(), "--replace")), [4, 0, 0]);
     assert_eq!(state(&mut target), ["theirs", "theirs theirs", "a b"]);
@@ -79,18 +80,58 @@ fn existing_values_stay_unless_they_are_replaced() {
 #[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn other_databases_and_oversized_keys_are_left_out_completely_and_reported() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
-    let (long, value) = ("k".repeat(5_000), "v".repeat(17 << 20));
-    source.script(&format!("SET {long} 1; SADD set a {long}; SET value {value}; HSET hash {} f {value}", words(8_000)));
+    let (long, value) = ("k".repeat(20_000), "v".repeat(17 << 20));
+    source
+        .script(&format!("SET {long} 1; SADD set a {value}; SET value {value}; HSET hash {} f {value}", words(8_000)));
     source.script(&format!("RPUSH jobs {} {value}; XADD log 1 f v; XADD log 2 f {value}", words(3_000)));
     source.script("SETRANGE huge 30000000 x; SET fits 1; SELECT 17; SET far 1");
     for options in ["--dry-run", "", "--replace"] {
-        let summary = import(&cluster, &server.url(), options);
+        let summary = import(&cluster, &server.url(), &format!("{options} --allow-partial"));
         assert_eq!(["put", "too_large", "unsupported", "other_databases"].map(|name| &summary[name]), [1, 7, 0, 1]);
         let jobs = json!({"database": 0, "key": "jobs", "reason": "too_large"});
         assert!(summary["left_out"].as_array().unwrap().contains(&jobs));
     }
     assert_eq!(Redis::of(&cluster, 1).query::<Vec<String>>("KEYS *"), ["fits"]);
-    run(&cluster, &format!("import --from-redis {}", server.url())).ok().says("left out 7 keys");
+    run(&cluster, &format!("import --from-redis {}", server.url()))
+        .exits(6)
+        .says("left out 7 keys")
+        .says("left out 8 keys");
+}
+
+#[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+fn long_keys_and_members_are_copied() {
+    let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+    let key = "k".repeat(16 << 10);
+    let member = "m".repeat(700_000);
+    source.script(&format!("ZADD jobs 1 {} 1 {member}b 1 {member}a; SADD {key} {member}", &member[..5_000]));
+    source.script(&format!("HSET hash {member} v; RPUSH l{} {member} {member}", &key[1..]));
+    assert_eq!(counts(&import(&cluster, &server.url(), "--dry-run")), [4, 0, 0]);
+    assert_eq!(counts(&import(&cluster, &server.url(), "")), [4, 0, 0]);
+    assert_eq!(counts(&import(&cluster, &server.url(), "")), [0, 4, 0]);
+    let mut target = Redis::of(&cluster, 1);
+    for read in ["ZRANGE jobs 0 -1", "HGETALL hash", &format!("SMEMBERS {key}")] {
+        assert!(target.query::<Vec<String>>(read) == source.query::<Vec<String>>(read), "{read:.20}");
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server and openssl; .ci/run runs it"]
+fn a_repeated_import_with_replace_copies_a_deadline_that_alone_has_changed() {
+    let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
+    let mut target = Redis::of(&cluster, 1);
+    source.script("SET text v; HSET hash f v; SADD set m; ZADD zset 1 m; RPUSH list v; XADD log 1 f v");
+    source.script(&format!("SADD large-set {0}; RPUSH large-list {0}", words(2_500)));
+    let keys: Vec<String> = source.query("KEYS *");
+    import(&cluster, &server.url(), "--replace");
+    for (command, argument) in [("EXPIRE", "900000"), ("EXPIRE", "9000"), ("PERSIST", "")] {
+        keys.iter().for_each(|key| source.script(format!("{command} {key} {argument}").trim_end()));
+        assert_eq!(counts(&import(&cluster, &server.url(), "--replace")), [8, 0, 0]);
+        let expected = argument.parse::<i64>().map_or(-1..0, |seconds| seconds - 1_000..seconds + 1_000);
+        for key in &keys {
+            assert!(expected.contains(&target.query::<i64>(&format!("TTL {key}"))), "{command} {key} {argument}");
+        }
+    }
 }
 
 #[test]

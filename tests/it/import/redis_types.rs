@@ -27,7 +27,8 @@ fn fill(source: &mut Redis) {
 
 /// Put, unchanged and skipped keys.
 fn import(cluster: &Cluster, arguments: &str, file: &[u8]) -> [u64; 3] {
-    let summary = cluster.polyarch_with_input(format!("import {arguments} --json").split(' '), file).ok().json();
+    let summary =
+        cluster.polyarch_with_input(format!("import {arguments} --json --allow-partial").split(' '), file).ok().json();
     ["put", "unchanged", "skipped"].map(|name| summary[name].as_u64().unwrap())
 }
 

@@ -60,7 +60,8 @@ unless you use --replace. This includes counters: an import sets a counter and n
 added to a set. A record from `polyarch export` has a context, and never replaces a value written after the export. \
 It keeps its deadline, and is omitted if the deadline has passed.
 
-An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat.
+An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
+skips or otherwise leaves out a key, the exit status is 6, unless you use --allow-partial.
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
 \"dropped\", \"expired\", \"dry_run\"}
@@ -83,7 +84,7 @@ The password can be in $REDISCLI_AUTH, and the CA certificate for rediss:// in $
 With --from-redis and --json: {\"records\", \"put\", \"unchanged\", \"skipped\", \"unsupported\", \"too_large\", \
 \"not_replaced\", \"other_databases\", \"left_out\": [{\"database\", \"key\", \"reason\"}], \"dry_run\"}
   records           the keys that were read: the sum of the next five counts
-  unsupported       keys of other types, such as lists
+  unsupported       keys of module types
   too_large         keys with a name, value or element over the limits
   not_replaced      with --replace, the unsupported and too large keys that keep their old value
   other_databases   keys in databases above 15, which are not read
@@ -132,6 +133,9 @@ pub(crate) struct Import {
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
+    /// Exit with status 0 even if keys are left out
+    #[arg(long)]
+    allow_partial: bool,
     /// Check the input and report what would be imported, without writing
     #[arg(long)]
     dry_run: bool,
@@ -145,7 +149,12 @@ impl Import {
         match (&self.from_redis, &self.keyspace, &self.file) {
             (Some(url), ..) => from_redis::run(
                 url,
-                Options { replaces: self.replace, is_dry_run: self.dry_run, json: self.json },
+                Options {
+                    replaces: self.replace,
+                    allows_partial: self.allow_partial,
+                    is_dry_run: self.dry_run,
+                    json: self.json,
+                },
                 connection,
             ),
             (None, Some(keyspace), Some(file)) => {
@@ -213,11 +222,12 @@ impl Import {
         match ended {
             Ok(()) if self.json => {
                 let mut output = Output::stdout();
-                output.json(summary).and_then(|()| output.flush())
+                output.json(summary).and_then(|()| output.flush())?;
+                summary.check_is_complete(self.allow_partial)
             }
             Ok(()) => {
                 note(&summary.total());
-                Ok(())
+                summary.check_is_complete(self.allow_partial)
             }
             Err(failure @ Failure::Reported { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),

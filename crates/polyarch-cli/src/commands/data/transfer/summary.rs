@@ -4,6 +4,7 @@ use polyarch_client::KeyspaceKind;
 use serde::Serialize;
 
 use super::target::{Outcome, Target};
+use crate::failure::Failure;
 use crate::json::scanner::quoted;
 use crate::terminal::counted;
 
@@ -125,9 +126,23 @@ impl Summary {
         notes.into_iter().flatten()
     }
 
+    pub(super) fn check_is_complete(&self, allows_partial: bool) -> Result<(), Failure> {
+        if allows_partial { Ok(()) } else { check_none_left_out(self.skipped.count, self.dry_run) }
+    }
+
     /// The prefix of the error of a failed import.
     pub(super) fn stopped(&self) -> String {
         let subject = if self.dry_run { "dry run" } else { "import" };
         format!("the {subject} stopped after {}", self.counted_records())
     }
+}
+
+/// Fails an import that has ended without some of its keys.
+pub(super) fn check_none_left_out(keys: u64, is_dry_run: bool) -> Result<(), Failure> {
+    if keys == 0 {
+        return Ok(());
+    }
+    let verb = if is_dry_run { "would leave" } else { "left" };
+    Err(Failure::incomplete(format_args!("the import {verb} out {}", counted(keys, "key")))
+        .hint("fix the causes above and repeat the import, or accept the result with --allow-partial"))
 }

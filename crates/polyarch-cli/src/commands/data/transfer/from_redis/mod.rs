@@ -30,6 +30,7 @@ const IN_FLIGHT_MAX: usize = 512;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Options {
     pub(super) replaces: bool,
+    pub(super) allows_partial: bool,
     pub(super) is_dry_run: bool,
     pub(super) json: bool,
 }
@@ -47,7 +48,7 @@ pub(super) fn run(url: &str, options: Options, mut connection: ConnectionArgumen
             signal = stop_signals.next() => Err(Failure::stopped(signal, signal.name())),
         };
         transfer.progress.finish_and_clear();
-        transfer.summary.report(ended, options.json)
+        transfer.summary.report(ended, options)
     })
 }
 

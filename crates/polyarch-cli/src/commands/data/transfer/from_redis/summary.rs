@@ -5,6 +5,7 @@ use serde::Serialize;
 use super::Options;
 use crate::commands::data::transfer::database::Key;
 use crate::commands::data::transfer::database::target::Outcome;
+use crate::commands::data::transfer::summary::check_none_left_out;
 use crate::failure::Failure;
 use crate::json::redis::LeftOutObject;
 use crate::json::scanner::quoted;
@@ -14,7 +15,7 @@ use crate::terminal::{Output, counted, note};
 const EXAMPLES_MAX: u64 = 5;
 const LISTED_MAX: u64 = 1_000;
 /// Longer keys are truncated in the JSON object.
-const LISTED_KEY_BYTES_MAX: usize = 8 << 10;
+const LISTED_KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The result of importing one key.
 pub(super) struct Imported {
@@ -76,7 +77,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn report(&self, ended: Result<(), Failure>, json: bool) -> Result<(), Failure> {
+    pub(super) fn report(&self, ended: Result<(), Failure>, options: Options) -> Result<(), Failure> {
         self.skipped.note("with another value in the cluster (--replace overwrites it)");
         self.unsupported.note("of a type that Polyarch does not have");
         self.too_large.note("with a name, value or element over the size limits");
@@ -84,20 +85,26 @@ impl Summary {
             note(&format!("left out {} in databases above 15", counted(self.other_databases, "key")));
         }
         match ended {
-            Ok(()) if json => {
+            Ok(()) if options.json => {
                 let mut output = Output::stdout();
                 output.json(self).and_then(|()| output.flush())?;
-                self.check_all_replaced()
+                self.check_is_complete(options)
             }
             Ok(()) => {
                 note(&self.total());
-                self.check_all_replaced()
+                self.check_is_complete(options)
             }
             Err(failure) => {
                 let stopped = format!("the import stopped after {}", counted(self.records, "key"));
                 Err(failure.after(stopped).or_hint("the import is safe to repeat"))
             }
         }
+    }
+
+    fn check_is_complete(&self, options: Options) -> Result<(), Failure> {
+        self.check_all_replaced()?;
+        let left_out = self.records - self.put - self.unchanged + self.other_databases;
+        if options.allows_partial { Ok(()) } else { check_none_left_out(left_out, self.dry_run) }
     }
 
     fn check_all_replaced(&self) -> Result<(), Failure> {
