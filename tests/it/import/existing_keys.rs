@@ -72,7 +72,7 @@ fn a_context_from_another_keyspace_is_ignored() {
         let copy = node.keyspace(kind);
         node.run(&format!("put {copy} taken 9"), "").ok();
         node.run(&format!("import {kind} -"), "key,value\nfree,1\ntaken,2\n").ok();
-        let imported = node.transfer(kind, &format!("{copy} -")).exits(6);
+        let imported = node.transfer(kind, &format!("{copy} - --allow-partial")).ok();
         imported.says("from another keyspace or cluster").says("read 2 records: 1 put");
         assert_eq!(node.contents(&copy), ["free=1", "taken=9"]);
     }
