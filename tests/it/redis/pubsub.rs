@@ -123,7 +123,7 @@ fn a_script_publishes_within_its_grants_and_only_if_it_takes_effect() {
     [&mut near, &mut far].into_iter().for_each(|subscriber| subscriber.expect("PSUBSCRIBE *", "[psubscribe * 1]"));
     redis.expect(&add_user(&cluster, "tenant", "--write redis-*:t"), "OK");
     redis.rejects("EVAL redis.call('publish','x','forbidden') 0", "NOPERM");
-    redis.rejects("EVAL redis.call('publish','t','rejected');redis.call('set',('t'):rep(5000),'v') 0", "the limit");
+    redis.rejects("EVAL redis.call('publish','t','rejected');redis.call('set',('t'):rep(20000),'v') 0", "the limit");
     redis.expect("EVAL redis.call('set','t','v');return(redis.call('publish','t','m')) 0", "1");
     assert_eq!([near.receive(), far.receive()], ["[pmessage * t m]"; 2]);
 }
