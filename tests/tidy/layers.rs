@@ -31,7 +31,9 @@ const LAYERS: &[(&str, u8)] = &[
 const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
     ("crdts", &["polyarch-crdt"]),
     ("criterion", &["polyarch-bench"]),
+    ("lua-src", &["polyarch-lua"]),
     ("mlua", &["polyarch-lua"]),
+    ("mlua-sys", &["polyarch-lua"]),
     ("openraft", &["polyarch-certify"]),
     ("sled", &["polyarch-store"]),
     ("fjall", &["polyarch-store"]),

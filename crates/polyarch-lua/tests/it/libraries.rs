@@ -56,3 +56,23 @@ fn the_replaced_functions_behave_as_the_originals() {
     found.lines().zip(expected.lines()).for_each(|(found, expected)| assert_eq!(found, expected));
     assert_eq!(found.len(), expected.len());
 }
+
+/// A table's order follows from the hashes of its keys. If the keys have one hash, only the order of insertion counts.
+#[test]
+fn every_byte_of_a_string_affects_its_hash() {
+    let source = "local function order(position, first_byte)
+          local keys, order = {}, {}
+          for index = 1, 24 do
+            keys[('x'):rep(position - 1) .. string.char(first_byte + 5 * index) .. ('x'):rep(100 - position)] = index
+          end
+          for _, index in pairs(keys) do order[#order + 1] = index end
+          return table.concat(order, ' ')
+        end
+        local ignored = {}
+        for position = 1, 100 do
+          local first = order(position, 0)
+          if first == order(position, 33) and first == order(position, 130) then ignored[#ignored + 1] = position end
+        end
+        return ignored";
+    assert_eq!(reply(source), "");
+}
