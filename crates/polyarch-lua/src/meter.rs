@@ -97,14 +97,8 @@ impl Meter {
 
     /// Stops the script if Lua raised this message at one of its own limits.
     pub(crate) fn note_message(&self, message: &[u8]) {
-        let mut message = str::from_utf8(message).unwrap_or_default();
-        while message.starts_with("user_script:") || message.starts_with("library:") {
-            message = message.split_once(' ').map_or("", |(_, rest)| rest);
-        }
-        if message == "not enough memory" {
-            self.stop(Stop::Memory);
-        } else if matches!(message, "stack overflow" | "C stack overflow" | "error in error handling") {
-            self.stop(Stop::Depth);
+        if let Some(stop) = limit_of(message) {
+            self.stop(stop);
         }
     }
 
@@ -119,6 +113,19 @@ impl Meter {
         };
         self.note_message(message.as_bytes());
         message
+    }
+}
+
+/// The limit at which Lua raises this message.
+pub(crate) fn limit_of(message: &[u8]) -> Option<Stop> {
+    let mut message = str::from_utf8(message).ok()?;
+    while message.starts_with("user_script:") || message.starts_with("library:") {
+        message = message.split_once(' ')?.1;
+    }
+    match message {
+        "not enough memory" => Some(Stop::Memory),
+        "stack overflow" | "C stack overflow" | "error in error handling" => Some(Stop::Depth),
+        _ => None,
     }
 }
 

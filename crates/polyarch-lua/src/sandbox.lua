@@ -75,7 +75,6 @@ local redis = {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   REDIS_VERSION = "7.2.4", REDIS_VERSION_NUM = 0x070204,
-  sha1hex = native.sha1hex,
 }
 
 function redis.call(...) return ask(protocol, select("#", ...), { ... }) end
@@ -83,6 +82,13 @@ function redis.pcall(...) return (host({ ... }, select("#", ...), protocol)) end
 function redis.acl_check_cmd(...) return ask(nil, select("#", ...), { ... }) == 1 end
 function redis.status_reply(text) return reply_of("ok", text) end
 function redis.replicate_commands() return true end
+
+-- A value without a text, such as the `false` of an absent key, counts as the empty string.
+function redis.sha1hex(...)
+  if select("#", ...) == 0 then error("wrong number of arguments", 2) end
+  local text = ...
+  return native.sha1hex((type(text) == "string" or type(text) == "number") and text or "")
+end
 
 function redis.error_reply(text)
   if type(text) == "string" then
@@ -110,9 +116,9 @@ end
 -- The global variables
 
 local globals = {
-  _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo, getmetatable = getmetatable, ipairs = ipairs,
+  _VERSION = _VERSION, gcinfo = gcinfo, getmetatable = getmetatable, ipairs = ipairs,
   next = next, rawequal = rawequal, select = select, tonumber = tonumber, tostring = tostring, type = type,
-  unpack = unpack,
+  unpack = unpack, assert = native.assert, error = native.error,
   rawset = unless_read_only(rawset),
   setmetatable = unless_read_only(setmetatable),
   bit = read_only(native.bit),

@@ -1,5 +1,7 @@
 //! `cjson`. Lua's strings are bytes, which `serde_json` accepts only where it expects a string, so it reads only those.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use mlua::{Error, LuaString, Result, Table, Value};
 
@@ -27,6 +29,13 @@ pub(super) fn register(library: &Library<'_>) -> Result<()> {
         let mut decoder = Decoder { context, text: &text.as_bytes(), at: 0 };
         let value = decoder.value(0)?;
         if decoder.rest().is_empty() { Ok(value) } else { Err(decoder.expected("the end")) }
+    })?;
+    let meter = library.meter.clone();
+    // The same functions, with options of their own.
+    library.add("new", move |Context { lua, .. }, ()| {
+        let instance = Library { table: lua.create_table()?, lua, meter: &meter, settings: &Rc::default() };
+        register(&instance)?;
+        Ok(instance.table)
     })?;
     let option = |name, set: fn(&mut Options, &Value)| {
         library.add(name, move |context, value: Value| {

@@ -1,6 +1,7 @@
 //! The library functions that are written in Rust. `standard.lua` completes them.
 
 mod bit;
+mod errors;
 mod json;
 mod message_pack;
 mod patterns;
@@ -9,7 +10,7 @@ mod structs;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{Error, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, LuaString, Result, Table, Value, ffi};
+use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, LuaString, Result, Table, Value, ffi};
 
 use crate::cache::sha1;
 use crate::meter::{Meter, VALUE_WORK};
@@ -94,10 +95,10 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
     json::register(&native.nested("cjson")?)?;
     message_pack::register(&native.nested("cmsgpack")?)?;
     structs::register(&native.nested("struct")?)?;
+    errors::register(&native)?;
     native.add("search", patterns::search)?;
     native.add("check_time", |context, ()| context.meter.check())?;
     native.add("shift", shift)?;
-    native.add("caught", caught)?;
     native.add("current_line", |context, ()| Ok(current_line(context.lua)))?;
     native.add("clock", |context, ()| Ok(context.meter.elapsed().as_secs_f64()))?;
     native.add("random", random)?;
@@ -109,20 +110,8 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
         context.meter.check_length(text.as_bytes().len().saturating_mul(count as usize))?;
         context.string(&text.as_bytes().repeat(count as usize))
     })?;
-    native.add("sha1hex", |_, text: Option<LuaString>| {
-        Ok(sha1(&text.ok_or_else(|| Error::runtime("wrong number of arguments"))?.as_bytes()).to_string())
-    })?;
+    native.add("sha1hex", |_, text: LuaString| Ok(sha1(&text.as_bytes()).to_string()))?;
     Ok(native.table)
-}
-
-/// An error as a script sees it. Fails if the script must not continue.
-fn caught(context: Context<'_>, mut cause: Value) -> Result<Value> {
-    match &cause {
-        Value::Error(error) => cause = context.meter.explain(error).into_lua(context.lua)?,
-        Value::String(message) => context.meter.note_message(&message.as_bytes()),
-        _ => {}
-    }
-    context.meter.check().map(|()| cause)
 }
 
 /// The fast path of `shift` in `standard.lua`. It ends at the first absent key, whose insertion could rehash the whole

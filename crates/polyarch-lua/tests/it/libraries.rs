@@ -12,6 +12,10 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("redis.error_reply('x'), {ok = 'a\\r\\nb'}", "-ERR x Status(\"a  b\")"),
         ("pcall(error, 'job failed: stack overflow')", "Null job failed: stack overflow"),
         ("redis.sha1hex('abc')", "a9993e364706816aba3e25717850c26c9cd0d89d"),
+        ("redis.sha1hex(false), redis.sha1hex(nil) == redis.sha1hex({})", "da39a3ee5e6b4b0d3255bfef95601890afd80709 1"),
+        ("redis.sha1hex(12) == redis.sha1hex('12')", "1"),
+        ("assert(1, 'a', 2)", "1 a 2"),
+        ("cjson.new().decode(cjson.new().new().encode({7})), cjson.new().null == cjson.null", "7 1"),
         ("cjson.encode({1.5, 'a/\\n\\1', {}, {k = cjson.null}})", r#"[1.5,"a\/\n\u0001",{},{"k":null}]"#),
         (r#"cjson.decode(' {"a": [1e2, "\\u00e9", true]}').a"#, "100 é 1"),
         ("cjson.decode(cjson.encode('\\255')):byte()", "255"),
@@ -33,6 +37,10 @@ fn errors_name_their_cause_and_line() {
         ("redis.call('fail')", "-CODE cause script: "),
         ("\n\nredis.call({})", "on @user_script:3."),
         ("error('x')", "-ERR user_script:1: x"),
+        ("\nreturn error('x')", "-ERR user_script:2: x"),
+        ("local function f() error('x', 2) end\n\nf()", "-ERR user_script:3: x"),
+        ("assert(false)", "-ERR user_script:1: assertion failed!"),
+        ("redis.sha1hex()", "wrong number of arguments"),
         ("local t = {} t[1] = t return t", "stack limit"),
         ("cjson.decode('[1,]')", "Expected value"),
         ("cjson.decode(('['):rep(1e6))", "nested"),
@@ -45,6 +53,15 @@ fn errors_name_their_cause_and_line() {
     ] {
         assert_fails(source, cause);
     }
+}
+
+#[test]
+fn each_instance_of_cjson_has_its_own_options() {
+    let source = "local first, second = cjson.new(), cjson.new()
+        first.encode_number_precision(2)
+        cjson.encode_number_precision(3)
+        return {first.encode(1.2345), cjson.encode(1.2345), second.encode(1.2345)}";
+    assert_eq!(reply(source), "1.2 1.23 1.2345");
 }
 
 /// The oracle is Lua's own library, outside the sandbox.

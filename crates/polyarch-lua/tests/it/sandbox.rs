@@ -48,6 +48,8 @@ fn no_other_limit_can_be_caught_either() {
         ("local t, s = {}, ('a'):rep(9e6) for i = 1, 30 do t[i] = s end redis.call(unpack(t))", Stop::Length),
         ("f()", Stop::Depth),
         ("pcall(f)", Stop::Depth),
+        ("pcall(error, 'stack overflow') local function g() g() end g()", Stop::Depth),
+        ("assert(true, 'stack overflow') local function g() g() end g()", Stop::Depth),
         ("coroutine.wrap(f)()", Stop::Depth),
         ("string.gsub('a', 'a', f)", Stop::Depth),
         ("string.find('', ('a?'):rep(1e6))", Stop::Depth),
@@ -60,6 +62,27 @@ fn no_other_limit_can_be_caught_either() {
     assert_eq!(run("local s = 'a' while true do s = s .. s end"), Err(Stop::Memory));
     assert_eq!(run("local t = ('a'):rep(1e6) for i = 1, 25 do t = {t, t} end return t"), Err(Stop::Length));
     assert_eq!(reply("return 1"), "1");
+}
+
+#[test]
+fn a_scripts_own_error_is_no_limit_whatever_its_message() {
+    for message in ["stack overflow", "C stack overflow", "not enough memory", "error in error handling"] {
+        for body in
+            [format!("error('{message}')"), format!("error('{message}', 0)"), format!("assert(nil, '{message}')")]
+        {
+            assert_fails(&body, message);
+            for catcher in [
+                "pcall(f)",
+                "xpcall(f, f)",
+                "coroutine.resume(coroutine.create(f))",
+                "pcall(coroutine.wrap(f))",
+                "pcall(error, select(2, pcall(f)))",
+            ] {
+                let caught = reply(&format!("local function f() {body} end return {{{catcher}}}"));
+                assert!(caught.starts_with("Null ") && caught.ends_with(message), "{body} in {catcher}: {caught}");
+            }
+        }
+    }
 }
 
 #[test]
