@@ -25,7 +25,7 @@ const COMMANDS: &[(Level, &str)] = &[
          role; unwatch; polyarch.token; polyarch.after x 1",
     ),
     (Level::Login, "client list; slowlog get; slowlog reset; latency latest"),
-    (Level::ReadKey, "memory usage k; polyarch.export k"),
+    (Level::ReadKey, "memory usage k; object encoding k; polyarch.export k"),
     (Level::List, "keys *; scan 0; dbsize; randomkey"),
     (
         Level::ReadKey,

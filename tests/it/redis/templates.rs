@@ -30,7 +30,7 @@ pub(super) const NOT_COMPARED: &[&str] = &[
     "FLUSHALL",
     // They have tests of their own.
     "POLYARCH.EXPORT",
-    "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "PUBLISH", "SPUBLISH", "MEMORY",
+    "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "SCRIPT", "PUBLISH", "SPUBLISH", "MEMORY", "OBJECT",
 ];
 
 /// These are sent only in transactions, where they do not wait.

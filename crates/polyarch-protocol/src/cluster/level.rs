@@ -98,6 +98,8 @@ pub enum Feature {
     CertifiedDatabases,
     /// Placements, for which an older member would serve the root.
     Placements,
+    /// The Redis command `OBJECT` in a request that may be forwarded, which an older member could not decode.
+    ObjectCommand,
     /// Idempotency keys below a floor that wrong clocks have raised. An older sweeper deletes a receipt however new it is.
     KeysBelowFloor,
     /// Redis collections that stay hidden while their key is absent. An older member would show them.
@@ -144,6 +146,7 @@ impl Feature {
             Self::SizeLimits => (Level::V4, "a size limit"),
             Self::CertifiedDatabases => (Level::V4, "a certified Redis database"),
             Self::Placements => (Level::V4, "a placement"),
+            Self::ObjectCommand => (Level::V5, "`OBJECT` in a cluster that forwards commands"),
             Self::KeysBelowFloor => (Level::V5, "an idempotency key after the clocks were set back"),
             Self::HiddenCollections => (Level::V5, "keeping a hidden collection"),
             Self::LargeTransactions => (Level::V5, "a large Redis transaction"),

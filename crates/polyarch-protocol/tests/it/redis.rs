@@ -259,6 +259,25 @@ fn forwarded_argument_lists_get_their_values() {
 }
 
 #[test]
+fn object_is_forwarded_only_when_every_member_can_decode_it() {
+    let mut cluster = Cluster::of(2);
+    cluster.heal();
+    cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
+    cluster.heal();
+    cluster.command(0, admin::Command::CreateDatabase(DatabaseId::default())).expect("the name is free");
+    cluster.command(0, pin("redis-0", 2)).expect("it is a member");
+    let send = |cluster: &mut Cluster| {
+        let commands = argument_lists(Mode::Transaction, &["SET k 1", "OBJECT ENCODING k"]);
+        let request = cluster.nodes[0].submit(Work::Commands(commands).into());
+        cluster.run_ms(2_000);
+        result(&mut cluster.nodes[0], request).map(|result| result.values)
+    };
+    assert!(matches!(send(&mut cluster), Err(Refusal::UpgradeNotFinished { feature }) if feature.contains("OBJECT")));
+    cluster.command(0, admin::Command::FinishUpgrade).expect("all members are current");
+    assert_eq!(send(&mut cluster), Ok(vec![Value::OK, Value::bulk("int")]));
+}
+
+#[test]
 fn argument_lists_and_their_values_have_frozen_bytes() {
     let commands = argument_lists(Mode::Transaction, &["GET k"]);
     let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Commands(commands.clone()) };

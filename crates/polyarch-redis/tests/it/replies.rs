@@ -83,3 +83,25 @@ fn oversized_counts_offsets_and_numbers_are_rejected() {
         assert!(reply.contains(error), "{reply}");
     }
 }
+
+#[test]
+fn object_encoding_names_the_encodings_of_redis() {
+    for (write, encoding) in [
+        ("INCR k", "int"),
+        ("SET k 012", "embstr"),
+        ("SETRANGE k 44 x", "raw"),
+        ("HSET k f v", "hashtable"),
+        ("SADD k m", "hashtable"),
+        ("RPUSH k v", "quicklist"),
+        ("ZADD k 1 m", "skiplist"),
+        ("XADD k 1 f v", "stream"),
+    ] {
+        let mut site = Site::new(1);
+        assert_eq!(site.invoke(NOW_MS, invocation("OBJECT ENCODING k")), Value::Null);
+        run(&mut site, NOW_MS, write);
+        assert_eq!(run(&mut site, NOW_MS, "object encoding k"), encoding, "{write}");
+        for invalid in ["OBJECT FREQ k", "OBJECT ENCODING", "OBJECT ENCODING k k"] {
+            assert!(matches!(site.invoke(NOW_MS, invocation(invalid)), Value::Error(_)), "{invalid}");
+        }
+    }
+}

@@ -60,6 +60,12 @@ impl<S: Storage> Replica<S> {
         if !self.routes_writes() && self.answer_commands(tag, request, now) {
             return true;
         }
+        if request.invocations().iter().any(|(_, invocation)| invocation.spec().name == "object")
+            && let Err(refusal) = self.check_feature(Feature::ObjectCommand)
+        {
+            self.answer(tag, Err(refusal));
+            return true;
+        }
         if !self.catalog.schema().supports(Feature::RedisInvocations) {
             request.translate(self.writes.wall_ms());
         }
