@@ -109,6 +109,13 @@ impl Invocation {
         target.into_iter().chain(self.arguments.iter().take(end).skip(first).step_by(step))
     }
 
+    /// The [keys](Self::keys), each with whether the command can change it.
+    pub fn key_accesses(&self) -> impl Iterator<Item = (&Bytes, bool)> {
+        let target = [Flag::StoresInFirst, Flag::StoresInSecond].into_iter().position(|flag| self.has(flag));
+        let writes = self.writes();
+        self.keys().enumerate().map(move |(index, key)| (key, target.map_or(writes, |target| index == target)))
+    }
+
     /// The keys for which a [blocking](Flag::Blocks) command waits. A move does not wait for its target.
     pub fn awaited_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.keys().take(if self.spec.keys == TWO { 1 } else { usize::MAX })

@@ -57,6 +57,10 @@ pub enum Flag {
     Blocks,
     /// One entry can serve many clients that this command has blocked: all readers, and one consumer of each group.
     WakesAll,
+    /// It writes its first key, and only reads the others.
+    StoresInFirst,
+    /// It writes its second key, and only reads the first.
+    StoresInSecond,
 }
 
 /// The keys of a command.

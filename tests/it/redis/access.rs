@@ -123,6 +123,36 @@ fn every_role_can_run_exactly_its_commands() {
 }
 
 #[test]
+fn a_command_that_stores_a_result_needs_only_read_access_to_its_sources() {
+    let cluster = Cluster::start_with(1, &gateways::settings("redis", "anonymous_role = 'write'"));
+    let mut redis = cluster.redis(1);
+    redis.expect("SADD in:set m; ZADD in:zset 1 m; SET in:bits a; PFADD in:hll m", "1; 1; OK; 1");
+    redis.expect(&add_user(&cluster, "report", "--read redis-0:in: --write redis-0:out:"), "OK");
+    for (command, reply) in [
+        ("SUNIONSTORE out:1 in:set", "1"),
+        ("SINTERSTORE out:2 in:set in:set", "1"),
+        ("SDIFFSTORE out:3 in:set in:absent", "1"),
+        ("ZUNIONSTORE out:4 2 in:zset in:set", "1"),
+        ("ZINTERSTORE out:5 2 in:zset in:set", "1"),
+        ("ZDIFFSTORE out:6 1 in:zset", "1"),
+        ("ZRANGESTORE out:7 in:zset 0 -1", "1"),
+        ("BITOP OR out:8 in:bits in:bits", "1"),
+        ("PFMERGE out:9 in:hll", "OK"),
+        ("COPY in:zset out:10 REPLACE", "1"),
+    ] {
+        for prefix in ["", "EVAL return(redis.call(unpack(ARGV))) 0 "] {
+            redis.expect(&format!("{prefix}{command}"), reply);
+            redis.rejects(&format!("{prefix}{}", command.replace("out:", "in:")), "NOPERM");
+            redis.rejects(&format!("{prefix}{}", command.replace("in:", "secret:")), "NOPERM");
+        }
+    }
+    redis.expect("COPY in:set out:11", "1");
+    for command in ["RENAME in:set out:12", "SMOVE in:set out:1 m", "LMOVE in:list out:12 LEFT LEFT"] {
+        redis.rejects(command, "NOPERM");
+    }
+}
+
+#[test]
 fn a_user_sees_only_granted_keys_until_its_credential_is_revoked() {
     let cluster = Cluster::start_with(2, &gateways::settings("redis", ""));
     cluster

@@ -1,6 +1,6 @@
 //! Commands on HyperLogLogs.
 
-use crate::Flag::{Read, Unbatched, Write};
+use crate::Flag::{Read, StoresInFirst, Unbatched, Write};
 use crate::commands::sets::check_set_count;
 use crate::database::{Database, Outcome};
 use crate::records::head::Head;
@@ -12,7 +12,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("pfadd", -2, &[Write], ONE, add),
     spec("pfcount", -2, &[Read], ALL, |db, args| Ok(Value::Integer(union(db, args)?.estimate()))),
     // A command that can run in batches has no limit on its work.
-    spec("pfmerge", -2, &[Write, Unbatched], ALL, merge),
+    spec("pfmerge", -2, &[Write, Unbatched, StoresInFirst], ALL, merge),
 ];
 
 fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {

@@ -4,15 +4,17 @@ use std::ops::ControlFlow::Continue;
 
 use bytes::Bytes;
 
-use crate::Flag::{self, Conditional, Read, Unbatched, Write};
+use crate::Flag::{self, Conditional, Read, StoresInSecond, Unbatched, Write};
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::records::draft::CHANGE_BYTES;
 use crate::records::head::Head;
 use crate::spec::{ALL, ONE, TWO, spec};
 use crate::{Aborted, Arguments, CommandError, ErrorReply, KeySpec, KeyType, Place, Spec, Value};
 
+const COPIES_IF_ABSENT: &[Flag] = &[Write, Unbatched, Conditional, StoresInSecond];
+
 pub(super) const COMMANDS: &[Spec] = &[
-    spec("copy", -3, &[Write, Unbatched, Conditional], TWO, copy).with_flags(copy_flags),
+    spec("copy", -3, COPIES_IF_ABSENT, TWO, copy).with_flags(copy_flags),
     spec("del", -2, &[Write], ALL, delete),
     spec("exists", -2, &[Read], ALL, exists),
     spec("flushdb", -1, &[Write], KeySpec::Database, flush),
@@ -88,7 +90,7 @@ fn rename(db: &mut Database<'_>, args: Arguments<'_>, replaces: bool) -> Outcome
 }
 
 fn copy_flags(args: Arguments<'_>) -> &'static [Flag] {
-    if args.has_option(3, "replace") { &[Write, Unbatched] } else { &[Write, Unbatched, Conditional] }
+    if args.has_option(3, "replace") { &[Write, Unbatched, StoresInSecond] } else { COPIES_IF_ABSENT }
 }
 
 fn copy(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {

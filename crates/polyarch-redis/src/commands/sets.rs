@@ -6,7 +6,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::Flag::{self, Conditional, Range, Read, Unbatched, Write};
+use crate::Flag::{self, Conditional, Range, Read, StoresInFirst, Unbatched, Write};
 use crate::database::{Database, Outcome, PAGE_RECORDS};
 use crate::spec::{ALL, ONE, TWO, counted, spec};
 use crate::{Aborted, Arguments, ErrorReply, KeyType, Part, SET, Spec, Value};
@@ -14,7 +14,7 @@ use SetOperator::{Difference, Intersection, Union};
 
 /// The flags of a command that replaces a key with its result. In batches, it would delete most of the key before the
 /// result is found to be too large.
-pub(super) const STORES: &[Flag] = &[Write, Unbatched];
+pub(super) const STORES: &[Flag] = &[Write, Unbatched, StoresInFirst];
 
 pub(super) const COMMANDS: &[Spec] = &[
     spec("sadd", -3, &[Write], ONE, add),

@@ -96,11 +96,13 @@ impl Calls<'_, '_> {
         if let Some(channel) = invocation.channel() {
             return require(channels, "publish on channel", channel);
         }
-        let (prefixes, action) = if invocation.writes() { (writable, "write key") } else { (readable, "read key") };
+        let prefixes = if invocation.writes() { writable } else { readable };
         if invocation.spec().keys == KeySpec::Database && !prefixes.iter().any(Bytes::is_empty) {
             return Err(ErrorReply::fixed("NOPERM the script's user has no access to the whole database"));
         }
-        invocation.keys().try_for_each(|key| require(prefixes, action, key))
+        invocation.key_accesses().try_for_each(|(key, is_written)| {
+            if is_written { require(writable, "write key", key) } else { require(readable, "read key", key) }
+        })
     }
 }
 

@@ -116,7 +116,8 @@ proptest! {
         if !invocation.writes() || matches!(value, Value::Error(_)) {
             prop_assert!(changed.is_empty());
         } else if invocation.spec().keys != KeySpec::Database {
-            prop_assert!(changed.is_subset(&invocation.keys().cloned().collect()));
+            let written = invocation.key_accesses().filter(|(_, is_written)| *is_written);
+            prop_assert!(changed.is_subset(&written.map(|(key, _)| key.clone()).collect()));
         }
     }
 }

@@ -138,15 +138,17 @@ impl Permissions {
         if let Some(channel) = invocation.channel() {
             return self.require(CHANNELS, channel, Access::Write);
         }
-        let access = if invocation.writes() { Access::Write } else { Access::Read };
+        let access_of = |writes| if writes { Access::Write } else { Access::Read };
+        let access = access_of(invocation.writes());
+        let require_key = |(key, is_written): (&Bytes, bool)| self.require(keyspace, key, access_of(is_written));
         match invocation.spec().keys {
             KeySpec::Database => self.require(keyspace, b"", access),
             KeySpec::Readable => self.require_some(keyspace, access),
-            KeySpec::Arguments { .. } => invocation.keys().try_for_each(|key| self.require(keyspace, key, access)),
+            KeySpec::Arguments { .. } => invocation.key_accesses().try_for_each(require_key),
             // They can name no key.
             KeySpec::Counted { .. } | KeySpec::Streams => {
                 self.require_some(keyspace, access)?;
-                invocation.keys().try_for_each(|key| self.require(keyspace, key, access))
+                invocation.key_accesses().try_for_each(require_key)
             }
         }
     }

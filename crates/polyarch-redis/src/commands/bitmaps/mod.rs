@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use polyarch_crdt::expiry::NEVER;
 
-use crate::Flag::{Read, Unbatched, Write};
+use crate::Flag::{Read, StoresInFirst, Unbatched, Write};
 use crate::database::{Database, Outcome};
 use crate::spec::{ONE, spec};
 use crate::{Arguments, ErrorReply, KeySpec, KeyType, Part, Spec, Value};
@@ -17,7 +17,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     spec("bitfield", -2, &[Write], ONE, fields::run_all),
     spec("bitfield_ro", -2, &[Read], ONE, fields::run_all),
     // A command that can run in batches has no limit on its work.
-    spec("bitop", -4, &[Write, Unbatched], KeySpec::Arguments { first: 2, last: -1, step: 1 }, combine),
+    spec("bitop", -4, &[Write, Unbatched, StoresInFirst], KeySpec::Arguments { first: 2, last: -1, step: 1 }, combine),
     spec("bitpos", -3, &[Read], ONE, position),
     spec("getbit", 3, &[Read], ONE, fields::get_bit),
     spec("setbit", 4, &[Write], ONE, fields::set_bit),
