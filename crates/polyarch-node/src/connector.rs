@@ -17,7 +17,7 @@ use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::gateway_stats::{AllGatewayStats, GatewayStats};
 use crate::host::descriptors;
-use crate::host::memory::MemoryUse;
+use crate::host::memory::{self, MemoryUse};
 use crate::service::Service;
 use crate::service::access::passwords::{AuthError, Passwords};
 use crate::service::access::principal::{Credential, Principal};
@@ -199,6 +199,16 @@ impl Connector {
     /// The anonymous memory of the process, in bytes. `None` if the system does not report it.
     pub fn memory_bytes(&self) -> Option<u64> {
         MemoryUse::measure().map(|memory| memory.used_bytes)
+    }
+
+    /// The most memory that the process has had resident, in bytes. `None` if the system does not report it.
+    pub fn peak_memory_bytes(&self) -> Option<u64> {
+        memory::peak_bytes()
+    }
+
+    /// The memory of the machine, in bytes. `None` if the system does not report it.
+    pub fn machine_memory_bytes(&self) -> Option<u64> {
+        memory::machine_bytes()
     }
 
     /// A client without credentials, which may do what a client with this role in `[roles]` may do.

@@ -24,6 +24,12 @@ fn info_and_the_metrics_count_what_clients_do() {
     await_info(&mut redis, &["cmdstat_get:calls=2,", r"errorstat_WRONGTYPE:count=1\r", "maxmemory_policy:noeviction"]);
     let info = redis.run("INFO");
     assert!(!["used_memory:0", "put_bytes:0", "cmdstat"].iter().any(|text| info.contains(text)), "{info}");
+    let field =
+        |name: &str| info.split(r"\r\n").find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).expect(name);
+    let sizes = ["used_memory", "used_memory_peak", "total_system_memory"].map(field);
+    assert!(sizes.map(|bytes| bytes.parse::<u64>().unwrap()).is_sorted(), "{sizes:?}");
+    assert!(field("used_memory_peak_human").ends_with(['M', 'G']), "{info}");
+    assert_eq!(field("mem_fragmentation_ratio"), "1.00");
 
     let url = format!("http://{}/v1/me", cluster.gateway(1, "http"));
     http::request("GET", &url, &["Authorization: Bearer wrong"], b"").bytes();

@@ -30,6 +30,16 @@ impl MemoryUse {
     }
 }
 
+/// The most memory that the process has had resident, including the pages of its binary.
+pub(crate) fn peak_bytes() -> Option<u64> {
+    field_bytes(&fs::read_to_string("/proc/self/status").ok()?, "VmHWM:")
+}
+
+/// The memory of the machine.
+pub(crate) fn machine_bytes() -> Option<u64> {
+    field_bytes(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
+}
+
 /// The lowest limit of the process's control group and its ancestors.
 fn cgroup_limit(file: &impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let groups = file(Path::new("/proc/self/cgroup"))?;

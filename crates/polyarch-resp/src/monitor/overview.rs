@@ -24,11 +24,18 @@ const WAIT_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Overview {
-    pub(crate) memory_bytes: u64,
+    pub(crate) memory: Memory,
     pub(crate) reachable_members: usize,
     pub(crate) expired_records: u64,
     pub(crate) evicted_keys: u64,
     pub(crate) databases: BTreeMap<DatabaseId, KeyspaceStats>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Memory {
+    pub(crate) used_bytes: u64,
+    pub(crate) peak_bytes: u64,
+    pub(crate) machine_bytes: u64,
 }
 
 #[derive(Default)]
@@ -36,6 +43,15 @@ pub(crate) struct OverviewCache {
     overview: Mutex<Overview>,
     /// When the next collection may start. A running one holds the lock.
     due: Arc<tokio::sync::Mutex<Option<Instant>>>,
+}
+
+impl Memory {
+    fn measure(connector: &Connector) -> Self {
+        let used_bytes = connector.memory_bytes().unwrap_or(0);
+        // The used memory includes pages that are swapped out.
+        let peak_bytes = connector.peak_memory_bytes().unwrap_or(0).max(used_bytes);
+        Self { used_bytes, peak_bytes, machine_bytes: connector.machine_memory_bytes().unwrap_or(0) }
+    }
 }
 
 impl OverviewCache {
@@ -50,7 +66,7 @@ impl OverviewCache {
         if due.is_some_and(|due| started < due) {
             return;
         }
-        self.overview.lock().memory_bytes = connector.memory_bytes().unwrap_or(0);
+        self.overview.lock().memory = Memory::measure(connector);
         // All users share the result, and `INFO` filters it.
         let node = connector.connect(&connector.anonymous(Access::Read));
         let collection = tokio::spawn(async move {

@@ -66,15 +66,19 @@ fn clients(Client { gateway, .. }: &Client) -> String {
     )
 }
 
+/// `used_memory` and `used_memory_rss` are one measurement, so their ratio is 1.
 fn memory(client: &Client) -> String {
-    let bytes = overview(client).memory_bytes;
+    let memory = overview(client).memory;
     let (limit, policy) = client.size_limit();
-    format!(
-        "used_memory:{bytes} used_memory_human:{} used_memory_rss:{bytes} maxmemory:{limit} maxmemory_human:{} \
-         maxmemory_policy:{policy}",
-        human(bytes),
-        human(limit),
-    )
+    let sizes = [
+        ("used_memory", memory.used_bytes),
+        ("used_memory_rss", memory.used_bytes),
+        ("used_memory_peak", memory.peak_bytes),
+        ("total_system_memory", memory.machine_bytes),
+        ("maxmemory", limit),
+    ];
+    let sizes = sizes.map(|(name, bytes)| format!("{name}:{bytes} {name}_human:{}", human(bytes))).join(" ");
+    format!("{sizes} maxmemory_policy:{policy} mem_fragmentation_ratio:1.00")
 }
 
 /// A size as Redis prints it.
