@@ -28,7 +28,7 @@ struct Gateway {
     connector: Connector,
     connections: ConnectionCount,
     shutdown: Shutdown,
-    cursors: cursors::Cursors,
+    cursors: cursors::CursorTable,
     memory: Arc<memory::Budget>,
     stream_reads: session::StreamReads,
     monitoring: monitor::Monitoring,

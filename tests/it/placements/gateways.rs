@@ -36,6 +36,26 @@ fn a_redis_login_selects_the_placement_and_never_falls_back_to_the_root() {
 }
 
 #[test]
+fn a_cursor_is_valid_only_in_its_placement() {
+    let (cluster, token) = start("redis");
+    let logins = [format!("AUTH {token}"), "RESET".to_owned()];
+    let scan = |login: &str, command: &str| {
+        let mut redis = cluster.redis(1);
+        redis.run(login);
+        redis.expect("MSET a 1 b 2", "OK");
+        redis.run(command)
+    };
+    for issuer in &logins {
+        let page = scan(issuer, "SCAN 0 COUNT 1");
+        let cursor = page[1..].strip_suffix(" [a]]").expect(&page);
+        for login in &logins {
+            let reply = scan(login, &format!("SCAN {cursor}"));
+            assert!(reply.starts_with(if login == issuer { "[0 [b]]" } else { "ERR invalid cursor" }), "{reply}");
+        }
+    }
+}
+
+#[test]
 fn messages_stay_within_their_placement() {
     let (cluster, token) = start("redis");
     let (mut in_eu, mut in_root) = (cluster.redis(2), cluster.redis(2));

@@ -139,11 +139,11 @@ impl<'a> Session<'a> {
 
     /// Waits until the output has the replies to all commands so far.
     pub(crate) async fn collect_replies(&mut self) {
-        self.replies.collect(self.client.is_resp3, &self.gateway.cursors).await;
+        self.replies.collect(self.client.is_resp3, self.client.cursors()).await;
     }
 
     pub(crate) fn reply(&mut self, result: Result<Value, ErrorReply>) {
-        self.replies.push(result.unwrap_or_else(Value::Error), self.client.is_resp3, &self.gateway.cursors);
+        self.replies.push(result.unwrap_or_else(Value::Error), self.client.is_resp3, self.client.cursors());
     }
 
     /// Starts a command. Writes do not wait for their replies, so that a pipeline shares one sync.
@@ -226,7 +226,7 @@ impl<'a> Session<'a> {
         databases: Databases,
     ) -> Result<(), ErrorReply> {
         if let Some(cursor) = invocation.cursor()
-            && let Some(position) = self.gateway.cursors.position(cursor)?
+            && let Some(position) = self.client.cursors().position(cursor)?
         {
             invocation.set_position(position);
         }

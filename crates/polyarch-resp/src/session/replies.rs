@@ -79,7 +79,7 @@ impl ReplyQueue {
         self.pending.len() >= PENDING_MAX || self.pending_values >= PENDING_VALUES_MAX
     }
 
-    pub(super) fn push(&mut self, value: Value, is_resp3: bool, cursors: &Cursors) {
+    pub(super) fn push(&mut self, value: Value, is_resp3: bool, cursors: Cursors<'_>) {
         self.monitor.finish(&value);
         if self.is_idle() {
             self.encode(&value, is_resp3, cursors);
@@ -110,7 +110,7 @@ impl ReplyQueue {
     }
 
     /// Waits for all responses and encodes them.
-    pub(super) async fn collect(&mut self, is_resp3: bool, cursors: &Cursors) {
+    pub(super) async fn collect(&mut self, is_resp3: bool, cursors: Cursors<'_>) {
         while let Some(slot) = self.pending.pop_front() {
             let value = match slot {
                 Slot::Ready(value) => value,
@@ -125,7 +125,7 @@ impl ReplyQueue {
         self.pending_values = 0;
     }
 
-    fn encode(&mut self, value: &Value, is_resp3: bool, cursors: &Cursors) {
+    fn encode(&mut self, value: &Value, is_resp3: bool, cursors: Cursors<'_>) {
         if !self.is_undecided {
             let encode =
                 |buffer: &mut BytesMut| encode_resp(value, is_resp3, &|position| cursors.issue(position), buffer);

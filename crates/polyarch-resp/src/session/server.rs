@@ -12,6 +12,7 @@ use polyarch_protocol::users::Access;
 use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matches};
 
 use crate::Gateway;
+use crate::cursors::Cursors;
 use crate::monitor::{clients, slowlog};
 use crate::table::{COMMANDS, Handler, Spec};
 
@@ -82,6 +83,10 @@ impl Client {
     /// `None` for the root. Clients of different placements see nothing of each other.
     pub(crate) fn placement(&self) -> Option<&PlacementName> {
         self.principal.as_ref()?.placement()
+    }
+
+    pub(super) fn cursors(&self) -> Cursors<'_> {
+        self.gateway.cursors.of(self.placement())
     }
 
     /// Whether the client has the role `operate` or `admin`.
