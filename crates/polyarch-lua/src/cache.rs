@@ -20,15 +20,17 @@ pub struct ScriptCache(Mutex<HashMap<String, Generations>>);
 /// A script that is used moves to the young generation. When that is full, it replaces the old one.
 #[derive(Debug, Default)]
 struct Generations {
+    /// Which of the successive users of one name the scripts belong to.
+    owner: u32,
     young: HashMap<Digest, Bytes>,
     young_bytes: usize,
     old: HashMap<Digest, Bytes>,
 }
 
 impl ScriptCache {
-    /// Calls `use_texts` with the scripts of one user.
-    pub fn with_user<T>(&self, user: &str, use_texts: impl FnOnce(&mut dyn ScriptTexts) -> T) -> T {
-        use_texts(&mut UserScripts { cache: self, user })
+    /// Calls `use_texts` with the scripts of one user. `owner` distinguishes it from removed users of that name.
+    pub fn with_user<T>(&self, user: &str, owner: u32, use_texts: impl FnOnce(&mut dyn ScriptTexts) -> T) -> T {
+        use_texts(&mut UserScripts { cache: self, user, owner })
     }
 
     pub(crate) fn remove(&self, source: &[u8]) {
@@ -44,11 +46,17 @@ impl ScriptCache {
 struct UserScripts<'a> {
     cache: &'a ScriptCache,
     user: &'a str,
+    owner: u32,
 }
 
 impl UserScripts<'_> {
     fn locked<T>(&self, access: impl FnOnce(&mut Generations) -> T) -> T {
-        access(self.cache.0.lock().unwrap_or_else(PoisonError::into_inner).entry(self.user.to_owned()).or_default())
+        let mut users = self.cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let scripts = users.entry(self.user.to_owned()).or_default();
+        if scripts.owner != self.owner {
+            *scripts = Generations { owner: self.owner, ..Generations::default() };
+        }
+        access(scripts)
     }
 }
 

@@ -103,3 +103,35 @@ fn only_operators_see_the_connections_and_slow_commands_of_other_users() {
     drop(tenant);
     eventually("the connection to end", WITHIN, || (!operator.run("CLIENT LIST").contains("tenant")).then_some(()));
 }
+
+#[test]
+fn a_new_user_inherits_nothing_from_a_removed_one_of_its_name() {
+    let cluster = Cluster::start_with(2, &gateways::settings("redis", "anonymous_role = 'write'"));
+    let mut old = cluster.redis(1);
+    old.expect(&format!("{}; CLIENT SETNAME of-old", add_user(&cluster, "shop", "--write redis-0")), "OK; OK");
+    let sha = old.run("SCRIPT LOAD return(1)");
+    // A token of a write that cannot arrive makes a command slow.
+    let mut remote = cluster.redis(2);
+    eventually("the gateway of node 2", WITHIN, || (remote.run("SET k v") == "OK").then_some(()));
+    cluster.cut(1, 2);
+    eventually("a write that does not arrive", WITHIN, || {
+        remote.expect("SET k w", "OK");
+        (old.run(&format!("POLYARCH.AFTER {} 200", remote.run("POLYARCH.TOKEN"))) != "OK").then_some(())
+    });
+    let traces = |redis: &mut Redis| {
+        [
+            redis.run(&format!("SCRIPT EXISTS {sha}")) == "[1]",
+            redis.run("SLOWLOG GET -1").contains("of-old"),
+            redis.run("CLIENT LIST").contains("of-old"),
+        ]
+    };
+    assert_eq!(traces(&mut old), [true; 3]);
+
+    cluster.mend(1, 2);
+    cluster.wait_for_links(WITHIN);
+    cluster.at(1, "user remove shop").ok();
+    let mut new = cluster.redis(1);
+    new.expect(&add_user(&cluster, "shop", "--write redis-0"), "OK");
+    assert_eq!(traces(&mut new), [false; 3]);
+    new.expect(&format!("EVAL return(1) 0; EVALSHA {sha} 0"), "1; 1");
+}

@@ -95,7 +95,8 @@ impl Users {
         self.token_holders.get(hash).map(String::as_str)
     }
 
-    pub(crate) fn generation(&self, name: &str) -> u32 {
+    /// How often a user of this name has been removed.
+    pub fn generation(&self, name: &str) -> u32 {
         self.generations.get(name).copied().unwrap_or(0)
     }
 

@@ -104,7 +104,7 @@ fn lines(client: &Client, is_selected: impl Fn(&Activity) -> bool) -> Value {
         if activity.client.id == client.id {
             text += &activity.line(client, "client|list");
         } else if activity.client.placement() == client.placement()
-            && (is_operator || activity.client.user() == client.user())
+            && (is_operator || activity.client.identity() == client.identity())
         {
             text += &activity.line(&activity.client, activity.command);
         }

@@ -34,6 +34,7 @@ pub(super) struct Entry {
     peer: SocketAddr,
     client_name: String,
     user: String,
+    generation: u32,
     placement: Option<PlacementName>,
 }
 
@@ -52,6 +53,7 @@ impl SlowLog {
 
 impl Entry {
     pub(super) fn new(call: &Call, duration: Duration, client: &Client) -> Self {
+        let (user, generation) = client.identity();
         Self {
             unix_seconds: SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as i64,
             duration,
@@ -61,13 +63,15 @@ impl Entry {
             arguments: call.arguments,
             peer: client.peer,
             client_name: client.name.clone(),
-            user: client.user().to_owned(),
+            user: user.to_owned(),
+            generation,
             placement: client.placement().cloned(),
         }
     }
 
     fn is_visible_to(&self, client: &Client, is_operator: bool) -> bool {
-        self.placement.as_ref() == client.placement() && (is_operator || self.user == client.user())
+        self.placement.as_ref() == client.placement()
+            && (is_operator || (self.user.as_str(), self.generation) == client.identity())
     }
 
     fn reply(&self, id: i64, client: &Client) -> Value {

@@ -42,6 +42,7 @@ impl Session<'_> {
         let root = &self.gateway.connector;
         self.client.connector = principal.as_ref().map_or_else(|| root.clone(), |principal| root.of(principal));
         self.client.principal = principal.clone();
+        self.client.generation = principal.as_ref().map_or(0, |principal| principal.permissions().generation());
         self.login = principal.map(|principal| (principal.clone(), root.connect(&principal)));
         self.retries = self.login.as_ref().map(|(_, node)| Arc::new((self.client.connector.clone(), node.number())));
     }

@@ -32,6 +32,8 @@ pub(crate) struct Client {
     pub(super) is_resp3: bool,
     pub(crate) name: String,
     pub(super) principal: Option<Principal>,
+    /// The user's [generation](Permissions::generation) at the login.
+    pub(super) generation: u32,
     /// For the root or the placement of the login.
     pub(super) connector: Connector,
     pub(crate) library: String,
@@ -54,6 +56,7 @@ impl Client {
             is_resp3,
             name,
             principal,
+            generation: 0,
             library,
             library_version,
         }
@@ -80,6 +83,11 @@ impl Client {
         self.principal.as_ref().map_or("", Principal::name)
     }
 
+    /// The user's name and generation. A new user with the name of a removed one has another identity.
+    pub(crate) fn identity(&self) -> (&str, u32) {
+        (self.user(), self.generation)
+    }
+
     /// `None` for the root. Clients of different placements see nothing of each other.
     pub(crate) fn placement(&self) -> Option<&PlacementName> {
         self.principal.as_ref()?.placement()
@@ -104,7 +112,7 @@ impl Client {
     }
 
     pub(crate) fn has_settings_of(&self, other: &Self) -> bool {
-        (self.database, self.is_resp3, self.user()) == (other.database, other.is_resp3, other.user())
+        (self.database, self.is_resp3, self.identity()) == (other.database, other.is_resp3, other.identity())
             && self.placement() == other.placement()
             && [&self.name, &self.library, &self.library_version]
                 == [&other.name, &other.library, &other.library_version]

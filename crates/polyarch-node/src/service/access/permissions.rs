@@ -34,6 +34,11 @@ impl Permissions {
         &self.client.name
     }
 
+    /// How often a user with the client's name has been removed. It distinguishes a user from earlier ones of that name.
+    pub fn generation(&self) -> u32 {
+        self.catalog.users().generation(&self.client.name)
+    }
+
     /// The cluster-wide role.
     pub fn role(&self) -> Option<Role> {
         match self.listed {

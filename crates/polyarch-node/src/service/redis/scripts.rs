@@ -19,8 +19,9 @@ impl Service {
                 permissions.prefixes(database.keyspace(), Access::Write),
                 permissions.prefixes(CHANNELS, Access::Write),
             );
-            self.scripts
-                .with_user(permissions.client_name(), |texts| invocation.prepare_script(texts, grants, &mut included));
+            self.scripts.with_user(permissions.client_name(), permissions.generation(), |texts| {
+                invocation.prepare_script(texts, grants, &mut included);
+            });
         }
     }
 }
