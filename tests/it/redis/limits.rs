@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use crate::redis::blocking::block;
-use crate::redis::{WITHIN, cluster};
+use crate::redis::{WITHIN, cluster, each};
 use crate::support::redis::open_gateway;
 use crate::support::{Cluster, eventually, gateways};
 
