@@ -444,13 +444,19 @@ fn write_synced(path: &Path, content: &str, mode: u32) -> io::Result<()> {
     file.sync_all()
 }
 
+/// An unused path. A killed process leaves its file, and a later one can have the same id.
 fn temporary_path(path: &Path) -> PathBuf {
     use std::sync::atomic::{AtomicU64, Ordering};
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    let mut name = std::ffi::OsString::from(".");
-    name.push(path.file_name().unwrap_or_default());
-    name.push(format!(".{}-{}.tmp", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed)));
-    path.with_file_name(name)
+    loop {
+        let mut name = std::ffi::OsString::from(".");
+        name.push(path.file_name().unwrap_or_default());
+        name.push(format!(".{}-{}.tmp", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed)));
+        let temporary = path.with_file_name(name);
+        if temporary.symlink_metadata().is_err() {
+            return temporary;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -470,6 +476,17 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().permissions().mode() & 0o777
+    }
+
+    #[test]
+    fn a_temporary_file_of_an_earlier_process_with_the_same_id_does_not_prevent_a_write() {
+        let directory = tempfile::tempdir().unwrap();
+        for number in 0..1_000 {
+            fs::write(directory.path().join(format!(".ca.key.{}-{number}.tmp", std::process::id())), "").unwrap();
+        }
+        let path = directory.path().join("ca.key");
+        write_file(&path, "key", 0o600, false).unwrap();
+        assert_eq!(fs::read_to_string(path).unwrap(), "key");
     }
 
     #[test]

@@ -106,6 +106,8 @@ async fn verify_reports_no_damage_wherever_the_descriptors_run_out() {
         let verify = |free| {
             let mut verify = Command::new(SHELL);
             verify.args(&wrapper(SUFFICIENT_LIMIT)[1..]).args([crate::storage::BINARY, "verify"]).arg(&data);
+            // Without descriptors, it cannot remove its copy.
+            verify.env("TMPDIR", cluster.directory());
             let finished = finish(leaving_descriptors(verify, free), b"");
             let is_named = finished.code == Some(2) && finished.stderr.contains("Too many open files");
             assert!(finished.code == Some(0) || is_named, "{backend}, {free}: {}{}", finished.text(), finished.stderr);

@@ -3,7 +3,6 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::VerifyError;
 use crate::files::{private_directory, private_file};
@@ -14,11 +13,7 @@ pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
     pub(super) fn copy_of(directory: &Path, scratch: &Path) -> Result<Self, VerifyError> {
-        static NUMBER: AtomicU64 = AtomicU64::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let scratch = scratch.join(format!("polyarch-verify-{}-{number}", std::process::id()));
-        create(&scratch)?;
-        let scratch = Self(scratch);
+        let scratch = Self(create_unique(scratch)?);
         copy_tree(&directory.join(STATE), &scratch.0.join(STATE))?;
         Ok(scratch)
     }
@@ -33,6 +28,18 @@ impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
             tracing::warn!(directory = %self.0.display(), %error, "cannot remove the copy of the state store");
+        }
+    }
+}
+
+/// Creates a directory with an unused name. A killed process leaves its copy, and a later one can have the same id.
+fn create_unique(parent: &Path) -> Result<PathBuf, VerifyError> {
+    let mut number = 0_u64;
+    loop {
+        let directory = parent.join(format!("polyarch-verify-{}-{number}", std::process::id()));
+        match create(&directory) {
+            Err(VerifyError::Scratch { source, .. }) if source.kind() == io::ErrorKind::AlreadyExists => number += 1,
+            created => return created.map(|()| directory),
         }
     }
 }
@@ -70,4 +77,21 @@ fn copy_file(from: &Path, to: &Path) -> Result<(), VerifyError> {
 fn create(directory: &Path) -> Result<(), VerifyError> {
     let created = private_directory().create(directory);
     created.map_err(|source| VerifyError::Scratch { scratch: directory.to_path_buf(), source })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_that_an_earlier_process_with_the_same_id_has_left_are_kept_and_not_used() {
+        let data = tempfile::tempdir().unwrap();
+        let parent = tempfile::tempdir().unwrap();
+        let left = |number| parent.path().join(format!("polyarch-verify-{}-{number}", std::process::id()));
+        (0..100).for_each(|number| fs::create_dir(left(number)).unwrap());
+        let scratch = Scratch::copy_of(data.path(), parent.path()).unwrap();
+        assert_eq!(scratch.path(), left(100));
+        drop(scratch);
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 100);
+    }
 }
