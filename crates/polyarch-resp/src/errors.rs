@@ -17,6 +17,7 @@ pub(crate) fn unavailable(refusal: Refusal) -> ErrorReply {
 
 /// Clients repeat a command after `CLUSTERDOWN`, `LOADING` and `READONLY`, so these codes are only for commands that had
 /// no effect.
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
 pub(crate) fn refused(refusal: Refusal) -> ErrorReply {
     if let Refusal::Converting(name) = &refusal {
         let cause = "is being converted to a certified database, or was certified and then dropped";

@@ -62,8 +62,8 @@ impl Model {
         self.clients.push(Client { id, keys: keys.to_vec(), awaited, phase: Phase::Waiting, woken });
     }
 
-    fn push(&mut self, key: usize, awaited: Awaited, count: usize) {
-        self.elements[key][index(&awaited)] += count;
+    fn push(&mut self, key: usize, awaited: &Awaited, count: usize) {
+        self.elements[key][index(awaited)] += count;
         self.queues.wake(DatabaseId::default(), KEYS[key].as_bytes());
     }
 
@@ -115,7 +115,7 @@ fn at_rest_no_waiter_is_blocked_on_a_non_empty_key() {
         for (action, key, awaited, number) in steps {
             match (action, number.checked_rem(model.clients.len())) {
                 (0..3, _) | (_, None) => model.join(&[key, number % 3], TYPES[awaited].clone()),
-                (3, _) => model.push(key, TYPES[awaited].clone(), number % 4),
+                (3, _) => model.push(key, &TYPES[awaited], number % 4),
                 (4, Some(at)) => model.leave(at),
                 (5, _) => model.settle(),
                 (6, _) => {
@@ -142,7 +142,7 @@ fn waiters_are_served_in_order_and_a_new_one_does_not_overtake_them() {
     let mut model = Model::default();
     (0..3).for_each(|_| model.join(&[0], Awaited::List));
     model.settle();
-    model.push(0, Awaited::List, 4);
+    model.push(0, &Awaited::List, 4);
     model.join(&[1, 0], Awaited::List);
     model.settle();
     assert_eq!(model.served, [1, 2, 3, 4]);
@@ -164,8 +164,8 @@ fn an_entry_wakes_each_group_instead_of_each_consumer() {
     (0..100).for_each(|_| ["g", "h"].into_iter().for_each(|name| model.join(&[0], group(name))));
     model.settle();
     model.attempts = 0;
-    model.push(0, group("g"), 1);
-    model.push(0, group("h"), 2);
+    model.push(0, &group("g"), 1);
+    model.push(0, &group("h"), 2);
     model.settle();
     model.served.sort_unstable();
     assert_eq!((model.served, model.attempts), (vec![1, 2, 4], 5));

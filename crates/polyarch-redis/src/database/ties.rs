@@ -102,20 +102,20 @@ impl Database<'_> {
         self.by_long_name(head).iter().for_each(|known| _ = unknown.remove(digest(known)));
         for rank in unknown.into_values() {
             let element = element_of(by, self.at_rank(head, by, rank)?.unwrap_or_default());
-            self.remember_order(head, element)?;
+            self.remember_order(head, &element)?;
         }
         let index_ranks = self.by_long_name(head).iter().filter_map(|known| by_digest.get(digest(known)).copied());
         Ok(Tie { ranks, index_ranks: index_ranks.collect() })
     }
 
-    fn remember_order(&mut self, head: &Head, element: Bytes) -> Result<(), Aborted> {
+    fn remember_order(&mut self, head: &Head, element: &Bytes) -> Result<(), Aborted> {
         let elements = head.elements(SORTED_SET);
         let member = self.whole_name(elements, element.clone())?;
         let len = self.by_long_name(head).len();
         let at =
             self.count_before(head, &member, len, |this, at| Ok(Bytes::copy_from_slice(&this.by_long_name(head)[at])))?;
         let index = self.indexes().opened(&elements.prefix());
-        let key = index.element(&element).expect("both orders have every member").clone();
+        let key = index.element(element).expect("both orders have every member").clone();
         index.by_long_name.insert(at, key);
         Ok(())
     }
