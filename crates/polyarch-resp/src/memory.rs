@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 const BYTES_MAX: usize = 256 << 20;
 /// What one connection at a time can use instead of its part of that, for a large transaction or reply.
-const LARGE_BYTES_MAX: usize = 640 << 20;
+pub(crate) const LARGE_BYTES_MAX: usize = 640 << 20;
 /// What each connection can use even if others have exhausted the budget.
 pub(crate) const FREE_BYTES: usize = 128 << 10;
 /// The number of a reply's bytes, at even distances, that its fingerprint covers.

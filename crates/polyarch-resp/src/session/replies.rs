@@ -10,6 +10,7 @@ use polyarch_redis::{ErrorReply, Value, encode_resp};
 
 use crate::cursors::Cursors;
 use crate::errors::refused;
+use crate::memory::LARGE_BYTES_MAX;
 use crate::monitor::Monitor;
 use crate::output::Output;
 
@@ -17,6 +18,8 @@ use crate::output::Output;
 /// this many stored values.
 const PENDING_MAX: usize = 1_024;
 const PENDING_VALUES_MAX: usize = 32;
+/// After a larger reply, fewer values are requested at a time.
+const ORDINARY_REPLY_BYTES: usize = 1 << 20;
 
 /// How the node's response becomes a reply.
 #[derive(Debug)]
@@ -47,10 +50,13 @@ pub(super) struct ReplyQueue {
     /// The write sets of this connection.
     pub(super) written: AppliedSet,
     pub(super) last_write: Option<Dot>,
-    /// Whether the outcome of a certified command is unknown. It and all later commands get no reply.
+    /// Whether a command gets no reply, and so none after it: its certified outcome is unknown, or the earlier replies
+    /// have used all memory.
     pub(super) is_undecided: bool,
     pending: VecDeque<Slot>,
     pending_values: usize,
+    /// The size of the largest reply among those that were collected last.
+    largest_bytes: usize,
 }
 
 impl ReplyQueue {
@@ -63,6 +69,7 @@ impl ReplyQueue {
             is_undecided: false,
             pending: VecDeque::new(),
             pending_values: 0,
+            largest_bytes: 0,
         }
     }
 
@@ -76,7 +83,8 @@ impl ReplyQueue {
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.pending.len() >= PENDING_MAX || self.pending_values >= PENDING_VALUES_MAX
+        let weight = (self.largest_bytes / ORDINARY_REPLY_BYTES).max(1);
+        self.pending.len() >= PENDING_MAX || self.pending_values.saturating_mul(weight) >= PENDING_VALUES_MAX
     }
 
     pub(super) fn push(&mut self, value: Value, is_resp3: bool, cursors: Cursors<'_>) {
@@ -111,6 +119,9 @@ impl ReplyQueue {
 
     /// Waits for all responses and encodes them.
     pub(super) async fn collect(&mut self, is_resp3: bool, cursors: Cursors<'_>) {
+        if self.pending_values > 0 {
+            self.largest_bytes = 0;
+        }
         while let Some(slot) = self.pending.pop_front() {
             let value = match slot {
                 Slot::Ready(value) => value,
@@ -126,10 +137,13 @@ impl ReplyQueue {
     }
 
     fn encode(&mut self, value: &Value, is_resp3: bool, cursors: Cursors<'_>) {
+        self.is_undecided |= self.output.own_bytes() > LARGE_BYTES_MAX;
         if !self.is_undecided {
+            let bytes = bytes_of(value);
+            self.largest_bytes = self.largest_bytes.max(bytes);
             let encode =
                 |buffer: &mut BytesMut| encode_resp(value, is_resp3, &|position| cursors.issue(position), buffer);
-            work_on(bytes_of(value), || self.output.push(encode));
+            work_on(bytes, || self.output.push(encode));
         }
     }
 

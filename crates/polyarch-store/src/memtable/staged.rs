@@ -25,6 +25,8 @@ pub(crate) struct StagedRecords<S> {
     staged: usize,
     /// Their sorted keys, kept from the first range read until the next publication. Range reads are rare.
     order: Option<BTreeSet<RecordKey>>,
+    /// The bytes of the records that were read since those were last dropped.
+    read_bytes: usize,
     // A state store that replaces all published data at the next publication.
     adopted: Option<Arc<S>>,
     /// The active generation's records after a large publication, from its preparation until it happens.
@@ -64,6 +66,7 @@ impl Held {
 
 /// The most records that are kept only because they were read.
 const READ_MAX: usize = 4_096;
+const READ_BYTES_MAX: usize = 64 << 20;
 /// The capacity, in records, that is kept between publications.
 const CAPACITY_KEPT: usize = 4_096;
 
@@ -76,6 +79,7 @@ impl<S: StateStore> StagedRecords<S> {
             changed_last: 0,
             staged: 0,
             order: None,
+            read_bytes: 0,
             adopted: None,
             extended: None,
             notes: LedgerNotes::default(),
@@ -127,11 +131,20 @@ impl<S: StateStore> StagedRecords<S> {
             return Ok(Arc::clone(&held.record));
         }
         let record = below(&self.adopted, &self.published, key)?;
-        if self.records.len() - self.staged >= READ_MAX {
+        if self.records.len() - self.staged >= READ_MAX || self.read_bytes >= READ_BYTES_MAX {
+            self.drop_read_records();
+        }
+        let held = Held::new(Arc::clone(&record), false);
+        self.read_bytes += held.bytes_before;
+        self.records.insert(key.clone(), held);
+        Ok(record)
+    }
+
+    fn drop_read_records(&mut self) {
+        if self.records.len() > self.staged {
             self.records.retain(|_, held| held.is_staged);
         }
-        self.records.insert(key.clone(), Held::new(Arc::clone(&record), false));
-        Ok(record)
+        self.read_bytes = 0;
     }
 
     /// Replaces all published data with a state store at the next publication. Nothing may be staged.
@@ -175,10 +188,7 @@ impl<S: StateStore> StagedRecords<S> {
 
     /// Does the part of a publication that readers need not wait for.
     pub(crate) fn prepare(&mut self) {
-        // Records that were only read are dropped too.
-        if self.records.len() > self.staged {
-            self.records.retain(|_, held| held.is_staged);
-        }
+        self.drop_read_records();
         self.order = None;
     }
 

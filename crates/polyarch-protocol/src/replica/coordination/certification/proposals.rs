@@ -3,6 +3,7 @@
 //! Later transactions are certified against them, so a key can be written many times in one round trip. That is safe
 //! because a proposal takes effect only directly after the one before it.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
@@ -68,25 +69,10 @@ impl Proposals {
         following.take_while(move |(key, _)| key.as_bytes().starts_with(first.as_bytes()))
     }
 
-    /// Adds a write set of `bytes` bytes. `stored` has the records that it changes, unless an earlier proposal does.
-    pub(super) fn push(&mut self, write_set: &WriteSet, bytes: usize, mut stored: BTreeMap<RecordKey, Record>) {
-        let (dot, mut keys) = (write_set.dot, Vec::new());
-        for change in &write_set.changes {
-            let key = change.record_key();
-            let held = self.records.entry(key.clone());
-            let (last, record) = held.or_insert_with(|| (dot, stored.remove(&key).unwrap_or_default()));
-            let (path, supersedes) = (&change.field, &change.supersedes);
-            // It supersedes only values that are in the record, so none of them is still to arrive.
-            let applied: AppliedSet = supersedes.iter().copied().collect();
-            let _ = record.apply(
-                dot,
-                write_set.hlc,
-                &FieldChange { path, supersedes, put: change.effect.value() },
-                &applied,
-            );
-            *last = dot;
-            keys.push(key);
-        }
+    /// Adds a write set of `bytes` bytes, with its [`changed_records`].
+    pub(super) fn push(&mut self, dot: Dot, bytes: usize, changed: BTreeMap<RecordKey, Record>) {
+        let keys = changed.keys().cloned().collect();
+        self.records.extend(changed.into_iter().map(|(key, record)| (key, (dot, record))));
         self.bytes += bytes;
         self.queue.push_back(Proposal { dot, keys, bytes });
     }
@@ -103,6 +89,28 @@ impl Proposals {
             }
         }
     }
+}
+
+/// The records that a write set changes, after it. Each is changed as it is read, so deleted values do not accumulate.
+pub(super) fn changed_records<E>(
+    write_set: &WriteSet,
+    mut read: impl FnMut(&RecordKey) -> Result<Record, E>,
+) -> Result<BTreeMap<RecordKey, Record>, E> {
+    let mut changed = BTreeMap::new();
+    for change in &write_set.changes {
+        let record = match changed.entry(change.record_key()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let record = read(entry.key())?;
+                entry.insert(record)
+            }
+        };
+        // It supersedes only values that are in the record, so none of them is still to arrive.
+        let applied: AppliedSet = change.supersedes.iter().copied().collect();
+        let change = FieldChange { path: &change.field, supersedes: &change.supersedes, put: change.effect.value() };
+        let _ = record.apply(write_set.dot, write_set.hlc, &change, &applied);
+    }
+    Ok(changed)
 }
 
 #[cfg(test)]
@@ -124,12 +132,18 @@ mod tests {
         WriteSet { dot: dot(seq), hlc: Hlc::default(), dependencies, changes: vec![change] }
     }
 
+    fn push(proposals: &mut Proposals, write_set: &WriteSet, bytes: usize) {
+        let read = |key: &RecordKey| Ok::<_, ()>(proposals.record(key).cloned().unwrap_or_default());
+        let changed = changed_records(write_set, read).unwrap();
+        proposals.push(write_set.dot, bytes, changed);
+    }
+
     #[test]
     fn a_record_shows_its_last_proposal_until_that_is_applied() {
         let (mut proposals, keyspace) = (Proposals::default(), KeyspaceId::RECEIPTS);
-        proposals.push(&put(2, keyspace, &[]), 1, BTreeMap::new());
+        push(&mut proposals, &put(2, keyspace, &[]), 1);
         proposals.mark();
-        proposals.push(&put(3, keyspace, &[dot(2)]), 1, BTreeMap::new());
+        push(&mut proposals, &put(3, keyspace, &[dot(2)]), 1);
         assert!(proposals.has_marked());
         let values = |proposals: &Proposals| {
             let record = proposals.record(&RecordKey::new(keyspace, b"k"))?;
@@ -145,7 +159,7 @@ mod tests {
     fn a_catalog_change_or_too_many_bytes_delay_the_next_transaction() {
         for (keyspace, bytes) in [(KeyspaceId::SYSTEM, 1), (KeyspaceId::RECEIPTS, BYTES_MAX)] {
             let mut proposals = Proposals::default();
-            proposals.push(&put(2, keyspace, &[]), bytes, BTreeMap::new());
+            push(&mut proposals, &put(2, keyspace, &[]), bytes);
             assert!(!proposals.has_room());
             proposals.prune(&[dot(2)].into_iter().collect());
             assert!(proposals.has_room());

@@ -1,7 +1,5 @@
 //! The certification of requests, and the proposal of their write sets.
 
-use std::collections::BTreeMap;
-
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, seeded_bug};
 
 use crate::api::admin::Command;
@@ -15,6 +13,7 @@ use crate::limits::wire;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::certification::leader::Leadership;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
+use crate::replica::coordination::certification::proposals::changed_records;
 use crate::replica::coordination::routing::Queued;
 use crate::replica::write::coordinator::system_change;
 use crate::replica::{Now, Replica};
@@ -162,15 +161,10 @@ impl<S: Storage> Replica<S> {
         if bytes.len() > max {
             return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
         }
-        let mut stored = BTreeMap::new();
-        for key in write_set.changes.iter().map(Change::record_key) {
-            if !stored.contains_key(&key) && self.proposed_record(&key).is_none() {
-                stored.insert(key.clone(), self.staged_record(&key)?);
-            }
-        }
+        let changed = changed_records(&write_set, |key| self.staged_record(key))?;
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
             (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));
-            leadership.proposals.push(&write_set, bytes.len(), stored);
+            leadership.proposals.push(dot, bytes.len(), changed);
             leadership.databases.watches.note_changes(&write_set.changes, &self.catalog);
         }
         self.refresh_indexes(&write_set.changes);
