@@ -25,7 +25,9 @@ pub const COMMANDS_MAX: usize = 1 << 20;
 /// The longest encoding of such a request.
 pub const LARGE_REQUEST_BYTES_MAX: usize = 512 << 20;
 /// What each key or value counts in addition to its length.
-const ITEM_BYTES: usize = size_of::<Value>();
+const ITEM_BYTES: usize = 16;
+/// The same for a request that may be large, whose memory it bounds.
+const LARGE_ITEM_BYTES: usize = size_of::<Value>();
 
 const KEYSPACES: [&str; 16] = [
     "redis-0", "redis-1", "redis-2", "redis-3", "redis-4", "redis-5", "redis-6", "redis-7", "redis-8", "redis-9",
@@ -403,7 +405,7 @@ impl ReplyBytes {
     /// # Errors
     /// If the limit is exceeded.
     pub fn add(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.bytes += ITEM_BYTES + bytes;
+        self.bytes += bytes + if self.max > REPLY_BYTES_MAX { LARGE_ITEM_BYTES } else { ITEM_BYTES };
         if self.bytes > self.max { Err(Refusal::ReplyTooLong { max: self.max as u64 }) } else { Ok(()) }
     }
 
