@@ -109,6 +109,7 @@ pub struct Commands {
     may_be_large: bool,
     /// How often the leader has discarded a run to build an index.
     pub(crate) postponements: u8,
+    pub(crate) has_fallback: bool,
 }
 
 /// The form in which [`Commands`] are sent and their replies return.
@@ -184,7 +185,15 @@ impl Replies {
 impl Commands {
     /// A request of argument lists.
     pub fn of(mode: Mode, invocations: Vec<(DatabaseId, Invocation)>) -> Self {
-        Self { mode, commands: Vec::new(), invocations, form: Form::Invocations, may_be_large: false, postponements: 0 }
+        Self {
+            mode,
+            commands: Vec::new(),
+            invocations,
+            form: Form::Invocations,
+            may_be_large: false,
+            postponements: 0,
+            has_fallback: false,
+        }
     }
 
     /// One argument list, or several as a transaction.
@@ -220,6 +229,12 @@ impl Commands {
     #[doc(hidden)]
     pub fn allow_large(&mut self, is_allowed: bool) {
         self.may_be_large = is_allowed;
+    }
+
+    /// The same read, which the replica rejects early if it is long, because the caller can serve it without the replica.
+    #[doc(hidden)]
+    pub fn with_fallback(&self) -> Self {
+        Self { has_fallback: true, ..self.clone() }
     }
 
     pub(crate) fn may_be_large(&self) -> bool {

@@ -35,7 +35,7 @@ impl<T: Transport> Pipeline<T> {
         }
         let mut attempt = self.service.clone().read_commands(commands, true).await?;
         if let Attempt::NeedsIndex(commands) = attempt {
-            let input = self.commands_input(commands.clone());
+            let input = self.commands_input(commands.with_fallback());
             match self.call_driver(input.into()).await {
                 // The published records serve a read that is too long for the driver, and any after a failure.
                 Err(Refusal::TransactionTooLarge { .. } | Refusal::StorageFailed(_) | Refusal::WritesStopped(_)) => {}

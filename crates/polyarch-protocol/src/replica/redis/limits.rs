@@ -97,6 +97,9 @@ impl<S: Storage> Replica<S> {
     /// The same for a request that has run, in these transactions.
     pub(super) fn report_limit_of(&mut self, refusal: &Refusal, request: &Commands, opened: &[Open]) {
         let Some(limit) = RedisLimit::of(refusal) else { return };
+        if limit == RedisLimit::Time && request.has_fallback {
+            return;
+        }
         let failed = || opened.iter().find_map(|open| Some((open.database, open.failed_key.as_ref()?.to_vec())));
         let blamed = match limit {
             RedisLimit::Key | RedisLimit::Value => self.key_of_invalid_put(opened).or_else(failed),

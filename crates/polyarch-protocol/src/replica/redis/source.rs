@@ -16,6 +16,8 @@ use crate::replica::coordination::Proposals;
 use crate::scan::ScanBudget;
 use crate::storage::{Storage, StorageError};
 
+/// The most records of a read that need not delay all writes, because it has a fallback.
+const RECORDS_BEFORE_FALLBACK: usize = 200_000;
 /// The records between two readings of the clock.
 const TIMED_RECORDS: usize = 1_024;
 /// A request that has read this many records is not postponed, because it would have to read them again.
@@ -39,6 +41,7 @@ pub(super) struct Usage {
     pub(super) is_postponed: bool,
     /// What the request's transactions in other databases hold.
     pub(super) held_elsewhere: Held,
+    has_fallback: bool,
     time_limit: Option<TimeLimit>,
     /// The first reading of the clock. Most requests never read it.
     started: Option<Duration>,
@@ -49,7 +52,7 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn of(request: &Commands, time_limit: Option<TimeLimit>) -> Self {
-        Self { time_limit, reply_bytes: request.reply_bytes(), ..Self::default() }
+        Self { time_limit, has_fallback: request.has_fallback, reply_bytes: request.reply_bytes(), ..Self::default() }
     }
 
     fn is_overdue(&mut self) -> bool {
@@ -96,7 +99,8 @@ impl<'a, S> Staged<'a, S> {
         let bytes = bytes();
         self.usage.records += 1 + bytes / RECORD_BYTES;
         let is_timed = self.usage.records / TIMED_RECORDS > before / TIMED_RECORDS;
-        if bytes > STEP_BYTES_MAX || (is_timed && self.usage.is_overdue()) {
+        let falls_back = self.usage.has_fallback && self.usage.records > RECORDS_BEFORE_FALLBACK;
+        if falls_back || bytes > STEP_BYTES_MAX || (is_timed && self.usage.is_overdue()) {
             return Err(Refusal::TransactionTooLarge { records_max: before as u64 });
         }
         Ok(())
