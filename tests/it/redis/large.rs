@@ -77,6 +77,26 @@ fn values_of_16_mib_reach_an_owner_and_its_peers_and_survive_a_restart_and_an_ex
 }
 
 #[test]
+fn a_native_write_to_a_database_has_the_limit_of_redis_values() {
+    let cluster = cluster(1);
+    let mut redis = cluster.redis(1);
+    redis.expect("SET k v", "OK");
+    cluster.polyarch_with_input(["put", "redis-0", "k", "-"], &vec![b'v'; 5 << 20]).ok();
+    redis.expect("STRLEN k", "5242880");
+}
+
+#[test]
+fn a_large_bitmap_is_exported_and_imported_again() {
+    let cluster = cluster(1);
+    let mut redis = cluster.redis(1);
+    redis.expect("SETBIT day 50000001 1", "0");
+    let file = cluster.at(1, "export redis-0").ok().text();
+    redis.expect("DEL day", "1");
+    cluster.polyarch_with_input(["import", "redis-0", "-"], file.as_bytes()).ok();
+    redis.expect("GETBIT day 50000001; STRLEN day", "1; 6250001");
+}
+
+#[test]
 fn values_of_16_mib_are_certified() {
     let (cluster, follower) = with_follower(SLOW_ELECTIONS);
     write_many_bytes(&mut cluster.redis(follower));

@@ -181,11 +181,22 @@ pub(crate) fn score(text: &[u8]) -> Option<Bytes> {
     parse_float(text).map(|number| Float::from(number + 0.0).to_string().into())
 }
 
-/// The bytes as text if they are UTF-8, or else as Base64.
+/// The bytes as text if they are UTF-8, unless JSON's escapes would make a large value much longer than Base64.
+pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
+    let escape_bytes = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 1,
+        ..b' ' => 5,
+        _ => 0,
+    };
+    let is_compact = bytes.len() <= 1 << 20 || bytes.iter().map(escape_bytes).sum::<usize>() <= bytes.len() / 2;
+    str::from_utf8(bytes).ok().filter(|_| is_compact)
+}
+
+/// The bytes as text, or else as Base64.
 fn encoded(bytes: &[u8]) -> (Option<String>, Option<String>) {
-    match str::from_utf8(bytes) {
-        Ok(text) => (Some(text.to_owned()), None),
-        Err(_) => (None, Some(BASE64.encode(bytes))),
+    match as_text(bytes) {
+        Some(text) => (Some(text.to_owned()), None),
+        None => (None, Some(BASE64.encode(bytes))),
     }
 }
 

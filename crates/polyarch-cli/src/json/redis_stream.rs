@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::input::{List, from_base64};
-use super::redis::Element;
+use super::redis::{Element, as_text};
 use super::scanner::quoted;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -172,9 +172,9 @@ impl Word {
 
 impl Serialize for Word {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match str::from_utf8(&self.0) {
-            Ok(text) => serializer.serialize_str(text),
-            Err(_) => Binary { base64: BASE64.encode(&self.0) }.serialize(serializer),
+        match as_text(&self.0) {
+            Some(text) => serializer.serialize_str(text),
+            None => Binary { base64: BASE64.encode(&self.0) }.serialize(serializer),
         }
     }
 }

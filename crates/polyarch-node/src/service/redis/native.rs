@@ -52,7 +52,10 @@ impl Service {
         };
         let (mut records, mut bytes) = (Vec::<(Bytes, RecordView)>::new(), 0);
         for key in items {
-            let record = self.redis_view(found, &key)?;
+            let record = self.redis_view(found, &key).map_err(|refusal| match refusal {
+                Refusal::RecordTooLong { len, max } => Refusal::RecordOfScanTooLong { key: key.clone(), len, max },
+                other => other,
+            })?;
             bytes += record.siblings.iter().map(|sibling| key.len() + sibling.value.len()).sum::<usize>();
             if let Some((last, _)) = records.last().filter(|_| bytes > PAGE_BYTES) {
                 next = Some(last.clone());

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::api::Refusal;
 use crate::api::edit::EditRequest;
 use crate::limits::{Limits, wire};
+use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use crate::replica::Replica;
 use crate::storage::Storage;
@@ -23,8 +24,10 @@ impl<S: Storage> Replica<S> {
         for edit in &request.edits {
             self.check_key(&edit.keyspace, &edit.key)?;
             let value = edit.action.value_bytes();
-            if value > limits.value_bytes_max {
-                return Err(Refusal::ValueTooLong { len: value as u64, max: limits.value_bytes_max as u64 });
+            let is_long_redis_value = value > limits.value_bytes_max && self.is_redis(&edit.keyspace);
+            let max = if is_long_redis_value { self.redis_limits().value_bytes_max } else { limits.value_bytes_max };
+            if value > max {
+                return Err(Refusal::ValueTooLong { len: value as u64, max: max as u64 });
             }
         }
         Ok(())
@@ -45,7 +48,14 @@ impl<S: Storage> Replica<S> {
     /// Rejects changes that would not fit in a write set, before the epoch is modified. The estimate is an upper bound,
     /// because a longer write set could neither be stored here nor be read by peers.
     pub(in crate::replica) fn check_length(&self, changes: &[Change]) -> Result<(), Refusal> {
-        self.check_length_within(changes, self.config.limits.write_set_bytes_max)
+        let mut max = self.config.limits.write_set_bytes_max;
+        // Any Redis value that lost a conflict can be restored.
+        let is_redis = |change: &Change| change.keyspace.is_redis();
+        let is_review = |change: &Change| change.keyspace == KeyspaceId::REVIEWS;
+        if changes.iter().any(is_redis) && changes.iter().all(|change| is_redis(change) || is_review(change)) {
+            max = max.max(self.redis_limits().write_set_bytes_max);
+        }
+        self.check_length_within(changes, max)
     }
 
     pub(in crate::replica) fn check_length_within(&self, changes: &[Change], max: usize) -> Result<(), Refusal> {
