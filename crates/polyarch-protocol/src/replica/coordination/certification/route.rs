@@ -44,8 +44,10 @@ impl Certification<'_> {
                 return Ok(Route::Forward(Target { server_id, after, keyspace: None, is_leader: true }));
             }
         }
-        let reach_until_ms = queued.reach_until_ms + queued.postponed_ms;
-        let until_ms = if queued.submission.wait_ms == 0 { queued.deadline_ms } else { reach_until_ms };
+        let has_wait = queued.submission.wait_ms > 0;
+        let own_until_ms = if has_wait { queued.reach_until_ms } else { queued.deadline_ms - queued.postponed_ms };
+        // No stall keeps a leader away, and the client must learn before its own timeout that nothing was written.
+        let until_ms = own_until_ms + if is_ready { queued.postponed_ms } else { 0 };
         if now.mono_ms < until_ms {
             return Ok(Route::Wait);
         }
