@@ -80,10 +80,15 @@ impl Stalls {
         self.round_ms.store(IDLE, Ordering::Relaxed);
     }
 
-    /// Records that the driver has finished a task. Returns by how many milliseconds all stalls have postponed deadlines.
+    /// Records that the driver has finished a task. Returns [`Self::postponed_ms`].
     pub(crate) fn note_step(&self) -> u64 {
         self.steps.fetch_add(1, Ordering::Relaxed);
         self.set_stuck(false);
+        self.postponed_ms()
+    }
+
+    /// By how many milliseconds all stalls so far have postponed deadlines.
+    pub(crate) fn postponed_ms(&self) -> u64 {
         self.own_stall();
         postponement_ms(self.total_ms.load(Ordering::Relaxed))
     }

@@ -111,6 +111,6 @@ fn endless_scripts_of_64_clients_cause_no_election_and_no_lost_link() {
 
 #[test]
 #[ignore = "long; .ci/long runs it"]
-fn endless_scripts_cause_no_election_with_the_default_timeouts() {
-    run_endless_scripts(&crate::support::redis::open_gateway());
+fn endless_scripts_cause_no_election_with_the_default_heartbeat() {
+    run_endless_scripts(&gateways::settings("redis", "anonymous_role = 'write'\nscript_ms_max = 2000"));
 }

@@ -80,6 +80,8 @@ struct Latest {
     asking: Option<JoinHandle<Option<Answers>>>,
     /// With when; nothing in it when the driver did not answer, which counts as long as an answer does.
     collected: Option<(Instant, Option<Arc<Collected>>)>,
+    /// The last answer, however old.
+    answered: Option<Arc<Collected>>,
 }
 
 impl Collector {
@@ -90,7 +92,7 @@ impl Collector {
         Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }
 
-    /// How the node is, or was a moment ago; `None` when the driver does not answer.
+    /// How the node is, or was a moment ago, or before a long command; `None` when the driver does not answer.
     pub(super) async fn collect(&self) -> Option<Arc<Collected>> {
         // Whoever comes while the driver is asked waits here, and takes that answer.
         let mut latest = self.latest.lock().await;
@@ -109,8 +111,18 @@ impl Collector {
                 answers.status.writes_refused.clone().or_else(|| self.service.certificates.rejection());
             Arc::new(Collected { answers, text: OnceCell::new(), writes_refused })
         });
+        if collected.is_some() {
+            latest.answered.clone_from(&collected);
+        }
+        let collected = collected.or_else(|| latest.answered.clone().filter(|_| self.is_busy()));
         latest.collected = Some((Instant::now(), collected.clone()));
         collected
+    }
+
+    /// Whether the driver is at a long task, which is no failure.
+    fn is_busy(&self) -> bool {
+        let stalls = &self.service.view.stalls;
+        stalls.own_stall().is_some() && !stalls.is_stuck()
     }
 
     /// Not cached, so that a rolling restart continues without delay.

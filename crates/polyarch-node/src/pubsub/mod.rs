@@ -20,7 +20,7 @@ use polyarch_protocol::pubsub::{Packet, PacketBody, PacketRoutes, Publication, S
 use polyarch_protocol::{LinkId, Replica, Storage};
 use polyarch_redis::ChannelMessage;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::random_u64;
 use crate::view::View;
@@ -116,9 +116,10 @@ impl Broker {
     pub(crate) async fn deliver_held(self: Arc<Self>) {
         let mut advanced = self.view.advanced();
         loop {
-            let deadline = self.release(&mut self.arrivals.lock(), Instant::now());
+            let now = self.hold_clock();
+            let deadline = self.release(&mut self.arrivals.lock(), now);
             match deadline {
-                Some(until) => _ = timeout_at(until, advanced.changed()).await,
+                Some(until) => _ = timeout(until - now, advanced.changed()).await,
                 None => self.holding.notified().await,
             }
         }
@@ -185,13 +186,18 @@ impl Broker {
 
     fn accept(&self, publication: Publication) {
         let mut arrivals = self.arrivals.lock();
-        let now = Instant::now();
+        let now = self.hold_clock();
         if !arrivals.push(publication, now) {
             self.count_drop();
         }
         if self.release(&mut arrivals, now).is_some() {
             self.holding.notify_one();
         }
+    }
+
+    /// A clock that stalls slow down, because a message waits for a write that the driver has to apply.
+    fn hold_clock(&self) -> Instant {
+        Instant::now() - Duration::from_millis(self.view.stalls.postponed_ms())
     }
 
     fn release(&self, arrivals: &mut Arrivals, now: Instant) -> Option<Instant> {
