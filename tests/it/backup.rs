@@ -261,7 +261,7 @@ fn an_import_leaves_what_was_written_since_the_export() {
     assert_eq!(values(&cluster, "lww", "replaced"), ["old"]);
 
     let plain = b"{\"key\":\"kept\",\"value\":\"plain\"}";
-    cluster.polyarch_with_input(["import", "mv", "-"], plain).exits(6).says("1 record skipped").says("--replace");
+    cluster.polyarch_with_input(["import", "mv", "-"], plain).ok().says("1 record skipped").says("--replace");
     assert_eq!(values(&cluster, "mv", "kept"), ["old"]);
 }
 

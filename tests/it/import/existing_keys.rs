@@ -15,7 +15,7 @@ fn a_key_with_another_value_is_left_alone_without_replace() {
             "records": 4, "put": 1, "unchanged": 1, "newer": 0, "skipped": 2, "replaced": 0,
             "invalid_contexts": 0, "repeated": 0, "dropped": 0, "expired": 0, "dry_run": true
         });
-        assert_eq!(node.run(&format!("import {kind} - --json --dry-run"), file).exits(6).json(), expected);
+        assert_eq!(node.run(&format!("import {kind} - --json --dry-run"), file).ok().json(), expected);
         node.run(&format!("import {kind} - --replace --dry-run"), file)
             .ok()
             .says("nothing was written")
@@ -23,9 +23,8 @@ fn a_key_with_another_value_is_left_alone_without_replace() {
         assert_eq!(node.contents(kind), ["equal=2", "other=30"]);
 
         expected["dry_run"] = false.into();
-        let imported = node.run(&format!("import {kind} - --json"), file).exits(6).says("left out 2 keys");
+        let imported = node.run(&format!("import {kind} - --json"), file).ok();
         assert_eq!(imported.says("`other` (line 4), `absent` (line 5)").json(), expected);
-        node.run(&format!("import {kind} - --allow-partial"), file).ok().says("2 skipped");
         assert_eq!(node.contents(kind), ["absent=1", "equal=2", "other=30"]);
 
         let replaced = node.run(&format!("import {kind} - --replace"), file).ok();
@@ -72,7 +71,7 @@ fn a_context_from_another_keyspace_is_ignored() {
         let copy = node.keyspace(kind);
         node.run(&format!("put {copy} taken 9"), "").ok();
         node.run(&format!("import {kind} -"), "key,value\nfree,1\ntaken,2\n").ok();
-        let imported = node.transfer(kind, &format!("{copy} - --allow-partial")).ok();
+        let imported = node.transfer(kind, &format!("{copy} -")).ok();
         imported.says("from another keyspace or cluster").says("read 2 records: 1 put");
         assert_eq!(node.contents(&copy), ["free=1", "taken=9"]);
     }

@@ -66,7 +66,7 @@ fn a_database_is_exported_from_a_node_or_a_backup_and_imported_again() {
 
     assert_eq!(redis.query::<i64>("INCR visits"), 42);
     redis.script("HSET hash extra 1; PERSIST set; SET s text");
-    assert_eq!(import(&cluster, "redis-1 - --json", &file).exits(6).json()["skipped"], 2);
+    assert_eq!(import(&cluster, "redis-1 - --json", &file).ok().json()["skipped"], 2);
     import(&cluster, "redis-1 - --replace", &file).ok();
     assert!(dump(&mut redis, 1) == original);
 }

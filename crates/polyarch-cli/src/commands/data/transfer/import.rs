@@ -61,7 +61,8 @@ added to a set. A record from `polyarch export` has a context, and never replace
 It keeps its deadline, and is omitted if the deadline has passed.
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
-skips or otherwise leaves out a key, the exit status is 6, unless you use --allow-partial.
+leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace, a skipped record of a file \
+does not count as left out.
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
 \"dropped\", \"expired\", \"dry_run\"}
@@ -223,11 +224,11 @@ impl Import {
             Ok(()) if self.json => {
                 let mut output = Output::stdout();
                 output.json(summary).and_then(|()| output.flush())?;
-                summary.check_is_complete(self.allow_partial)
+                summary.check_is_complete(self.replace, self.allow_partial)
             }
             Ok(()) => {
                 note(&summary.total());
-                summary.check_is_complete(self.allow_partial)
+                summary.check_is_complete(self.replace, self.allow_partial)
             }
             Err(failure @ Failure::Reported { status: Status::Usage, .. }) if summary.records == 0 => Err(failure),
             Err(failure) if self.dry_run => Err(failure.after(summary.stopped())),

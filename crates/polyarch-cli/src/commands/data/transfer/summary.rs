@@ -126,8 +126,9 @@ impl Summary {
         notes.into_iter().flatten()
     }
 
-    pub(super) fn check_is_complete(&self, allows_partial: bool) -> Result<(), Failure> {
-        if allows_partial { Ok(()) } else { check_none_left_out(self.skipped.count, self.dry_run) }
+    /// Without `--replace`, a file is meant to leave existing keys alone.
+    pub(super) fn check_is_complete(&self, replaces: bool, allows_partial: bool) -> Result<(), Failure> {
+        if replaces && !allows_partial { check_none_left_out(self.skipped.count, self.dry_run) } else { Ok(()) }
     }
 
     /// The prefix of the error of a failed import.

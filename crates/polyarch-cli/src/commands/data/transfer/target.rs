@@ -88,7 +88,7 @@ impl Target {
             Redis::Unchanged => Ok(Outcome::Unchanged),
             Redis::Skipped => Ok(Outcome::Skipped),
             Redis::TooLarge => Err(Failure::refused("its name, its value or an element is over the size limits")
-                .hint("raise the node's [limits], or remove the key from the file")),
+                .hint("remove the key from the file, or raise the node's limits if they are lowered")),
         }
     }
 
