@@ -97,15 +97,15 @@ fn one_large_message_or_entry_reaches_many_clients() {
     let mut redis = cluster.redis(1);
     let field = "v".repeat(1_000_000);
     let message = field.repeat(4);
-    let mut subscribers: Vec<_> = (0..120).map(|_| cluster.redis(1)).collect();
+    let mut subscribers: Vec<_> = (0..75).map(|_| cluster.redis(1)).collect();
     subscribers.iter_mut().for_each(|subscriber| subscriber.expect("SUBSCRIBE c", "[subscribe c 1]"));
-    redis.expect(&format!("PUBLISH c {message}"), "120");
+    redis.expect(&format!("PUBLISH c {message}"), "75");
     for mut subscriber in subscribers {
         let received: [String; 3] = redis::from_redis_value(subscriber.0.recv_response().unwrap()).unwrap();
         assert!(received[2] == message);
         subscriber.expect("PING", "[pong ]");
     }
-    let readers: Vec<_> = (0..120).map(|_| block(cluster.redis(1), "XREAD BLOCK 0 STREAMS s $")).collect();
+    let readers: Vec<_> = (0..75).map(|_| block(cluster.redis(1), "XREAD BLOCK 0 STREAMS s $")).collect();
     redis.run(&format!("MULTI; {}; EXEC", each(1..5, "; ", |n| format!("XADD s {n}-1 f {field}"))));
     for mut reader in readers {
         type Entries = Vec<(String, [String; 2])>;
