@@ -85,6 +85,7 @@ impl Connection<'_> {
             if self.session.is_undecided() || self.session.is_orphaned() {
                 return self.close().await;
             }
+            gateway.memory.await_turn(self.session.unread_message_bytes()).await;
             let next = next.and_then(|next| self.session.receive_messages(MESSAGE_OUTPUT_BYTES).map(|()| next));
             match next.and_then(|next| self.account().map(|()| next)) {
                 Ok(Next::Continue) if self.is_input_closed && (self.session.is_blocked() || !self.is_output_full()) => {

@@ -7,6 +7,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::task::yield_now;
 
 const BYTES_MAX: usize = 256 << 20;
 /// What one connection at a time can use instead of its part of that, for a large transaction or reply.
@@ -24,6 +25,7 @@ pub(crate) struct Budget {
     /// The large replies that any connection has not sent, by their fingerprints.
     shared: Mutex<HashMap<u64, Vec<Weak<SharedReply>>>>,
     hasher: RandomState,
+    turn: tokio::sync::Mutex<()>,
 }
 
 /// A large reply, which counts once until the last connection drops it.
@@ -61,6 +63,15 @@ impl Budget {
         let reply = Arc::new(SharedReply { budget: self.clone(), fingerprint, bytes });
         self.shared.lock().entry(fingerprint).or_default().push(Arc::downgrade(&reply));
         (reply, fits)
+    }
+
+    /// Precedes the encoding of a reply of this size. If a thousand connections copied a large message in a row, the
+    /// thread would send no heartbeat for seconds.
+    pub(crate) async fn await_turn(&self, bytes: usize) {
+        if bytes > FREE_BYTES {
+            let _turn = self.turn.lock().await;
+            yield_now().await;
+        }
     }
 
     /// Returns false if the budget is exceeded now.

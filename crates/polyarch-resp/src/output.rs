@@ -55,6 +55,11 @@ impl Output {
         self.parts = VecDeque::new();
     }
 
+    /// See [`Budget::await_turn`].
+    pub(crate) async fn await_turn(&self, bytes: usize) {
+        self.budget.await_turn(bytes).await;
+    }
+
     /// Adds the reply that `encode` appends to a buffer.
     pub(crate) fn push(&mut self, encode: impl FnOnce(&mut BytesMut)) {
         let start = self.tail.len();

@@ -137,7 +137,8 @@ fn a_repeated_import_with_replace_copies_a_deadline_that_alone_has_changed() {
 #[test]
 #[ignore = "needs redis-server and openssl; .ci/run runs it"]
 fn a_key_that_cannot_be_imported_completely_replaces_nothing() {
-    let limits = "[limits]\nkey_bytes_max = 3500\nvalue_bytes_max = 2000\nchanges_max = 500\nwrite_set_bytes_max = 1500000\n";
+    let limits =
+        "[limits]\nkey_bytes_max = 3500\nvalue_bytes_max = 2000\nchanges_max = 500\nwrite_set_bytes_max = 1500000\n";
     let cluster = Cluster::start_with(1, &(gateways::settings("redis", "anonymous_role = 'write'") + limits));
     let (server, mut source) = RedisServer::start();
     let mut target = Redis::of(&cluster, 1);

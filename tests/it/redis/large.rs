@@ -1,6 +1,6 @@
 //! Large commands, transactions and scripts, and what happens beyond their limits.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -207,6 +207,29 @@ fn the_largest_transactions_succeed_in_both_kinds_of_databases() {
     }
     cluster.stop();
     cluster.verify_equal_histories();
+}
+
+#[test]
+#[ignore = "long; .ci/long runs it"]
+fn a_large_message_for_many_subscribers_causes_no_election() {
+    let cluster = certified::cluster(3, "");
+    let leader = cluster.wait_for_voters(&VOTERS);
+    let term = cluster.term(leader);
+    let subscribe = |_| {
+        let mut stream = TcpStream::connect(cluster.gateway(leader, "redis")).unwrap();
+        stream.set_read_timeout(Some(WITHIN)).unwrap();
+        stream.write_all(b"SUBSCRIBE c\r\n").unwrap();
+        stream.read_exact(&mut [0; 30]).unwrap();
+        stream
+    };
+    let subscribers: Vec<_> = (0..800).map(subscribe).collect();
+    let mut message = vec![b'v'; 4 << 20];
+    cluster.redis(leader).expect(&format!("PUBLISH c {}", str::from_utf8(&message).unwrap()), "800");
+    for mut subscriber in subscribers {
+        subscriber.read_exact(&mut message).unwrap();
+        assert!(message.starts_with(b"*3\r\n$7\r\nmessage\r\n"));
+    }
+    assert_eq!(cluster.term(leader), term);
 }
 
 /// Sends `input` a number of times between `MULTI` and `EXEC`, and returns the last line of the replies.

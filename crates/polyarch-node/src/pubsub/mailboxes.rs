@@ -100,6 +100,10 @@ impl Mailboxes {
         self.open.get(&id).map(|mailbox| mailbox.unread.len())
     }
 
+    pub(super) fn unread_bytes(&self, id: u64) -> usize {
+        self.open.get(&id).map_or(0, |mailbox| mailbox.bytes)
+    }
+
     /// Sets the task that is woken when the mailbox stops being empty, or overflows.
     pub(super) fn register(&mut self, id: u64, waker: &Waker) {
         if let Some(mailbox) = self.open.get_mut(&id) {

@@ -173,6 +173,11 @@ impl Subscriber {
         self.all.mailboxes.lock().unread(self.id)
     }
 
+    /// About the size of the unread messages.
+    pub fn unread_bytes(&self) -> usize {
+        self.all.mailboxes.lock().unread_bytes(self.id)
+    }
+
     /// Sets the task that is woken when [`unread`](Self::unread) becomes 1 or `None`.
     pub fn register(&self, waker: &Waker) {
         self.all.mailboxes.lock().register(self.id, waker);

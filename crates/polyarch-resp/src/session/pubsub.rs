@@ -43,6 +43,11 @@ impl Session<'_> {
         Some(Value::Integer(receivers as i64))
     }
 
+    /// The size of the messages that have not reached the output.
+    pub(crate) fn unread_message_bytes(&self) -> usize {
+        self.subscriber.as_ref().map_or(0, |subscriber| subscriber.unread_bytes())
+    }
+
     /// Moves messages to the output until that has `output_bytes_max`. An error ends the connection.
     pub(crate) fn receive_messages(&mut self, output_bytes_max: usize) -> Result<(), ErrorReply> {
         let Some(subscriber) = self.subscriber.as_ref().filter(|_| self.replies.is_idle()) else { return Ok(()) };

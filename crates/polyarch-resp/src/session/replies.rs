@@ -131,6 +131,7 @@ impl ReplyQueue {
                     value
                 }
             };
+            self.output.await_turn(bytes_of(&value)).await;
             self.encode(&value, is_resp3, cursors);
         }
         self.pending_values = 0;
