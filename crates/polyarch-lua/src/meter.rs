@@ -32,7 +32,7 @@ impl Stopwatch {
         self.started.elapsed()
     }
 
-    /// The limit is on real time, because a leader's heartbeats wait for the script, however little CPU time the host
+    /// The limit is on real time, because all other writes wait for the script, however little CPU time the host
     /// grants. A paused process must not fail short scripts, so a small share of the limit is guaranteed as CPU time.
     fn has_expired(self) -> bool {
         self.elapsed() >= self.time_max && thread_cpu_time().saturating_sub(self.cpu_at_start) >= self.time_max / 50
