@@ -11,7 +11,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::support::programs::send_signal;
-use crate::support::{EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish};
+use crate::support::{EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish, http};
 
 /// An empty working directory, and ports for the clusters in it.
 struct Project {
@@ -201,6 +201,23 @@ fn a_directory_without_gateways_gets_those_whose_ports_are_free() {
     for (command, address) in [("redis-cli -u redis", redis), ("curl http", http)] {
         assert!(dev.text().contains(&format!("{command}://{address}")), "{}", dev.text());
         TcpStream::connect(address).unwrap();
+    }
+}
+
+#[test]
+fn only_pages_on_this_machine_may_call_the_api() {
+    let project = Project::new();
+    let _dev = project.start("dev --nodes 1 --base-port PORT");
+    let url = format!("http://{}/v1/keyspaces/doc/keys/k", project.ports.address(3));
+    let put = |origin: &str| http::request("PUT", &url, &[&format!("Origin: {origin}")], b"{}");
+    for origin in
+        ["http://localhost:5173", "http://localhost", "http://127.0.0.1:3000", "http://[::1]:8080", "http://[::1]"]
+    {
+        let response = put(origin);
+        assert_eq!((response.status, http::header(&response.head, "access-control-allow-origin")), (200, Some(origin)));
+    }
+    for origin in ["http://localhost.example", "http://localhost:80.example", "http://app.example:5173", "null"] {
+        assert_eq!(put(origin).status, 403, "{origin}");
     }
 }
 

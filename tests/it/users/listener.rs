@@ -105,7 +105,7 @@ fn unsafe_or_unusable_settings_are_rejected_with_the_cause() {
     ] {
         run(["config", "check"], settings).exits(2).says(cause);
     }
-    for origin in ["*", "https://app.example/", "https://app.example:443"] {
+    for origin in ["*", "https://app.example/", "https://app.example:443", "https://app.example:*"] {
         fs::write(&path, original.replace("[http]", &format!("[http]\nallowed_origins = ['{origin}']"))).unwrap();
         cluster.polyarch(["config", "check", path.to_str().unwrap()]).exits(2).says("as browsers send it");
     }

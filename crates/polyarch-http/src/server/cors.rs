@@ -13,9 +13,16 @@ use axum::response::{IntoResponse, Response};
 /// The `Origin` of a request, if it is in `allowed_origins`.
 pub(super) fn allowed_origin(request: &HeaderMap, allowed_origins: &[String]) -> Option<HeaderValue> {
     let is_allowed = |origin: &HeaderValue| {
-        allowed_origins.iter().any(|allowed| allowed.as_bytes().eq_ignore_ascii_case(origin.as_bytes()))
+        origin.to_str().is_ok_and(|origin| allowed_origins.iter().any(|allowed| matches(allowed, origin)))
     };
     request.get(ORIGIN).filter(|_| request.get_all(ORIGIN).iter().all(is_allowed)).cloned()
+}
+
+/// An allowed origin that ends in `:*` has any port.
+fn matches(allowed: &str, origin: &str) -> bool {
+    let Some(site) = allowed.strip_suffix(":*") else { return allowed.eq_ignore_ascii_case(origin) };
+    let with_port = origin.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    site.eq_ignore_ascii_case(with_port.map_or(origin, |(site, _)| site))
 }
 
 /// The response to a preflight request, which never has credentials; `None` for other requests.

@@ -132,7 +132,8 @@ impl GatewayConfig {
         if let Some(origin) = self.allowed_origins.iter().find(|origin| !is_origin(origin)) {
             return Some(format!(
                 "has {origin:?} in `allowed_origins`; write an origin as browsers send it, such as \
-                 \"https://app.example.com\": without a path, a final slash, a wildcard or the scheme's default port"
+                 \"https://app.example.com\": without a path, a final slash or the scheme's default port. The only \
+                 wildcard is the port of a loopback host, as in \"http://localhost:*\""
             ));
         }
         let max = RedisLimits::MAX;
@@ -180,6 +181,10 @@ fn is_origin(text: &str) -> bool {
         Some((host, port)) if !site.ends_with(']') => (host, Some(port)),
         _ => (site, None),
     };
+    if port == Some("*") {
+        let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+        return is_host(scheme) && (is_loopback || host == "localhost");
+    }
     let is_default_port = matches!((scheme, port), ("http", Some("80")) | ("https", Some("443")));
     is_host(scheme) && is_host(host) && !is_default_port && port.is_none_or(|port| port.parse::<NonZeroU16>().is_ok())
 }

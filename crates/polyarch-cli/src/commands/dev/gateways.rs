@@ -10,7 +10,11 @@ use crate::failure::Failure;
 use crate::local_cluster::files::ClusterFiles;
 use crate::terminal::note;
 
-/// Adds the gateways to each node configuration that has no table for them, including those of older releases.
+/// The pages that may call the API: those of development servers on this machine.
+const LOCAL_ORIGINS: &str = r#"["http://localhost:*", "https://localhost:*", "http://127.0.0.1:*", "http://[::1]:*"]"#;
+
+/// Adds the gateways to each node configuration that has no table for them, including those of older releases. A
+/// table `[http]` without `allowed_origins` gets the local ones.
 ///
 /// The TCP ports follow the base port: one for each node for Redis, then one for each node for HTTP.
 pub(super) fn enable(files: &ClusterFiles) -> Result<(), Failure> {
@@ -25,6 +29,9 @@ pub(super) fn enable(files: &ClusterFiles) -> Result<(), Failure> {
             if !tables.contains_key(name) && is_free(address, name, server_id) {
                 new += &format!("\n[{name}]\nlisten = \"{address}\"\nanonymous_role = \"write\"\n");
             }
+        }
+        if tables.get("http").is_none_or(|http| http.get("allowed_origins").is_none()) {
+            new = new.replacen("\n[http]\n", &format!("\n[http]\nallowed_origins = {LOCAL_ORIGINS}\n"), 1);
         }
         if new != old {
             let temporary = path.with_extension("toml.new");
