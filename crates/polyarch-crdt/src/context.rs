@@ -80,9 +80,12 @@ impl CausalContext {
         Ok(self)
     }
 
-    /// Whether the client read this text in a field of a document.
-    pub fn has_shown(&self, path: &FieldPath, text: &[u8]) -> bool {
-        self.shown.get(path) == Some(&shown_hash(text))
+    /// Whether the client read this value in a field of a document. If the context is that of a
+    /// [normalized](document::normalized) document, the spelling of numbers is irrelevant.
+    pub fn has_shown(&self, path: &FieldPath, value: &serde_json::Value) -> bool {
+        let Some(shown) = self.shown.get(path) else { return false };
+        let is_shown = |value: &serde_json::Value| shown_hash(&document::text(value)) == *shown;
+        is_shown(value) || is_shown(&document::normalized(value.clone()))
     }
 
     /// The fields of a document that the client read.

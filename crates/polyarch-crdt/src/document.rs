@@ -5,7 +5,7 @@
 //! has members, and needs no field of its own.
 //!
 //! Two writers can give one path different shapes: `/a` is 5 on one node and `/a/b` is 1 on another. Both are kept. A
-//! read returns the shape that was written later, except that `{}` yields to any field below it.
+//! read returns the shape that was written later, except that `{}` yields to any field below it, without a conflict.
 //!
 //! A write replaces what its writer saw at the leaf, above it and below it ([`field_writes`]), and nothing else.
 
@@ -15,12 +15,15 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 pub use crate::duplicates::duplicate_name;
-use crate::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
+pub use crate::number::normalized;
+use crate::{CausalContext, Dot, Field, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
 
 /// The greatest nesting depth of a document, which is the JSON parser's limit.
 pub const DOCUMENT_DEPTH_MAX: usize = 127;
 /// Longest path of a field.
 pub const FIELD_BYTES_MAX: usize = 4 << 10;
+/// The stored form of an empty object, which is what remains of an object after the removal of its last member.
+pub const EMPTY_OBJECT: &[u8] = b"{}";
 /// The size limit of all field paths together, because each field is sent with its full path.
 const PATHS_BYTES_MAX: usize = 16 << 20;
 
@@ -283,7 +286,10 @@ fn outermost_gone<V>(path: FieldPath, kept: &BTreeMap<FieldPath, V>) -> FieldPat
 /// [`DocumentError::TooDeep`].
 pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
     let leaves = leaves(document)?;
-    let is_held = |path: &FieldPath, text: &Bytes| matches!(record.siblings(path), [only] if only.value == *text);
+    let is_held = |path: &FieldPath, text: &Bytes| match record.siblings(path) {
+        [only] => only.value == *text || normalized(value_of(only)) == *leaves[path],
+        _ => false,
+    };
     let texts = leaves.iter().map(|(path, value)| (path, text(value)));
     // A field below another shape's leaf would be removed with that leaf, so it is rewritten.
     let is_below_another = |path: &FieldPath| path.ancestors().any(|above| !record.siblings(&above.into()).is_empty());
@@ -299,9 +305,8 @@ pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit
 /// [`DocumentError::TooDeep`].
 pub fn replacing_shown(context: &CausalContext, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
     let leaves = leaves(document)?;
-    let texts = leaves.iter().map(|(path, value)| (path, text(value)));
-    let changed = texts.filter(|(path, text)| !context.has_shown(path, text));
-    let puts = changed.map(|(path, text)| FieldEdit { path: path.clone(), put: Some(text) }).collect();
+    let changed = leaves.iter().filter(|(path, value)| !context.has_shown(path, value));
+    let puts = changed.map(|(path, value)| FieldEdit { path: path.clone(), put: Some(text(value)) }).collect();
     // A field that another shape hid from the writer does not count as removed.
     Ok(with_removals(puts, context.shown_fields().cloned(), &leaves))
 }
@@ -367,6 +372,27 @@ pub fn field_writes(edits: Vec<FieldEdit>, seen: &BTreeMap<FieldPath, Vec<Dot>>)
         write.put = put.or(write.put.take());
     }
     writes.into_values().collect()
+}
+
+/// The fields of a document that are in conflict, whether or not a rule merges them.
+///
+/// These are the fields of [`Record::contested`], except where `{}` is the only other shape.
+pub fn conflicting(record: &Record) -> impl Iterator<Item = &Field> {
+    let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
+    live.filter(|field| field.is_in_conflict() || has_conflicting_shape(record, field.path()))
+}
+
+/// Whether a field is below a value other than `{}`, or has such a value and fields below it.
+pub fn has_conflicting_shape(record: &Record, path: &FieldPath) -> bool {
+    let has_value = |path: &FieldPath| record.siblings(path).iter().any(|sibling| sibling.value != EMPTY_OBJECT);
+    let has_members = || {
+        let first = path.children_from();
+        let start = record.fields().partition_point(|field| *field.path() < first);
+        let mut below = record.fields()[start..].iter().take_while(|field| field.path().is_below(path));
+        below.any(|field| !field.siblings().is_empty())
+    };
+    record.has_another_shape(path)
+        && (path.ancestors().any(|above| has_value(&above.into())) || (has_value(path) && has_members()))
 }
 
 /// A document as a read returns it.

@@ -1,10 +1,35 @@
-//! Detection of JSON numbers that a document cannot store exactly.
+//! JSON numbers: those that a document cannot store exactly, and equal ones with different spellings.
 //!
 //! A document stores a number as a 64-bit integer or a 64-bit float, and prints a float in its shortest form. A number
 //! is exact if the printed form has the same decimal value as the input: `19.90` and `0.1` are, 2^64 + 1 is not. A
 //! float printed with 17 significant digits, such as `0.10000000000000001`, is exact too: it identifies the stored float.
 
-use serde_json::Number;
+use serde_json::{Number, Value};
+
+/// Replaces each float that has the decimal value of a 64-bit integer with that integer, as JavaScript prints it.
+/// Values that differ only in the spelling of their numbers, such as `20.0` and `20`, are then equal.
+pub fn normalized(mut value: Value) -> Value {
+    let mut open = vec![&mut value];
+    while let Some(value) = open.pop() {
+        match value {
+            Value::Number(number) => {
+                if let Some(integer) = as_integer(number) {
+                    *number = integer;
+                }
+            }
+            Value::Array(items) => open.extend(items),
+            Value::Object(members) => open.extend(members.values_mut()),
+            _ => {}
+        }
+    }
+    value
+}
+
+fn as_integer(number: &Number) -> Option<Number> {
+    let float = number.as_f64().filter(|float| number.is_f64() && float.fract() == 0.0)?;
+    // A cast would return the binary value, which differs from the printed digits above 2^53.
+    Number::from_i128(float.to_string().parse().ok()?)
+}
 
 /// A number whose value would change.
 pub(crate) struct Inexact<'a> {

@@ -1,8 +1,8 @@
 //! Two clients edit one document in every possible way, and the result matches both intentions.
 
 use polyarch_crdt::document::{
-    DocumentError, FieldEdit, checked, difference, field_writes, latest, leaves, parse, patching, replacing_held,
-    replacing_shown, show,
+    DocumentError, FieldEdit, checked, conflicting, difference, field_writes, latest, leaves, normalized, parse,
+    patching, replacing_held, replacing_shown, show,
 };
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, FieldPath, Hlc, Record};
 use proptest::prelude::*;
@@ -196,6 +196,53 @@ fn removing_a_member_also_removes_its_hidden_shapes() {
 }
 
 #[test]
+fn removing_the_last_member_does_not_conflict_with_a_new_member() {
+    for (before, one, two, conflicts) in [
+        (json!({"t": {"a": 1}}), json!({"t": {}}), json!({"t": {"a": 1, "b": 1}}), vec![]),
+        (json!({"a": 1}), json!({}), json!({"a": 1, "b": {}}), vec![]),
+        (json!({"t": {"a": 1}}), json!({"t": {}}), json!({"t": {"a": {"b": 1}}}), vec![]),
+        (json!({"t": {"a": 1}}), json!({"t": {}}), json!({"t": 5}), vec!["/t"]),
+        (json!({"t": {"a": 1}}), json!({"t": 5}), json!({"t": {"a": {}}}), vec!["/t", "/t/a"]),
+        (json!({"t": {"a": 1}}), json!({"t": []}), json!({"t": {"a": 1, "b": 1}}), vec!["/t", "/t/b"]),
+    ] {
+        let base = written(&Record::default(), 1, &difference(&Value::Null, &before).unwrap());
+        let context = context_of(&base);
+        let writes = [(2, replacing_shown(&context, &one).unwrap()), (3, replacing_shown(&context, &two).unwrap())];
+        let record = concurrent(&base, &context, &writes);
+        let found: Vec<&str> = conflicting(&record).map(|field| field.path().as_str()).collect();
+        assert_eq!(found, conflicts, "{one} and {two}");
+    }
+}
+
+#[test]
+fn a_number_is_changed_exactly_if_its_decimal_value_is() {
+    for (before, after, is_changed) in [
+        ("20.0", "20", false),
+        ("20", "2e1", false),
+        ("-0.0", "0", false),
+        ("[1.0,{\"a\":2.0}]", "[1,{\"a\":2}]", false),
+        ("1.2345678901234567e19", "12345678901234567000", false),
+        ("1e20", "100000000000000000000", false),
+        ("20.5", "20", true),
+        ("20", "\"20\"", true),
+        ("9007199254740993", "9007199254740992", true),
+        ("9007199254740993", "9007199254740992.0", true),
+    ] {
+        let [before, after] = [before, after].map(|text| parse(text.as_bytes()).unwrap());
+        let record = written(&Record::default(), 1, &replacing_held(&Record::default(), &before).unwrap());
+        let edits = replacing_shown(&context_of(&record), &after).unwrap();
+        assert_eq!(!edits.is_empty(), is_changed, "{before} and {after}");
+    }
+}
+
+#[test]
+fn a_context_of_an_older_release_still_recognizes_its_floats() {
+    let document = json!({"price": 20.0});
+    let context = CausalContext::empty().with_document(&document).unwrap();
+    assert_eq!(replacing_shown(&context, &document).unwrap(), []);
+}
+
+#[test]
 fn members_with_odd_names_keep_them() {
     let odd = json!({"": 1, "a/b": {"~1": [], "/": {}}, "é": null, "a": {"b": 2}});
     let record = written(&Record::default(), 1, &difference(&json!(0), &odd).unwrap());
@@ -221,6 +268,23 @@ proptest! {
     }
 
     #[test]
+    fn a_document_that_javascript_writes_back_changes_only_the_edited_fields(
+        fields in prop::collection::btree_map("[a-e]", (numbers(), any::<bool>()), 1..5),
+    ) {
+        let before: Value = fields.iter().map(|(name, (value, _))| (name.clone(), value.clone())).collect();
+        let record = written(&Record::default(), 1, &difference(&Value::Null, &before).unwrap());
+        let mut edited = before.clone();
+        let mut expected = Vec::new();
+        for (name, _) in fields.iter().filter(|(_, (_, is_edited))| *is_edited) {
+            edited[name] = json!("edited");
+            expected.push(FieldEdit { path: format!("/{name}").as_str().into(), put: Some(r#""edited""#.into()) });
+        }
+        let after = parse(stringify(&edited).as_bytes()).unwrap();
+        prop_assert_eq!(&replacing_shown(&context_of(&record), &after).unwrap(), &expected);
+        prop_assert_eq!(&replacing_held(&record, &after).unwrap(), &expected);
+    }
+
+    #[test]
     fn a_record_with_hostile_fields_can_be_read(paths in prop::collection::vec("[/~01a]{0,12}", 1..6), deep in 0..4_096_usize) {
         let mut paths: Vec<FieldPath> = paths.iter().map(|path| path.as_str().into()).collect();
         paths.push("/a".repeat(deep / 2).as_str().into());
@@ -242,13 +306,52 @@ fn document() -> impl Strategy<Value = Value> {
     })
 }
 
+/// Numbers that a double represents, also within arrays and objects.
+fn numbers() -> impl Strategy<Value = Value> {
+    let number = prop_oneof![
+        (-(1_i64 << 53)..=1 << 53).prop_map(Value::from),
+        (-400..400_i32).prop_map(|quarters| json!(f64::from(quarters) / 4.0)),
+        any::<i64>().prop_map(|integer| json!(integer as f64)),
+        any::<u64>().prop_map(|integer| json!(integer as f64)),
+        (-30..30_i32).prop_map(|exponent| json!(10_f64.powi(exponent))),
+        any::<u64>().prop_map(|bits| json!(f64::from_bits(bits))),
+        Just(json!(-0.0)),
+    ];
+    number.prop_recursive(3, 12, 3, |inner| {
+        prop_oneof![
+            prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),
+            prop::collection::btree_map("[ab]", inner, 1..3).prop_map(|members| members.into_iter().collect::<Value>()),
+        ]
+    })
+}
+
+/// What JavaScript's `JSON.stringify` prints for a value that its `JSON.parse` has read.
+fn stringify(value: &Value) -> String {
+    match value {
+        Value::Number(number) => match number.as_f64().expect("every number has a nearest double") {
+            0.0 => "0".to_owned(),
+            // Between two equally close decimals, JavaScript and serde choose the even one, and Rust does not.
+            float if float.fract() != 0.0 => number.to_string(),
+            float if float.abs() < 1e21 => float.to_string(),
+            float => format!("{float:e}").replace('e', "e+"),
+        },
+        Value::Array(items) => format!("[{}]", items.iter().map(stringify).collect::<Vec<_>>().join(",")),
+        Value::Object(members) => {
+            // Its order of members is not sorted either.
+            let members = members.iter().rev().map(|(name, member)| format!("{name:?}:{}", stringify(member)));
+            format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+        }
+        other => other.to_string(),
+    }
+}
+
 fn shown(record: &Record) -> Option<Value> {
     show(record, |_, siblings| latest(siblings)).map(|shown| shown.value)
 }
 
 fn context_of(record: &Record) -> CausalContext {
     let shown = show(record, |_, siblings| latest(siblings)).expect("it has fields");
-    CausalContext::of(record).with_document(&shown.value).unwrap()
+    CausalContext::of(record).with_document(&normalized(shown.value)).unwrap()
 }
 
 fn edited(shown: &Value, intents: [Intent; 3], value: u32) -> Value {

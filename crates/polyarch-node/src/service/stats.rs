@@ -1,6 +1,6 @@
 //! Counts the keys and bytes of a keyspace, one page per request.
 
-use polyarch_crdt::{Record, counter, expiry};
+use polyarch_crdt::{Record, counter, document, expiry};
 use polyarch_protocol::admin::KeyspaceStats;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Response};
@@ -57,7 +57,7 @@ fn of_record(key: &[u8], record: &Record, kind: KeyspaceKind, now_ms: u64) -> Ke
         None => stats.expired_keys = u64::from(record.has_expiry()),
         Some(value_bytes) => {
             (stats.keys, stats.bytes) = (1, (key.len() + value_bytes) as u64);
-            stats.conflicting_keys = u64::from(visible.contested().next().is_some());
+            stats.conflicting_keys = u64::from(document::conflicting(&visible).next().is_some());
             stats.expiring_keys = u64::from(expiry::deadline(record, now_ms).is_some_and(|at| at != expiry::NEVER));
         }
     }

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 const CHANGES_MAX: usize = 64;
 
 /// Each line of an input is a byte that selects the operation, followed by JSON. A put that replaces all held values
-/// reads back unchanged, whatever other writers left. A patch follows RFC 7396. Every built-in rule gives a result for
+/// reads back equal, whatever other writers left. A patch follows RFC 7396. Every built-in rule gives a result for
 /// concurrent writes.
 pub fn documents(data: &[u8]) {
     let mut writer = Writer::default();
@@ -49,7 +49,7 @@ impl Writer {
     fn put(&mut self, value: &Value) {
         let edits = document::replacing_held(&self.record, value);
         if self.write(edits, &CausalContext::of(&self.record)) {
-            assert_eq!(self.shown().as_ref(), Some(value));
+            assert_eq!(self.shown().map(document::normalized), Some(document::normalized(value.clone())));
             self.is_settled = true;
         }
     }

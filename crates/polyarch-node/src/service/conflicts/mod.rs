@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
-use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling};
+use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling, document};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::commit::Lifetime;
@@ -356,7 +356,14 @@ impl ConflictReader<'_> {
         let review_key = Review::key(&RecordKey::new(key.keyspace(), &key.logical_key()));
         let reviews = self.service.view.records.get(&review_key).map_err(unreadable)?;
         let claims = Review::claims(&reviews, now().wall_ms);
-        for field in redis::with_hidden_increments(&record).contested() {
+        let record = redis::with_hidden_increments(&record);
+        // The index also has documents whose only other shape is `{}`. In a Redis key, that is a string like any other.
+        let fields: Vec<&Field> = if key.keyspace().is_redis() {
+            record.contested().collect()
+        } else {
+            document::conflicting(&record).collect()
+        };
+        for field in fields {
             let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
             let state = if state == ConflictState::Open && !claims.is_empty() { ConflictState::Claimed } else { state };
             let conflict = ConflictView { rule, claims: claims.clone(), ..self.view(&key, field.path(), state) };
@@ -403,11 +410,16 @@ impl ConflictReader<'_> {
         // could request a value from a keyspace whose definition has not arrived.
         let keyspace = self.catalog.called(settled.key.keyspace());
         let is_member = settled.key.keyspace().is_redis() && redis::Place::is_member(settled.key.key());
-        if is_member || keyspace.is_none_or(|(_, definition)| definition.kind == KeyspaceKind::Set) {
+        let kind = keyspace.map(|(_, definition)| definition.kind);
+        if is_member || kind.is_none_or(|kind| kind == KeyspaceKind::Set) {
             return true;
         }
         let reviewer = settled.reviewer();
         for (path, values) in settled.fields() {
+            let is_alone = values.len() == 1 && !document::has_conflicting_shape(&settled.values, path);
+            if is_alone && kind == Some(KeyspaceKind::Doc) {
+                continue;
+            }
             let values: Vec<ConflictValue> = values.into_iter().map(|sibling| value(&settled.key, sibling)).collect();
             let state = ConflictState::of_settled(&values);
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });

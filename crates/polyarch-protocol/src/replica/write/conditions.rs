@@ -69,9 +69,10 @@ impl<S: Storage> Replica<S> {
             }
             (Check::Value(text), KeyspaceKind::Doc) => {
                 // Merge rules run outside the replica, so a document with a conflict has no value here.
-                let expected = document::parse(text)?;
+                let expected = document::normalized(document::parse(text)?);
                 let shown = document::show(record, |_, all| document::latest(all));
-                record.contested().next().is_none() && shown.is_some_and(|shown| shown.value == expected)
+                document::conflicting(record).next().is_none()
+                    && shown.is_some_and(|shown| document::normalized(shown.value) == expected)
             }
             (Check::Value(text), KeyspaceKind::Counter) => {
                 counter::value(record) == Some(super::resolve::number(text)?)
