@@ -275,6 +275,72 @@ fn a_custom_rule_is_applied_once_every_member_has_it() {
     }
 }
 
+/// A node with the rule `review` for `/note`, and these documents written concurrently to `d/k`.
+fn under_review(documents: [Value; 2]) -> Node {
+    let mut node = founded();
+    let rule = FieldRule { pattern: "/note".to_owned(), rule: "review".to_owned(), is_unlawful: false };
+    let asked = node.ask(|tag| Input::SetFieldRules(tag, "d".to_owned(), FieldRules { rules: vec![rule] }));
+    node.written(asked).expect("they are rules");
+    for document in documents {
+        edit(&mut node, "d/k", Action::Put(document.to_string().into()), Supersede::Nothing).expect("it is writable");
+    }
+    node
+}
+
+fn values(node: &mut Node, path: &str) -> Vec<Value> {
+    node.record("d/k").siblings(&path.into()).iter().map(document::value_of).collect()
+}
+
+#[test]
+fn under_review_an_application_replaces_only_the_value_that_it_was_shown() {
+    let actions = [
+        Action::Put(r#"{"note": "door, please", "n": 3}"#.into()),
+        Action::Patch(r#"{"note": "door, please", "n": 3}"#.into()),
+        Action::SetFields(vec![FieldEdit { path: "".into(), put: Some(r#"{"note": "door, please", "n": 3}"#.into()) }]),
+    ];
+    for (action, has_context) in actions.iter().flat_map(|action| [(action, true), (action, false)]) {
+        let mut node = under_review([json!({"note": "nuts", "n": 1}), json!({"note": "door", "n": 2})]);
+        let supersede = if has_context { Supersede::Shown(context(&mut node, "d/k")) } else { Supersede::Held };
+        edit(&mut node, "d/k", action.clone(), supersede).expect("it is writable");
+        assert_eq!(values(&mut node, "/note"), ["nuts", "door, please"], "{action:?}");
+        assert_eq!(values(&mut node, "/n"), [3], "a write resolves a field without that rule");
+    }
+}
+
+#[test]
+fn under_review_a_hidden_shape_is_kept() {
+    let mut node = under_review([json!({"note": "nuts"}), json!({"note": {"text": "door"}})]);
+    edit(&mut node, "d/k", Action::Put(r#"{"note": {"text": "gate"}}"#.into()), Supersede::Held)
+        .expect("it is writable");
+    assert_eq!(values(&mut node, "/note"), ["nuts"]);
+    assert_eq!(values(&mut node, "/note/text"), ["gate"]);
+}
+
+#[test]
+fn under_review_a_conflicting_field_is_removed_only_with_its_document() {
+    let mut node = under_review([json!({"note": "nuts"}), json!({"note": "door"})]);
+    for action in [
+        Action::Patch(r#"{"note": null}"#.into()),
+        Action::Put(r#"{"n": 1}"#.into()),
+        Action::Put(r#"{"note": {"text": "door"}}"#.into()),
+    ] {
+        let result = edit(&mut node, "d/k", action, Supersede::Held);
+        assert!(matches!(&result, Err(Refusal::Document(text)) if text.contains("`review`")), "{result:?}");
+        assert_eq!(values(&mut node, "/note"), ["nuts", "door"]);
+    }
+    edit(&mut node, "d/k", Action::Delete, Supersede::Held).expect("it is writable");
+    assert_eq!(shown(&mut node, "d/k"), None);
+}
+
+#[test]
+fn under_review_equal_values_are_replaced_and_removed_as_usual() {
+    for (patch, expected) in [(r#"{"note": "gate"}"#, vec![json!("gate")]), (r#"{"note": null}"#, Vec::new())] {
+        let mut node = under_review([json!({"note": "door"}), json!({"note": "door"})]);
+        edit(&mut node, "d/k", Action::Patch(patch.into()), Supersede::Held).expect("it is writable");
+        assert_eq!(values(&mut node, "/note"), expected);
+    }
+}
+
 fn founded() -> Node {
     let mut node = Node::founded(1);
     KINDS.iter().for_each(|(name, kind)| _ = node.create_keyspace(name, *kind).expect("it is new"));

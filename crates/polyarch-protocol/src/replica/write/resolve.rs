@@ -9,6 +9,7 @@ use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext,
 
 use super::coordinator::context_scope;
 use super::sizes::{CHANGE_BYTES, DOT_BYTES};
+use super::under_review::keep_conflicts_open;
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
@@ -17,6 +18,9 @@ use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix
 use crate::model::write_set::{Change, Effect};
 use crate::replica::Replica;
 use crate::storage::Storage;
+
+/// The built-in rule whose conflicts only a reviewer resolves.
+const REVIEW: &str = "review";
 
 /// The author of an edit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +91,7 @@ impl<S: Storage> Replica<S> {
                 KeyspaceKind::Doc,
                 action @ (Action::Put(_) | Action::Delete | Action::Patch(_) | Action::SetFields(_)),
             ) => {
-                self.resolve_document(&target, &action, &supersede, changes)?;
+                self.resolve_document(&target, &action, &supersede, writer, changes)?;
                 return Ok(Some(target.record_key));
             }
             (KeyspaceKind::Set, Action::Put(element)) => self.resolve_element(&target, &element, true, changes)?,
@@ -213,6 +217,7 @@ impl<S: Storage> Replica<S> {
         target: &EditTarget,
         action: &Action,
         supersede: &Supersede,
+        writer: Writer,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let record = self.staged(target)?;
@@ -232,7 +237,14 @@ impl<S: Storage> Replica<S> {
             (Action::SetFields(edits), _) => document::checked(edits)?,
             _ => vec![FieldEdit { path: FieldPath::opaque(), put: None }],
         };
-        let writes = document::field_writes(edits, seen.fields());
+        let mut writes = document::field_writes(edits, seen.fields());
+        let has_review = self.catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
+        if has_review && writer == Writer::Application && *action != Action::Delete {
+            let is_under_review = |path: &FieldPath| {
+                self.catalog.field_rule(target.keyspace, path).is_some_and(|rule| rule.rule == REVIEW)
+            };
+            keep_conflicts_open(&mut writes, &record, &seen, is_under_review)?;
+        }
         for FieldWrite { path, supersedes, put } in writes {
             let held = dots(&record, &path);
             let supersedes = self.superseding(supersedes, &seen, target, &record, &path);
