@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::users::{ANONYMOUS, Access};
 use polyarch_transport::tcp::{ClientCertificate, ServerCertificate};
@@ -238,6 +239,16 @@ impl Connector {
     pub fn is_certified(&self, keyspace: &str) -> bool {
         let catalog = self.scope.catalog.borrow();
         catalog.keyspace(keyspace).is_some_and(|(id, _)| catalog.certification().certifies(id))
+    }
+
+    /// Whether the keyspace of this name has documents whose fields can conflict.
+    #[doc(hidden)]
+    pub fn has_mergeable_documents(&self, keyspace: &str) -> bool {
+        let catalog = self.scope.catalog.borrow();
+        let found = catalog.keyspace(keyspace);
+        found.is_some_and(|(id, definition)| {
+            definition.kind == KeyspaceKind::Doc && !catalog.certification().certifies(id)
+        })
     }
 
     /// Stops the attempts to reach a leader for the Redis commands that wait on a [connection](LocalConnection::number).

@@ -105,6 +105,7 @@ pub mod api {
     pub use polyarch_protocol::admin::{Command, Release};
     pub use polyarch_protocol::catalog::KeyspaceKind;
     pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
+    pub use polyarch_protocol::client::{OpenConflict, PageRead, RecordRead, ResponseV3};
     pub use polyarch_protocol::client::{
         RecordView, Refusal, Request, Response, ScanRequest, SiblingView, Supersede, WriteChange, WriteRequest, Written,
     };

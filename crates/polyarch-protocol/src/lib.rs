@@ -94,6 +94,7 @@ pub mod client {
     //! Responses come in the order of the requests, and a read waits for the writes before it.
 
     pub use crate::api::codecs::{ClientCodec, NodeCodec};
+    pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
     pub use crate::api::v3::{RequestV3, ResponseV3};
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{

@@ -26,7 +26,7 @@ use super::pipeline::{Pipeline, Received, Transport};
 use crate::blocking::KeyWaiter;
 use crate::long_work::work_on;
 
-type Caller = oneshot::Sender<Result<Response, Refusal>>;
+type Caller = oneshot::Sender<Result<ResponseV3, Refusal>>;
 
 /// A connection to a node in this process, from [`Node::connect`](crate::Node::connect).
 ///
@@ -57,7 +57,7 @@ pub struct LocalConnection {
 /// The future response to a request that was sent. Dropping it does not cancel the request.
 #[derive(Debug)]
 #[must_use = "the request may be rejected"]
-pub struct PendingResponse(oneshot::Receiver<Result<Response, Refusal>>);
+pub struct PendingResponse(oneshot::Receiver<Result<ResponseV3, Refusal>>);
 
 impl LocalConnection {
     pub(crate) fn open(service: Arc<Service>, principal: Principal, runtime: &Handle) -> Self {
@@ -215,12 +215,25 @@ impl fmt::Debug for LocalConnection {
     }
 }
 
+impl PendingResponse {
+    /// Waits for the response in the form of client protocol 3, in which documents have their open conflicts. See
+    /// [`ResponseV3::into_record`] and [`ResponseV3::into_page`].
+    ///
+    /// # Errors
+    /// As for [`LocalConnection::call`].
+    pub async fn v3(self) -> Result<ResponseV3, Refusal> {
+        self.0.await.unwrap_or(Err(Refusal::Stopping))
+    }
+}
+
 impl Future for PendingResponse {
     type Output = Result<Response, Refusal>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // A pipeline answers each request that it has started, so one that was dropped had no effect.
-        Pin::new(&mut self.0).poll(context).map(|result| result.unwrap_or(Err(Refusal::Stopping)))
+        Pin::new(&mut self.0)
+            .poll(context)
+            .map(|result| result.unwrap_or(Err(Refusal::Stopping)).map(ResponseV3::into_frozen))
     }
 }
 
@@ -259,7 +272,7 @@ impl Transport for Channel {
     fn queue(&mut self, response: ClientResponse<ResponseV3>) {
         if let Some(caller) = self.callers.pop_front() {
             // The caller may have dropped its future.
-            let _ = caller.send(response.result.map(ResponseV3::into_frozen));
+            let _ = caller.send(response.result);
         }
     }
 

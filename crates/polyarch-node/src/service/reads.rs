@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest};
+use polyarch_protocol::client::{
+    BucketScan, FieldRulesView, KeyspaceView, RecordRead, Refusal, Request, Response, ResponseV3, ScanRequest,
+};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
 use polyarch_protocol::limits::wire;
@@ -41,7 +43,7 @@ const SET_BUDGET: ScanBudget = ScanBudget::new(ELEMENTS_MAX + 1, 3 * RECORD_BYTE
 /// The outcome of [`Service::read`].
 pub(crate) enum Read {
     /// The response.
-    Done(Response),
+    Done(ResponseV3),
     /// The request reads a key range: pass it to [`Service::read_range`].
     Range(RangeRead),
 }
@@ -61,6 +63,7 @@ pub(crate) enum RangeRead {
 impl Service {
     /// Executes a [normalized](Request::normalized) read, unless it reads a key range.
     pub(crate) fn read(&self, request: Request) -> Result<Read, Refusal> {
+        let done = |response| Read::Done(ResponseV3::Frozen(response));
         Ok(match request {
             Request::Get { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::GetSet(keyspace, key)),
@@ -70,17 +73,17 @@ impl Service {
             Request::Explain { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::ExplainSet(keyspace, key)),
                 found if found.keyspace.is_redis() => Read::Range(RangeRead::ExplainRedis(found, key)),
-                found => Read::Done(self.explain(&found, &key)?),
+                found => done(self.explain(&found, &key)?),
             },
-            Request::GetFieldRules { keyspace } => Read::Done(self.field_rules(&keyspace)?),
+            Request::GetFieldRules { keyspace } => done(self.field_rules(&keyspace)?),
             Request::Lifetime { keyspace, key } => match self.resolve(&keyspace)? {
                 found if found.keyspace.is_redis() => Read::Range(RangeRead::RedisLifetime(found, key)),
-                found => Read::Done(self.lifetime(&keyspace, &found, &key)?),
+                found => done(self.lifetime(&keyspace, &found, &key)?),
             },
             Request::KeyspaceStats { keyspace, after } => Read::Range(RangeRead::Stats(keyspace, after)),
             Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
             Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
-            Request::ListKeyspaces => Read::Done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
+            Request::ListKeyspaces => done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
             _ => return Err(Refusal::Malformed("not a read".to_owned())),
         })
     }
@@ -90,12 +93,12 @@ impl Service {
         self: Arc<Self>,
         read: RangeRead,
         permissions: Permissions,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<ResponseV3, Refusal> {
         let permit = self.view.scan_permit().await;
         let reading = blocking(move || {
             let _permit = permit;
-            match read {
-                RangeRead::Scan(scan) => self.granted_scan(&scan, &permissions),
+            let result = match read {
+                RangeRead::Scan(scan) => return self.granted_scan(&scan, &permissions),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
                 RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
@@ -103,12 +106,13 @@ impl Service {
                 RangeRead::GetRedis(found, key) => self.get_redis(&found, &key),
                 RangeRead::ExplainRedis(found, key) => self.explain_redis(&found, &key),
                 RangeRead::RedisLifetime(found, key) => self.redis_lifetime(&found, &key),
-            }
+            };
+            result.map(ResponseV3::Frozen)
         });
         reading.await
     }
 
-    fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
+    fn get(&self, found: &Found, key: &[u8]) -> Result<ResponseV3, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let expiry_dots = record.expiry_dots();
@@ -120,7 +124,7 @@ impl Service {
             self.contested_reads.fetch_add(1, Ordering::Relaxed);
         }
         let found = Found { catalog, ..*found };
-        Ok(Response::Record { record: self.renderer(&found).record(&record_key, &record, &expiry_dots), token })
+        Ok(ResponseV3::of_record(self.renderer(&found).read(&record_key, &record, &expiry_dots), token))
     }
 
     /// All elements of a set, if they fit in a response.
@@ -184,14 +188,14 @@ impl Service {
         Ok(Response::FieldRules(Box::new(view)))
     }
 
-    pub(super) fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
+    pub(super) fn scan(&self, scan: &ScanRequest) -> Result<ResponseV3, Refusal> {
         let found = self.resolve(&scan.keyspace)?;
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
         if limit == 0 {
-            return Ok(Response::Page { records: Vec::new(), next: None, token: self.view.published().token });
+            return Ok(ResponseV3::of_page((Vec::new(), None), self.view.published().token));
         }
         if found.keyspace.is_redis() {
-            return self.scan_redis(&found, scan, limit);
+            return self.scan_redis(&found, scan, limit).map(ResponseV3::Frozen);
         }
         let is_set = found.kind == KeyspaceKind::Set;
         let range = if is_set {
@@ -227,16 +231,16 @@ impl Service {
             last = Some(record_key.key_bytes());
             // Each element of a set is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
-                Some((set, element)) => (set.into(), render::set([(element, &*record)])),
-                None => (record_key.key_bytes(), renderer.record(&record_key, &record, &expiry_dots)),
+                Some((set, element)) => (set.into(), RecordRead::from(render::set([(element, &*record)]))),
+                None => (record_key.key_bytes(), renderer.read(&record_key, &record, &expiry_dots)),
             };
-            if !shown.siblings.is_empty() {
+            if !shown.view.siblings.is_empty() {
                 bytes += record_key.key().len() + len;
                 page.push((key, shown));
             }
         }
         let next = last.filter(|_| has_more);
-        Ok(Response::Page { records: page, next, token })
+        Ok(ResponseV3::of_page((page, next), token))
     }
 
     pub(crate) fn resolve(&self, name: &str) -> Result<Found, Refusal> {

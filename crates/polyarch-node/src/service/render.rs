@@ -1,11 +1,13 @@
 //! Renders records as responses, for each kind of keyspace.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv};
 use polyarch_protocol::Feature;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
-use polyarch_protocol::client::{RecordView, SiblingView};
+use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView};
 use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, context_scope, plural};
@@ -23,6 +25,14 @@ pub(crate) struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
+    /// Like [`Renderer::record`], with the open conflicts of a document.
+    pub(crate) fn read(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
+        match self.kind {
+            KeyspaceKind::Doc => self.document(record_key, record, expiry_dots),
+            _ => self.record(record_key, record, expiry_dots).into(),
+        }
+    }
+
     /// Renders a record with a context that lists all its siblings. An element of a set is rendered with its set.
     /// `expiry_dots` are the write sets of the key's deadlines.
     pub(crate) fn record(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
@@ -30,7 +40,7 @@ impl Renderer<'_> {
         let shown: Vec<Sibling> = match self.kind {
             KeyspaceKind::Lww => lww(siblings).into_iter().cloned().collect(),
             KeyspaceKind::Mv | KeyspaceKind::Set => mv(siblings).to_vec(),
-            KeyspaceKind::Doc => return self.document(record_key, record, expiry_dots),
+            KeyspaceKind::Doc => return self.document(record_key, record, expiry_dots).view,
             KeyspaceKind::Counter => return counted(record),
         };
         let context = self.sealed(record_key, &self.context(record, expiry_dots));
@@ -53,21 +63,34 @@ impl Renderer<'_> {
         self.catalog.cluster_keys().sealing().map(|key| context.seal(key, &scope))
     }
 
-    fn shown(&self, record: &Record) -> Option<document::ShownDocument> {
+    /// A document, and the fields whose different values no rule has merged.
+    fn shown(&self, record: &Record) -> (Option<document::ShownDocument>, BTreeSet<FieldPath>) {
+        let mut unmerged = BTreeSet::new();
         let merge = |path: &FieldPath, siblings: &[Sibling]| {
-            self.merging.field(self.catalog, self.keyspace, path, siblings).merged.into_value()
+            let merged = self.merging.field(self.catalog, self.keyspace, path, siblings).merged;
+            if matches!(merged, Merged::Kept(_)) {
+                unmerged.insert(path.clone());
+            }
+            merged.into_value()
         };
-        document::show(record, merge)
+        let shown = document::show(record, merge);
+        (shown, unmerged)
     }
 
-    fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordView {
-        let Some(shown) = self.shown(record) else { return RecordView::default() };
-        let (hlc, dot) = shown.last;
-        // No node writes a document that is too deep. Its dots suffice to replace it.
-        let context = self.context(record, expiry_dots);
-        let context = context.clone().with_document(&shown.value).unwrap_or(context);
-        let siblings = vec![SiblingView { dot, hlc, value: document::text(&shown.value) }];
-        RecordView { siblings, context: self.sealed(record_key, &context) }
+    fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
+        let mut context = self.context(record, expiry_dots);
+        let mut siblings = Vec::new();
+        let (shown, unmerged) = self.shown(record);
+        if let Some(document::ShownDocument { mut value, last: (hlc, dot) }) = shown {
+            siblings.push(SiblingView { dot, hlc, value: document::text(&value) });
+            if self.catalog.schema().supports(Feature::NumbersByValue) {
+                value = document::normalized(value);
+            }
+            // No node writes a document that is too deep. Its dots suffice to replace it.
+            context = context.clone().with_document(&value).unwrap_or(context);
+        }
+        let context = self.sealed(record_key, &context);
+        RecordRead::document(RecordView { siblings, context }, open_conflicts(record, &unmerged))
     }
 
     /// Explains the value that a read of a record returns.
@@ -76,11 +99,18 @@ impl Renderer<'_> {
             return explained_counter(record);
         }
         let document = match self.kind {
-            KeyspaceKind::Doc => self.shown(record).map(|shown| shown.value),
+            KeyspaceKind::Doc => self.shown(record).0.map(|shown| shown.value),
             _ => None,
         };
         let leaves = document.as_ref().and_then(|document| document::leaves(document).ok()).unwrap_or_default();
-        let fields = record.fields().iter().filter(|field| !field.siblings().is_empty());
+        // An empty object that has members again is neither a value of the document nor a conflict.
+        let has_yielded = |field: &polyarch_crdt::Field| {
+            document.is_some()
+                && !leaves.contains_key(field.path())
+                && field.siblings().iter().all(|sibling| sibling.value == document::EMPTY_OBJECT)
+                && !document::has_conflicting_shape(record, field.path())
+        };
+        let fields = record.fields().iter().filter(|field| !field.siblings().is_empty() && !has_yielded(field));
         let explained = |field: &polyarch_crdt::Field| {
             let (rule, outcome) = match (&document, self.kind) {
                 (Some(_), _) => self.field_outcome(leaves.get(field.path()).copied(), field),
@@ -109,6 +139,18 @@ impl Renderer<'_> {
         let rule = self.catalog.field_rule(self.keyspace, field.path()).map(|rule| rule.rule.clone());
         (rule, outcome)
     }
+}
+
+/// The `unmerged` fields of a document, and those that conflict with another shape, which no rule merges.
+fn open_conflicts(record: &Record, unmerged: &BTreeSet<FieldPath>) -> Vec<OpenConflict> {
+    let is_open = |path: &FieldPath| unmerged.contains(path) || document::has_conflicting_shape(record, path);
+    let json = |sibling: &Sibling| SiblingView {
+        dot: sibling.dot,
+        hlc: sibling.hlc,
+        value: document::text(&document::value_of(sibling)),
+    };
+    let open = record.fields().iter().filter(|field| !field.siblings().is_empty() && is_open(field.path()));
+    open.map(|field| OpenConflict::new(field.path().clone(), field.siblings().iter().map(json).collect())).collect()
 }
 
 /// Explains a counter by the amount that each process added.

@@ -107,7 +107,7 @@ impl ClientCodec {
     pub fn response_to_frozen(self, request: &Request, response: ResponseV3) -> Option<Response> {
         match response {
             ResponseV3::Frozen(response) if self.version < V3 => Some(response.with_values_of(request)),
-            ResponseV3::Frozen(response) => Some(response),
+            ResponseV3::Frozen(response) | ResponseV3::Documents(response, _) => Some(response),
             _ => None,
         }
     }

@@ -10,6 +10,7 @@ pub mod commit;
 pub mod conflict;
 pub mod conflict_rate;
 pub mod disk;
+pub(crate) mod documents;
 pub mod edit;
 pub(crate) mod event;
 mod event_text;

@@ -10,6 +10,7 @@ use polyarch_redis::Invocation;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::api::admin::{CoordinationView, EvictionView};
+use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, Written, forward};
@@ -40,6 +41,9 @@ pub enum ResponseV3 {
     Placements(Vec<PlacementView>),
     /// To [`RequestV3::SizeLimit`]: the limit in bytes, if there is one.
     SizeLimit(Option<u64>),
+    /// To a read or a scan of a `doc` keyspace: a [`Response::Record`] or [`Response::Page`], and the open conflicts of
+    /// each of its records. A stream carries it as [`ResponseV3::Frozen`] if there are no conflicts.
+    Documents(Response, Vec<Vec<OpenConflict>>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -62,12 +66,64 @@ enum EncodedResponse {
         written: Written,
     },
     Coordination(Box<CoordinationView>, EvictionView),
+    Documents(Response, #[serde(deserialize_with = "codec::changes")] Vec<Vec<OpenConflict>>),
 }
 
 impl RequestV3 {
     /// The request, if protocol 2 has it too.
     pub fn frozen(&self) -> Option<&Request> {
         if let Self::Frozen(request) = self { Some(request) } else { None }
+    }
+}
+
+impl ResponseV3 {
+    /// The response to a read of one key.
+    pub fn of_record(RecordRead { view, conflicts }: RecordRead, token: Bytes) -> Self {
+        let response = Response::Record { record: view, token };
+        match conflicts {
+            Some(conflicts) => Self::Documents(response, vec![conflicts]),
+            None => Self::Frozen(response),
+        }
+    }
+
+    /// The response to a scan.
+    pub fn of_page((reads, next): PageRead, token: Bytes) -> Self {
+        let mut conflicts = Vec::new();
+        let mut records = Vec::with_capacity(reads.len());
+        for (key, read) in reads {
+            conflicts.extend(read.conflicts);
+            records.push((key, read.view));
+        }
+        let response = Response::Page { records, next, token };
+        if conflicts.is_empty() { Self::Frozen(response) } else { Self::Documents(response, conflicts) }
+    }
+
+    /// The part of the response that protocol 2 has too, if any.
+    pub fn frozen(&self) -> Option<&Response> {
+        if let Self::Frozen(response) | Self::Documents(response, _) = self { Some(response) } else { None }
+    }
+
+    /// The record, if this is the response to a read of one key.
+    pub fn into_record(self) -> Option<RecordRead> {
+        match self {
+            Self::Frozen(Response::Record { record, .. }) => Some(record.into()),
+            Self::Documents(Response::Record { record, .. }, mut conflicts) => {
+                Some(RecordRead::document(record, conflicts.pop().unwrap_or_default()))
+            }
+            _ => None,
+        }
+    }
+
+    /// The page, if this is the response to a scan.
+    pub fn into_page(self) -> Option<PageRead> {
+        let (records, next, conflicts) = match self {
+            Self::Frozen(Response::Page { records, next, .. }) => (records, next, Vec::new()),
+            Self::Documents(Response::Page { records, next, .. }, conflicts) => (records, next, conflicts),
+            _ => return None,
+        };
+        let mut conflicts = conflicts.into_iter();
+        let reads = records.into_iter().map(|(key, view)| (key, RecordRead { view, conflicts: conflicts.next() }));
+        Some((reads.collect(), next))
     }
 }
 
@@ -116,7 +172,12 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
             let eviction = take(&mut view.eviction);
             EncodedResponse::Coordination(view, eviction)
         }
-        ResponseV3::Frozen(response) => return ClientResponse { id, result: Ok(response) }.encode(),
+        ResponseV3::Documents(response, conflicts) if conflicts.iter().any(|open| !open.is_empty()) => {
+            EncodedResponse::Documents(response, conflicts)
+        }
+        ResponseV3::Frozen(response) | ResponseV3::Documents(response, _) => {
+            return ClientResponse { id, result: Ok(response) }.encode();
+        }
     };
     codec::encode(Kind::ResponseV3, &(id, encoded))
 }
@@ -137,6 +198,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
             view.eviction = eviction;
             ResponseV3::Frozen(Response::Coordination(view))
         }
+        EncodedResponse::Documents(response, conflicts) => ResponseV3::Documents(response, conflicts),
     };
     Ok(ClientResponse { id, result: Ok(response) })
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::admin::{Command, CoordinationView};
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{
-    ClientCodec, ClientRequest, ClientResponse, NodeCodec, Refusal, RefusalOutcome, Request, RequestV3, Response,
-    ResponseV3, RetryAdvice, Written,
+    ClientCodec, ClientRequest, ClientResponse, NodeCodec, OpenConflict, RecordRead, RecordView, Refusal,
+    RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, SiblingView, Written,
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
@@ -241,6 +242,31 @@ fn a_response_of_an_older_node_that_is_not_the_expected_disguise_is_rejected() {
     }
 }
 
+/// The read of a document, with or without a conflict.
+fn document(has_conflict: bool) -> RecordRead {
+    let sibling = SiblingView { dot: Dot::new(Origin::new(1, 2), 3), hlc: Hlc::new(0, 4), value: "5".into() };
+    let conflicts = has_conflict.then(|| OpenConflict::new("/a".into(), vec![sibling]));
+    RecordRead::document(RecordView::default(), conflicts.into_iter().collect())
+}
+
+#[test]
+fn open_conflicts_reach_clients_of_protocol_3_and_change_no_other_frame() {
+    let page = (vec![("a".into(), document(false)), ("b".into(), document(true))], Some("b".into()));
+    let of_page = ResponseV3::of_page(page.clone(), "t".into());
+    let of_record = ResponseV3::of_record(document(true), "t".into());
+    let decoded = |result: &ResponseV3| {
+        let frame = node(3).encode(response(Ok(result.clone())));
+        ClientCodec::new(3).decode(&frame).expect("it is a frame").result.expect("it is a success")
+    };
+    assert_eq!(decoded(&of_page).into_page(), Some(page));
+    assert_eq!(decoded(&of_record).into_record(), Some(document(true)));
+    let without = ResponseV3::of_record(document(false), "t".into());
+    for (version, result) in [(1, &of_record), (2, &of_record), (2, &of_page), (3, &without)] {
+        let frozen = response(Ok(result.clone().into_frozen())).encode();
+        assert_eq!(node(version).encode(response(Ok(result.clone()))), frozen, "{result:?} on {version}");
+    }
+}
+
 #[test]
 fn requests_since_client_protocol_3() {
     let requests = exchanges().into_iter().filter(|(name, ..)| *name != "no-size-limit");
@@ -253,6 +279,7 @@ fn requests_since_client_protocol_3() {
 fn responses_since_client_protocol_3() {
     let results = exchanges().into_iter().map(|(name, _, result)| (name, result));
     let results = results.chain([("coordination", coordination())]);
+    let results = results.chain([("documents", ResponseV3::of_record(document(true), "t".into()))]);
     let samples: Vec<_> = results.map(|(name, result)| (name, response(Ok(result)))).collect();
     let fixture = include_str!("../fixtures/client_response.v3.hex");
     check(fixture, &samples, |sample| node(3).encode(sample.clone()), |frame| ClientCodec::new(3).decode(frame));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{RecordView, Refusal, Response, ScanRequest, WriteEvent};
+use polyarch_protocol::client::{RecordView, Refusal, Response, ResponseV3, ScanRequest, WriteEvent};
 use polyarch_protocol::conflict::ConflictQuery;
 use polyarch_protocol::element_key;
 use polyarch_protocol::users::Access;
@@ -38,7 +38,7 @@ impl Permissions {
 impl Service {
     /// Returns a page from the first granted prefix that has keys left. Filtering a page of the whole range instead would
     /// read other users' keys, and reveal one as the position of the next page.
-    pub(crate) fn granted_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<Response, Refusal> {
+    pub(crate) fn granted_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<ResponseV3, Refusal> {
         if permissions.allows(&scan.keyspace, &scan.prefix, Access::Read) {
             return self.scan(scan);
         }
@@ -51,7 +51,9 @@ impl Service {
         let mut prefixes = prefixes.into_iter().filter(|prefix| prefix.starts_with(&scan.prefix)).peekable();
         while let Some(prefix) = prefixes.next() {
             let mut page = self.scan(&ScanRequest { prefix, ..scan.clone() })?;
-            if let Response::Page { records, next: next @ None, .. } = &mut page {
+            if let ResponseV3::Frozen(response) | ResponseV3::Documents(response, _) = &mut page
+                && let Response::Page { records, next: next @ None, .. } = response
+            {
                 let Some(last) = records.last() else { continue };
                 *next = prefixes.peek().map(|_| position(last));
             }

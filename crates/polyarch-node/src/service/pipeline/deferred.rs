@@ -28,7 +28,7 @@ impl<T: Transport> Pipeline<T> {
         request: Request,
         class: RequestClass,
         since: Instant,
-    ) -> Result<Result<Response, Refusal>, String> {
+    ) -> Result<Result<ResponseV3, Refusal>, String> {
         if self.answers.is_closed() {
             // Queued scans must not keep a stopping node's store open.
             return Ok(Err(Refusal::Stopping));
@@ -39,10 +39,10 @@ impl<T: Transport> Pipeline<T> {
         }
         if class.execution != Execution::Published {
             self.transport.flush().await?;
-            return Ok(self.report(request).await);
+            return Ok(self.report(request).await.map(ResponseV3::Frozen));
         }
         if let Request::Commands(commands) = request {
-            let result = self.read_commands(commands).await;
+            let result = self.read_commands(commands).await.map(ResponseV3::Frozen);
             self.service.latencies.reads.note(since.elapsed());
             return Ok(result);
         }

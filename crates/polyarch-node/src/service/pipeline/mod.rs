@@ -273,7 +273,7 @@ impl<T: Transport> Pipeline<T> {
                         self.transport.flush().await?;
                         // The client's other streams must not wait for a change.
                         drop(turn);
-                        let result = self.watch(&request).await;
+                        let result = self.watch(&request).await.map(ResponseV3::Frozen);
                         turn = client.answering().await;
                         result
                     }
@@ -289,8 +289,10 @@ impl<T: Transport> Pipeline<T> {
                     }
                     request => self.evaluate(request, class, since).await?,
                 };
-                let result =
-                    result.map(|response| ResponseV3::Frozen(self.permissions.current().filter_listing(response)));
+                let result = result.map(|response| match response {
+                    ResponseV3::Frozen(frozen) => ResponseV3::Frozen(self.permissions.current().filter_listing(frozen)),
+                    response => response,
+                });
                 self.transport.queue(ClientResponse { id, result });
                 drop(permit);
             }

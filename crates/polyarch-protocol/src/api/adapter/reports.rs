@@ -37,7 +37,7 @@ impl ResponseV3 {
     #[inline]
     pub fn into_frozen(self) -> Response {
         match self {
-            Self::Frozen(response) => response,
+            Self::Frozen(response) | Self::Documents(response, _) => response,
             Self::Placements(views) => PlacementView::response(&views),
             Self::SizeLimit(bytes) => {
                 let stats = KeyspaceStats { bytes: bytes.unwrap_or(0), ..KeyspaceStats::default() };

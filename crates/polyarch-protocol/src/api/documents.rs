@@ -1,0 +1,60 @@
+//! Reads with the open conflicts of documents, for which the frozen responses have no field.
+
+use bytes::Bytes;
+use polyarch_crdt::FieldPath;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{RecordView, SiblingView};
+use crate::codec;
+
+/// A field of a document whose concurrent values no rule merges.
+///
+/// If the conflict is between two shapes, such as a string at `/phone` and a field at `/phone/home`, each of those
+/// fields is listed with its own values.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OpenConflict {
+    /// The field, a JSON Pointer.
+    pub path: FieldPath,
+    /// The field's values as JSON text, in GTID order.
+    #[serde(deserialize_with = "codec::large_items")]
+    pub siblings: Vec<SiblingView>,
+}
+
+impl OpenConflict {
+    /// The conflict of a field with these values.
+    pub fn new(path: FieldPath, siblings: Vec<SiblingView>) -> Self {
+        Self { path, siblings }
+    }
+}
+
+/// A record and its open conflicts, from one read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordRead {
+    /// The record.
+    pub view: RecordView,
+    /// The open conflicts in the order of their fields, if the record is known to be of a `doc` keyspace.
+    pub conflicts: Option<Vec<OpenConflict>>,
+}
+
+/// The keys of a page with their records, and the position of the next page.
+pub type PageRead = (Vec<(Bytes, RecordRead)>, Option<Bytes>);
+
+impl RecordRead {
+    /// A document, which may be absent.
+    pub fn document(view: RecordView, conflicts: Vec<OpenConflict>) -> Self {
+        Self { view, conflicts: Some(conflicts) }
+    }
+
+    /// The open conflicts. Only a document has any.
+    pub fn open_conflicts(&self) -> &[OpenConflict] {
+        self.conflicts.as_deref().unwrap_or_default()
+    }
+}
+
+impl From<RecordView> for RecordRead {
+    fn from(view: RecordView) -> Self {
+        Self { view, conflicts: None }
+    }
+}
