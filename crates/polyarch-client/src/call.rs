@@ -20,7 +20,7 @@ use std::time::Duration;
 use polyarch_crdt::SessionToken;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{
-    BucketPage, ClientRequest, Refusal, Request, RequestClass, Response, RetryAdvice, Written,
+    BucketPage, ClientRequest, OpenConflict, Refusal, Request, RequestClass, Response, ResponseV3, RetryAdvice, Written,
 };
 use polyarch_protocol::commit::WriteConcern;
 use polyarch_protocol::edit::Action;
@@ -56,6 +56,17 @@ impl Client {
     ) -> Result<T, Error> {
         let mut slot = Slot::new(extract);
         self.dispatch(request, self.concern, &mut slot).await?;
+        Ok(slot.into_value())
+    }
+
+    /// Like [`call`](Self::call), for a read whose records can have open conflicts.
+    pub(crate) async fn read<T: Send + Sync>(
+        &self,
+        request: Request,
+        extract: fn(ResponseV3) -> Option<T>,
+    ) -> Result<T, Error> {
+        let mut slot = Slot::new(extract);
+        self.dispatch(request, None, &mut slot).await?;
         Ok(slot.into_value())
     }
 
@@ -118,6 +129,10 @@ impl Client {
         let mut course = Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
         let waits_for_members =
             request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
+        let is_decided_by_receiver = matches!(
+            &request.request,
+            Request::Commit(commit) if commit.idempotency.is_some_and(|key| !key.is_retry && key.home.is_none())
+        );
         let mut owner = self.nodes.routes.owner_of(&request.request).and_then(|owner| nodes.link_of(owner));
         loop {
             let is_direct = owner.is_some();
@@ -139,10 +154,11 @@ impl Client {
             } else if request.token.is_some() || is_write || course.deadline.timeout != Timeout::Default {
                 request.wait_ms = course.wait_ms(&link);
             }
-            if let Request::Commit(commit) = &mut request.request {
-                commit.idempotency.iter_mut().filter(|key| !key.is_retry).for_each(|key| key.home = link.server_id());
+            if is_decided_by_receiver && let Request::Commit(commit) = &mut request.request {
+                commit.idempotency.iter_mut().for_each(|key| key.home = link.server_id());
             }
-            let answer = link.call(request, course.deadline).await;
+            let mut conflicts = Vec::new();
+            let answer = link.call(request, course.deadline, &mut conflicts).await;
             if let Ok(result) = &answer {
                 self.nodes.routes.certified.learn(&request.request, needs_leader, result);
                 needs_leader |= matches!(result, Err(Refusal::NoQuorum { .. } | Refusal::LeaderChanged));
@@ -168,7 +184,7 @@ impl Client {
                 _ => {}
             }
             match answer {
-                Ok(Ok(response)) => match self.accept(request, response, sink) {
+                Ok(Ok(response)) => match self.accept(request, response, conflicts, sink) {
                     Ok(()) => return Ok(index),
                     Err(cause) => {
                         link.end_garbled(cause);
@@ -188,7 +204,13 @@ impl Client {
     }
 
     /// Checks that a response matches the request, and adds its token to the session.
-    fn accept(&self, request: &ClientRequest, response: Response, sink: &mut dyn Sink) -> Result<(), &'static str> {
+    fn accept(
+        &self,
+        request: &ClientRequest,
+        response: Response,
+        conflicts: Vec<Vec<OpenConflict>>,
+        sink: &mut dyn Sink,
+    ) -> Result<(), &'static str> {
         let token = match &response {
             Response::Record { token, .. } | Response::Page { token, .. } | Response::ConflictValue { token, .. } => {
                 Some(token.clone())
@@ -206,7 +228,7 @@ impl Client {
         if !moves_on(&request.request, &response) {
             return Err("the scan did not advance");
         }
-        if !sink.put(response) {
+        if !sink.put(response, conflicts) {
             return Err("the response does not match the request");
         }
         if let (Some(seen), Some(token)) = (&self.seen, token) {

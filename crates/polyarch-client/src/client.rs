@@ -3,11 +3,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_crdt::{AppliedSet, Dot, Origin, TokenError};
+use polyarch_crdt::{AppliedSet, Dot, Origin, SealedContext, TokenError};
 use polyarch_protocol::catalog::{KeyspaceKind, MemberChange};
 use polyarch_protocol::client::{
-    AlarmView, BucketPage, BucketScan, EventView, KeyspaceView, Refusal, Request, Response, StatusView, Supersede,
-    WriteRequest, Written,
+    AlarmView, BucketPage, BucketScan, EventView, KeyspaceView, Refusal, Request, Response, ResponseV3, StatusView,
+    Supersede, WriteRequest, Written,
 };
 use polyarch_protocol::commit::WriteConcern;
 use polyarch_protocol::condition::ConditionView;
@@ -121,11 +121,23 @@ impl Client {
     /// [`Error::Refused`], [`Error::Unreachable`], [`Error::TimedOut`] or [`Error::Protocol`].
     pub async fn get(&self, keyspace: &str, key: impl AsRef<[u8]>) -> Result<Option<Record>, Error> {
         let request = Request::Get { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
-        let view = self.call(request, |response| match response {
-            Response::Record { record, .. } => Some(record),
-            _ => None,
-        });
-        view.await.map(Record::of)
+        self.read(request, ResponseV3::into_record).await.map(Record::of)
+    }
+
+    /// Like [`Client::get`], and also returns the [context](Record::context) of the read. An absent key has one too,
+    /// with the effect of [`Supersede::Nothing`].
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn get_with_context(
+        &self,
+        keyspace: &str,
+        key: impl AsRef<[u8]>,
+    ) -> Result<(Option<Record>, Option<SealedContext>), Error> {
+        let request = Request::Get { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()) };
+        let read = self.read(request, ResponseV3::into_record).await?;
+        let context = read.view.context.clone();
+        Ok((Record::of(read), context))
     }
 
     /// Writes a value that replaces all siblings on the node. In a `set` keyspace, adds the value as an element.

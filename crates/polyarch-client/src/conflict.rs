@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::document::{self, FieldEdit};
 use polyarch_protocol::client::{Request, Response, Supersede, Written};
 use polyarch_protocol::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, NewestConflicts, ReviewAction,
@@ -13,10 +13,12 @@ use polyarch_protocol::conflict::{
 };
 use polyarch_protocol::edit::Action;
 use polyarch_redis::Component;
+use serde_json::Value;
 
 use crate::batch::written;
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::Record;
 use crate::value_search::ValueSearch;
 
 /// The number of conflicts requested for each page.
@@ -67,6 +69,40 @@ impl Client {
     /// As [`Client::put`]. [`Refusal::Claimed`](crate::Refusal::Claimed) if another client has claimed the conflicts.
     pub async fn review(&self, request: ReviewRequest) -> Result<Written, Error> {
         self.call(Request::Review(request), written).await
+    }
+
+    /// Resolves [conflicts](Record::conflicts) of a document, also under the rule `review`. Each of `fields` is a JSON
+    /// Pointer with its new value; `None` removes the field. Values that were written after `read` are kept.
+    ///
+    /// ```no_run
+    /// # use polyarch_client::{Client, Error, serde_json::json};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// if let Some(job) = client.get("repairs", "job/1").await?
+    ///     && job.conflicts().iter().any(|conflict| conflict.path.as_str() == "/stage")
+    /// {
+    ///     client.resolve("repairs", "job/1", &job, [("/stage", Some(json!("repaired")))]).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Client::review`].
+    pub async fn resolve<P: AsRef<str>>(
+        &self,
+        keyspace: &str,
+        key: impl AsRef<[u8]>,
+        read: &Record,
+        fields: impl IntoIterator<Item = (P, Option<Value>)>,
+    ) -> Result<Written, Error> {
+        let edit = |(path, value): (P, Option<Value>)| FieldEdit {
+            path: path.as_ref().into(),
+            put: value.as_ref().map(document::text),
+        };
+        let action = Action::SetFields(fields.into_iter().map(edit).collect());
+        let action = ReviewAction::Resolve { action, supersede: read.shown() };
+        self.review(ReviewRequest { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key.as_ref()), action })
+            .await
     }
 
     /// Restores a value that lost a conflict. The value is written again and replaces the result of a fresh read. `dot`

@@ -19,7 +19,8 @@ impl Client {
     /// Reads a document, applies `change`, and writes only the fields that changed. Returns `None` if no field changed.
     ///
     /// `change` receives `null` if the document does not exist. Concurrent changes to other fields are kept, so the
-    /// call needs no retry loop. The keyspace's merge rules apply to concurrent changes of the same field.
+    /// call needs no retry loop. The keyspace's merge rules apply to concurrent changes of the same field. A field
+    /// that `change` leaves equal is not written, so its conflict stays open: [`Client::resolve`] can confirm a value.
     ///
     /// # Errors
     /// As [`Client::get`] and [`Client::put`]. [`Refusal::Document`] if the result is nested too deeply.

@@ -39,6 +39,16 @@ impl Batch {
         self.options.idempotency = Some(Idempotency { key: key.as_u128(), home: Some(server_id), is_retry: true });
         self
     }
+
+    /// Like [`Batch::idempotency_key_decided_by`], for a key that was never sent before. The member then accepts keys
+    /// without an owner even if it has restarted while it is cut off.
+    ///
+    /// Repeat the batch with [`Batch::idempotency_key_decided_by`]. A second "first attempt" can take effect again at a
+    /// member that was restored from an older disk.
+    pub fn first_attempt_decided_by(mut self, key: Uuid, server_id: u32) -> Self {
+        self.options.idempotency = Some(Idempotency { key: key.as_u128(), home: Some(server_id), is_retry: false });
+        self
+    }
 }
 
 impl Client {

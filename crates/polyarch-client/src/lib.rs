@@ -145,8 +145,8 @@ pub use polyarch_protocol::call::MemberReport;
 pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
 pub use polyarch_protocol::certificates::{CertificatesView, Revocation};
 pub use polyarch_protocol::client::{
-    AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
-    RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
+    AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, OpenConflict,
+    PeerView, RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
 pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
 pub use polyarch_protocol::client::{RefusalKind, RefusalOutcome, RetryAdvice};

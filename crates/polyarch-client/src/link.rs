@@ -16,7 +16,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
+use polyarch_protocol::client::{
+    ClientCodec, ClientRequest, ClientResponse, OpenConflict, Refusal, RequestV3, Response, ResponseV3,
+};
 use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
 use polyarch_transport::{CloseCode, CloseReason, Connection, ConnectionStats, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -84,14 +86,21 @@ impl Link {
     }
 
     /// Assigns the request an id, sends it and waits for the response. Dropping the future cancels an unsent request.
+    ///
+    /// `conflicts` receives the open conflicts of the response's records, if they have any.
     pub(crate) async fn call(
         &self,
         request: &mut ClientRequest,
         deadline: &mut Deadline,
+        conflicts: &mut Vec<Vec<OpenConflict>>,
     ) -> Result<Answer, Unanswered> {
         request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
         let codec = ClientCodec::new(self.version());
         match self.exchange(request.id, codec.encode_frozen(request), deadline).await? {
+            Ok(ResponseV3::Documents(response, open)) => {
+                *conflicts = open;
+                Ok(Ok(response))
+            }
             Ok(response) => codec.response_to_frozen(&request.request, response).map(Ok).ok_or_else(|| self.mismatch()),
             Err(refusal) => Ok(Err(refusal)),
         }

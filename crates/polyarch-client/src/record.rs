@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_protocol::client::{RecordView, SiblingView, Supersede};
+use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView, Supersede};
 
 /// The current values of a key. A record has at least one value.
 ///
@@ -10,12 +10,13 @@ use polyarch_protocol::client::{RecordView, SiblingView, Supersede};
 /// |---|---|
 /// | `lww` | the value with the latest timestamp |
 /// | `mv` | all concurrently written values (siblings) |
-/// | `doc` | the merged document, as JSON |
+/// | `doc` | the merged document, as JSON; see also [`Record::conflicts`] |
 /// | `set` | one for each element |
 /// | `counter` | the total, in decimal |
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
     view: RecordView,
+    conflicts: Vec<OpenConflict>,
 }
 
 /// A single value was requested from a record that has several. [`Record::values`] returns them all.
@@ -29,8 +30,8 @@ pub struct MultipleValues {
 
 impl Record {
     /// Returns `None` if the view has no value.
-    pub(crate) fn of(view: RecordView) -> Option<Self> {
-        (!view.siblings.is_empty()).then_some(Self { view })
+    pub(crate) fn of(RecordRead { view, conflicts, .. }: RecordRead) -> Option<Self> {
+        (!view.siblings.is_empty()).then(|| Self { view, conflicts: conflicts.unwrap_or_default() })
     }
 
     /// All values with their GTIDs and HLC timestamps, in GTID order.
@@ -61,9 +62,17 @@ impl Record {
     }
 
     /// Whether the record has different values. Equal siblings are not a conflict. Also true for a set with several
-    /// elements.
+    /// elements. A document is one value, whatever its [`conflicts`](Record::conflicts).
     pub fn is_conflict(&self) -> bool {
         self.single_value().is_err()
+    }
+
+    /// The fields of a document whose concurrent values no rule merges, in order. The document has the latest value of
+    /// each. [`Client::resolve`](crate::Client::resolve) resolves them.
+    ///
+    /// Empty for the other kinds, and if the node is older than 0.5.
+    pub fn conflicts(&self) -> &[OpenConflict] {
+        &self.conflicts
     }
 
     /// The opaque context of this read, for the next write of the key.

@@ -107,7 +107,7 @@ impl Nodes {
     async fn fetch_routes(self: Arc<Self>, keyspace: String, link: Arc<Link>) {
         let mut request =
             ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Ranges { keyspace: keyspace.clone() } };
-        let response = link.call(&mut request, &mut Deadline::start(Timeout::Default)).await;
+        let response = link.call(&mut request, &mut Deadline::start(Timeout::Default), &mut Vec::new()).await;
         let ranges = response.ok().and_then(Result::ok).and_then(ranges_view).filter(|view| !view.ranges.is_empty());
         let has_ranges = ranges.is_some();
         if let Some(mut state) = self.routes.state() {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Fuse, FusedStream, Stream, StreamExt};
-use polyarch_protocol::client::{RecordView, Request, Response, ScanRequest};
+use polyarch_protocol::client::{RecordRead, Request, ResponseV3, ScanRequest};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
@@ -97,7 +97,7 @@ impl Scan {
             return Ok(None);
         }
         let limit = self.request.limit.min(u32::try_from(self.remaining).unwrap_or(u32::MAX));
-        let page = self.client.call(Request::Scan(ScanRequest { limit, ..self.request.clone() }), page).await?;
+        let page = self.client.read(Request::Scan(ScanRequest { limit, ..self.request.clone() }), page).await?;
         self.remaining = self.remaining.saturating_sub(page.records.len() as u64);
         match &page.next {
             Some(next) => self.request.after = Some(next.clone()),
@@ -179,15 +179,11 @@ impl<T> fmt::Debug for ScanStream<T> {
     }
 }
 
-fn page(response: Response) -> Option<Page> {
-    match response {
-        Response::Page { records, next, .. } => {
-            Some(Page { records: records.into_iter().filter_map(shown).collect(), next })
-        }
-        _ => None,
-    }
+fn page(response: ResponseV3) -> Option<Page> {
+    let (records, next) = response.into_page()?;
+    Some(Page { records: records.into_iter().filter_map(shown).collect(), next })
 }
 
-fn shown((key, view): (Bytes, RecordView)) -> Option<(Bytes, Record)> {
-    Record::of(view).map(|record| (key, record))
+fn shown((key, read): (Bytes, RecordRead)) -> Option<(Bytes, Record)> {
+    Record::of(read).map(|record| (key, record))
 }

@@ -1,21 +1,22 @@
 //! The destination of a call's response. It hides the result's type, so that the retry loop is compiled only once.
 
-use polyarch_protocol::client::Response;
+use polyarch_protocol::client::{OpenConflict, Response, ResponseV3};
 
 /// Receives the responses of one call.
 pub(crate) trait Sink: Send + Sync {
-    /// Stores a response. Returns `false` if it has the wrong type for the request.
-    fn put(&mut self, response: Response) -> bool;
+    /// Stores a response, whose records have these open conflicts. Returns `false` if it has the wrong type for the
+    /// request.
+    fn put(&mut self, response: Response, conflicts: Vec<Vec<OpenConflict>>) -> bool;
 }
 
 /// A sink that converts the response to the call's result.
-pub(crate) struct Slot<T> {
-    extract: fn(Response) -> Option<T>,
+pub(crate) struct Slot<T, R = Response> {
+    extract: fn(R) -> Option<T>,
     value: Option<T>,
 }
 
-impl<T> Slot<T> {
-    pub(crate) fn new(extract: fn(Response) -> Option<T>) -> Self {
+impl<T, R> Slot<T, R> {
+    pub(crate) fn new(extract: fn(R) -> Option<T>) -> Self {
         Self { extract, value: None }
     }
 
@@ -26,8 +27,15 @@ impl<T> Slot<T> {
 }
 
 impl<T: Send + Sync> Sink for Slot<T> {
-    fn put(&mut self, response: Response) -> bool {
+    fn put(&mut self, response: Response, _: Vec<Vec<OpenConflict>>) -> bool {
         self.value = (self.extract)(response);
+        self.value.is_some()
+    }
+}
+
+impl<T: Send + Sync> Sink for Slot<T, ResponseV3> {
+    fn put(&mut self, response: Response, conflicts: Vec<Vec<OpenConflict>>) -> bool {
+        self.value = (self.extract)(ResponseV3::Documents(response, conflicts));
         self.value.is_some()
     }
 }

@@ -18,7 +18,8 @@ use crate::scan::ScanStream;
 /// A handle for a `doc` keyspace whose documents have the type `T`. Created by [`Client::documents`]. Cheap to clone.
 ///
 /// The handle uses the connection, the timeout and the session of its client. If a field has concurrent values, a read
-/// returns the result of the field's merge rule, or the latest value if it has none. [`Client::explain`] lists them all.
+/// returns the result of the field's merge rule, or the latest value if it has none.
+/// [`get_with_record`](Self::get_with_record) also returns the open conflicts.
 ///
 /// All methods except [`update`](Self::update) and [`patch`](Self::patch) also work on JSON values in an `lww` or `mv`
 /// keyspace.
@@ -99,6 +100,17 @@ impl<T: DeserializeOwned> Documents<T> {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, Error> {
         let record = self.keyspace.get(key.as_ref()).await?;
         record.map(|record| decode(self.keyspace.name(), key.as_ref(), &record)).transpose()
+    }
+
+    /// Like [`get`](Self::get), and also returns the record of the same read, which has the document's open
+    /// [conflicts](Record::conflicts).
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_with_record(&self, key: impl AsRef<[u8]>) -> Result<Option<(T, Record)>, Error> {
+        let Some(record) = self.keyspace.get(key.as_ref()).await? else { return Ok(None) };
+        let document = decode(self.keyspace.name(), key.as_ref(), &record)?;
+        Ok(Some((document, record)))
     }
 
     /// Streams the documents whose keys begin with `prefix`, in key order.
