@@ -20,7 +20,7 @@ use percent_encoding::percent_decode_str;
 use polyarch_crdt::SessionToken;
 use polyarch_gateway::Shutdown;
 use polyarch_node::{Connector, LocalConnection, Login, PlacementName, Principal};
-use polyarch_protocol::client::{Refusal, Request, Response};
+use polyarch_protocol::client::{Refusal, Request, Response, ResponseV3};
 use serde::de::DeserializeOwned;
 
 use crate::logins::Logins;
@@ -179,9 +179,15 @@ impl Call {
 
     /// Sends a request to the node within the caller's session.
     pub(crate) async fn send(&self, request: Request) -> Result<Response, Refusal> {
+        self.read(request).await.map(ResponseV3::into_frozen)
+    }
+
+    /// Like [`Call::send`], for a read whose records can have open conflicts.
+    pub(crate) async fn read(&self, request: Request) -> Result<ResponseV3, Refusal> {
         let connection = self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?);
         let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
-        let result = connection.send_after(request, token, Duration::from_millis(self.timeout_ms.into())).await.await;
+        let result =
+            connection.send_after(request, token, Duration::from_millis(self.timeout_ms.into())).await.v3().await;
         if let Some(token) = token_of(&result) {
             *self.client.token.lock() = Some(token);
         }
@@ -314,8 +320,8 @@ fn count_separators(json: &[u8]) -> usize {
     count
 }
 
-fn token_of(result: &Result<Response, Refusal>) -> Option<Bytes> {
-    let token = match result {
+fn token_of(result: &Result<ResponseV3, Refusal>) -> Option<Bytes> {
+    let token = match result.as_ref().map(ResponseV3::frozen).transpose()? {
         Ok(Response::Record { token, .. } | Response::Page { token, .. } | Response::Ids { token, .. }) => token,
         Ok(Response::Lifetime { token, .. } | Response::ConflictValue { token, .. }) => token,
         Ok(Response::Written(written)) => &written.token,

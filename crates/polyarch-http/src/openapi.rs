@@ -7,30 +7,33 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
 
-use crate::json::WatchObject;
+use crate::json::{CandidateObject, DocumentObject, WatchObject};
 use crate::media;
 use crate::problem::{self, Problem, ProblemObject};
 
 pub(crate) const TOKEN: &str = "Polyarch-Token";
 pub(crate) const PLACEMENT: &str = "Polyarch-Placement";
 pub(crate) const CONTEXT: &str = "Polyarch-Context";
+pub(crate) const CONFLICTS: &str = "Polyarch-Conflicts";
 pub(crate) const CONCERN: &str = "Polyarch-Write-Concern";
 pub(crate) const TIMEOUT: &str = "Polyarch-Timeout-Ms";
 pub(crate) const IDEMPOTENCY: &str = "Idempotency-Key";
 pub(crate) const DECIDING_MEMBER: &str = "Polyarch-Deciding-Member";
+pub(crate) const FIRST_ATTEMPT: &str = "Polyarch-First-Attempt";
 pub(crate) const IF_MATCH: &str = "If-Match";
 pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
 pub(crate) const TIMEOUT_MS_DEFAULT: u32 = 5_000;
 pub(crate) const TIMEOUT_MS_MAX: u32 = 60_000;
 
 /// A route that changes something must not ignore these.
-const WRITE_HEADERS: [&str; 6] = [CONCERN, IDEMPOTENCY, DECIDING_MEMBER, CONTEXT, IF_MATCH, IF_NONE_MATCH];
+const WRITE_HEADERS: [&str; 7] =
+    [CONCERN, IDEMPOTENCY, DECIDING_MEMBER, FIRST_ATTEMPT, CONTEXT, IF_MATCH, IF_NONE_MATCH];
 
 /// The document without its routes.
 #[derive(utoipa::OpenApi)]
 #[openapi(
     info(title = "Polyarch", description = "The HTTP API of a Polyarch node. Every node accepts every request."),
-    components(schemas(ProblemObject, WatchObject))
+    components(schemas(CandidateObject, DocumentObject, ProblemObject, WatchObject))
 )]
 pub(crate) struct Base;
 
@@ -55,6 +58,7 @@ impl Description {
         document["security"] = json!([{"token": []}]);
         document["components"]["securitySchemes"] = json!({"token": {"type": "http", "scheme": "bearer"}});
         document["components"]["responses"] = error_responses();
+        add_documents_to_reads(&mut document);
         for (path, methods) in members(&mut document["paths"]) {
             for (method, operation) in members(methods) {
                 complete(path, operation);
@@ -114,6 +118,15 @@ fn members(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
     object.as_object_mut().into_iter().flatten()
 }
 
+/// The members of a document are not in the schema `Record`, which `KeyConflicts` extends with another `conflicts`.
+fn add_documents_to_reads(document: &mut Value) {
+    let members = json!({"$ref": "#/components/schemas/DocumentObject"});
+    let listed = &mut document["components"]["schemas"]["List_Record"]["properties"]["items"]["items"];
+    listed["allOf"].as_array_mut().expect("a record consists of its key and the rest").push(members.clone());
+    let response = &mut document["paths"]["/v1/keyspaces/{keyspace}/keys/{key}"]["get"]["responses"]["200"];
+    response["content"]["application/json"]["schema"]["allOf"] = json!([members]);
+}
+
 fn error_responses() -> Value {
     let content = json!({problem::MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/ProblemObject"}}});
     let header = |description: &str| json!({"description": description, "schema": {"type": "string"}});
@@ -142,7 +155,7 @@ fn complete(path: &str, operation: &mut Value) {
     let headers: &[&str] = match operation["operationId"].as_str().unwrap_or_default() {
         "put_key" | "patch_key" | "delete_key" | "edit_key" => &WRITE_HEADERS,
         "get_key" => &[IF_NONE_MATCH],
-        "write_batch" => &[CONCERN, IDEMPOTENCY, DECIDING_MEMBER],
+        "write_batch" => &[CONCERN, IDEMPOTENCY, DECIDING_MEMBER, FIRST_ATTEMPT],
         "next_ids" => &[CONCERN],
         _ => &[],
     };
@@ -174,7 +187,7 @@ fn parameter(name: &str, place: &str) -> Value {
         "keyspace" => "The keyspace's name or id.",
         "key" => "The key's bytes as one percent-encoded segment.",
         "server_id" => "The member's server id.",
-        "conflict" => "The `id` of a conflict.",
+        "conflict" => "The `id` of a conflict: the keyspace, `/` and the key, in base64url without padding.",
         "user" => "The user's name.",
         "token" => "The `id` of a token.",
         TOKEN => "The session token of an earlier response from any node. The node first catches up with it.",
@@ -189,6 +202,10 @@ fn parameter(name: &str, place: &str) -> Value {
             "The server id of the member that decides the idempotency key for keys without an owner. Every attempt must \
              name the same member. Default: the lowest server id."
         }
+        FIRST_ATTEMPT => {
+            "`true` if the idempotency key was never sent before. The deciding member, which must be named, then \
+             accepts keys without an owner although it is not confirmed. A retry must omit it."
+        }
         IF_MATCH => "Write only if the key has this ETag, or with `*` if it exists. A new lifetime changes the ETag.",
         IF_NONE_MATCH => "With `*`, write only if the key is absent. A read of a key with this ETag returns 304.",
         _ => unreachable!("the parameter `{name}` needs a description"),
@@ -198,6 +215,7 @@ fn parameter(name: &str, place: &str) -> Value {
         TIMEOUT => json!({"type": "integer", "minimum": 1, "maximum": TIMEOUT_MS_MAX, "default": TIMEOUT_MS_DEFAULT}),
         CONCERN => json!({"type": "string", "pattern": "^([1-9][0-9]*|majority|all)$"}),
         PLACEMENT => json!({"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}),
+        FIRST_ATTEMPT => json!({"type": "boolean"}),
         IDEMPOTENCY => json!({"type": "string", "format": "uuid"}),
         _ => json!({"type": "string"}),
     };

@@ -24,6 +24,7 @@ pub(crate) struct Problem {
     retry_seconds: Option<u64>,
     /// The name and value of a header that lists what the route accepts.
     header: Option<&'static (&'static str, &'static str)>,
+    context: Option<String>,
 }
 
 /// Marks the response for a missing quorum, to which the server adds the members that the node waits for.
@@ -41,6 +42,9 @@ pub(crate) struct ProblemObject {
     status: u16,
     /// The cause and the remedy, for people.
     detail: String,
+    /// If a read finds no key in an `lww`, `mv` or `doc` keyspace: the context of a write that has seen nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    context: Option<String>,
 }
 
 impl Problem {
@@ -48,7 +52,7 @@ impl Problem {
         let mut detail = detail.to_string();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let retry_seconds = (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1);
-        Self { status, code: code.to_owned(), detail, retry_seconds, header: None }
+        Self { status, code: code.to_owned(), detail, retry_seconds, header: None, context: None }
     }
 
     pub(crate) fn malformed(detail: impl Display) -> Self {
@@ -93,14 +97,18 @@ impl Problem {
         Self { header: Some(header), ..self }
     }
 
+    pub(crate) fn with_context(self, context: Option<String>) -> Self {
+        Self { context, ..self }
+    }
+
     pub(crate) fn status(&self) -> StatusCode {
         self.status
     }
 
     pub(crate) fn into_json(self) -> String {
-        let Self { status, code, detail, .. } = self;
+        let Self { status, code, detail, context, .. } = self;
         let (r#type, title) = (format!("urn:polyarch:problem:{code}"), status.canonical_reason().unwrap_or_default());
-        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail };
+        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail, context };
         serde_json::to_string(&object).expect("strings and numbers are serializable")
     }
 

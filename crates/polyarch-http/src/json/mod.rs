@@ -2,11 +2,14 @@
 
 mod cluster;
 mod conflict;
+mod document;
 mod record;
 mod watch;
 
 pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, RangeObject, range_text};
 pub use conflict::ConflictObject;
+pub(crate) use document::CandidateObject;
+pub use document::{ConflictsObject, DocumentObject};
 pub(crate) use record::text_or_base64;
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor};

@@ -131,7 +131,7 @@ struct KeyConflicts {
 async fn get_conflict(call: Call) -> Reply {
     let place = place(&call)?;
     // The context is read first, so that it covers no live value that the reviewer does not see.
-    let view = reads::get(&call, &place, true).await?;
+    let view = reads::get(&call, &place, true).await?.view;
     let explanation = reads::explain(&call, &place).await?;
     let record = Record::of(&call, &place, &view, Some(&explanation)).await?;
     let (mut page, mut lookups) = (newest(&call, query_of(&place, &ConflictState::ALL)).await?, 0..LOOKUPS_MAX);
@@ -201,7 +201,7 @@ async fn resolve_conflict(call: Call) -> Reply {
     let (mut input, place) = (call.json::<ResolveInput>()?, writable_place(&call)?);
     let (mut actions, supersede) = (input.take_actions()?, Supersede::Shown(edits::context(&input.context)?));
     if actions.len() + usize::from(input.sibling.is_some()) != 1 {
-        return Err(Problem::malformed("give one of `sibling`, `value`, `delete`, `patch` and `fields`"));
+        return Err(Problem::malformed("give one of `sibling`, `value`, `document`, `delete`, `patch` and `fields`"));
     }
     if newest(&call, query_of(&place, &UNRESOLVED)).await?.conflicts.is_empty() {
         let detail = "the key has no unresolved conflict on this node, so nothing was written";
@@ -238,7 +238,7 @@ async fn restore_value(call: Call) -> Reply {
     let dot = parse("gtid", input.gtid.as_bytes())?;
     let values = written_by(&call, &place, dot, &ConflictState::ALL, input.field.as_deref()).await?;
     let action = putting(&call, &place, values).await?;
-    let supersede = reads::get(&call, &place, true).await?.context.map_or(Supersede::Nothing, Supersede::Shown);
+    let supersede = reads::get(&call, &place, true).await?.view.context.map_or(Supersede::Nothing, Supersede::Shown);
     review(&call, place, ReviewAction::Resolve { action, supersede }).await
 }
 

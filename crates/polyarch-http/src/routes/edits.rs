@@ -5,14 +5,16 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
 use polyarch_crdt::document::FieldEdit;
-use serde::Deserialize;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use crate::call::invalid;
 use crate::problem::Problem;
 
 /// A key and its keyspace.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct KeyspaceKey {
     pub(super) keyspace: String,
     pub(super) key: Bytes,
@@ -36,6 +38,7 @@ pub(super) struct FieldInput {
     /// A JSON Pointer.
     path: String,
     /// JSON text. Without it the field is deleted.
+    #[serde(default, deserialize_with = "value_text")]
     value: Option<String>,
 }
 
@@ -54,8 +57,12 @@ macro_rules! with_value_actions {
         struct $name {
             $($own)*
             /// Puts this value. A document is JSON text.
+            #[serde(default, deserialize_with = "edits::value_text")]
             value: Option<String>,
             value_base64: Option<String>,
+            /// Puts this document, given as plain JSON. Null counts as omitted.
+            #[schema(value_type = Value, required = false)]
+            document: Option<Box<serde_json::value::RawValue>>,
             /// Deletes the key.
             #[serde(default)]
             delete: bool,
@@ -70,6 +77,7 @@ macro_rules! with_value_actions {
             fn take_actions(&mut self) -> Result<Vec<Action>, Problem> {
                 let actions = [
                     edits::bytes("value", self.value.take(), self.value_base64.take())?.map(Action::Put),
+                    self.document.take().map(|document| Action::Put(document.get().to_owned().into())),
                     self.delete.then_some(Action::Delete),
                     self.patch.take().map(|patch| Action::Patch(patch.get().to_owned().into())),
                     self.fields.take().map(|all| Action::SetFields(all.into_iter().map(Into::into).collect())),
@@ -80,6 +88,18 @@ macro_rules! with_value_actions {
     };
 }
 pub(super) use with_value_actions;
+
+/// Reads a member `value`. Plain JSON is rejected there, because a string could then be a value or its JSON text.
+pub(super) fn value_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let Some(json) = Option::<Box<RawValue>>::deserialize(deserializer)? else { return Ok(None) };
+    if !json.get().starts_with('"') {
+        return Err(D::Error::custom(
+            "`value` must be a string, which for a document or a field contains JSON text. To put a document as plain \
+             JSON, send it as `document`",
+        ));
+    }
+    serde_json::from_str(json.get()).map(Some).map_err(D::Error::custom)
+}
 
 /// The bytes that are given as the member `name` or as `name_base64`.
 pub(super) fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, Problem> {

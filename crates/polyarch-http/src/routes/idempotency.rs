@@ -6,12 +6,18 @@ use polyarch_protocol::client::Refusal;
 use polyarch_protocol::commit::Idempotency;
 
 use crate::call::{Call, invalid, parse};
-use crate::openapi::{DECIDING_MEMBER, IDEMPOTENCY};
+use crate::openapi::{DECIDING_MEMBER, FIRST_ATTEMPT, IDEMPOTENCY};
 use crate::problem::Problem;
 
 pub(super) fn of(call: &Call) -> Result<Option<Idempotency>, Problem> {
     let member = call.header(DECIDING_MEMBER)?.map(|text| parse::<NonZeroU32>(DECIDING_MEMBER, text.as_bytes()));
     let home = member.transpose()?.map(NonZeroU32::get);
+    let is_first = call.header(FIRST_ATTEMPT)?.map(|text| parse::<bool>(FIRST_ATTEMPT, text.as_bytes()));
+    let is_first = is_first.transpose()?.unwrap_or(false);
+    // Only a confirmed member knows that it still has the lowest server id.
+    if is_first && home.is_none() {
+        return Err(invalid(FIRST_ATTEMPT, format!("it needs an `{IDEMPOTENCY}` and a `{DECIDING_MEMBER}`")));
+    }
     let Some(text) = call.header(IDEMPOTENCY)? else {
         if home.is_some() {
             return Err(invalid(DECIDING_MEMBER, format!("it needs an `{IDEMPOTENCY}`")));
@@ -22,14 +28,18 @@ pub(super) fn of(call: &Call) -> Result<Option<Idempotency>, Problem> {
     let key = key.ok_or_else(|| {
         invalid(IDEMPOTENCY, "expected a UUID of version 7; `polyarch id next --scheme uuid7` prints one")
     })?;
-    // An earlier attempt may have gone to any node.
-    Ok(Some(Idempotency { key: key.as_u128(), home, is_retry: true }))
+    // Only the client can know that no earlier attempt went to any node.
+    Ok(Some(Idempotency { key: key.as_u128(), home, is_retry: !is_first }))
 }
 
 /// The problem of a rejected write. With an idempotency key, the member that it needs may own no range.
 pub(super) fn explain(call: &Call, refusal: Refusal) -> Problem {
     let cause = match &refusal {
         _ if !call.headers().contains_key(IDEMPOTENCY) => return refusal.into(),
+        Refusal::Unconfirmed { .. } if !call.headers().contains_key(FIRST_ATTEMPT) => {
+            let hint = format!("if this `{IDEMPOTENCY}` was never sent before, send `{FIRST_ATTEMPT}: true`");
+            return Problem::from(refusal).with_hint(&hint);
+        }
         Refusal::OwnerUnreachable { owner } => format!("member {owner} decides this write and is unreachable"),
         Refusal::OwnerUnavailable { owner, reason } => {
             format!("member {owner} decides this write and rejected it ({reason})")

@@ -10,6 +10,7 @@ mod login;
 mod ranges;
 mod reads;
 mod scans;
+mod unresolved;
 mod users;
 mod writes;
 
@@ -29,6 +30,7 @@ use utoipa_axum::routes;
 use crate::call::Call;
 use crate::problem::Problem;
 use crate::{console, openapi};
+use unresolved::Unresolved;
 
 const JSON: &str = "application/json";
 const CONSOLE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -79,11 +81,15 @@ struct List<T> {
     items: Vec<T>,
 }
 
-/// The result of a write. Both fields are null if nothing changed.
+/// The result of a write. `gtid` and `hlc` are null if nothing changed.
 #[derive(Serialize, ToSchema)]
 struct Written {
     gtid: Option<String>,
     hlc: Option<String>,
+    /// The documents that were written with a context and still have open conflicts. Omitted if there is none, and if
+    /// another member ran the write.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unresolved: Vec<Unresolved>,
 }
 
 /// The schema of a body that is a value's bytes.
@@ -118,9 +124,16 @@ fn created(reply: Reply) -> Reply {
 
 /// Sends a request that changes something.
 async fn write(call: &Call, request: Request) -> Reply {
+    let documents = unresolved::documents_of(call, &request);
     match call.send(request).await.map_err(|refusal| idempotency::explain(call, refusal))? {
         Response::Written(written) => {
-            json(&Written { gtid: written.dot.map(|dot| dot.to_string()), hlc: written.hlc.map(|hlc| hlc.to_string()) })
+            let mut unresolved = Vec::new();
+            if !documents.is_empty() {
+                // Boxed, so that the future of a plain write stays small.
+                unresolved = Box::pin(unresolved::find(call, documents, &written)).await;
+            }
+            let gtid = written.dot.map(|dot| dot.to_string());
+            json(&Written { gtid, hlc: written.hlc.map(|hlc| hlc.to_string()), unresolved })
         }
         Response::Done => Ok(StatusCode::NO_CONTENT.into_response()),
         _ => Err(Problem::unexpected()),

@@ -6,7 +6,7 @@ use axum::response::{AppendHeaders, IntoResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{RecordView, Refusal, Request, Response, SiblingView};
+use polyarch_protocol::client::{RecordRead, RecordView, Refusal, Request, Response, SiblingView};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
 use serde::{Deserialize, Serialize};
@@ -17,8 +17,8 @@ use utoipa_axum::routes;
 use super::edits::KeyspaceKey;
 use super::{JSON, List, Raw, Reply, fetch, json, list};
 use crate::call::Call;
-use crate::json::{ExplainedFieldObject, KeyText, SiblingObject};
-use crate::openapi::{CONTEXT, IF_NONE_MATCH};
+use crate::json::{DocumentObject, ExplainedFieldObject, KeyText, SiblingObject};
+use crate::openapi::{CONFLICTS, CONTEXT, IF_NONE_MATCH};
 use crate::problem::Problem;
 
 const RAW: &str = "application/octet-stream";
@@ -66,9 +66,30 @@ impl Record {
     }
 }
 
+/// The response to a read. [`Record`] is also a part of a response in which `conflicts` has another meaning.
+#[derive(Serialize)]
+struct ReadObject {
+    #[serde(flatten)]
+    record: Record,
+    #[serde(flatten)]
+    document: DocumentObject,
+}
+
+impl ReadObject {
+    async fn of(
+        call: &Call,
+        place: &KeyspaceKey,
+        read: &RecordRead,
+        explanation: Option<&Explanation>,
+    ) -> Result<Self, Problem> {
+        Ok(Self { record: Record::of(call, place, &read.view, explanation).await?, document: read.into() })
+    }
+}
+
 /// Read a key
 ///
-/// With `Accept: application/octet-stream` the body is the value itself, and several different values give 409.
+/// With `Accept: application/octet-stream` the body is the value itself, and several different values give 409. An
+/// absent key gives 404, whose body and `Polyarch-Context` have the context of a write that has seen nothing.
 #[utoipa::path(
     get, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(
@@ -79,24 +100,31 @@ impl Record {
         (status = 200, content((Record = "application/json"), (Raw = "application/octet-stream")), headers(
             ("ETag" = String, description = "The version, for `If-Match`."),
             ("Polyarch-Context" = String, description = "The context, if it has at most 4 KiB."),
+            ("Polyarch-Conflicts" = u32, description = "The number of fields with an open conflict, unless it is 0."),
         )),
         (status = 304, description = "The values are unchanged."),
     ),
 )]
 async fn get_key(call: Call) -> Reply {
     let (place, explains) = (KeyspaceKey::of_path(&call)?, call.flag("explain")?);
-    let view = get(&call, &place, call.flag("stale")?).await?;
-    let Some(etag) = etag(&view) else { return Err(Problem::not_found("the key does not exist on this node")) };
+    let read = get(&call, &place, call.flag("stale")?).await?;
+    let context = context_text(&read.view);
+    let Some(etag) = etag(&read) else {
+        let problem = Problem::not_found("the key does not exist on this node").with_context(context.clone());
+        return Ok((AppendHeaders(context.map(|text| (CONTEXT, text))), problem).into_response());
+    };
     let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(tags, &etag)) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if call.header("Accept")?.is_some_and(|accept| quality(accept, RAW) > quality(accept, JSON)) {
-        raw(&view.siblings).into_response()
+        raw(&read.view.siblings).into_response()
     } else {
         let explanation = if explains { Some(explain(&call, &place).await?) } else { None };
-        json(&Record::of(&call, &place, &view, explanation.as_ref()).await?)?
+        json(&ReadObject::of(&call, &place, &read, explanation.as_ref()).await?)?
     };
-    let context = context_text(&view).filter(|text| text.len() <= CONTEXT_HEADER_BYTES_MAX);
-    Ok(([("ETag", etag)], AppendHeaders(context.map(|text| (CONTEXT, text))), response).into_response())
+    let context = context.filter(|text| text.len() <= CONTEXT_HEADER_BYTES_MAX).map(|text| (CONTEXT, text));
+    let conflicts = read.open_conflicts().len();
+    let conflicts = (conflicts > 0).then(|| (CONFLICTS, conflicts.to_string()));
+    Ok(([("ETag", etag)], AppendHeaders(context), AppendHeaders(conflicts), response).into_response())
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -137,17 +165,17 @@ async fn read_keys(call: Call) -> Reply {
     let places = input.keys.into_iter().map(|one| KeyspaceKey::of_json(one.keyspace, one.key, one.key_base64));
     let places = places.collect::<Result<Vec<_>, _>>()?;
     let (mut records, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
-    for (place, view) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
+    for (place, read) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
         let explanation = if input.explain { Some(explain(&call, place).await?) } else { None };
         for field in explanation.iter().flat_map(|all| &all.fields) {
             budget.spend(&field.siblings, field.path.as_str().len())?;
         }
-        records.push(Record::of(&call, place, &view, explanation.as_ref()).await?);
+        records.push(ReadObject::of(&call, place, &read, explanation.as_ref()).await?);
     }
     list(records)
 }
 
-async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Result<Vec<RecordRead>, Problem> {
     let mut views = get_all(call, places, is_stale).await?;
     if places.len() < 2 {
         return Ok(views);
@@ -162,16 +190,19 @@ async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Resu
     Err(Problem::busy("the keys kept changing during the read; retry, or read fewer keys"))
 }
 
-async fn get_all(call: &Call, places: &[KeyspaceKey], mut is_stale: bool) -> Result<Vec<RecordView>, Problem> {
+async fn get_all(call: &Call, places: &[KeyspaceKey], mut is_stale: bool) -> Result<Vec<RecordRead>, Problem> {
     let connector = call.connector();
     let (mut views, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
     for place in places {
         let was_certified = connector.is_certified(&place.keyspace);
-        let view = get(call, place, is_stale).await?;
+        let read = get(call, place, is_stale).await?;
         // One read barrier covers all certified keyspaces.
         is_stale |= was_certified && connector.is_certified(&place.keyspace);
-        budget.spend(&view.siblings, view.context.as_ref().map_or(0, |context| context.as_bytes().len()))?;
-        views.push(view);
+        budget.spend(&read.view.siblings, read.view.context.as_ref().map_or(0, |context| context.as_bytes().len()))?;
+        for conflict in read.open_conflicts() {
+            budget.spend(&conflict.siblings, conflict.path.as_str().len())?;
+        }
+        views.push(read);
     }
     Ok(views)
 }
@@ -188,13 +219,10 @@ impl Budget {
     }
 }
 
-pub(super) async fn get(call: &Call, place: &KeyspaceKey, is_stale: bool) -> Result<RecordView, Problem> {
+pub(super) async fn get(call: &Call, place: &KeyspaceKey, is_stale: bool) -> Result<RecordRead, Problem> {
     let KeyspaceKey { keyspace, key } = place.clone();
     let request = if is_stale { Request::StaleGet { keyspace, key } } else { Request::Get { keyspace, key } };
-    match call.send(request).await? {
-        Response::Record { record, .. } => Ok(record),
-        _ => Err(Problem::unexpected()),
-    }
+    call.read(request).await?.into_record().ok_or_else(Problem::unexpected)
 }
 
 pub(super) async fn explain(call: &Call, place: &KeyspaceKey) -> Result<Explanation, Problem> {
@@ -219,13 +247,17 @@ pub(super) fn context_text(view: &RecordView) -> Option<String> {
     view.context.as_ref().map(|context| BASE64.encode(context.as_bytes()))
 }
 
-/// The version of a key that exists. The context covers hidden values and the lifetime, and the values cover merge rules
-/// and counters.
-pub(super) fn etag(view: &RecordView) -> Option<String> {
+/// The version of a key that exists. The context covers hidden values and the lifetime, and the values and conflicts
+/// cover merge rules and counters.
+pub(super) fn etag(read: &RecordRead) -> Option<String> {
+    let view = &read.view;
     let mut hasher = blake3::Hasher::new();
     hasher.update(view.context.as_ref().map_or(&[], |context| context.as_bytes()));
     for SiblingView { dot, value, .. } in &view.siblings {
         hasher.update(format!("{dot} {} ", value.len()).as_bytes()).update(value);
+    }
+    for conflict in read.open_conflicts() {
+        hasher.update(format!(" {:?}", conflict.path).as_bytes());
     }
     (!view.siblings.is_empty()).then(|| format!("\"{}\"", &hasher.finalize().to_hex()[..32]))
 }

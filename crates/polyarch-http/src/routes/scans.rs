@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{RecordView, Request, Response, ScanRequest};
+use polyarch_protocol::client::{PageRead, RecordRead, Request, ScanRequest};
 use polyarch_protocol::element_key;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 
 use super::{Reply, json, keyspaces, reads};
 use crate::call::Call;
-use crate::json::{KeyText, SiblingObject};
+use crate::json::{DocumentObject, KeyText, SiblingObject};
 use crate::problem::Problem;
 
 const LIMIT_DEFAULT: u32 = 100;
@@ -46,6 +46,8 @@ struct ListedKey {
     siblings: Vec<SiblingObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
+    #[serde(flatten)]
+    document: DocumentObject,
 }
 
 /// A page of keys in the making.
@@ -64,21 +66,24 @@ impl Listing {
         Some(&key[..self.prefix_len + at + separator.len()])
     }
 
-    fn add(&mut self, key: &[u8], view: &RecordView) {
+    fn add(&mut self, key: &[u8], read: &RecordRead) {
         if let Some(prefix) = self.common_prefix(key).map(KeyText::of) {
             if self.page.prefixes.last() != Some(&prefix) {
                 self.page.prefixes.push(prefix);
             }
             return;
         }
-        let (key, view) = (KeyText::of(key), self.has_values.then_some(view));
+        let key = KeyText::of(key);
+        let read = self.has_values.then_some(read);
+        let view = read.map(|read| &read.view);
         let siblings = view.into_iter().flat_map(|view| &view.siblings).map(SiblingObject::from);
         match self.page.items.last_mut() {
             // The node returns each element of a set as a record.
             Some(last) if last.key == key => last.siblings.extend(siblings),
             _ => {
                 let context = view.and_then(reads::context_text);
-                self.page.items.push(ListedKey { key, siblings: siblings.collect(), context });
+                let document = read.map(DocumentObject::from).unwrap_or_default();
+                self.page.items.push(ListedKey { key, siblings: siblings.collect(), context, document });
             }
         }
     }
@@ -115,7 +120,7 @@ impl Listing {
         ("separator" = Option<String>, Query, description = "Group the keys that contain this after the prefix."),
         ("after" = Option<String>, Query, description = "`next` of the previous page."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Default: 100."),
-        ("values" = Option<bool>, Query, description = "Also return values and contexts."),
+        ("values" = Option<bool>, Query, description = "Also return values, contexts and open conflicts."),
         ("stale" = Option<bool>, Query, description = "Read a certified keyspace without contacting the leader."),
     ),
     responses((status = 200, body = KeyPage)),
@@ -136,7 +141,7 @@ async fn list_keys(call: Call) -> Reply {
     for _ in 0..SCANS_MAX {
         let (mut records, next) = scan(&call, request.clone(), is_stale).await?;
         records.retain(|(key, _)| *key >= start && end.as_ref().is_none_or(|end| key < end));
-        records.iter().for_each(|(key, view)| listing.add(key, view));
+        records.iter().for_each(|(key, read)| listing.add(key, read));
         let end_of_entry = records.last().and_then(|(key, _)| listing.end_of_entry(key));
         let next = next.map(|next| next.max(end_of_entry.unwrap_or_default()));
         request.after = next.filter(|next| end.as_ref().is_none_or(|end| *next < listing.position_of(end)));
@@ -173,7 +178,7 @@ async fn list_elements(call: Call) -> Reply {
     }
     // Sets with longer keys follow.
     let own = &records[..records.partition_point(|(key, _)| *key == set)];
-    let items = own.iter().flat_map(|(_, view)| &view.siblings).map(SiblingObject::from).collect();
+    let items = own.iter().flat_map(|(_, read)| &read.view.siblings).map(SiblingObject::from).collect();
     json(&ElementPage {
         items,
         next: next.filter(|_| own.len() == records.len()).map(|next| URL_SAFE_NO_PAD.encode(next)),
@@ -189,13 +194,7 @@ fn scan_request(call: &Call, prefix: Bytes) -> Result<ScanRequest, Problem> {
     Ok(ScanRequest { keyspace: call.keyspace()?, prefix, after: call.after()?, limit })
 }
 
-async fn scan(
-    call: &Call,
-    scan: ScanRequest,
-    is_stale: bool,
-) -> Result<(Vec<(Bytes, RecordView)>, Option<Bytes>), Problem> {
-    match call.send(if is_stale { Request::StaleScan(scan) } else { Request::Scan(scan) }).await? {
-        Response::Page { records, next, .. } => Ok((records, next)),
-        _ => Err(Problem::unexpected()),
-    }
+async fn scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead, Problem> {
+    let request = if is_stale { Request::StaleScan(scan) } else { Request::Scan(scan) };
+    call.read(request).await?.into_page().ok_or_else(Problem::unexpected)
 }

@@ -108,8 +108,8 @@ impl EditInput {
             [] if has_lifetime => {}
             [_] | [Action::Add(_), Action::Remove(_)] => {}
             _ => {
-                let detail =
-                    "give one of `value`, `delete`, `patch`, `fields`, `increment`, `add` and `remove`, or a `ttl`";
+                let detail = "give one of `value`, `document`, `delete`, `patch`, `fields`, `increment`, `add` and \
+                              `remove`, or a `ttl`";
                 return Err(Problem::malformed(detail));
             }
         }
@@ -167,7 +167,8 @@ struct ConditionInput {
     absent: bool,
     /// The key must be unchanged since the read that returned this context.
     context: Option<String>,
-    /// The key must have this value.
+    /// The key must have this value. A document is JSON text.
+    #[serde(default, deserialize_with = "edits::value_text")]
     value: Option<String>,
     value_base64: Option<String>,
 }
@@ -233,11 +234,12 @@ async fn write_if_matching(call: &Call, place: KeyspaceKey, commit: Commit, tags
         return Err(invalid(IDEMPOTENCY, "it cannot be combined with `If-Match`; use a condition of /v1/batch"));
     }
     for _ in 0..ATTEMPTS_MAX {
-        let view = reads::get(call, &place, false).await?;
-        if !reads::etag(&view).is_some_and(|etag| reads::matches(tags, &etag)) {
+        let read = reads::get(call, &place, false).await?;
+        if !reads::etag(&read).is_some_and(|etag| reads::matches(tags, &etag)) {
             let detail = "the key is absent or has another ETag, so nothing was written; read it again";
             return Err(Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail));
         }
+        let view = read.view;
         let check = view.context.map_or_else(|| Check::Value(view.siblings[0].value.clone()), Check::Unchanged);
         match write(call, conditional(commit.clone(), place.clone(), check)).await {
             Err(problem) if tags == "*" && problem.status() == StatusCode::PRECONDITION_FAILED => {}

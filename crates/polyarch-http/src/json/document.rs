@@ -1,0 +1,80 @@
+//! Documents and their open conflicts, as plain JSON.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::document;
+use polyarch_protocol::client::{OpenConflict, RecordRead, SiblingView};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+/// The additional members of a key in a `doc` keyspace.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct DocumentObject {
+    /// The document, which can be any JSON value. Omitted if the key is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Value, required = false)]
+    document: Option<Box<RawValue>>,
+    /// The values of each field whose conflict no rule merges, by JSON Pointer. Empty if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = BTreeMap<String, Vec<CandidateObject>>, required = false)]
+    conflicts: Option<ConflictsObject>,
+}
+
+impl From<&RecordRead> for DocumentObject {
+    /// Has no members for a record of another kind.
+    fn from(read: &RecordRead) -> Self {
+        let Some(conflicts) = &read.conflicts else { return Self::default() };
+        let document = read.view.siblings.first().map(|shown| plain(&shown.value));
+        Self { document, conflicts: Some(ConflictsObject::of(conflicts)) }
+    }
+}
+
+/// The values of open conflicts, by JSON Pointer.
+#[derive(Debug, Default, Serialize)]
+pub struct ConflictsObject(BTreeMap<String, Vec<CandidateObject>>);
+
+impl ConflictsObject {
+    pub fn of(conflicts: &[OpenConflict]) -> Self {
+        let entry = |conflict: &OpenConflict| {
+            (conflict.path.as_str().to_owned(), conflict.siblings.iter().map(CandidateObject::from).collect())
+        };
+        Self(conflicts.iter().map(entry).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+/// One of the concurrent values of a field.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct CandidateObject {
+    /// Any JSON value.
+    #[schema(value_type = Value)]
+    value: Box<RawValue>,
+    /// The member that accepted the write.
+    server_id: u32,
+    /// The write that stored the value.
+    gtid: String,
+    /// The write's timestamp: Unix milliseconds, a period and a counter.
+    hlc: String,
+}
+
+impl From<&SiblingView> for CandidateObject {
+    fn from(sibling: &SiblingView) -> Self {
+        Self {
+            value: plain(&sibling.value),
+            server_id: sibling.dot.origin.server_id,
+            gtid: sibling.dot.to_string(),
+            hlc: sibling.hlc.to_string(),
+        }
+    }
+}
+
+/// Keeps the text as it is. Text that is not JSON becomes a string, as in a document.
+fn plain(text: &[u8]) -> Box<RawValue> {
+    serde_json::from_slice(text).unwrap_or_else(|_| {
+        serde_json::value::to_raw_value(&document::read(text)).expect("a JSON value is serializable")
+    })
+}
