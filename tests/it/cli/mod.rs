@@ -74,7 +74,8 @@ fn a_value_is_read_back_unchanged(cluster: &Cluster) {
     let missing = get("nothing").exits(1).says("error: keyspace `notes` has no key `nothing`");
     assert_eq!(missing.stdout, b"");
     let missing = cluster.polyarch(["get", "notes", "nothing", "--json", "--node", &at_1]).exits(1).json();
-    assert_eq!((&missing["siblings"], &missing["context"]), (&json!([]), &Value::Null));
+    assert_eq!(missing["siblings"], json!([]));
+    assert!(missing["context"].is_string(), "{missing}");
 
     let delete = |key: &str| cluster.polyarch(["delete", "notes", key, "--node", &at_1]);
     delete("bytes").ok();

@@ -4,6 +4,7 @@ pub(crate) mod api;
 mod bodies;
 mod changes;
 mod conflicts;
+mod documents;
 mod examples;
 mod keys;
 mod lifetimes;

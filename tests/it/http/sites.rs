@@ -3,7 +3,7 @@
 use polyarch_client::Uuid;
 use serde_json::json;
 
-use crate::http::api::{Api, Sites};
+use crate::http::api::{Api, Sites, text};
 use crate::support::{EQUAL_MAX, eventually};
 
 #[test]
@@ -75,6 +75,47 @@ fn a_named_member_decides_a_retry_while_the_lowest_is_down() {
 
     named_two.put(path, "1").fails(400, "malformed");
     add(&two.with("Polyarch-Deciding-Member", "0"), &new_key()).fails(400, "malformed");
+}
+
+/// A member that is still joining accepts no first attempt.
+fn two_active_sites() -> Sites {
+    let sites = Sites::start(2, "");
+    eventually("member 2 to be active", EQUAL_MAX, || {
+        sites.cluster.status(2).filter(|status| status["status"] == "active")
+    });
+    sites.converge();
+    sites
+}
+
+#[test]
+fn a_site_that_restarts_alone_accepts_first_attempts() {
+    let mut sites = two_active_sites();
+    sites.cluster.stop();
+    sites.cluster.node(2).serve();
+    let path = "/keyspaces/counter/keys/k";
+    let keyed = |key: Uuid| sites.admin(2).with("Idempotency-Key", &key.to_string());
+    let add =
+        |api: Api| api.with("Polyarch-Deciding-Member", "2").post(&format!("{path}/edit"), json!({"increment": 5}));
+    let key = Uuid::now_v7();
+    let rejected = add(keyed(key).with("Polyarch-Timeout-Ms", "100")).fails(503, "unconfirmed");
+    assert!(rejected.text().contains("Polyarch-First-Attempt"), "{}", rejected.text());
+    let first = add(keyed(key).with("Polyarch-First-Attempt", "true")).ok();
+    assert_eq!(add(keyed(key)).ok(), first, "a retry finds the receipt");
+    keyed(Uuid::now_v7()).with("Polyarch-First-Attempt", "true").put(path, "1").fails(400, "malformed");
+
+    let flags = format!("--idempotency-key {} --deciding-member 2 --first-attempt", Uuid::now_v7());
+    let line = format!("increment counter k 5 --node {} {flags}", sites.cluster.address(2));
+    sites.cluster.polyarch(line.split(' ')).ok();
+    assert_eq!(sites.admin(2).values(path), ["10"]);
+}
+
+#[test]
+fn a_first_attempt_runs_at_the_member_that_it_names() {
+    let sites = two_active_sites();
+    let flags = format!("--idempotency-key {} --deciding-member 2 --first-attempt", Uuid::now_v7());
+    let line = format!("increment counter k 5 --json --node {} {flags}", sites.cluster.address(1));
+    let written = sites.cluster.polyarch(line.split(' ')).ok().json();
+    assert!(text(&written["gtid"]).starts_with("2-"), "{written}");
 }
 
 #[test]

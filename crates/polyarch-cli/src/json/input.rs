@@ -305,6 +305,8 @@ pub(crate) struct ImportLine<'a> {
     // `get --json` and `scan --json` print it.
     #[serde(rename = "token")]
     _token: Option<IgnoredAny>,
+    // They print it for a document, whose only sibling has the latest values.
+    conflicts: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -365,12 +367,13 @@ impl ImportLine<'_> {
     pub(crate) const MAIN_FIELDS: [&'static str; 9] =
         ["key", "Key", "KEY", "key_base64", "value", "Value", "VALUE", "value_base64", "siblings"];
     /// The other fields that a record can have.
-    pub(crate) const OTHER_FIELDS: [&'static str; 2] = ["context", "token"];
+    pub(crate) const OTHER_FIELDS: [&'static str; 3] = ["context", "token", "conflicts"];
 
     pub(crate) fn into_entry(self) -> Result<Entry, String> {
         let key = key_of(self.key, self.key_base64)?;
         let context = self.context.map(|context| context_of(&context)).transpose()?;
         match self.siblings {
+            None if self.conflicts.is_some() => Err("the record has `conflicts` but no siblings".to_owned()),
             None => Ok(Entry::Plain { key, content: content_of("value", self.value, self.value_base64)?, context }),
             Some(_) if self.value.is_some() || self.value_base64.is_some() => {
                 Err("the record has both a value and siblings".to_owned())
@@ -513,12 +516,12 @@ pub(crate) fn context_of(text: &str) -> Result<SealedContext, String> {
     }
 }
 
-/// A script that passes on the context of an absent key sends its language's word for null. That could mean "replace
+/// A script that passes on a missing context sends its language's word for null. That could mean "replace
 /// all" or "replace nothing", so it is an error.
 fn invalid_context(text: &str) -> String {
     match text {
         "" | "null" | "None" | "nil" | "undefined" => format!(
-            "`{text}` is not a context, and an absent key has none. To replace nothing, use --nothing-seen (in a batch, \
+            "`{text}` is not a context. To replace nothing, use --nothing-seen (in a batch, \
              \"nothing_seen\": true). To replace all values, omit the context. As a condition, use --if-absent"
         ),
         _ => "invalid context; pass the value of \"context\" as `polyarch get --json` prints it".to_owned(),

@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_client::{Explanation, KeyspaceView, Lifetime, Record, SiblingView, Written};
-use polyarch_http::json::{ExplainedFieldObject, SiblingObject};
+use polyarch_client::{Explanation, KeyspaceView, Lifetime, Record, SealedContext, SiblingView, Written};
+use polyarch_http::json::{ConflictsObject, ExplainedFieldObject, SiblingObject};
 pub(super) use polyarch_http::json::{KeyText as Key, ValueText as Value};
 use serde::Serialize;
 
@@ -66,13 +66,16 @@ impl LifetimeObject {
     }
 }
 
-/// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`. A line of `export` has no token.
+/// `get` and each line of `scan`: `{"key", "siblings": [..], "context", "token"}`, and the open `"conflicts"` of a
+/// document if it has any. A line of `export` has neither of the last two.
 #[derive(Debug, Serialize)]
 pub(crate) struct RecordObject {
     #[serde(flatten)]
     key: Key,
     siblings: Vec<TimedSiblingObject>,
     context: Option<String>,
+    #[serde(skip_serializing_if = "ConflictsObject::is_empty")]
+    conflicts: ConflictsObject,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
 }
@@ -87,11 +90,16 @@ struct TimedSiblingObject {
 }
 
 impl RecordObject {
-    /// A record as it was read; `None` for a key that does not exist, which has no siblings and no context.
-    pub(crate) fn read(key: &[u8], record: Option<&Record>, token: &[u8]) -> Self {
-        let context = record.and_then(Record::context).map(|context| BASE64.encode(context.as_bytes()));
-        let siblings = record.map(Record::siblings).unwrap_or_default();
-        Self { context, token: Some(BASE64.encode(token)), ..Self::of(key, siblings) }
+    /// A record as it was read.
+    pub(crate) fn read(key: &[u8], record: &Record, token: &[u8]) -> Self {
+        let conflicts = ConflictsObject::of(record.conflicts());
+        Self { conflicts, token: Some(BASE64.encode(token)), ..Self::exported(key, record) }
+    }
+
+    /// The read of a key that does not exist.
+    pub(crate) fn absent(key: &[u8], context: Option<&SealedContext>, token: &[u8]) -> Self {
+        let context = context.map(|context| BASE64.encode(context.as_bytes()));
+        Self { context, token: Some(BASE64.encode(token)), ..Self::of(key, &[]) }
     }
 
     /// A record in the form of an export.
@@ -117,7 +125,7 @@ impl RecordObject {
     fn of(key: &[u8], siblings: &[SiblingView]) -> Self {
         let siblings =
             siblings.iter().map(|one| TimedSiblingObject { sibling: one.into(), deadline_ms: None }).collect();
-        Self { key: Key::of(key), siblings, context: None, token: None }
+        Self { key: Key::of(key), siblings, context: None, conflicts: ConflictsObject::default(), token: None }
     }
 }
 
@@ -205,10 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_not_there_has_no_siblings_and_no_context() {
+    fn a_key_that_is_not_there_has_a_context_and_no_siblings() {
+        let context = SealedContext::from_bytes(b"ctx".to_vec());
         assert_eq!(
-            json(&RecordObject::read(b"\xfe", None, b"t")),
-            r#"{"key_base64":"/g==","siblings":[],"context":null,"token":"dA=="}"#
+            json(&RecordObject::absent(b"\xfe", Some(&context), b"t")),
+            r#"{"key_base64":"/g==","siblings":[],"context":"Y3R4","token":"dA=="}"#
         );
     }
 

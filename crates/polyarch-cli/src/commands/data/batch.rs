@@ -8,6 +8,7 @@ use polyarch_protocol::limits::{Limits, wire};
 
 use super::decoder::Charset;
 use super::idempotency::IdempotencyArguments;
+use super::open_conflicts::note_unresolved_among;
 use super::rejected_change::locate;
 use super::text::{self, kind_of};
 use crate::commands::print_written;
@@ -80,12 +81,19 @@ impl BatchCommand {
             let batch = if self.local { session.batch().local() } else { session.batch() };
             let batch = changes.iter().map(|change| &change.step).fold(batch, add_step);
             match self.idempotency.add_to(batch).commit().await {
-                Ok(written) => print_written(&written, self.json),
-                Err(error) => Err(match locate(&error, &session, &changes).await {
-                    Some(place) => Failure::from(error).after(format_args!("{name}, {place}")),
-                    None => error.into(),
-                }),
+                Ok(written) => print_written(&written, self.json)?,
+                Err(error) => {
+                    return Err(match locate(&error, &session, &changes).await {
+                        Some(place) => Failure::from(error).after(format_args!("{name}, {place}")),
+                        None => error.into(),
+                    });
+                }
             }
+            let steps = changes.iter().map(|change| &change.step);
+            let with_context = steps.filter(|step| matches!(step.supersede, Supersede::Shown(_)));
+            let keys: Vec<_> = with_context.map(|step| (step.keyspace.as_str(), &step.key[..])).collect();
+            note_unresolved_among(&session, &keys).await;
+            Ok(())
         })
     }
 }

@@ -9,6 +9,7 @@ use polyarch_client::{ExplainedField, FieldOutcome, KeyspaceKind, SiblingView};
 
 use super::conditions::ConditionArguments;
 use super::idempotency::IdempotencyArguments;
+use super::open_conflicts::note_unresolved;
 use super::record::{RecordPlace, value_of};
 use super::text::is_redis;
 use crate::commands::print_written;
@@ -137,7 +138,12 @@ impl Patch {
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(keyspace, key, ttl);
             }
-            print_written(&conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?, self.json)
+            print_written(
+                &conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?,
+                self.json,
+            )?;
+            note_unresolved(&session, keyspace, key).await;
+            Ok(())
         })
     }
 }

@@ -13,11 +13,16 @@ pub(super) struct IdempotencyArguments {
     /// The member that decides the idempotency key; name the same one in every attempt [default: the lowest server id]
     #[arg(long, value_name = "ID", requires = "idempotency_key", value_parser = clap::value_parser!(u32).range(1..))]
     deciding_member: Option<u32>,
+    /// State that the idempotency key was never sent before, so that the deciding member accepts it even after a
+    /// restart while it is cut off. Omit this flag in a retry
+    #[arg(long, requires = "deciding_member")]
+    first_attempt: bool,
 }
 
 impl IdempotencyArguments {
     pub(super) fn add_to(&self, batch: Batch) -> Batch {
         match (self.idempotency_key, self.deciding_member) {
+            (Some(key), Some(server_id)) if self.first_attempt => batch.first_attempt_decided_by(key, server_id),
             (Some(key), Some(server_id)) => batch.idempotency_key_decided_by(key, server_id),
             (Some(key), None) => batch.idempotency_key(key),
             (None, _) => batch,

@@ -13,6 +13,7 @@ mod idempotency;
 pub(crate) mod ids;
 pub(crate) mod keyspace;
 pub(crate) mod merge;
+mod open_conflicts;
 pub(crate) mod ranges;
 pub(crate) mod record;
 mod rejected_change;

@@ -14,6 +14,7 @@ use polyarch_protocol::limits::wire;
 use super::conditions::ConditionArguments;
 use super::context::parse_context;
 use super::idempotency::IdempotencyArguments;
+use super::open_conflicts;
 use crate::advice::VALUE_LIMIT;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments, parse_duration};
@@ -25,12 +26,14 @@ use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Prints the exact bytes of the value. On a terminal, control characters are escaped and a newline is added. Conflicting \
-values and the elements of a set are each followed by a newline.
+values and the elements of a set are each followed by a newline. A document has the latest value of each conflicting \
+field, and a note names those fields.
 
 With --json: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
 Keys and values that are not UTF-8 appear as \"key_base64\" and \"value_base64\".
+A document with open conflicts also has \"conflicts\": {FIELD: [{\"value\", \"server_id\", \"gtid\", \"hlc\"}]}.
 
-If the key does not exist, the exit status is 1, and --json prints no siblings and a null context.
+If the key does not exist, the exit status is 1, and --json prints no siblings and a context that replaces nothing.
 
 Examples:
   polyarch get notes hello
@@ -57,7 +60,7 @@ The effect depends on the kind of the keyspace:
   counter  sets the counter to the value
 
 In an mv or doc keyspace, --context replaces only the values that an earlier read returned. Concurrent writes remain as \
-siblings. A key that does not exist has no context; use --nothing-seen instead.
+siblings. A field of a document that equals that read is not written, so its conflict stays open.
 
 Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3. \
 A condition holds across the cluster if the keyspace is certified or the key has an owner (`polyarch ranges`, `polyarch \
@@ -151,14 +154,20 @@ impl Get {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
             let session = self.session.session(&self.read.client(&connection.client))?;
-            let record = session.get(&self.place.keyspace, self.place.key()).await?;
+            let (record, context) = session.get_with_context(&self.place.keyspace, self.place.key()).await?;
             let mut output = Output::stdout();
             match (&record, self.json) {
-                (_, true) => output.json(&RecordObject::read(self.place.key(), record.as_ref(), &session.token()))?,
+                (Some(record), true) => output.json(&RecordObject::read(self.place.key(), record, &session.token()))?,
+                (None, true) => {
+                    output.json(&RecordObject::absent(self.place.key(), context.as_ref(), &session.token()))?
+                }
                 (Some(record), false) => print_values(record, &mut output)?,
                 (None, false) => {}
             }
             output.flush()?;
+            if let Some(record) = record.as_ref().filter(|_| !self.json) {
+                open_conflicts::note_read(record);
+            }
             record.map(|_| ()).ok_or_else(|| self.place.not_found())
         })
     }
@@ -196,7 +205,14 @@ impl Put {
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(keyspace, key, ttl);
             }
-            print_written(&conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?, self.json)
+            print_written(
+                &conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?,
+                self.json,
+            )?;
+            if self.seen.context.is_some() {
+                open_conflicts::note_unresolved_among(&session, &[(keyspace.as_str(), key)]).await;
+            }
+            Ok(())
         })
     }
 }

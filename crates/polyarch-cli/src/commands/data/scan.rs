@@ -6,12 +6,13 @@ use std::os::unix::ffi::OsStrExt;
 use bytes::Bytes;
 use clap::Args;
 use polyarch_client::{Record, Session};
+use polyarch_protocol::plural;
 
 use super::record::different_values;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::json::{CountObject, KeyObject, RecordObject};
-use crate::terminal::{Output, escaped};
+use crate::terminal::{Output, escaped, note};
 
 /// The most records in one request.
 const PAGE_RECORDS: u32 = 1_000;
@@ -87,6 +88,7 @@ impl ScanCommand {
         // A set arrives as one record per element, and those records have no context. Each counts towards the limit,
         // unless only keys are printed or counted.
         let (mut keys, mut current_set) = (0, None::<Bytes>);
+        let mut conflicting = 0;
         while keys < limit || current_set.is_some() {
             let Some((key, record)) = scan.next().await? else { break };
             let is_new_key = current_set.as_ref() != Some(&key);
@@ -96,7 +98,10 @@ impl ScanCommand {
             }
             keys += u64::from(is_new_key);
             match (self.count, self.keys_only) {
-                (false, false) => self.print_record(&key, &record, session, output)?,
+                (false, false) => {
+                    self.print_record(&key, &record, session, output)?;
+                    conflicting += usize::from(!record.conflicts().is_empty());
+                }
                 (false, true) if is_new_key => self.print_key(&key, output)?,
                 _ => {}
             }
@@ -104,6 +109,11 @@ impl ScanCommand {
             if current_set.is_some() {
                 scan = scan.page_records(PAGE_RECORDS);
             }
+        }
+        if conflicting > 0 && !self.json {
+            output.flush()?;
+            let documents = plural(conflicting, "document");
+            note(&format!("concurrent values in {documents}; the latest are printed, and --json shows all of them"));
         }
         Ok(keys)
     }
@@ -117,7 +127,7 @@ impl ScanCommand {
 
     fn print_record(&self, key: &[u8], record: &Record, session: &Session, output: &mut Output) -> Result<(), Failure> {
         if self.json {
-            return output.json(&RecordObject::read(key, Some(record), &session.token()));
+            return output.json(&RecordObject::read(key, record, &session.token()));
         }
         let key = escaped(key);
         different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))

@@ -1,0 +1,52 @@
+//! Notes on the open conflicts of documents, which their text does not show.
+
+use futures_util::future::join_all;
+use polyarch_client::{Client, KeyspaceKind, Record};
+
+use crate::terminal::{escaped, note};
+
+/// The most fields that a note names.
+const FIELDS_NAMED_MAX: usize = 5;
+
+/// Notes the conflicts of a document that was printed.
+pub(super) fn note_read(record: &Record) {
+    if let Some(fields) = fields_of(record) {
+        note(&format!("concurrent values in {fields}; the latest is printed, and --json shows all of them"));
+    }
+}
+
+/// Notes the conflicts that a document still has after a write. The write has succeeded, so a failed read is no error.
+pub(super) async fn note_unresolved(session: &Client, keyspace: &str, key: &[u8]) {
+    let record = session.with_stale_reads().get(keyspace, key).await.ok().flatten();
+    if let Some(fields) = record.as_ref().and_then(fields_of) {
+        note(&format!(
+            "`{keyspace}/{}` still has concurrent values in {fields}; `polyarch conflicts resolve` resolves them",
+            escaped(key)
+        ));
+    }
+}
+
+/// Like [`note_unresolved`], for keys in keyspaces of any kind.
+pub(super) async fn note_unresolved_among(session: &Client, keys: &[(&str, &[u8])]) {
+    if keys.is_empty() {
+        return;
+    }
+    let keyspaces = session.keyspaces().await.unwrap_or_default();
+    let has_documents = |name: &str| {
+        let mut documents = keyspaces.iter().filter(|view| view.kind == KeyspaceKind::Doc);
+        documents.any(|view| (view.by_name && view.name == name) || view.id.to_string() == name)
+    };
+    let documents = keys.iter().filter(|(keyspace, _)| has_documents(keyspace));
+    join_all(documents.map(|(keyspace, key)| note_unresolved(session, keyspace, key))).await;
+}
+
+/// The conflicting fields, if there are any.
+fn fields_of(record: &Record) -> Option<String> {
+    let conflicts = record.conflicts();
+    let name = |path: &str| if path.is_empty() { "the whole document".to_owned() } else { escaped(path.as_bytes()) };
+    let mut names: Vec<String> = conflicts.iter().take(FIELDS_NAMED_MAX).map(|open| name(open.path.as_str())).collect();
+    if conflicts.len() > FIELDS_NAMED_MAX {
+        names.push(format!("and {} more", conflicts.len() - FIELDS_NAMED_MAX));
+    }
+    (!names.is_empty()).then(|| names.join(", "))
+}
