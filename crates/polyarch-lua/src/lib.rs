@@ -1,7 +1,7 @@
 //! The interpreter of Redis scripts: Lua 5.1 in a sandbox, with limits on time and memory.
 //!
 //! [`Interpreter`] implements [`polyarch_redis::Scripts`]. It reaches data only through the [`Host`] of a run.
-//! `sandbox.lua` lists all that a script can use.
+//! `sandbox.lua` lists all that a script can use. Merge rules have a stricter sandbox, in [`rule`].
 //!
 //! **Architecture Invariant:** a script cannot catch a [`Stop`], and no function that it can call runs for long without
 //! checking the time. Lua's own patterns, sorting and compiler have no such check, so they are replaced or wrapped.
@@ -11,6 +11,7 @@ mod libraries;
 mod machine;
 mod meter;
 mod replies;
+pub mod rule;
 
 use std::cell::Cell;
 use std::sync::Arc;

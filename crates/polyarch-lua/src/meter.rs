@@ -45,11 +45,18 @@ pub(crate) struct Meter {
     stopwatch: Cell<Option<Stopwatch>>,
     stop: Cell<Option<Stop>>,
     work: Cell<usize>,
+    /// The work that a merge rule may still do. It has no stopwatch, because a busy node must get the same result.
+    steps_left: Cell<Option<usize>>,
 }
 
 impl Meter {
     pub(crate) fn start(&self, stopwatch: Stopwatch) {
         self.stopwatch.set(Some(stopwatch));
+        self.stop.set(None);
+    }
+
+    pub(crate) fn start_counting(&self, steps: usize) {
+        self.steps_left.set(Some(steps));
         self.stop.set(None);
     }
 
@@ -77,6 +84,10 @@ impl Meter {
 
     /// Counts work in a library function.
     pub(crate) fn count(&self, work: usize) -> Result<()> {
+        if let Some(left) = self.steps_left.get() {
+            self.steps_left.set(Some(left.saturating_sub(work)));
+            return if work < left { Ok(()) } else { Err(self.stop(Stop::Time(Duration::ZERO))) };
+        }
         self.work.set(self.work.get().saturating_add(work));
         if self.work.get() < WORK_MAX {
             return Ok(());

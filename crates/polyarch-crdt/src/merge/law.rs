@@ -19,8 +19,8 @@ use crate::{Dot, Hlc, Origin};
 
 /// The number of random sets that are tried in addition to all small ones.
 const RANDOM_SETS: usize = 2_000;
-/// The most sample values of a keyspace that are tried.
-const SAMPLES_MAX: usize = 24;
+/// The most sample values that are tried.
+pub const SAMPLES_MAX: usize = 24;
 /// The seed of the random sets.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -116,30 +116,44 @@ pub enum Breach {
 /// # Errors
 /// The simplest case that was found.
 pub fn check(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(), Box<Breach>> {
-    let mut pool = simple_values();
-    pool.extend(samples.iter().filter(|sample| !simple_values().contains(sample)).take(SAMPLES_MAX).cloned());
+    let pool = joined(&simple_values(), &samples_beyond(&simple_values(), samples));
     let checked = Checked { rule, path };
-    for (second, two) in pool.iter().enumerate() {
-        for one in &pool[..second] {
-            checked.alone(&candidates([one, two]))?;
+    checked.pairs(&pool)?;
+    checked.triples(&pool)?;
+    checked.random_sets(&pool, RANDOM_SETS)
+}
+
+/// Like [`check`], for a rule that is slower and may merge nothing but `samples`. It tries those first and most often.
+///
+/// # Errors
+/// The first case that was found.
+pub fn check_samples_first(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(), Box<Breach>> {
+    let samples = samples_beyond(&[], samples);
+    let pool = joined(&samples, &simple_values());
+    let checked = Checked { rule, path };
+    checked.pairs(&pool)?;
+    checked.triples(&joined(&samples, &[json!(1), json!("a"), json!(null)]))?;
+    checked.triples(&simple_values())?;
+    if samples.len() > 1 {
+        checked.random_sets(&samples, RANDOM_SETS / 10)?;
+    }
+    checked.random_sets(&pool, RANDOM_SETS / 10)
+}
+
+/// The first distinct samples that are not `known`.
+fn samples_beyond(known: &[Value], samples: &[Value]) -> Vec<Value> {
+    joined(known, samples).into_iter().skip(known.len()).take(SAMPLES_MAX).collect()
+}
+
+/// The distinct values of both lists, in order.
+fn joined(first: &[Value], second: &[Value]) -> Vec<Value> {
+    let mut all = Vec::new();
+    for value in first.iter().chain(second) {
+        if !all.contains(value) {
+            all.push(value.clone());
         }
     }
-    for (third, three) in pool.iter().enumerate() {
-        for (second, two) in pool[..third].iter().enumerate() {
-            for one in &pool[..second] {
-                checked.in_groups(&candidates([one, two, three]))?;
-            }
-        }
-    }
-    let mut random = SEED;
-    for _ in 0..RANDOM_SETS {
-        let len = 3 + sample(&mut random, 3);
-        let sampled: Vec<&Value> = (0..len).map(|_| &pool[sample(&mut random, pool.len())]).collect();
-        let sampled = candidates(sampled);
-        checked.alone(&sampled)?;
-        checked.in_groups(&sampled)?;
-    }
-    Ok(())
+    all
 }
 
 /// Easily understood values first, then the edge cases that rules overlook. A non-empty object is never a field's
@@ -170,7 +184,7 @@ fn simple_values() -> Vec<Value> {
 }
 
 /// Siblings with these values, written one after another by different servers.
-fn candidates<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<Candidate> {
+pub fn candidates<'a>(values: impl IntoIterator<Item = &'a Value>) -> Vec<Candidate> {
     let candidate = |(value, at): (&Value, u32)| Candidate {
         value: value.clone(),
         dot: Dot::new(Origin::new(at, at), 1),
@@ -185,6 +199,38 @@ struct Checked<'a> {
 }
 
 impl Checked<'_> {
+    fn pairs(&self, pool: &[Value]) -> Result<(), Box<Breach>> {
+        for (second, two) in pool.iter().enumerate() {
+            for one in &pool[..second] {
+                self.alone(&candidates([one, two]))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn triples(&self, pool: &[Value]) -> Result<(), Box<Breach>> {
+        for (third, three) in pool.iter().enumerate() {
+            for (second, two) in pool[..third].iter().enumerate() {
+                for one in &pool[..second] {
+                    self.in_groups(&candidates([one, two, three]))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn random_sets(&self, pool: &[Value], count: usize) -> Result<(), Box<Breach>> {
+        let mut random = SEED;
+        for _ in 0..count {
+            let len = 3 + sample(&mut random, 3);
+            let sampled: Vec<&Value> = (0..len).map(|_| &pool[sample(&mut random, pool.len())]).collect();
+            let sampled = candidates(sampled);
+            self.alone(&sampled)?;
+            self.in_groups(&sampled)?;
+        }
+        Ok(())
+    }
+
     /// The merged value of siblings. Equal siblings give their common value without calling the rule.
     fn merge(&self, of: &[Candidate]) -> Result<Option<Value>, Box<Breach>> {
         if of.windows(2).all(|pair| pair[0].value == pair[1].value) {
@@ -267,8 +313,8 @@ fn shown(value: &Option<Value>) -> String {
     value.as_ref().map_or_else(|| "no value".to_owned(), short)
 }
 
-/// As in `1, 2 and 4`.
-fn listed(values: &[Value]) -> String {
+/// Values for a message, as in `1, 2 and 4`.
+pub fn listed(values: &[Value]) -> String {
     let texts: Vec<String> = values.iter().map(short).collect();
     match texts.split_last() {
         Some((last, [])) => last.clone(),

@@ -120,12 +120,7 @@ impl MergeRules {
     /// # Errors
     /// If the name is invalid or taken.
     pub fn register_unchecked(&mut self, name: &str, rule: Arc<dyn FieldMerge>) -> Result<(), RegisterError> {
-        let is_name = name.len() <= 64
-            && name.starts_with(|c: char| c.is_ascii_lowercase())
-            && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
-        if !is_name {
-            return Err(RegisterError::Name(name.to_owned()));
-        }
+        check_name(name)?;
         match self.rules.contains_key(name) {
             true => Err(RegisterError::Taken(name.to_owned())),
             false => {
@@ -147,9 +142,25 @@ impl MergeRules {
 
     /// The rules that the application registered, each with its version, in order of names.
     pub fn registered(&self) -> impl Iterator<Item = (&str, u32)> {
-        let is_own = |(name, _): &(&String, _)| !RULES.iter().any(|rule| rule.name == name.as_str());
+        let is_own = |(name, _): &(&String, _)| !is_built_in(name);
         self.rules.iter().filter(is_own).map(|(name, rule)| (name.as_str(), rule.version()))
     }
+}
+
+/// Checks the spelling of a rule's name.
+///
+/// # Errors
+/// [`RegisterError::Name`].
+pub fn check_name(name: &str) -> Result<(), RegisterError> {
+    let is_name = name.len() <= 64
+        && name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    if is_name { Ok(()) } else { Err(RegisterError::Name(name.to_owned())) }
+}
+
+/// Whether every node has a rule of this name.
+pub fn is_built_in(name: &str) -> bool {
+    RULES.iter().any(|rule| rule.name == name)
 }
 
 /// The value that a read returns for a field.

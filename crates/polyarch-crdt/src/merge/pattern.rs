@@ -32,6 +32,19 @@ impl PathPattern {
         names.next().is_none()
     }
 
+    /// Whether the pattern matches every field that `other` matches.
+    pub fn covers(&self, other: &Self) -> bool {
+        let mut others = other.0.split('/').skip(1);
+        for part in self.0.split('/').skip(1) {
+            match (part, others.next()) {
+                ("**", _) => return true,
+                (part, Some(other)) if other != "**" && (part == "*" || part == other) => {}
+                _ => return false,
+            }
+        }
+        others.next().is_none()
+    }
+
     /// The pattern's text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -63,6 +76,17 @@ impl fmt::Display for PathPattern {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pattern_covers_the_more_specific_ones() {
+        let patterns = ["**", "/a/**", "/a/*", "/a/b"].map(|text| text.parse::<PathPattern>().unwrap());
+        for (at, one) in patterns.iter().enumerate() {
+            for (other_at, other) in patterns.iter().enumerate() {
+                assert_eq!(one.covers(other), at <= other_at, "{one} and {other}");
+            }
+        }
+        assert!(!patterns[2].covers(&"/*/b".parse().unwrap()) && !patterns[2].covers(&"/a".parse().unwrap()));
+    }
 
     #[test]
     fn a_pattern_names_fields() {
