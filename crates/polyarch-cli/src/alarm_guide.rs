@@ -316,18 +316,28 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             are reloaded automatically. After correcting the configuration file, send SIGHUP again.",
     },
     AlarmGuide {
+        name: "rule-definition-lost",
+        meaning: "A stored merge rule was defined concurrently on two nodes. All nodes use the same winning \
+            definition.",
+        risk: "No stored data. Documents may be merged differently than intended.",
+        action: "Check the rule with `polyarch merge show RULE`. Defining it with `polyarch merge define`, even \
+            unchanged, clears the alarm.",
+    },
+    AlarmGuide {
         name: "rule-failed",
-        meaning: "A custom merge rule panicked or did not finish within 250 ms.",
+        meaning: "A stored merge rule raised an error or reached a limit, or a custom rule panicked or did not \
+            finish within 250 ms.",
         risk: "No stored data. Reads return the latest of the conflicting values of the rule's fields.",
-        action: "Fix the rule, increase its version, and run the new binary on all members.",
+        action: "Fix a stored rule with `polyarch merge try` and `polyarch merge define`. For a custom rule, \
+            increase its version and run the new binary on all members.",
     },
     AlarmGuide {
         name: "rule-not-applied",
         meaning: "A keyspace's merge rule is disabled, because it is missing or has a different version on the named \
-            members.",
+            members. A stored rule is missing on all members if it was removed and assigned concurrently.",
         risk: "No stored data. Reads return the latest of the conflicting values of the rule's fields.",
-        action: "Run the same binary on all members; during an upgrade, wait. If a member is permanently gone, run \
-            `polyarch node remove ID --force`.",
+        action: "Define a missing stored rule again. For a custom rule, run the same binary on all members; during \
+            an upgrade, wait. If a member is permanently gone, run `polyarch node remove ID --force`.",
     },
     AlarmGuide {
         name: "salvage-stuck",

@@ -109,7 +109,8 @@ impl Client {
         self.call(Request::GetFieldRules { keyspace: keyspace.to_owned() }, rules).await
     }
 
-    /// Replaces all merge rules of a `doc` keyspace. Requires the role `admin`.
+    /// Replaces all merge rules of a `doc` keyspace, so assignments that `rules` does not have are removed.
+    /// [`Client::add_field_rule`] keeps them. Requires the role `admin`.
     ///
     /// The node first checks each rule for convergence, using generated values and values from the keyspace.
     ///

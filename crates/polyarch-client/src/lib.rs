@@ -95,6 +95,7 @@ mod ranges;
 mod record;
 pub mod redis;
 mod routes;
+mod rules;
 mod scan;
 mod schema;
 mod session;
@@ -119,6 +120,7 @@ pub use keyspace::Keyspace;
 pub use profile::{PROFILE_ENV, Profile, ProfileError};
 pub use quiesce::QuiesceProof;
 pub use record::{MultipleValues, Record};
+pub use rules::RuleRef;
 pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
 pub use settings::ClientSettings;
@@ -142,7 +144,7 @@ pub use polyarch_protocol::admin::{
     CoordinationCounters, CoordinationView, EvictionView, KeyspaceStats, QuiesceView, Release,
 };
 pub use polyarch_protocol::call::MemberReport;
-pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
+pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus, RuleDefinition};
 pub use polyarch_protocol::certificates::{CertificatesView, Revocation};
 pub use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
@@ -165,6 +167,7 @@ pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, Fie
 pub use polyarch_protocol::placements::{HolderView, PlacementView};
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
+pub use polyarch_protocol::rules::{RuleCheck, RuleTrial, StoredRuleView};
 pub use polyarch_protocol::sequence::Sequence;
 pub use polyarch_protocol::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
 pub use polyarch_protocol::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};

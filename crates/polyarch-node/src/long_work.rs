@@ -12,9 +12,15 @@ const LONG_BYTES: usize = 4 << 20;
 /// Does work on `bytes` bytes. If that takes long, another thread runs the other tasks meanwhile.
 #[doc(hidden)]
 pub fn work_on<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
-    let can_block =
-        || Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if bytes >= LONG_BYTES && can_block() { block_in_place(work) } else { work() }
+    if bytes >= LONG_BYTES { wait_in_place(work) } else { work() }
+}
+
+/// Waits or works without blocking the other tasks of this thread, if the runtime can move them.
+pub(crate) fn wait_in_place<T>(wait: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => block_in_place(wait),
+        _ => wait(),
+    }
 }
 
 /// Does work on the write sets that follow a position, or any position if it is `None`. The first can be large.

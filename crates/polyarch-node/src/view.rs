@@ -61,9 +61,14 @@ pub(crate) struct View {
     routes_writes: AtomicBool,
 }
 
-/// The permits for the scans of a process. There are at least two, so that one slow scan does not delay all others.
+/// The permits for the scans of a process.
 pub(crate) fn scan_permits() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(available_parallelism().map_or(1, usize::from).max(2)))
+    Arc::new(Semaphore::new(scans_max()))
+}
+
+/// The most concurrent scans. There are at least two, so that one slow scan does not delay all others.
+pub(crate) fn scans_max() -> usize {
+    available_parallelism().map_or(1, usize::from).max(2)
 }
 
 impl View {

@@ -39,6 +39,7 @@ pub use api::placements;
 pub use api::ranges;
 pub use api::redis;
 pub use api::redis_limit::RedisLimit;
+pub use api::rules;
 pub use api::users;
 pub use api::voter;
 pub use background_scan::{BackgroundScan, Scanned};

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use polyarch_protocol::client::{ClientRequest, Refusal, RequestV3, ResponseV3};
+use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
 
 use super::Course;
 use crate::client::Client;
@@ -52,7 +53,9 @@ impl Client {
             match link.call_v3(&mut request, course.deadline).await {
                 Ok(Ok(response)) => return Ok((index, link, response)),
                 Ok(Err(refusal)) => course.refused(index, &link, refusal).await?,
-                Err(Unanswered::TooLong(len)) => return Err(super::too_long(&request.request.into_frozen(), len)),
+                Err(Unanswered::TooLong(len)) => {
+                    return Err(Error::Refused(Refusal::WriteTooLong { len: len as u64, max: FRAME_BYTES_MAX as u64 }));
+                }
                 Err(unanswered) => course.setback(index, &link, unanswered).await?,
             }
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_protocol::RedisLimit;
 use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, Execution, Refusal, Request, RequestV3, Response, ResponseV3,
+    ClientCodec, ClientRequest, ClientResponse, Execution, Refusal, Request, RequestV3, Response, ResponseV3,
 };
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::redis::{COMMANDS_MAX, Commands, DatabaseId, LARGE_REQUEST_BYTES_MAX, Replies};
@@ -26,7 +26,7 @@ use super::pipeline::{Pipeline, Received, Transport};
 use crate::blocking::KeyWaiter;
 use crate::long_work::work_on;
 
-type Caller = oneshot::Sender<Result<Response, Refusal>>;
+type Caller = oneshot::Sender<Result<ResponseV3, Refusal>>;
 
 /// A connection to a node in this process, from [`Node::connect`](crate::Node::connect).
 ///
@@ -57,7 +57,7 @@ pub struct LocalConnection {
 /// The future response to a request that was sent. Dropping it does not cancel the request.
 #[derive(Debug)]
 #[must_use = "the request may be rejected"]
-pub struct PendingResponse(oneshot::Receiver<Result<Response, Refusal>>);
+pub struct PendingResponse(oneshot::Receiver<Result<ResponseV3, Refusal>>);
 
 impl LocalConnection {
     pub(crate) fn open(service: Arc<Service>, principal: Principal, runtime: &Handle) -> Self {
@@ -121,6 +121,20 @@ impl LocalConnection {
     pub async fn send_after(&self, request: Request, token: Bytes, wait: Duration) -> PendingResponse {
         let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
         self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
+    }
+
+    /// Like [`send_after`](Self::send_after), for any request of client protocol 3. It waits for the response.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    #[doc(hidden)]
+    pub async fn call_v3_after(&self, request: RequestV3, token: Bytes, wait: Duration) -> Result<ResponseV3, Refusal> {
+        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        let frame = ClientCodec::new(3).encode(&ClientRequest { id: 0, wait_ms, token: Some(token), request });
+        let (caller, response) = oneshot::channel();
+        // If the node has stopped, the dropped sender reports that.
+        let _ = self.requests.send((self.admit(&frame).await, caller)).await;
+        response.await.unwrap_or(Err(Refusal::Stopping))
     }
 
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
@@ -191,8 +205,8 @@ impl LocalConnection {
             return Received::Rejected(0, Refusal::WriteTooLong { len, max });
         }
         let permit = self.client.reserve(frame.len()).await;
-        match ClientRequest::decode(frame) {
-            Ok(request) => Received::Request(request.map(RequestV3::from), permit),
+        match ClientRequest::decode_v3(frame) {
+            Ok(request) => Received::Request(request, permit),
             Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
         }
     }
@@ -220,7 +234,9 @@ impl Future for PendingResponse {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         // A pipeline answers each request that it has started, so one that was dropped had no effect.
-        Pin::new(&mut self.0).poll(context).map(|result| result.unwrap_or(Err(Refusal::Stopping)))
+        Pin::new(&mut self.0)
+            .poll(context)
+            .map(|result| result.unwrap_or(Err(Refusal::Stopping)).map(ResponseV3::into_frozen))
     }
 }
 
@@ -259,7 +275,7 @@ impl Transport for Channel {
     fn queue(&mut self, response: ClientResponse<ResponseV3>) {
         if let Some(caller) = self.callers.pop_front() {
             // The caller may have dropped its future.
-            let _ = caller.send(response.result.map(ResponseV3::into_frozen));
+            let _ = caller.send(response.result);
         }
     }
 

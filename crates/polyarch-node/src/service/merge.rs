@@ -1,8 +1,9 @@
 //! Applies merge rules to fields that were written concurrently.
 //!
-//! Built-in rules run on the calling thread. A custom rule runs on a worker thread, because it may panic or never
-//! terminate. After a panic the field keeps its siblings, on every node alike. A rule that does not terminate is
-//! withdrawn: this member announces that it no longer has the rule, so no member applies it.
+//! Built-in rules run on the calling thread, and so do [stored rules](super::lua_rules), which have limits. A custom rule
+//! runs on a worker thread, because it may panic or never terminate. After a failure the field keeps its siblings, on
+//! every node alike. A custom rule that does not terminate is withdrawn: this member announces that it no longer has the
+//! rule, so no member applies it.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,32 +14,39 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use polyarch_crdt::merge::law::{self, Breach};
-use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, RULES, candidates};
-use polyarch_crdt::{FieldPath, Sibling};
+use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, candidates, is_built_in, is_leaf};
+use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::rules::RuleCheck;
 use polyarch_protocol::{Event, Input, KeyspaceId};
 use serde_json::Value;
-use tokio::runtime::{Handle, RuntimeFlavor};
 
+use super::lua_rules::LuaRules;
 use crate::channels::{ToDriver, ToDriverSender};
+use crate::long_work::wait_in_place;
+use crate::view::scans_max;
 
-/// How long a rule may take for one field.
+/// How long a custom rule may take for one field.
 const MERGE_MAX: Duration = Duration::from_millis(250);
 /// The time limit of a convergence check.
-const CHECK_MAX: Duration = Duration::from_secs(20);
+pub(super) const CHECK_MAX: Duration = Duration::from_secs(20);
 
-/// A node's merge rules, and their worker thread.
+/// A node's merge rules, and their worker threads.
 pub(crate) struct Merging {
     rules: MergeRules,
+    lua: LuaRules,
     driver: ToDriverSender,
-    /// Rules that panicked or timed out. Each is reported once.
-    failed: Mutex<BTreeSet<String>>,
-    /// The thread that runs custom rules. It is abandoned when a rule times out.
-    worker: Mutex<Option<SyncSender<Job>>>,
+    /// Rules that failed, each with its definition if it is stored. Each is reported once.
+    failed: Mutex<BTreeSet<(String, Option<Dot>)>>,
+    /// The threads that run custom rules: one more than scans can occupy. With many more, a rule could time out for lack
+    /// of a core. Each starts when it is first needed, and is abandoned when a rule times out.
+    workers: Vec<Mutex<Option<SyncSender<Job>>>>,
     merged: AtomicU64,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
+/// A rule's result, or the reason why it has none.
+type Applied = Result<Option<Value>, String>;
 
 /// The result of merging a field's siblings.
 pub(crate) struct FieldMerged {
@@ -49,14 +57,14 @@ pub(crate) struct FieldMerged {
 
 impl Merging {
     pub(crate) fn new(rules: MergeRules, driver: ToDriverSender) -> Self {
-        let failed = Mutex::default();
-        let worker = Mutex::default();
-        Self { rules, driver, failed, worker, merged: AtomicU64::new(0) }
+        let workers = (0..=scans_max()).map(|_| Mutex::default()).collect();
+        Self { rules, lua: LuaRules::default(), driver, failed: Mutex::default(), workers, merged: AtomicU64::new(0) }
     }
 
     /// The names of all rules, in order.
-    pub(crate) fn known(&self) -> Vec<String> {
-        self.rules.names().map(str::to_owned).collect()
+    pub(crate) fn known(&self, catalog: &Catalog) -> Vec<String> {
+        let names: BTreeSet<&str> = self.rules.names().chain(catalog.stored_rules().map(|(name, _)| name)).collect();
+        names.into_iter().map(str::to_owned).collect()
     }
 
     /// The number of fields that rules have merged since the process started.
@@ -79,24 +87,22 @@ impl Merging {
             return FieldMerged { merged: unmerged, obstacle: None };
         };
         match self.apply(catalog, &rule.rule, path, candidates(siblings)) {
-            Ok(Some(value)) => {
+            Ok(Some(value)) if is_leaf(&value) => {
                 self.merged.fetch_add(1, Ordering::Relaxed);
                 FieldMerged { merged: Merged::Merged(value), obstacle: None }
             }
-            Ok(None) => FieldMerged { merged: unmerged, obstacle: None },
+            Ok(_) => FieldMerged { merged: unmerged, obstacle: None },
             Err(obstacle) => FieldMerged { merged: unmerged, obstacle: Some(obstacle) },
         }
     }
 
-    fn apply(
-        &self,
-        catalog: &Catalog,
-        name: &str,
-        path: &FieldPath,
-        candidates: Vec<Candidate>,
-    ) -> Result<Option<Value>, String> {
-        let rule = self.rule(name)?;
-        if RULES.iter().any(|known| known.name == name) {
+    fn apply(&self, catalog: &Catalog, name: &str, path: &FieldPath, candidates: Vec<Candidate>) -> Applied {
+        if let Some(stored) = catalog.stored_rule(name) {
+            let result = self.lua.run(&stored.definition.source, path.as_str(), &candidates);
+            return result.map_err(|failure| self.report(name, Some(stored.version), failure.reason));
+        }
+        let rule = self.rule(catalog, name)?;
+        if is_built_in(name) {
             return Ok(rule.merge(path.as_str(), &candidates));
         }
         let without = catalog.members_without(name);
@@ -105,68 +111,102 @@ impl Merging {
             let noun = if members.len() == 1 { "member" } else { "members" };
             return Err(format!("it is missing or has a different version on {noun} {}", members.join(", ")));
         }
-        let path = path.as_str().to_owned();
-        let merge = move || catch_unwind(AssertUnwindSafe(|| rule.merge(&path, &candidates)));
-        let (reason, is_endless) = match wait_in_place(|| self.run_on_worker(merge)) {
-            Some(Ok(value)) => return Ok(value),
-            Some(Err(_)) => ("it panicked".to_owned(), false),
-            None => (format!("it did not finish within {MERGE_MAX:?}"), true),
-        };
-        if self.failed.lock().insert(name.to_owned()) {
+        let applied = self.run_custom(rule, path.as_str().to_owned(), candidates).unwrap_or_else(|| {
+            // The driver may have ended.
+            let _ = self.driver.send(Input::WithdrawRule(name.to_owned()).into());
+            Err(timed_out())
+        });
+        applied.map_err(|reason| self.report(name, None, reason))
+    }
+
+    /// Raises the alarm for the first failure of a rule, and returns its reason.
+    fn report(&self, name: &str, version: Option<Dot>, reason: String) -> String {
+        if self.failed.lock().insert((name.to_owned(), version)) {
             let event = Event::RuleFailed { rule: name.to_owned(), reason: reason.clone() };
             // The driver may have ended.
             let _ = self.driver.send(ToDriver::LogEvent(event));
         }
-        if is_endless {
-            let _ = self.driver.send(Input::WithdrawRule(name.to_owned()).into());
-        }
-        Err(reason)
+        reason
     }
 
-    fn rule(&self, name: &str) -> Result<Arc<dyn FieldMerge>, String> {
+    fn rule(&self, catalog: &Catalog, name: &str) -> Result<Arc<dyn FieldMerge>, String> {
         self.rules.rule(name).cloned().ok_or_else(|| {
-            let known = self.known().join(", ");
+            let known = self.known(catalog).join(", ");
             format!("this node has no merge rule `{name}`; the available rules are {known}")
         })
     }
 
-    /// Searches for a case in which a rule does not converge. Takes up to a second, or longer for a slow rule.
+    /// Runs a built-in or custom rule without the consequences of a failure.
+    ///
+    /// # Errors
+    /// If the rule does not exist.
+    pub(super) fn try_rule(
+        &self,
+        catalog: &Catalog,
+        name: &str,
+        candidates: Vec<Candidate>,
+    ) -> Result<Applied, String> {
+        let rule = self.rule(catalog, name)?;
+        Ok(self.run_custom(rule, String::new(), candidates).unwrap_or_else(|| Err(timed_out())))
+    }
+
+    /// Searches for a case in which a built-in or custom rule does not converge. Takes up to a second, or longer for a
+    /// slow rule.
     ///
     /// # Errors
     /// If the rule does not exist, or times out.
-    pub(crate) fn check(&self, name: &str, path: &str, samples: Vec<Value>) -> Result<Option<Breach>, String> {
-        let rule = self.rule(name)?;
-        let path = path.to_owned();
+    pub(super) fn check(
+        &self,
+        catalog: &Catalog,
+        name: &str,
+        path: String,
+        samples: Vec<Value>,
+    ) -> Result<Result<RuleCheck, Box<Breach>>, String> {
+        let rule = self.rule(catalog, name)?;
         let (sender, receiver) = mpsc::sync_channel(1);
-        let check = move || law::check(&*rule, &path, &samples).err().map(|breach| *breach);
         // A separate thread keeps reads from waiting. The caller may have timed out.
-        let run = move || _ = sender.send(check());
+        let run = move || _ = sender.send(check_counting(&*rule, &path, &samples));
         let _ = std::thread::Builder::new().name("merge-law".to_owned()).spawn(run);
         receiver.recv_timeout(CHECK_MAX).map_err(|_| format!("merge rule `{name}` did not finish within {CHECK_MAX:?}"))
     }
 
-    /// Runs a merge on the worker thread. Returns `None` after a timeout.
-    fn run_on_worker<T: Send + 'static>(&self, merge: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    /// Runs a rule on a worker thread. Returns `None` after a timeout.
+    fn run_custom(&self, rule: Arc<dyn FieldMerge>, path: String, candidates: Vec<Candidate>) -> Option<Applied> {
         let (sender, receiver) = mpsc::sync_channel(1);
-        // The caller may have timed out.
-        let job: Job = Box::new(move || _ = sender.send(merge()));
-        let mut worker = self.worker.lock();
-        worker.get_or_insert_with(start_worker).send(job).ok()?;
-        let merged = receiver.recv_timeout(MERGE_MAX).ok();
-        if merged.is_none() {
-            // A thread cannot be stopped from outside, so it is abandoned.
-            *worker = None;
-        }
-        merged
+        let job: Job = Box::new(move || {
+            let merged = catch_unwind(AssertUnwindSafe(|| rule.merge(&path, &candidates)));
+            // The caller may have timed out.
+            let _ = sender.send(merged.map_err(|_| "it panicked".to_owned()));
+        });
+        wait_in_place(|| {
+            let idle = self.workers.iter().find_map(|worker| worker.try_lock());
+            let mut worker = idle.unwrap_or_else(|| self.workers[self.workers.len() - 1].lock());
+            worker.get_or_insert_with(start_worker).send(job).ok()?;
+            let merged = receiver.recv_timeout(MERGE_MAX).ok();
+            if merged.is_none() {
+                // A thread cannot be stopped from outside, so it is abandoned.
+                *worker = None;
+            }
+            merged
+        })
     }
 }
 
-/// Waits without blocking the other tasks of this thread, if the runtime can move them.
-fn wait_in_place<T>(wait: impl FnOnce() -> T) -> T {
-    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
-        _ => wait(),
-    }
+fn timed_out() -> String {
+    format!("it did not finish within {MERGE_MAX:?}")
+}
+
+fn check_counting(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<RuleCheck, Box<Breach>> {
+    let report = Mutex::new(RuleCheck::default());
+    let counting = |path: &str, candidates: &[Candidate]| {
+        let merged = rule.merge(path, candidates);
+        let mut report = report.lock();
+        report.cases += 1;
+        report.merged += u64::from(merged.is_some());
+        merged
+    };
+    law::check(&counting, path, samples)?;
+    Ok(report.into_inner())
 }
 
 fn start_worker() -> SyncSender<Job> {
@@ -175,4 +215,19 @@ fn start_worker() -> SyncSender<Job> {
     // If no thread starts, sending a job fails, which counts as a timeout.
     let _ = std::thread::Builder::new().name("merge-rules".to_owned()).spawn(run);
     sender
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_custom_rule_runs_while_every_scan_has_a_worker() {
+        let merging = Merging::new(MergeRules::default(), mpsc::channel().0);
+        let _scans: Vec<_> = merging.workers.iter().take(scans_max()).map(Mutex::lock).collect();
+        let (sender, calls) = mpsc::channel();
+        let rule = move |_: &str, _: &[Candidate]| sender.send(()).ok().map(|()| Value::Null);
+        merging.run_custom(Arc::new(rule), String::new(), Vec::new());
+        assert_eq!(calls.recv(), Ok(()));
+    }
 }

@@ -20,6 +20,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
 use crate::service::access::permissions::Permissions;
+use crate::service::lua_rules::RuleBudget;
 use crate::service::render::{self, Renderer, VIEW_BYTES};
 use crate::service::{Service, blocking};
 use crate::view::Published;
@@ -177,7 +178,7 @@ impl Service {
         let names: BTreeSet<&str> = rules.rules.iter().map(|rule| rule.rule.as_str()).collect();
         let disagreements = names.iter().map(|name| ((*name).to_owned(), catalog.members_without(name)));
         let disagreements = disagreements.filter(|(_, members)| !members.is_empty()).collect();
-        let known = self.merging.known();
+        let known = self.merging.known(&catalog);
         let merged = self.merging.merged();
         let version = catalog.field_rules_version(keyspace);
         let view = FieldRulesView { version, hash: rules.hash(), rules, disagreements, known, merged };
@@ -215,11 +216,12 @@ impl Service {
         let mut bytes = 0;
         let mut last = None;
         let mut has_more = read.is_full();
+        let rules = RuleBudget::start();
         for (record_key, record) in read.records {
             let expiry_dots = record.expiry_dots();
             let record = self.view.visible(record);
             let len = bytes_of(&record);
-            if bytes + len > RESPONSE_BYTES_MAX && !page.is_empty() {
+            if (bytes + len > RESPONSE_BYTES_MAX || rules.is_spent()) && !page.is_empty() {
                 has_more = true;
                 break;
             }

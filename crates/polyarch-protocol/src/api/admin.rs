@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::certificates::Revocation;
 use crate::api::redis::DatabaseId;
 use crate::api::voter::CertificationView;
-use crate::cluster::catalog::{KeyspaceKind, MemberStatus};
+use crate::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinition};
 use crate::codec;
 use crate::model::range::{KeyRange, RoutingPolicy};
 use crate::model::sequence::Sequence;
@@ -171,6 +171,32 @@ pub enum Command {
         placement: String,
         /// The node's status in the placement, or `None` to delete the record.
         status: Option<MemberStatus>,
+    },
+    /// Stores a merge rule in Lua, or replaces it, if it passes the convergence check.
+    DefineRule {
+        /// The name.
+        rule: String,
+        /// The source and samples.
+        definition: RuleDefinition,
+    },
+    /// Removes a stored merge rule that no keyspace uses.
+    UndefineRule {
+        /// The name.
+        rule: String,
+    },
+    /// Adds one assignment to the merge rules of a keyspace, or replaces the one with the same pattern.
+    AssignRule {
+        /// The keyspace.
+        keyspace: String,
+        /// The fields and their rule.
+        assignment: FieldRule,
+    },
+    /// Removes one assignment from the merge rules of a keyspace.
+    UnassignRule {
+        /// The keyspace.
+        keyspace: String,
+        /// The assignment's pattern.
+        pattern: String,
     },
 }
 

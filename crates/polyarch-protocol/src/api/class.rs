@@ -197,6 +197,13 @@ impl Request {
             Self::Administer { command: Command::CreatePlacement(_) | Command::ErasePlacement { .. }, .. } => {
                 class(2, Administer, Deferred)
             }
+            // The rule is checked first.
+            Self::Administer { command: Command::DefineRule { .. } | Command::AssignRule { .. }, .. } => {
+                class(3, Administer, Deferred).write()
+            }
+            Self::Administer { command: Command::UndefineRule { .. } | Command::UnassignRule { .. }, .. } => {
+                class(3, Administer, Direct).write()
+            }
             Self::Administer { command, .. } => {
                 class(2, Administer, Direct).write_if(!command.is_idempotent()).without_data()
             }
@@ -229,6 +236,7 @@ impl RequestV3 {
             Self::Frozen(request) => request.class(),
             Self::Placements => RequestClass::PLACEMENTS,
             Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
+            Self::Rules(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred),
         }
     }
 

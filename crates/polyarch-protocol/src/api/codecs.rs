@@ -57,6 +57,16 @@ impl NodeCodec {
     }
 }
 
+impl ClientRequest<RequestV3> {
+    /// Decodes a frame of client protocol 3 that belongs to no stream.
+    ///
+    /// # Errors
+    /// If the bytes are not a request of that protocol.
+    pub fn decode_v3(frame: &[u8]) -> Result<Self, CodecError> {
+        v3::decode_request(frame)
+    }
+}
+
 /// The client's end of a stream.
 #[derive(Debug, Clone, Copy)]
 pub struct ClientCodec {
@@ -69,12 +79,14 @@ impl ClientCodec {
         Self { version }
     }
 
-    /// Encodes a request as a frame.
+    /// Encodes a request as a frame. A node rejects a request whose [class](RequestV3::class) needs a later version.
     pub fn encode(self, request: &ClientRequest<RequestV3>) -> Vec<u8> {
-        if self.version >= V3 {
-            v3::encode_request(request)
+        if self.version < V3
+            && let Some(frozen) = request.request.clone().into_frozen()
+        {
+            request.clone().map(|_| frozen).encode()
         } else {
-            request.clone().map(RequestV3::into_frozen).encode()
+            v3::encode_request(request)
         }
     }
 

@@ -155,7 +155,7 @@ pub enum Event {
         /// The keyspace.
         keyspace: String,
     },
-    /// Alarm: a merge rule of this program's own failed.
+    /// Alarm: a stored or custom merge rule failed.
     RuleFailed {
         /// The rule.
         rule: String,
@@ -517,6 +517,13 @@ pub enum Event {
         /// What the node does about it, or why it does nothing.
         remedy: String,
     },
+    /// Alarm: a merge rule was defined on two nodes concurrently, and this definition lost.
+    RuleDefinitionLost {
+        /// The write set that defined it.
+        dot: Dot,
+        /// The rule.
+        rule: String,
+    },
 }
 
 /// How much of an epoch of its own a server had lost.
@@ -558,6 +565,7 @@ impl Event {
             Self::TopologyLost { .. } => "topology-lost",
             Self::RuleNotApplied { .. } => "rule-not-applied",
             Self::FieldRulesLost { .. } => "field-rules-lost",
+            Self::RuleDefinitionLost { .. } => "rule-definition-lost",
             Self::RuleFailed { .. } => "rule-failed",
             Self::RuleApplied { .. } => "rule-applied",
             Self::ManySiblings { .. } => "many-siblings",

@@ -224,8 +224,15 @@ impl fmt::Display for Event {
                      {dot} lost. Set the intended rules again"
                 )
             }
+            Self::RuleDefinitionLost { dot, rule } => {
+                write!(
+                    f,
+                    "merge rule `{rule}` was defined twice concurrently, and the definition by {dot} lost. Define \
+                     the intended rule again"
+                )
+            }
             Self::RuleFailed { rule, reason } => {
-                write!(f, "merge rule `{rule}` failed: {reason}. Fix the rule and raise its version")
+                write!(f, "merge rule `{rule}` failed: {reason}. The conflict stays open. Fix the rule")
             }
             Self::RuleApplied { rule } => write!(f, "merge rule `{rule}` is enabled: all members have it"),
             Self::ManySiblings { keyspace, key } => {

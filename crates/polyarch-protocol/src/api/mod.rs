@@ -20,6 +20,7 @@ pub mod ranges;
 pub mod redis;
 pub(crate) mod redis_limit;
 mod refusal;
+pub mod rules;
 mod status;
 pub mod users;
 pub(crate) mod v3;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::api::admin::{CoordinationView, EvictionView};
 use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
+use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, Written, forward};
 use crate::codec::{self, CodecError, Kind};
 
@@ -28,6 +29,8 @@ pub enum RequestV3 {
         /// The keyspace's name, or its id as text.
         keyspace: String,
     },
+    /// Lists, checks or tries merge rules.
+    Rules(RuleQuery),
 }
 
 /// A response of client protocol 3.
@@ -40,6 +43,8 @@ pub enum ResponseV3 {
     Placements(Vec<PlacementView>),
     /// To [`RequestV3::SizeLimit`]: the limit in bytes, if there is one.
     SizeLimit(Option<u64>),
+    /// To [`RequestV3::Rules`].
+    Rules(RuleReport),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -48,6 +53,7 @@ enum EncodedRequest<'a> {
     Placements,
     SizeLimit(Cow<'a, str>),
     Invocations(Mode, #[serde(deserialize_with = "invocations")] Cow<'a, [(DatabaseId, Invocation)]>),
+    Rules(Cow<'a, RuleQuery>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -62,6 +68,7 @@ enum EncodedResponse {
         written: Written,
     },
     Coordination(Box<CoordinationView>, EvictionView),
+    Rules(RuleReport),
 }
 
 impl RequestV3 {
@@ -75,6 +82,7 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
     match &request.request {
         RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
+        RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -99,6 +107,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
     Ok(request.checked()?.map(|request| match request {
         EncodedRequest::Placements => RequestV3::Placements,
         EncodedRequest::SizeLimit(keyspace) => RequestV3::SizeLimit { keyspace: keyspace.into_owned() },
+        EncodedRequest::Rules(query) => RequestV3::Rules(query.into_owned()),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -109,6 +118,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
     let encoded = match response {
         ResponseV3::Placements(views) => EncodedResponse::Placements(views),
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
+        ResponseV3::Rules(report) => EncodedResponse::Rules(report),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(forward::encode).collect(), is_aborted, written }
         }
@@ -129,6 +139,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
     let response = match encoded {
         EncodedResponse::Placements(views) => ResponseV3::Placements(views),
         EncodedResponse::SizeLimit(bytes) => ResponseV3::SizeLimit(bytes),
+        EncodedResponse::Rules(report) => ResponseV3::Rules(report),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))

@@ -108,6 +108,8 @@ pub enum Feature {
     LargeTransactions,
     /// Redis fields and members whose record keys are abbreviated. An older member would return the abbreviation.
     LongNames,
+    /// Merge rules in Lua, which an older member would not apply.
+    StoredRules,
 }
 
 impl Feature {
@@ -151,6 +153,7 @@ impl Feature {
             Self::HiddenCollections => (Level::V5, "keeping a hidden collection"),
             Self::LargeTransactions => (Level::V5, "a large Redis transaction"),
             Self::LongNames => (Level::V5, "a Redis field or member that has more than 32,766 bytes with its key"),
+            Self::StoredRules => (Level::V5, "a stored merge rule"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

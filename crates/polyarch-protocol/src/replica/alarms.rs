@@ -79,6 +79,7 @@ impl<S: Storage> Replica<S> {
             let members = catalog.members_without(rule);
             (!members.is_empty()).then(|| Event::RuleNotApplied { rule: rule.to_owned(), members })
         });
-        topologies.chain(field_rules).chain(not_applied).collect()
+        let definitions = super::write::stored_rules::lost_definition_alarms(catalog);
+        topologies.chain(field_rules).chain(definitions).chain(not_applied).collect()
     }
 }

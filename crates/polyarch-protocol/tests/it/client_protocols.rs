@@ -10,6 +10,7 @@ use polyarch_protocol::client::{
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
+use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
 use polyarch_protocol::{Digest, PeerDigest};
 use polyarch_redis::{Invocation, Value};
 use serde_json::json;
@@ -239,6 +240,18 @@ fn a_response_of_an_older_node_that_is_not_the_expected_disguise_is_rejected() {
     for request in [RequestV3::Placements, RequestV3::SizeLimit { keyspace: "redis-0".to_owned() }] {
         assert_eq!(ClientCodec::new(2).response_to(&request, ResponseV3::Frozen(Response::Done)), None);
     }
+}
+
+#[test]
+fn only_protocol_3_carries_queries_about_merge_rules() {
+    let request =
+        numbered(RequestV3::Rules(RuleQuery::Try { rule: "r".into(), source: None, values: vec!["1".into()] }));
+    let frame = ClientCodec::new(3).encode(&request);
+    assert_eq!(frame, b"q\x01\xac\x02\x05\x01\x01t\x03\x02\x01r\x00\x01\x011");
+    assert_eq!(node(3).decode(&frame).as_ref(), Ok(&request));
+    assert_eq!((request.request.class().since, request.request.into_frozen()), (3, None));
+    let report = response(Ok(ResponseV3::Rules(RuleReport::Try(RuleTrial::Merged("1".into())))));
+    assert_eq!(ClientCodec::new(3).decode(&node(3).encode(report.clone())), Ok(report));
 }
 
 #[test]

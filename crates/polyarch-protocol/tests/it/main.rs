@@ -46,6 +46,7 @@ mod sessions;
 mod slow_links;
 mod snapshot_source;
 mod snapshots;
+mod stored_rules;
 mod topology;
 mod twins;
 mod users;

@@ -1,5 +1,6 @@
 //! The evaluation of deferred requests: reads, watches, reports and some of the administration.
 
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{
     Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, WatchRequest,
 };
@@ -59,16 +60,20 @@ impl<T: Transport> Pipeline<T> {
     }
 
     /// Evaluates a request that only client protocol 3 has.
-    pub(super) fn evaluate_v3(&mut self, request: &RequestV3) -> Result<ResponseV3, Refusal> {
+    pub(super) async fn evaluate_v3(&mut self, request: RequestV3) -> Result<ResponseV3, Refusal> {
         if self.answers.is_closed() {
             return Err(Refusal::Stopping);
         }
         // Access may have been revoked while the request waited.
-        self.service.authorize_v3(self.permissions.current(), request)?;
+        self.service.authorize_v3(self.permissions.current(), &request)?;
         match request {
             RequestV3::Placements => Ok(ResponseV3::Placements(self.service.placements.views())),
             RequestV3::SizeLimit { keyspace } => {
-                size_limit_of(&self.service.view.published().catalog, keyspace).map(ResponseV3::SizeLimit)
+                size_limit_of(&self.service.view.published().catalog, &keyspace).map(ResponseV3::SizeLimit)
+            }
+            RequestV3::Rules(query) => {
+                let service = self.service.clone();
+                blocking(move || service.query_rules(query)).await.map(ResponseV3::Rules)
             }
             _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
@@ -97,8 +102,8 @@ impl<T: Transport> Pipeline<T> {
             }
             Request::ConflictValue(query) => return blocking(move || service.conflict_value(&query)).await,
             Request::CheckMergeRule { rule, keyspace } => {
-                let check = move || service.check_merge_rule(&rule, keyspace.as_deref());
-                return blocking(check).await.map(|()| Response::Done);
+                let check = move || service.check_merge_rule(&rule, &[], keyspace.as_deref());
+                return blocking(check).await.map(|_| Response::Done);
             }
             Request::SetFieldRules { keyspace, rules } => {
                 let check = move || Ok((service.check_field_rules(&keyspace, rules)?, keyspace));
@@ -117,6 +122,12 @@ impl<T: Transport> Pipeline<T> {
             Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, Vec::new()),
             Request::Alarms => {
                 ToDriver::Alarms(tag, [service.certificates.alarms(), service.placements.alarms()].concat())
+            }
+            Request::Administer {
+                command: command @ (Command::DefineRule { .. } | Command::AssignRule { .. }),
+                timeout_ms,
+            } => {
+                Input::Administer(tag, blocking(move || service.check_rule_command(command)).await?, timeout_ms).into()
             }
             Request::Administer { command, .. } => return service.placements.change(command).await,
             Request::Certificates => {

@@ -264,7 +264,9 @@ impl<T: Transport> Pipeline<T> {
                     Due::Deferred(deferred) => deferred,
                 };
                 let RequestV3::Frozen(request) = request else {
-                    let result = self.evaluate_v3(&request);
+                    // The request can be slow.
+                    self.transport.flush().await?;
+                    let result = self.evaluate_v3(request).await;
                     self.transport.queue(ClientResponse { id, result });
                     continue;
                 };

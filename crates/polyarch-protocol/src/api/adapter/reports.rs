@@ -20,15 +20,16 @@ impl From<Request> for RequestV3 {
 }
 
 impl RequestV3 {
-    /// The request as protocol 2 carries it.
-    pub fn into_frozen(self) -> Request {
+    /// The request as protocol 2 carries it, if it can.
+    pub fn into_frozen(self) -> Option<Request> {
         let command = match self {
-            Self::Frozen(request) => return request,
+            Self::Frozen(request) => return Some(request),
             Self::Placements => Command::ListPlacements,
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
+            Self::Rules(_) => return None,
         };
         // Neither command waits for other members.
-        Request::Administer { command, timeout_ms: 0 }
+        Some(Request::Administer { command, timeout_ms: 0 })
     }
 }
 
@@ -43,6 +44,8 @@ impl ResponseV3 {
                 let stats = KeyspaceStats { bytes: bytes.unwrap_or(0), ..KeyspaceStats::default() };
                 Response::KeyspaceStats { stats, next: None }
             }
+            // No request of protocol 2 has this response.
+            Self::Rules(_) => Response::Done,
         }
     }
 
@@ -54,7 +57,7 @@ impl ResponseV3 {
             (RequestV3::SizeLimit { .. }, Response::KeyspaceStats { stats, .. }) => {
                 Some(Self::SizeLimit(Some(stats.bytes).filter(|bytes| *bytes > 0)))
             }
-            (RequestV3::SizeLimit { .. }, _) => None,
+            (RequestV3::SizeLimit { .. } | RequestV3::Rules(_), _) => None,
         }
     }
 }

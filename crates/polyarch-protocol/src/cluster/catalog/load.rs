@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
 
 use super::{
-    Catalog, KeyspaceDefinition, Member, SystemRecord, cluster_key_key, is_keyspace_name, member_key, member_rules_key,
-    stored_level, topology_key,
+    Catalog, KeyspaceDefinition, Member, StoredRule, SystemRecord, cluster_key_key, is_keyspace_name, member_key,
+    member_rules_key, stored_level, topology_key,
 };
 use crate::cluster::bases::BasesReader;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
@@ -126,6 +127,15 @@ impl Catalog {
                 },
                 Ok(SystemRecord::MemberRules(held)) if key.key() == member_rules_key(held.server_id) => {
                     catalog.member_rules.insert(held.server_id, held.rules.into_iter().collect());
+                }
+                Ok(SystemRecord::StoredRule(definition))
+                    if let Some(name) = named_by::<String>(key, "merge-rule/")
+                        && check_name(&name).is_ok()
+                        && !is_built_in(&name) =>
+                {
+                    let losers = siblings.iter().filter(|sibling| sibling.value != winner.value);
+                    let losers = losers.map(|sibling| sibling.dot).collect();
+                    catalog.stored_rules.insert(name, StoredRule { version: winner.dot, definition, losers });
                 }
                 // The record is of another version, or its key does not match it.
                 _ => catalog.unreadable.push(key.key_bytes()),

@@ -13,7 +13,7 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::merge::{PathPattern, RULES};
+use polyarch_crdt::merge::{PathPattern, is_built_in};
 use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
 use crate::cluster::bases::Bases;
@@ -29,9 +29,9 @@ pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
 pub use member::{Member, MemberChange, MemberStatus};
 pub use record::{
     BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, keyspace_key, member_key,
-    member_rules_key, size_limit_key, stored_level, topology_key,
+    member_rules_key, size_limit_key, stored_level, stored_rule_key, topology_key,
 };
-pub use rules::{FieldRule, FieldRules, MemberRules};
+pub use rules::{FieldRule, FieldRules, MemberRules, RuleDefinition, StoredRule};
 
 /// The parsed contents of the system keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +56,7 @@ pub struct Catalog {
     /// The write sets of rules that were set concurrently with those in force, and differ.
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
+    stored_rules: BTreeMap<String, StoredRule>,
     /// The keys of records that a newer version wrote and this one cannot read, or that are stored under the wrong key.
     unreadable: Vec<Bytes>,
 }
@@ -196,6 +197,22 @@ impl Catalog {
         self.field_rules(keyspace).iter().find(matches)
     }
 
+    /// The rule in Lua with this name. It takes precedence over a custom rule of a member's binary.
+    pub fn stored_rule(&self, name: &str) -> Option<&StoredRule> {
+        self.stored_rules.get(name)
+    }
+
+    /// All rules in Lua, in order of names.
+    pub fn stored_rules(&self) -> impl Iterator<Item = (&str, &StoredRule)> {
+        self.stored_rules.iter().map(|(name, rule)| (name.as_str(), rule))
+    }
+
+    /// The assignments of a rule in all keyspaces.
+    pub fn assignments<'a>(&'a self, rule: &'a str) -> impl Iterator<Item = (KeyspaceId, &'a FieldRule)> {
+        let all = self.field_rules.iter().flat_map(|(id, (_, held))| held.rules.iter().map(|one| (*id, one)));
+        all.filter(move |(_, assignment)| assignment.rule == rule)
+    }
+
     /// The version of a custom rule in a member's binary.
     pub fn member_rule(&self, server_id: u32, rule: &str) -> Option<u32> {
         self.member_rules.get(&server_id)?.get(rule).copied()
@@ -212,11 +229,11 @@ impl Catalog {
     }
 
     /// The members on which a rule is missing, or has another version than on most. Every member has the built-in
-    /// rules.
+    /// and the stored rules.
     ///
     /// The result depends only on the system keyspace, so nodes with equal applied-sets apply the same rules.
     pub fn members_without(&self, rule: &str) -> Vec<u32> {
-        if RULES.iter().any(|known| known.name == rule) {
+        if is_built_in(rule) || self.stored_rules.contains_key(rule) {
             return Vec::new();
         }
         let versions: Vec<(u32, Option<u32>)> =

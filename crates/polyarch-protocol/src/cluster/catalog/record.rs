@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
-use super::{FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus};
+use super::{FieldRules, KeyspaceDefinition, Member, MemberRules, MemberStatus, RuleDefinition};
 use crate::cluster::certification::Leader;
 use crate::cluster::level::Level;
 use crate::cluster::ownership::Boundary;
@@ -71,6 +71,8 @@ pub enum SystemRecord {
     CertifiedDatabase,
     /// The server in the record's key holds the placement in that key, and has this status in it.
     Holder(MemberStatus),
+    /// The merge rule with the name in the record's key.
+    StoredRule(RuleDefinition),
 }
 
 /// A published base, as the difference from its parent.
@@ -116,6 +118,11 @@ pub fn cluster_key_key(key_id: u32) -> Bytes {
 /// The key of a keyspace's merge rules.
 pub fn field_rules_key(id: KeyspaceId) -> Bytes {
     format!("field-rules/{id}").into()
+}
+
+/// The key of a stored merge rule.
+pub fn stored_rule_key(name: &str) -> Bytes {
+    format!("merge-rule/{name}").into()
 }
 
 /// The key of a Redis database's size limit.

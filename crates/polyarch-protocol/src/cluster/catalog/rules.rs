@@ -1,5 +1,9 @@
 //! The records of merge rules.
 
+use bytes::Bytes;
+use polyarch_crdt::Dot;
+use polyarch_crdt::merge::PathPattern;
+use polyarch_crdt::merge::law::SAMPLES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::SystemRecord;
@@ -19,6 +23,25 @@ impl FieldRules {
         let hash = blake3::hash(&SystemRecord::FieldRules(self.clone()).encode());
         hash.to_hex().chars().take(16).collect()
     }
+
+    /// Adds an assignment, or replaces the one with the same pattern. A new one comes before the first pattern that
+    /// would hide it, and otherwise last.
+    pub(crate) fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
+        let covers = |other: &FieldRule| other.pattern.parse().is_ok_and(|other: PathPattern| other.covers(pattern));
+        // A pattern covers itself, so no assignment before this position is removed.
+        let position = self.rules.iter().position(covers);
+        self.rules.retain(|other| !other.has_pattern(pattern));
+        self.rules.insert(position.unwrap_or(self.rules.len()), assignment);
+    }
+
+    /// The assignments that `other` does not have.
+    pub fn missing_from<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a FieldRule> {
+        self.rules.iter().filter(|own| {
+            let pattern = own.pattern.parse::<PathPattern>();
+            let is_same = |kept: &FieldRule| kept.rule == own.rule && kept.pattern.parse::<PathPattern>() == pattern;
+            !other.rules.iter().any(is_same)
+        })
+    }
 }
 
 /// The assignment of a merge rule to fields.
@@ -31,6 +54,69 @@ pub struct FieldRule {
     /// Whether an operator set the rule although it fails the convergence check, so that nodes may return different
     /// documents. In a request, `true` accepts such a rule. The node clears the flag if the check passes.
     pub is_unlawful: bool,
+}
+
+impl FieldRule {
+    /// The assignment of the rule `rule` to the fields that match `pattern`. The rule must pass the convergence check.
+    pub fn new(pattern: impl Into<String>, rule: impl Into<String>) -> Self {
+        Self { pattern: pattern.into(), rule: rule.into(), is_unlawful: false }
+    }
+
+    pub(crate) fn has_pattern(&self, pattern: &PathPattern) -> bool {
+        self.pattern.parse().is_ok_and(|own: PathPattern| own == *pattern)
+    }
+}
+
+/// A merge rule in Lua.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RuleDefinition {
+    /// The Lua source.
+    pub source: String,
+    /// The JSON texts of values that the rule is for. Every convergence check of the rule uses them.
+    #[serde(deserialize_with = "codec::changes")]
+    pub samples: Vec<Bytes>,
+}
+
+impl RuleDefinition {
+    /// The size limit of a source.
+    pub const SOURCE_BYTES_MAX: usize = 16 << 10;
+    /// The size limit of a sample.
+    pub const SAMPLE_BYTES_MAX: usize = 1 << 10;
+
+    /// A definition with these samples.
+    pub fn new(source: impl Into<String>, samples: Vec<Bytes>) -> Self {
+        Self { source: source.into(), samples }
+    }
+
+    /// Checks the size of the source, and the number and sizes of the samples.
+    ///
+    /// # Errors
+    /// A message with the limit that is exceeded.
+    pub fn check_size(&self) -> Result<(), String> {
+        let longest = self.samples.iter().map(Bytes::len).max().unwrap_or(0);
+        if self.source.len() > Self::SOURCE_BYTES_MAX {
+            Err(format!("the rule's source is {} bytes, the limit is {}", self.source.len(), Self::SOURCE_BYTES_MAX))
+        } else if self.samples.len() > SAMPLES_MAX {
+            Err(format!("the rule has {} samples, the limit is {SAMPLES_MAX}", self.samples.len()))
+        } else if longest > Self::SAMPLE_BYTES_MAX {
+            Err(format!("a sample is {longest} bytes, the limit is {}", Self::SAMPLE_BYTES_MAX))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The definition of a rule that is in force.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredRule {
+    /// The write set that defined it.
+    pub version: Dot,
+    /// Its source and samples.
+    pub definition: RuleDefinition,
+    /// The write sets of concurrent definitions that differ, and lost.
+    pub losers: Vec<Dot>,
 }
 
 /// A member's own merge rules.

@@ -91,6 +91,10 @@ impl<S: Storage> Replica<S> {
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } | Command::ListPlacements => {
                 Err(Refusal::Malformed("the node runs this command, not its replica".to_owned()))
             }
+            Command::DefineRule { rule, definition } => self.define_rule(&rule, definition, now).map(Some),
+            Command::UndefineRule { rule } => self.undefine_rule(&rule, now).map(Some),
+            Command::AssignRule { keyspace, assignment } => self.assign_rule(&keyspace, assignment, now).map(Some),
+            Command::UnassignRule { keyspace, pattern } => self.unassign_rule(&keyspace, &pattern, now).map(Some),
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),

@@ -16,6 +16,7 @@ pub(super) mod rules;
 pub(super) mod schema;
 pub(super) mod size_limit;
 pub(super) mod sizes;
+pub(super) mod stored_rules;
 mod writable;
 
 use std::collections::BTreeSet;

@@ -3,10 +3,11 @@
 use polyarch_crdt::Dot;
 use polyarch_crdt::merge::PathPattern;
 
+use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
 use crate::api::event::Event;
 use crate::api::health::MergeRuleView;
 use crate::api::{Refusal, Written};
-use crate::cluster::catalog::{self, Catalog, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
+use crate::cluster::catalog::{self, Catalog, FieldRule, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
@@ -36,9 +37,44 @@ impl<S: Storage> Replica<S> {
             return Err(Refusal::FieldRules(format!("{len} merge rules, the limit is {FIELD_RULES_MAX}")));
         }
         for rule in &rules.rules {
-            rule.pattern.parse::<PathPattern>().map_err(|error| Refusal::FieldRules(error.to_string()))?;
+            parse_pattern(&rule.pattern)?;
         }
         self.write_system_at(catalog::field_rules_key(id), &SystemRecord::FieldRules(rules), now)
+    }
+
+    /// Adds or replaces one assignment, and keeps the others.
+    pub(in crate::replica) fn assign_rule(
+        &mut self,
+        name: &str,
+        assignment: FieldRule,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        let rule = &assignment.rule;
+        let is_own = self.config.merge_rules.iter().any(|(own, _)| own == rule);
+        // It can have been removed during its check.
+        if !is_own && !is_in_a_binary(&self.catalog, rule) && self.catalog.stored_rule(rule).is_none() {
+            return Err(Refusal::FieldRules(format!("there is no merge rule `{rule}`")));
+        }
+        let mut rules = self.rules_of(name)?;
+        rules.assign(&parse_pattern(&assignment.pattern)?, assignment);
+        self.set_field_rules(name, rules, now)
+    }
+
+    /// Removes one assignment, and keeps the others.
+    pub(in crate::replica) fn unassign_rule(&mut self, name: &str, fields: &str, now: Now) -> Result<Written, Refusal> {
+        let pattern = parse_pattern(fields)?;
+        let mut rules = self.rules_of(name)?;
+        if !rules.rules.iter().any(|rule| rule.has_pattern(&pattern)) {
+            return Err(Refusal::FieldRules(format!(
+                "keyspace `{name}` has no merge rule with the pattern `{fields}`"
+            )));
+        }
+        rules.rules.retain(|rule| !rule.has_pattern(&pattern));
+        self.set_field_rules(name, rules, now)
+    }
+
+    fn rules_of(&self, name: &str) -> Result<FieldRules, Refusal> {
+        Ok(FieldRules { rules: self.catalog.field_rules(self.keyspace_id(name)?).to_vec() })
     }
 
     /// Withdraws a custom rule that does not terminate. No member applies it from now on, so all return the same
@@ -65,7 +101,7 @@ impl<S: Storage> Replica<S> {
     /// The rules that are disabled or do not converge, with the keyspaces that use them.
     pub(in crate::replica) fn doubtful_rules(&self) -> Vec<MergeRuleView> {
         let of_keyspace = |(id, definition, _): (_, &catalog::KeyspaceDefinition, _)| {
-            let view = |rule: &catalog::FieldRule| MergeRuleView {
+            let view = |rule: &FieldRule| MergeRuleView {
                 keyspace: definition.name.clone(),
                 rule: rule.rule.clone(),
                 is_unlawful: rule.is_unlawful,
@@ -87,6 +123,10 @@ impl<S: Storage> Replica<S> {
                 self.event(lost(after, *dot, *keyspace));
             }
         }
+        let known = lost_definition_alarms(before);
+        for alarm in lost_definition_alarms(after).into_iter().filter(|alarm| !known.contains(alarm)) {
+            self.event(alarm);
+        }
         for rule in after.rules_in_use() {
             let had = before.members_without(rule);
             let has = after.members_without(rule);
@@ -99,6 +139,10 @@ impl<S: Storage> Replica<S> {
             }
         }
     }
+}
+
+fn parse_pattern(text: &str) -> Result<PathPattern, Refusal> {
+    text.parse::<PathPattern>().map_err(|error| Refusal::FieldRules(error.to_string()))
 }
 
 /// The alarm for merge rules that lost against concurrent ones.
