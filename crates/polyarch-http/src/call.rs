@@ -20,7 +20,7 @@ use percent_encoding::percent_decode_str;
 use polyarch_crdt::SessionToken;
 use polyarch_gateway::Shutdown;
 use polyarch_node::{Connector, LocalConnection, Login, PlacementName, Principal};
-use polyarch_protocol::client::{Refusal, Request, Response};
+use polyarch_protocol::client::{Refusal, Request, RequestV3, Response, ResponseV3};
 use serde::de::DeserializeOwned;
 
 use crate::logins::Logins;
@@ -186,6 +186,13 @@ impl Call {
             *self.client.token.lock() = Some(token);
         }
         result
+    }
+
+    /// Sends a request that only client protocol 3 has. It leaves the session token as it is.
+    pub(crate) async fn send_v3(&self, request: RequestV3) -> Result<ResponseV3, Refusal> {
+        let connection = self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?);
+        let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
+        connection.call_v3_after(request, token, Duration::from_millis(self.timeout_ms.into())).await
     }
 
     pub(crate) fn headers(&self) -> &HeaderMap {

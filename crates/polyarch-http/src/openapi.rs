@@ -175,6 +175,7 @@ fn parameter(name: &str, place: &str) -> Value {
         "key" => "The key's bytes as one percent-encoded segment.",
         "server_id" => "The member's server id.",
         "conflict" => "The `id` of a conflict.",
+        "rule" => "The merge rule's name.",
         "user" => "The user's name.",
         "token" => "The `id` of a token.",
         TOKEN => "The session token of an earlier response from any node. The node first catches up with it.",

@@ -44,6 +44,14 @@ gnrwoa 204 DELETE /login
 ----oa 200 GET /events
 -----a 200 PUT /voters {"voters":[1]}
 -----a 200 PUT /keyspaces/{keyspace}/rules {"rules":[{"fields":"/a","rule":"max"}]}
+-----a 200 PUT /merge-rules/{rule} {"source":"return(1)"}
+-----a 200 GET /merge-rules
+-----a 200 GET /merge-rules/{rule}
+-----a 200 POST /merge-rules/{rule}/try {"values":[1,2]}
+-----a 200 POST /merge-rules/{rule}/check
+-----a 200 POST /keyspaces/{keyspace}/rules {"fields":"/b","rule":"one"}
+-----a 200 DELETE /keyspaces/{keyspace}/rules?fields=/b
+-----a 200 DELETE /merge-rules/{rule}
 -----a 200 PUT /keyspaces/{keyspace}/ranges {"order":"bytes","ranges":[{"range":"a..z","server_id":1}]}
 -----a 200 PUT /keyspaces/{keyspace}/ranges/policy {"policy":"prefer"}
 -----a 200 POST /keyspaces/{keyspace}/ranges/move {"order":"bytes","range":"a..m","server_id":2}
@@ -76,8 +84,8 @@ fn the_role_table_holds_and_covers_every_route() {
     let callers = [sites.guest(1), nobody, granted("read"), granted("write"), operator, sites.admin(1)];
     sites.user("eve", json!({}));
     let token = column(&sites.admin(1).get("/users/eve").ok()["tokens"], "id").remove(0);
-    let names = ["{keyspace}", "{key}", "{conflict}", "{user}", "{token}", "{server_id}"];
-    let values = ["doc", "k", "ZG9jL2s", "eve", &token, "2"];
+    let names = ["{keyspace}", "{key}", "{conflict}", "{user}", "{token}", "{server_id}", "{rule}"];
+    let values = ["doc", "k", "ZG9jL2s", "eve", &token, "2", "one"];
     let (mut covered, mut wrong) = (BTreeSet::new(), Vec::new());
     for row in TABLE.replace("ADMIN_TOKEN", &sites.admin_token).trim().lines() {
         let mut columns = row.split(' ');

@@ -3,12 +3,14 @@
 mod cluster;
 mod conflict;
 mod record;
+mod rules;
 mod watch;
 
 pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, RangeObject, range_text};
 pub use conflict::ConflictObject;
 pub(crate) use record::text_or_base64;
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
+pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
 pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor};
 
 /// GTIDs as text.

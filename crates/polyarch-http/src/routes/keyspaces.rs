@@ -1,7 +1,7 @@
-//! Keyspaces, their merge rules and their ids.
+//! Keyspaces and their ids.
 
 use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind};
+use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{KeyspaceView, Refusal, Request, Response};
 use polyarch_protocol::ranges::IdRequest;
 use polyarch_protocol::redis::DatabaseId;
@@ -11,9 +11,8 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{List, Reply, Written, administer, created, fetch, json, list, write, writes};
+use super::{List, Reply, Written, administer, created, fetch, json, list, writes};
 use crate::call::Call;
-use crate::json::FieldRulesObject;
 use crate::problem::Problem;
 
 pub(super) fn router() -> OpenApiRouter {
@@ -22,7 +21,6 @@ pub(super) fn router() -> OpenApiRouter {
         .routes(routes!(get_keyspace, create_keyspace, drop_keyspace))
         .routes(routes!(truncate_keyspace))
         .routes(routes!(rename_keyspace))
-        .routes(routes!(get_rules, set_rules))
         .routes(routes!(next_ids))
 }
 
@@ -159,45 +157,6 @@ struct RenameInput {
 )]
 async fn rename_keyspace(call: Call) -> Reply {
     administer(&call, Command::Rename { keyspace: call.keyspace()?, name: call.json::<RenameInput>()?.name }).await
-}
-
-/// Get the merge rules of a document keyspace
-#[utoipa::path(
-    get, path = "/v1/keyspaces/{keyspace}/rules", tag = "keyspaces",
-    responses((status = 200, body = FieldRulesObject)),
-)]
-async fn get_rules(call: Call) -> Reply {
-    json(&FieldRulesObject::from(&*fetch!(call, Request::GetFieldRules { keyspace: call.keyspace()? }, FieldRules)))
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct RulesInput {
-    rules: Vec<RuleInput>,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct RuleInput {
-    /// A JSON Pointer, which can have wildcards.
-    #[schema(example = "/score")]
-    fields: String,
-    #[schema(example = "max")]
-    rule: String,
-    /// Accepts a rule that fails the convergence check.
-    #[serde(default)]
-    unlawful: bool,
-}
-
-/// Replace the merge rules of a document keyspace
-#[utoipa::path(
-    put, path = "/v1/keyspaces/{keyspace}/rules", tag = "keyspaces", request_body = RulesInput,
-    responses((status = 200, body = Written)),
-)]
-async fn set_rules(call: Call) -> Reply {
-    let rule = |RuleInput { fields, rule, unlawful }| FieldRule { pattern: fields, rule, is_unlawful: unlawful };
-    let rules = FieldRules { rules: call.json::<RulesInput>()?.rules.into_iter().map(rule).collect() };
-    write(&call, Request::SetFieldRules { keyspace: call.keyspace()?, rules }).await
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -9,6 +9,7 @@ mod keyspaces;
 mod login;
 mod ranges;
 mod reads;
+mod rules;
 mod scans;
 mod users;
 mod writes;
@@ -50,7 +51,8 @@ use fetch;
 pub(crate) fn all() -> (Router, OpenApi) {
     let api = OpenApiRouter::with_openapi(openapi::Base::openapi()).routes(routes!(get_openapi));
     let data = [reads::router(), writes::router(), scans::router(), changes::router(), conflicts::router()];
-    let administration = [keyspaces::router(), ranges::router(), cluster::router(), users::router(), login::router()];
+    let administration =
+        [keyspaces::router(), rules::router(), ranges::router(), cluster::router(), users::router(), login::router()];
     let (router, document) = data.into_iter().chain(administration).fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));
     // Without a state, axum would convert each handler to a service for every request.
