@@ -25,6 +25,7 @@ mod half_close;
 mod http;
 mod import;
 mod kinds;
+mod lua_rules;
 mod ownership;
 mod packaging;
 mod pipeline;

@@ -143,7 +143,7 @@ Example:
     Remove(Elements),
     Increment(Increment),
     Explain(Explain),
-    /// List, set and check the merge rules of document fields
+    /// Define, assign and check the merge rules of document fields
     #[command(subcommand)]
     Merge(Merge),
     /// List, inspect and resolve conflicts, and restore superseded values
@@ -363,6 +363,14 @@ mod tests {
             "polyarch merge set k /a=max --accept-unlawful",
             "polyarch merge list k --json",
             "polyarch merge check max --keyspace k",
+            "polyarch merge check r.lua --sample -1 --sample [] --json",
+            "polyarch merge define r - --sample 1 --sample 2 --json",
+            "polyarch merge try r 1 -2 --json",
+            "polyarch merge show r --json",
+            "polyarch merge undefine r",
+            "polyarch merge list",
+            "polyarch merge add k /a=r --accept-unlawful --json",
+            "polyarch merge remove k /a",
             "polyarch conflicts list --keyspace k --key a --state open,claimed --since 2h --limit 5 --json",
             "polyarch conflicts list --all --state benign --since 2025-12-05",
             "polyarch conflicts show k/a --json",

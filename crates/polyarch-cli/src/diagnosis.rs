@@ -4,11 +4,16 @@ use std::path::Path;
 
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
-    Client, ConflictCause, ConflictRateView, FieldRule, KeyspaceKind, Owner, RangesView, RoutingPolicy,
+    Client, ConflictCause, ConflictOrder, ConflictQuery, ConflictRateView, ConflictState, KeyspaceKind, Owner,
+    RangesView, RoutingPolicy,
 };
+use polyarch_crdt::merge::PathPattern;
 
 use crate::commands::data::text::is_redis;
 use crate::terminal::{counted, escaped, shell_word};
+
+/// The open conflicts among which a field without a rule is sought.
+const CONFLICTS_EXAMINED: u32 = 50;
 
 /// What one node reports about the conflicts of one keyspace.
 #[derive(Debug, Clone)]
@@ -19,8 +24,8 @@ pub(crate) struct Diagnosis {
     pub(crate) rate: ConflictRateView,
     pub(crate) is_redis: bool,
     pub(crate) routing: Routing,
-    /// The current merge rules, if they are known.
-    pub(crate) rules: Option<Vec<FieldRule>>,
+    /// A field of a document that has conflicts and no merge rule, if one is known.
+    pub(crate) field_without_rule: Option<String>,
 }
 
 /// The part of a keyspace's ranges that a diagnosis uses.
@@ -42,13 +47,10 @@ impl Diagnosis {
     /// Adds the keyspace's settings. An older node has no ranges, and the keyspace may have been dropped.
     pub(crate) async fn fetch(client: &Client, server_id: u32, rate: ConflictRateView) -> Self {
         let routing = client.ranges(&rate.keyspace).await.map(Routing::from).unwrap_or_default();
-        let rules = match rate.cause {
-            ConflictCause::MissingRule { .. } => client.field_rules(&rate.keyspace).await.ok(),
-            _ => None,
-        };
+        let field_without_rule = field_without_rule(client, &rate).await;
         let is_redis = is_redis(client, &rate.keyspace).await.unwrap_or_default();
         let placement = client.placement_name().map(ToString::to_string);
-        Self { server_id, placement, rate, is_redis, routing, rules: rules.map(|view| view.rules.rules) }
+        Self { server_id, placement, rate, is_redis, routing, field_without_rule }
     }
 
     /// Whether misrouted writes can explain half of the recent conflicts, or of all if none is recent.
@@ -80,7 +82,8 @@ impl Diagnosis {
             let review = format!("Review the values that conflicted: `polyarch conflicts list --keyspace {keyspace}`.");
             return vec![self.stop_misrouting(), review];
         }
-        let any_rule = (self.rate.kind == KeyspaceKind::Doc).then(|| self.choose_rule());
+        let any_rule =
+            (self.rate.kind == KeyspaceKind::Doc).then(|| self.add_rule().unwrap_or_else(|| self.choose_rule()));
         match &self.rate.cause {
             ConflictCause::HotKey(_) | ConflictCause::Unclear if self.is_redis => {
                 self.declare_cache().into_iter().chain([self.use_owners()]).collect()
@@ -97,10 +100,10 @@ impl Diagnosis {
             }
             ConflictCause::WithoutContext { .. }
             | ConflictCause::StaleContext { .. }
-            | ConflictCause::WithoutOrStaleContext { .. } => vec![with_context(self.rate.kind)],
-            ConflictCause::MissingRule { field } => {
-                vec![self.add_rule(field.as_str()).unwrap_or_else(|| self.choose_rule()), self.use_owners()]
+            | ConflictCause::WithoutOrStaleContext { .. } => {
+                [with_context(self.rate.kind)].into_iter().chain(any_rule).collect()
             }
+            ConflictCause::MissingRule { .. } => any_rule.into_iter().chain([self.use_owners()]).collect(),
         }
     }
 
@@ -158,26 +161,50 @@ impl Diagnosis {
         let keyspace = &self.rate.keyspace;
         format!(
             "Choose merge rules for the fields that conflict: `polyarch merge list {keyspace}` shows the current and the \
-             available rules, and `polyarch merge set --help` how to set them."
+             available rules, and `polyarch merge add --help` how to assign one."
         )
     }
 
-    /// A command that keeps the current rules and adds one. Clients choose field names, so there is no command for a name
-    /// that needs escaping or would be read as a pattern.
-    fn add_rule(&self, field: &str) -> Option<String> {
-        let current = self.rules.as_ref().filter(|rules| rules.iter().all(|rule| !rule.is_unlawful))?;
-        let current = current.iter().map(|rule| format!("{}={}", rule.pattern, rule.rule));
-        let rules: Vec<String> = [format!("{field}=lww")].into_iter().chain(current).collect();
-        let is_plain = |rule: &String| escaped(rule.as_bytes()) == *rule && !rule.contains(['\'', '`']);
-        let words: Vec<String> = rules.iter().map(|rule| shell_word(Path::new(rule))).collect();
+    /// Clients choose field names, so there is no command for a name that needs escaping or would be read as a pattern.
+    fn add_rule(&self) -> Option<String> {
+        let is_plain = |field: &&String| escaped(field.as_bytes()) == **field && !field.contains(['\'', '`', '*']);
+        let field = self.field_without_rule.as_ref().filter(is_plain)?;
+        let assignment = shell_word(Path::new(&format!("{field}=lww")));
         let keyspace = &self.rate.keyspace;
-        (rules.iter().all(is_plain) && !field.contains('*')).then(|| {
-            format!(
-                "Give the field a merge rule, for example to keep its latest value: `polyarch merge set {keyspace} {}`. \
-                 `polyarch merge list {keyspace}` shows the other rules.",
-                words.join(" ")
-            )
-        })
+        Some(format!(
+            "Give the field a merge rule, for example to keep its latest value: `polyarch merge add {keyspace} \
+             {assignment}`. `polyarch merge list {keyspace}` shows the other rules, and `polyarch merge define --help` how \
+             to write one."
+        ))
+    }
+}
+
+/// The field of an open conflict that has no rule. A rule helps whatever the likely cause of the conflicts is.
+async fn field_without_rule(client: &Client, rate: &ConflictRateView) -> Option<String> {
+    if rate.kind != KeyspaceKind::Doc {
+        return None;
+    }
+    let query = ConflictQuery {
+        keyspace: Some(rate.keyspace.clone()),
+        key: None,
+        states: vec![ConflictState::Open],
+        since_ms: 0,
+        limit: CONFLICTS_EXAMINED,
+        order: ConflictOrder::Ledger,
+        after: None,
+    };
+    let conflicts = client.conflicts(query).await.map(|page| page.conflicts).unwrap_or_default();
+    // A single value conflicts with another shape, which no rule merges.
+    let open = conflicts.into_iter().find(|conflict| conflict.rule.is_none() && conflict.values.len() > 1);
+    match (open, &rate.cause) {
+        (Some(conflict), _) => Some(conflict.field.as_str().to_owned()),
+        (None, ConflictCause::MissingRule { field }) => {
+            // The cause can be older than the field's rule.
+            let rules = client.field_rules(&rate.keyspace).await.ok()?.rules.rules;
+            let matches = |pattern: PathPattern| pattern.matches(field);
+            (!rules.iter().any(|rule| rule.pattern.parse().is_ok_and(matches))).then(|| field.as_str().to_owned())
+        }
+        (None, _) => None,
     }
 }
 

@@ -185,7 +185,7 @@ fn described(diagnosis: &Diagnosis) -> String {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use polyarch_client::{FieldRule, KeyspaceKind, RoutingPolicy, WriteCounts};
+    use polyarch_client::{KeyspaceKind, RoutingPolicy, WriteCounts};
 
     use super::*;
     use crate::arguments::Arguments;
@@ -204,14 +204,24 @@ mod tests {
     }
 
     fn report(server_id: u32, rate: ConflictRateView) -> Diagnosis {
-        let rule = FieldRule { pattern: "/tags/*".to_owned(), rule: "union".to_owned(), is_unlawful: false };
-        Diagnosis {
-            server_id,
-            placement: None,
-            rate,
-            is_redis: false,
-            routing: Routing::default(),
-            rules: Some(vec![rule]),
+        let field_without_rule = match &rate.cause {
+            ConflictCause::MissingRule { field } => Some(field.as_str().to_owned()),
+            _ => None,
+        };
+        Diagnosis { server_id, placement: None, rate, is_redis: false, routing: Routing::default(), field_without_rule }
+    }
+
+    #[test]
+    fn a_merge_rule_is_suggested_for_documents_whatever_the_cause() {
+        let hot = ConflictCause::HotKey(HotKey { key: "cart".into(), conflicts: 30 });
+        let clock = ConflictCause::SkewedClock { ahead: 3, behind: 1, ahead_ms: 700, conflicts: 40 };
+        let without = ConflictCause::WithoutContext { conflicts: 40 };
+        for cause in [hot, clock, without, ConflictCause::StaleContext { conflicts: 40 }, ConflictCause::Unclear] {
+            let unknown = report(2, rate("k", KeyspaceKind::Doc, 40, cause.clone()));
+            assert!(described(&unknown).contains("`polyarch merge add --help`"), "{cause:?}");
+            let known = Diagnosis { field_without_rule: Some("/a b".to_owned()), ..unknown };
+            assert!(described(&known).contains("`polyarch merge add k '/a b=lww'`"), "{cause:?}");
+            assert!(!described(&report(2, rate("k", KeyspaceKind::Mv, 40, cause))).contains("polyarch merge"));
         }
     }
 
@@ -243,7 +253,7 @@ mod tests {
             "polyarch alarms --explain conflict-rate",
             "hot keys      k\\n (40)",
             "likely cause  a missing merge rule",
-            "`polyarch merge set shop /stock=lww '/tags/*=union'`",
+            "`polyarch merge add shop /stock=lww`",
         ] {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
@@ -256,7 +266,7 @@ mod tests {
                 2,
                 rate("shop", KeyspaceKind::Doc, 40, ConflictCause::MissingRule { field: field.into() }),
             ));
-            assert!(text.contains("`polyarch merge list shop`") && !text.contains("merge set shop"), "{text}");
+            assert!(text.contains("`polyarch merge list shop`") && !text.contains("merge add shop"), "{text}");
             assert!(!text.contains(&field[1..]) || field.contains('\''), "{text:?}");
         }
     }
@@ -280,7 +290,7 @@ mod tests {
             (ConflictCause::Unclear, Routing::default(), "`polyarch keyspace pin k 2`"),
             (clock, Routing::default(), "Set the clocks of members 3 and 1"),
             (ConflictCause::WithoutContext { conflicts: 40 }, Routing::default(), "Client::update"),
-            (ConflictCause::MissingRule { field: "/a".into() }, Routing::default(), "merge set k /a=lww"),
+            (ConflictCause::MissingRule { field: "/a".into() }, Routing::default(), "merge add k /a=lww"),
             (hot(), owned(RoutingPolicy::Prefer, 20), "`polyarch ranges policy k route`"),
             (hot(), owned(RoutingPolicy::Route, 20), "without --force"),
             (hot(), owned(RoutingPolicy::Prefer, 19), "has owners now"),

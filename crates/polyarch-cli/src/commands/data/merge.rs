@@ -1,22 +1,70 @@
-//! `polyarch merge`: list and set the merge rules of document fields.
+//! `polyarch merge`, and the assignment of merge rules to the fields of a keyspace.
 
 use clap::Subcommand;
-use polyarch_client::{FieldRule, FieldRules};
+use polyarch_client::{Client, Error, FieldRule, FieldRules, Written};
 
+use super::lua_rules::{self, CheckRule, DefineRule, ShowRule, TryRule, UndefineRule};
 use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::FieldRulesObject;
-use crate::terminal::Output;
+use crate::terminal::{Output, escaped, note};
 
-/// List, set and check the merge rules of document fields
+/// Define, assign and check the merge rules of document fields
 #[derive(Debug, Subcommand)]
 pub(crate) enum Merge {
-    /// Replace the merge rules of a document keyspace
+    /// Store or replace a rule in Lua
+    Define(DefineRule),
+    /// Print the result of a rule for some values
+    Try(TryRule),
+    /// Run the convergence check on a rule; the exit status is 3 if it finds a counterexample
+    Check(CheckRule),
+    /// Print the source of a stored rule
+    Show(ShowRule),
+    /// Remove a stored rule that no keyspace uses
+    Undefine(UndefineRule),
+    /// Assign a rule to fields of a document keyspace, and keep the other assignments
+    #[command(after_help = "\
+FIELDS is a JSON Pointer in which `*` matches any name and a final `**` matches all nested fields. The assignment replaces \
+one with the same FIELDS, and takes precedence over more general ones. `polyarch merge list KEYSPACE` shows the available \
+rules.
+
+With --json: {\"gtid\", \"hlc\", \"token\"}
+
+Example:
+  polyarch merge add profiles /visits=max")]
+    Add {
+        /// Keyspace name or id
+        keyspace: String,
+        /// The assignment
+        #[arg(value_name = "FIELDS=RULE", value_parser = parse_rule)]
+        rule: FieldRule,
+        /// Accept a rule that fails the convergence check; nodes may then return different documents permanently
+        #[arg(long)]
+        accept_unlawful: bool,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Remove one assignment from a document keyspace
+    #[command(after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}\n\n\
+        Example:\n  polyarch merge remove profiles /visits")]
+    Remove {
+        /// Keyspace name or id
+        keyspace: String,
+        /// The pattern of the assignment
+        fields: String,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
+    /// Replace all assignments of a document keyspace
     #[command(after_help = "\
 Each rule has the form FIELDS=RULE. FIELDS is a JSON Pointer in which `*` matches any name and a final `**` matches all \
 nested fields. The first matching rule applies. A field without a rule keeps all concurrent values, and reads return the \
-latest. `polyarch merge list` shows the available rules.
+latest. `polyarch merge list KEYSPACE` shows the available rules.
+
+The command names the assignments that it removes. `polyarch merge add` keeps them.
 
 Each rule must pass a convergence check. A rule that could leave nodes with different documents is rejected with a \
 counterexample.
@@ -38,25 +86,22 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Show the rules of a keyspace, and whether all members apply them
-    #[command(after_help = "With --json: {\"rules\": [{\"fields\", \"rule\", \"unlawful\"}], \"version\", \"hash\", \
-        \"not_applied\": [{\"rule\", \"members\"}], \"known\", \"merged\"}\n\n\
-        Example:\n  polyarch merge list profiles")]
+    /// Show the assignments of a keyspace and whether all members apply them, or the stored rules
+    #[command(after_help = "\
+With --json: {\"rules\": [{\"fields\", \"rule\", \"unlawful\"}], \"version\", \"hash\", \
+\"not_applied\": [{\"rule\", \"members\"}], \"known\", \"merged\"}
+
+Without a keyspace, each line has a stored rule, the write that defined it, and the keyspaces that use it. With --json: \
+{\"name\", \"version\", \"source\", \"samples\", \"keyspaces\"}
+
+Example:
+  polyarch merge list profiles")]
     List {
         /// Keyspace name or id
-        keyspace: String,
-        /// Print one JSON object
+        keyspace: Option<String>,
+        /// Print JSON
         #[arg(long)]
         json: bool,
-    },
-    /// Run the convergence check on a rule; the exit status is 3 if it finds a counterexample
-    #[command(after_help = "Example:\n  polyarch merge check stock --keyspace products")]
-    Check {
-        /// The rule's name
-        rule: String,
-        /// Also test with values from this keyspace
-        #[arg(long)]
-        keyspace: Option<String>,
     },
 }
 
@@ -64,48 +109,83 @@ fn parse_rule(text: &str) -> Result<FieldRule, String> {
     let (pattern, rule) = text.rsplit_once('=').ok_or("expected FIELDS=RULE, as in /tags=union")?;
     let _: polyarch_crdt::merge::PathPattern =
         pattern.parse().map_err(|error: polyarch_crdt::merge::PatternError| error.to_string())?;
-    Ok(FieldRule { pattern: pattern.to_owned(), rule: rule.to_owned(), is_unlawful: false })
+    Ok(FieldRule::new(pattern, rule))
 }
 
 impl Merge {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
+            Self::Define(define) => define.run(connection),
+            Self::Try(trial) => trial.run(connection),
+            Self::Check(check) => check.run(connection),
+            Self::Show(show) => show.run(connection),
+            Self::Undefine(undefine) => undefine.run(connection),
+            Self::Add { keyspace, rule, accept_unlawful, json } => connection.run(async |connection| {
+                let rule = FieldRule { is_unlawful: accept_unlawful, ..rule };
+                let add = async |client: &Client| client.add_field_rule(&keyspace, rule).await;
+                let (written, removed) = removed_by(&connection.client, &keyspace, add).await?;
+                if let Some(removed) = removed {
+                    note(&format!("the assignment replaces {removed}"));
+                }
+                print_written(&written, json)
+            }),
+            Self::Remove { keyspace, fields, json } => connection.run(async |connection| {
+                print_written(&connection.client.remove_field_rule(&keyspace, &fields).await?, json)
+            }),
             Self::Set { keyspace, mut rules, accept_unlawful, json } => connection.run(async |connection| {
                 // The node clears the flag of rules that pass the check.
                 rules.iter_mut().for_each(|rule| rule.is_unlawful = accept_unlawful);
-                let written = connection.client.set_field_rules(&keyspace, FieldRules { rules }).await?;
+                let set = async |client: &Client| client.set_field_rules(&keyspace, FieldRules { rules }).await;
+                let (written, removed) = removed_by(&connection.client, &keyspace, set).await?;
+                if let Some(removed) = removed {
+                    note(&format!("removed {removed}; `merge set` replaces all assignments, and `merge add` only one"));
+                }
                 print_written(&written, json)
             }),
-            Self::List { keyspace, json } => connection.run(async |connection| {
-                let view = connection.client.field_rules(&keyspace).await?;
-                let mut output = Output::stdout();
-                if json {
-                    output.json(&FieldRulesObject::from(&view))?;
-                    return output.flush();
-                }
-                for rule in &view.rules.rules {
-                    let mark =
-                        if rule.is_unlawful { "\t(accepted although it fails the convergence check)" } else { "" };
-                    let (pattern, name) = (output.cell(&rule.pattern), output.cell(&rule.rule));
-                    output.line(format_args!("{pattern}\t{name}{mark}"))?;
-                }
-                for (rule, members) in &view.disagreements {
-                    let members: Vec<String> = members.iter().map(u32::to_string).collect();
-                    output.line(format_args!(
-                        "`{rule}` is disabled: it is missing or has a different version on members {}",
-                        members.join(", ")
-                    ))?;
-                }
-                output.line(format_args!("rules available on this node: {}", view.known.join(", ")))?;
-                output.line(format_args!("fields merged by a rule since the node started: {}", view.merged))?;
-                output.flush()
-            }),
-            Self::Check { rule, keyspace } => connection.run(async |connection| {
-                connection.client.check_merge_rule(&rule, keyspace.as_deref()).await?;
-                let mut output = Output::stdout();
-                output.line(format_args!("`{rule}` passed the convergence check: no counterexample was found"))?;
-                output.flush()
+            Self::List { keyspace, json } => connection.run(async |connection| match keyspace {
+                Some(keyspace) => list(&connection.client, &keyspace, json).await,
+                None => lua_rules::list_stored(&connection.client, json).await,
             }),
         }
     }
+}
+
+/// Changes the assignments of a keyspace, and also returns those that are gone, as `FIELDS=RULE`.
+async fn removed_by(
+    client: &Client,
+    keyspace: &str,
+    change: impl AsyncFnOnce(&Client) -> Result<Written, Error>,
+) -> Result<(Written, Option<String>), Failure> {
+    let session = client.session();
+    let before = session.field_rules(keyspace).await?.rules;
+    let written = change(&session).await?;
+    let after =
+        session.field_rules(keyspace).await.map_err(|error| Failure::from(error).after("the write succeeded"))?;
+    let text = |rule: &FieldRule| format!("`{}={}`", escaped(rule.pattern.as_bytes()), rule.rule);
+    let removed: Vec<String> = before.missing_from(&after.rules).map(text).collect();
+    Ok((written, (!removed.is_empty()).then(|| removed.join(", "))))
+}
+
+async fn list(client: &Client, keyspace: &str, json: bool) -> Result<(), Failure> {
+    let view = client.field_rules(keyspace).await?;
+    let mut output = Output::stdout();
+    if json {
+        output.json(&FieldRulesObject::from(&view))?;
+        return output.flush();
+    }
+    for rule in &view.rules.rules {
+        let mark = if rule.is_unlawful { "\t(accepted although it fails the convergence check)" } else { "" };
+        let (pattern, name) = (output.cell(&rule.pattern), output.cell(&rule.rule));
+        output.line(format_args!("{pattern}\t{name}{mark}"))?;
+    }
+    for (rule, members) in &view.disagreements {
+        let members: Vec<String> = members.iter().map(u32::to_string).collect();
+        output.line(format_args!(
+            "`{rule}` is disabled: it is missing or has a different version on members {}",
+            members.join(", ")
+        ))?;
+    }
+    output.line(format_args!("rules available on this node: {}", view.known.join(", ")))?;
+    output.line(format_args!("fields merged by a rule since the node started: {}", view.merged))?;
+    output.flush()
 }

@@ -12,6 +12,7 @@ pub(crate) mod expiry;
 mod idempotency;
 pub(crate) mod ids;
 pub(crate) mod keyspace;
+mod lua_rules;
 pub(crate) mod merge;
 pub(crate) mod ranges;
 pub(crate) mod record;
