@@ -10,6 +10,7 @@ use polyarch_store::StoreConfig;
 use crate::coordination::{self, invariants};
 use crate::ownership;
 use crate::redis;
+use crate::rules;
 
 /// A seeded bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,12 +76,18 @@ impl Bug {
         }
     }
 
+    /// The same for a bug that only rule scenarios expose.
+    pub fn rule_invariant(self) -> Option<&'static str> {
+        (self.name == "lost-definition-unreported").then_some(rules::documents_follow_rules::NAME)
+    }
+
     /// The first seed of the scenarios that expose the bug. [`Bug::first_seed`] counts from it.
     pub fn seeds_begin(self) -> u64 {
         match (self.coordination_invariant(), self.ownership_invariant()) {
             (Some(_), _) => coordination::SEEDS.start,
             (_, Some(_)) => ownership::SEEDS.start,
             _ if self.redis_invariant().is_some() => redis::SEEDS.start,
+            _ if self.rule_invariant().is_some() => rules::SEEDS.start,
             _ => 0,
         }
     }
@@ -107,7 +114,7 @@ impl Bug {
 }
 
 /// All seeded bugs.
-pub const BUGS: [Bug; 87] = [
+pub const BUGS: [Bug; 88] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -222,6 +229,7 @@ pub const BUGS: [Bug; 87] = [
     Bug { name: "index-ignores-peers", what: "the write sets of peers do not update the indexes of collections" },
     Bug { name: "index-survives-snapshot", what: "the indexes of collections are kept when a snapshot is merged" },
     Bug { name: "single-group-cursor", what: "a consumer group skips an entry that arrives late from another site" },
+    Bug { name: "lost-definition-unreported", what: "concurrent definitions of a merge rule raise no alarm" },
 ];
 
 /// The bug of a name.

@@ -19,6 +19,7 @@ use crate::ownership;
 use crate::quiet::{Quiet, leave_nodes};
 use crate::redis;
 use crate::rng::Rng;
+use crate::rules;
 use crate::scenario::Scenario;
 
 /// A run.
@@ -82,6 +83,9 @@ impl Case {
         }
         if redis::SEEDS.contains(&self.seed) {
             scenario.draw_redis(&mut Rng::stream(self.seed, "redis", &[]));
+        }
+        if rules::SEEDS.contains(&self.seed) {
+            scenario.draw_rules(&mut Rng::stream(self.seed, "rules", &[]));
         }
         if let Some(nodes) = self.nodes {
             leave_nodes(&mut scenario, nodes);

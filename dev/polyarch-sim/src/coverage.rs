@@ -11,6 +11,7 @@ use crate::coordination::{self, Outcome};
 use crate::formation::Formation;
 use crate::ownership;
 use crate::redis;
+use crate::rules;
 use crate::scenario::{ACTS, FAULTS, LogRemoval, SHAPES, Scenario};
 use crate::workloads::WORKLOADS;
 use crate::world::Report;
@@ -115,6 +116,9 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
     for outcome in redis::Outcome::ALL.iter().filter(|_| scenario.redis.is_some()) {
         add(Kind::new("outcome", outcome), times(report.redis_outcomes.get(outcome)));
     }
+    for outcome in rules::Outcome::ALL.iter().filter(|_| scenario.rules.is_some()) {
+        add(Kind::new("outcome", outcome), times(report.rule_outcomes.get(outcome)));
+    }
     add(Kind::new("machines", scenario.formation), 1);
     if scenario.formation == Formation::Drawn {
         add(Kind::new("topology", scenario.shape), 1);
@@ -160,6 +164,7 @@ impl Coverage {
             _ if coordination::SEEDS.contains(&seed) => Self::of_outcomes(&Outcome::ALL),
             _ if ownership::SEEDS.contains(&seed) => Self::of_outcomes(&ownership::Outcome::ALL),
             _ if redis::SEEDS.contains(&seed) => Self::of_outcomes(&redis::Outcome::ALL),
+            _ if rules::SEEDS.contains(&seed) => Self::of_outcomes(&rules::Outcome::ALL),
             _ => Self::default(),
         }
     }

@@ -12,6 +12,7 @@
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
+//! - [`rules`]: scenarios for merge rules in Lua
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
 //! - [`registers`], [`History`]: the expected state, derived from external observations
 //! - [`evidence`]: the permitted effects of disk corruption, derived in the same way
@@ -41,6 +42,7 @@ pub mod ownership;
 pub mod quiet;
 pub mod redis;
 pub mod registers;
+pub mod rules;
 pub mod run;
 pub mod run_history;
 pub mod scenario;

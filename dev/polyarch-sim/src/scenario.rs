@@ -224,6 +224,8 @@ pub struct Scenario {
     pub ownership: Option<ownership::Settings>,
     /// The settings of a Redis scenario.
     pub redis: Option<redis::Settings>,
+    /// The configuration of every node in a rule scenario.
+    pub rules: Option<polyarch_protocol::CoordinationConfig>,
 }
 
 impl Scenario {
@@ -328,6 +330,7 @@ impl Scenario {
             coordination: None,
             ownership: None,
             redis: None,
+            rules: None,
         };
         if is_mixed && scenario.reach.is_some() {
             // Links of version 1 do not report that a removed member was readmitted. A member that reaches only such
@@ -349,9 +352,9 @@ impl Scenario {
         }
     }
 
-    /// Whether it is not a coordination, ownership or Redis scenario.
+    /// Whether it is not a coordination, ownership, Redis or rule scenario.
     pub(crate) fn is_replication(&self) -> bool {
-        self.coordination.is_none() && self.ownership.is_none() && self.redis.is_none()
+        self.coordination.is_none() && self.ownership.is_none() && self.redis.is_none() && self.rules.is_none()
     }
 
     /// Restricts the run to the history checkers. Only the invariants can determine what a fault destroyed, so all
@@ -435,6 +438,7 @@ impl Scenario {
             coordination: None,
             ownership: None,
             redis: None,
+            rules: None,
         }
     }
 }

@@ -9,7 +9,7 @@ use clap::Args;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::run::{Plan, TWICE_EACH, Totals, capture_panics};
 use polyarch_sim::run_history::{self, Entry};
-use polyarch_sim::{coordination, ownership, redis};
+use polyarch_sim::{coordination, ownership, redis, rules};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
 
@@ -31,6 +31,9 @@ pub(crate) struct Seeds {
     /// Run Redis scenarios: the seeds count from 7000000000.
     #[arg(long, conflicts_with_all = ["coordination", "ownership"])]
     redis: bool,
+    /// Run scenarios of merge rules: the seeds count from 6000000000.
+    #[arg(long, conflicts_with_all = ["coordination", "ownership", "redis"])]
+    rules: bool,
     /// Start no new seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
@@ -97,8 +100,12 @@ pub(crate) fn run(asked: &Seeds) -> ExitCode {
 
 fn seeds_of(asked: &Seeds) -> Range<u64> {
     let mut seeds = if asked.fresh { outside::fresh_seed()..u64::MAX } else { asked.seeds.clone() };
-    let families =
-        [(asked.coordination, coordination::SEEDS), (asked.ownership, ownership::SEEDS), (asked.redis, redis::SEEDS)];
+    let families = [
+        (asked.coordination, coordination::SEEDS),
+        (asked.ownership, ownership::SEEDS),
+        (asked.redis, redis::SEEDS),
+        (asked.rules, rules::SEEDS),
+    ];
     if let Some((_, Range { start, end })) = families.into_iter().find(|(is_asked, _)| *is_asked) {
         let first = start + seeds.start % (end - start);
         seeds = first..end.min(first.saturating_add(seeds.end.saturating_sub(seeds.start)));

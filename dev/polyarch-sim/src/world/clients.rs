@@ -111,6 +111,9 @@ impl World {
             if self.scenario.redis.is_some() {
                 return self.redis_step(client);
             }
+            if self.scenario.rules.is_some() {
+                return self.rules_step(client);
+            }
             match self.scenario.ownership {
                 Some(_) => self.ownership_step(client),
                 None => self.client_asks(client),

@@ -23,6 +23,7 @@ mod ownership;
 mod queue;
 mod redis;
 mod repairs;
+mod rules;
 mod scripted;
 mod snapshots;
 mod streams;
@@ -106,6 +107,8 @@ pub struct Report {
     pub ownership_outcomes: BTreeMap<crate::ownership::Outcome, usize>,
     /// What the mechanisms of a Redis scenario did.
     pub redis_outcomes: BTreeMap<crate::redis::Outcome, usize>,
+    /// What the rules of a rule scenario did.
+    pub rule_outcomes: BTreeMap<crate::rules::Outcome, usize>,
     /// Times that all others knew of a member's removal.
     pub removals: usize,
     /// The kinds of events that the scenario selected, and how often they occurred.
@@ -692,6 +695,7 @@ impl World {
         let mut ledgers = Vec::new();
         for at in 0..self.members() {
             self.inspect(at)?;
+            self.check_rules(at, &crate::rules::workload::KEYS)?;
             let server_id = self.nodes[at].server_id;
             let is_full = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.is_full());
             full_disk_is_survived::check_end(server_id, is_full)?;

@@ -134,6 +134,7 @@ impl World {
             coordination: match (&self.scenario.coordination, &self.scenario.ownership) {
                 (Some(settings), _) => settings.config.clone(),
                 (_, Some(settings)) => self.with_confirmation(at, &settings.config),
+                _ if let Some(config) = &self.scenario.rules => config.clone(),
                 _ => self.scenario.redis.as_ref().map(|settings| settings.config.clone()).unwrap_or_default(),
             },
         }
@@ -532,6 +533,8 @@ impl World {
                     self.observe_answer(at, response.id, &response.result)?;
                 } else if tag.connection == super::redis::CONNECTION {
                     self.observe_redis_answer(tag.request, &result)?;
+                } else if tag.connection == super::rules::CONNECTION {
+                    self.observe_rules_answer(&result);
                 } else if CONNECTIONS.contains(&tag.connection) {
                     self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {

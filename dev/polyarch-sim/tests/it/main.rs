@@ -7,6 +7,7 @@ mod exhaustive;
 mod ownership_seeds;
 mod redis_seeds;
 mod regressions;
+mod rule_seeds;
 mod scripts;
 mod seeds;
 mod shrink;
