@@ -147,6 +147,9 @@ impl Merging {
         candidates: Vec<Candidate>,
     ) -> Result<Applied, String> {
         let rule = self.rule(catalog, name)?;
+        if is_built_in(name) {
+            return Ok(Ok(rule.merge("", &candidates)));
+        }
         Ok(self.run_custom(rule, String::new(), candidates).unwrap_or_else(|| Err(timed_out())))
     }
 
