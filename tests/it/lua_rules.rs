@@ -100,8 +100,8 @@ async fn rules_that_loop_fail_or_keep_state_give_equal_documents_on_every_node()
     let client = &clients[0];
     client.create_keyspace("d", KeyspaceKind::Doc).await.unwrap();
     let draft = RuleRef::Draft { name: "troubled", source: TROUBLED };
-    let trial = client.try_rule(draft, &[json!(1), json!(4242)]).await;
-    assert_eq!(trial, Ok(RuleTrial::Failed("line 9: unlucky".to_owned())));
+    let trial = client.try_rule(draft, &[json!(1), json!(4242)]).await.unwrap();
+    assert_eq!(trial, RuleTrial::Failed("line 9: unlucky".to_owned()));
     let looping = client.define_merge_rule("troubled", TROUBLED, &[json!(1), json!(4243)]).await;
     assert!(matches!(&looping, Err(Error::Refused(Refusal::Unlawful(why))) if why.contains("reached a limit")));
     client.define_merge_rule("troubled", TROUBLED, &[]).await.unwrap();
