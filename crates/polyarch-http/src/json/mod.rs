@@ -4,6 +4,7 @@ mod cluster;
 mod conflict;
 mod document;
 mod record;
+mod rules;
 mod watch;
 
 pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, RangeObject, range_text};
@@ -12,6 +13,7 @@ pub(crate) use document::CandidateObject;
 pub use document::{ConflictsObject, DocumentObject};
 pub(crate) use record::text_or_base64;
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
+pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
 pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor};
 
 /// GTIDs as text.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_protocol::RedisLimit;
 use polyarch_protocol::client::{
-    ClientRequest, ClientResponse, Execution, Refusal, Request, RequestV3, Response, ResponseV3,
+    ClientCodec, ClientRequest, ClientResponse, Execution, Refusal, Request, RequestV3, Response, ResponseV3,
 };
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::redis::{COMMANDS_MAX, Commands, DatabaseId, LARGE_REQUEST_BYTES_MAX, Replies};
@@ -123,6 +123,20 @@ impl LocalConnection {
         self.submit(ClientRequest { id: 0, wait_ms, token: Some(token), request }).await
     }
 
+    /// Like [`send_after`](Self::send_after), for any request of client protocol 3. It waits for the response.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    #[doc(hidden)]
+    pub async fn call_v3_after(&self, request: RequestV3, token: Bytes, wait: Duration) -> Result<ResponseV3, Refusal> {
+        let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
+        let frame = ClientCodec::new(3).encode(&ClientRequest { id: 0, wait_ms, token: Some(token), request });
+        let (caller, response) = oneshot::channel();
+        // If the node has stopped, the dropped sender reports that.
+        let _ = self.requests.send((self.admit(&frame).await, caller)).await;
+        response.await.unwrap_or(Err(Refusal::Stopping))
+    }
+
     /// Runs a Redis read of a few records on the calling thread, with the same authorization as any request. It does not
     /// wait for unanswered requests of this connection. Returns `None` if the request must be [sent](Self::send).
     pub fn try_read(&self, request: &mut Request) -> Option<Result<Response, Refusal>> {
@@ -191,8 +205,8 @@ impl LocalConnection {
             return Received::Rejected(0, Refusal::WriteTooLong { len, max });
         }
         let permit = self.client.reserve(frame.len()).await;
-        match ClientRequest::decode(frame) {
-            Ok(request) => Received::Request(request.map(RequestV3::from), permit),
+        match ClientRequest::decode_v3(frame) {
+            Ok(request) => Received::Request(request, permit),
             Err(error) => Received::Rejected(0, Refusal::Malformed(error.to_string())),
         }
     }

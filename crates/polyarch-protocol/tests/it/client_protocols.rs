@@ -11,6 +11,7 @@ use polyarch_protocol::client::{
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
+use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
 use polyarch_protocol::{Digest, PeerDigest};
 use polyarch_redis::{Invocation, Value};
 use serde_json::json;
@@ -265,6 +266,18 @@ fn open_conflicts_reach_clients_of_protocol_3_and_change_no_other_frame() {
         let frozen = response(Ok(result.clone().into_frozen())).encode();
         assert_eq!(node(version).encode(response(Ok(result.clone()))), frozen, "{result:?} on {version}");
     }
+}
+
+#[test]
+fn only_protocol_3_carries_queries_about_merge_rules() {
+    let request =
+        numbered(RequestV3::Rules(RuleQuery::Try { rule: "r".into(), source: None, values: vec!["1".into()] }));
+    let frame = ClientCodec::new(3).encode(&request);
+    assert_eq!(frame, b"q\x01\xac\x02\x05\x01\x01t\x03\x02\x01r\x00\x01\x011");
+    assert_eq!(node(3).decode(&frame).as_ref(), Ok(&request));
+    assert_eq!((request.request.class().since, request.request.into_frozen()), (3, None));
+    let report = response(Ok(ResponseV3::Rules(RuleReport::Try(RuleTrial::Merged("1".into())))));
+    assert_eq!(ClientCodec::new(3).decode(&node(3).encode(report.clone())), Ok(report));
 }
 
 #[test]

@@ -12,6 +12,7 @@ pub(crate) mod expiry;
 mod idempotency;
 pub(crate) mod ids;
 pub(crate) mod keyspace;
+mod lua_rules;
 pub(crate) mod merge;
 mod open_conflicts;
 pub(crate) mod ranges;
