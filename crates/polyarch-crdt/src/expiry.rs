@@ -124,6 +124,13 @@ pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     values(record).map(|(_, sibling)| deadlines.get(sibling.dot)).filter(|deadline| *deadline > now_ms).max()
 }
 
+/// When the next visible value of a record expires, which may be [`NEVER`].
+pub fn next_deadline(record: &Record, now_ms: u64) -> u64 {
+    let deadlines = Deadlines::of(record);
+    let all = values(record).map(|(_, sibling)| deadlines.get(sibling.dot));
+    all.filter(|deadline| *deadline > now_ms).min().unwrap_or(NEVER)
+}
+
 /// The deadline of the value that the write set `dot` put into a record, which may be [`NEVER`].
 pub fn deadline_of_value(record: &Record, dot: Dot) -> u64 {
     Deadlines::of(record).get(dot)

@@ -86,7 +86,7 @@ pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompres
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::{one_line, plural};
-pub use watch::{WatchStep, Watcher};
+pub use watch::{KeyStep, WatchStep, Watcher, client_key};
 
 pub mod client {
     //! The client protocol: requests and responses.
@@ -96,6 +96,7 @@ pub mod client {
 
     pub use crate::api::codecs::{ClientCodec, NodeCodec};
     pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
+    pub use crate::api::state::{StateCursor, StatePage, StateProgress, StateRequest};
     pub use crate::api::v3::{RequestV3, ResponseV3};
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{

@@ -4,6 +4,8 @@
 //! point that the set includes, skips the write sets in it, and returns the others in log order. Each write set is
 //! therefore returned once, after its dependencies.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
 use polyarch_redis::{Part, Place};
@@ -42,6 +44,16 @@ pub enum WatchStep {
     Again,
     /// The end of the visible log: poll again when the node has applied more.
     Idle,
+}
+
+/// The result of [`Watcher::poll_keys`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+pub struct KeyStep {
+    /// The matching keys of each write set that has any, in order and without duplicates.
+    pub write_sets: Vec<Vec<Bytes>>,
+    /// Whether more of the visible log remains to be read.
+    pub has_more: bool,
 }
 
 impl Watcher {
@@ -101,50 +113,93 @@ impl Watcher {
         applied: &AppliedSet,
     ) -> Result<WatchStep, Refusal> {
         let kind = kind_of(self.keyspace, catalog)?;
+        let mut events = Vec::new();
+        let mut cursor_dots = 0;
+        let has_more = self.advance(log, applied, &mut |watcher, write_set| {
+            let changes = watcher.changes(write_set.changes, kind);
+            if !changes.is_empty() {
+                cursor_dots += watcher.passed.len_beyond_base();
+                events.push(WriteEvent { cursor: watcher.cursor(), gtid: write_set.dot, hlc: write_set.hlc, changes });
+            }
+            if cursor_dots > STEP_CURSOR_DOTS_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        // The next poll meets an error again.
+        if !events.is_empty() {
+            return Ok(WatchStep::Events(events));
+        }
+        Ok(if has_more? { WatchStep::Again } else { WatchStep::Idle })
+    }
+
+    /// Like [`poll`](Self::poll), but returns only keys, and also those of changes that are no events, such as deadlines.
+    /// `kind` is the kind of the keyspace.
+    ///
+    /// # Errors
+    /// [`Refusal::WatchGap`] if this node's log is missing a write set after the cursor.
+    pub fn poll_keys(
+        &mut self,
+        log: &impl LogSource,
+        kind: KeyspaceKind,
+        applied: &AppliedSet,
+    ) -> Result<KeyStep, Refusal> {
+        let mut write_sets = Vec::new();
+        let has_more = self.advance(log, applied, &mut |watcher, write_set| {
+            let keys = watcher.keys(&write_set.changes, kind);
+            if !keys.is_empty() {
+                write_sets.push(keys);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(KeyStep { write_sets, has_more: has_more && !self.passed.includes_all(applied) })
+    }
+
+    /// The position after the write sets that were read.
+    pub fn cursor(&self) -> Cursor {
+        Cursor { cluster: self.cluster, keyspace: self.keyspace, passed: BasedSet::from(&self.passed) }
+    }
+
+    /// Passes the write sets of the next part of the log, and calls `visit` after each. Returns whether more may follow.
+    fn advance(
+        &mut self,
+        log: &impl LogSource,
+        applied: &AppliedSet,
+        visit: &mut dyn FnMut(&Self, WriteSet) -> ControlFlow<()>,
+    ) -> Result<bool, Refusal> {
         if self.passed.includes_all(applied) {
-            return Ok(WatchStep::Idle);
+            return Ok(false);
         }
         let seek = || Some(log.last_mark(&|heads| self.passed.includes_all(heads.applied()))?.position);
         let from = self.next.take().or_else(seek).ok_or(Refusal::WatchGap)?;
         let batch = match log.read(from, STEP_BYTES) {
             Ok(batch) => batch,
-            Err(LogReadError::Removed(_)) => return Ok(WatchStep::Again),
+            Err(LogReadError::Removed(_)) => return Ok(true),
             Err(error) => return Err(Refusal::Unreadable(error.to_string())),
         };
         self.follow_base(applied);
         self.next = Some(from);
-        let (mut events, mut cursor_dots) = (Vec::new(), 0);
-        let or = |events: Vec<WriteEvent>, step| if events.is_empty() { step } else { Ok(WatchStep::Events(events)) };
         for bytes in &batch.write_sets {
             let unreadable = |error: crate::model::write_set::WriteSetError| Refusal::Unreadable(error.to_string());
             let dot = WriteSet::peek_dot(bytes).map_err(unreadable)?;
             if self.passed.includes(dot) {
                 continue;
             }
-            if !applied.includes(dot) || cursor_dots > STEP_CURSOR_DOTS_MAX {
-                return or(events, Ok(WatchStep::Idle));
+            if !applied.includes(dot) {
+                return Ok(false);
             }
             let write_set = WriteSet::decode(bytes).map_err(unreadable)?;
             if !self.is_next(&write_set) {
-                return or(events, Err(Refusal::WatchGap));
+                return Err(Refusal::WatchGap);
             }
             self.passed.reach(dot);
-            let changes = self.changes(write_set.changes, kind);
-            if !changes.is_empty() {
-                cursor_dots += self.passed.len_beyond_base();
-                events.push(WriteEvent { cursor: self.cursor(), gtid: dot, hlc: write_set.hlc, changes });
+            if visit(self, write_set).is_break() {
+                return Ok(true);
             }
         }
         let is_skipped = |heads: &crate::model::chain::ChainHeads| !self.passed.includes_all(heads.applied());
         if batch.joined.as_deref().is_some_and(is_skipped) && !seeded_bug("watch-across-a-snapshot") {
-            return or(events, Err(Refusal::WatchGap));
+            return Err(Refusal::WatchGap);
         }
         self.next = Some(batch.next);
-        or(events, Ok(if batch.next == from { WatchStep::Idle } else { WatchStep::Again }))
-    }
-
-    fn cursor(&self) -> Cursor {
-        Cursor { cluster: self.cluster, keyspace: self.keyspace, passed: BasedSet::from(&self.passed) }
+        Ok(batch.next != from)
     }
 
     /// Keeps cursors short by expressing them relative to the node's base.
@@ -168,6 +223,26 @@ impl Watcher {
         // A counter is stored in several fields.
         changes.dedup();
         changes
+    }
+
+    fn keys(&self, changes: &[Change], kind: KeyspaceKind) -> Vec<Bytes> {
+        let watched = changes.iter().filter(|change| change.keyspace == self.keyspace);
+        let mut keys: Vec<Bytes> = watched.filter_map(|change| client_key(self.keyspace, kind, &change.key)).collect();
+        keys.retain(|key| key.starts_with(&self.prefix));
+        keys.sort_unstable();
+        keys.dedup();
+        keys
+    }
+}
+
+/// The key under which clients read a stored record. It is a copy, so that it keeps no buffer of the log in memory.
+pub fn client_key(keyspace: KeyspaceId, kind: KeyspaceKind, stored: &[u8]) -> Option<Bytes> {
+    if keyspace.is_redis() {
+        Place::parse(stored).map(|place| place.key.into_owned().into())
+    } else if kind == KeyspaceKind::Set {
+        split_element(stored).map(|(set, _)| set.into())
+    } else {
+        Some(Bytes::copy_from_slice(stored))
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod access;
 pub(crate) mod admission;
 pub(crate) mod authorize;
 mod conflicts;
+mod live;
 pub(crate) mod local;
 pub(crate) mod lua_rules;
 pub(crate) mod merge;

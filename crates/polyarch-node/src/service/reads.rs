@@ -129,7 +129,7 @@ impl Service {
     }
 
     /// All elements of a set, if they fit in a response.
-    fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
+    pub(super) fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
         let elements = self.view.records.scan(&range, SET_BUDGET);
         let elements = elements.map_err(|error| Refusal::Unreadable(error.to_string()))?;
@@ -262,7 +262,7 @@ impl Service {
 pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) kind: KeyspaceKind,
-    catalog: Arc<Catalog>,
+    pub(super) catalog: Arc<Catalog>,
 }
 
 pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {
@@ -280,7 +280,7 @@ fn element_of((key, record): &(RecordKey, Arc<Record>)) -> Option<(&[u8], &Recor
 
 /// The size of a record in a response: its values, and for each field its name in the document and twice in the
 /// context, with a hash and dots.
-fn bytes_of(record: &Record) -> usize {
+pub(super) fn bytes_of(record: &Record) -> usize {
     let field = |field: &polyarch_crdt::Field| {
         let values: usize = field.siblings().iter().map(|sibling| sibling.value.len()).sum();
         let name = field.path().as_str().len();
@@ -298,7 +298,7 @@ pub(super) fn check_fits(len: usize) -> Result<(), Refusal> {
 }
 
 /// The error for a record that blocks a scan. It names the key, so that the client can resolve the siblings.
-fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
+pub(super) fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
     let key = record_key.key_bytes();
     let len = len as u64;
     let max = RECORD_BYTES_MAX as u64;

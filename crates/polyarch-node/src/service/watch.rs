@@ -16,7 +16,7 @@ use super::access::principal::CachedPermissions;
 use crate::long_work::work_on_log;
 
 /// The longest that a request may wait for a change.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 impl Service {
     /// Responds with the next changes, or without any when the wait ends. `kept` is the watcher of the connection's last
@@ -62,10 +62,10 @@ impl Service {
 }
 
 /// Counts a request for as long as it runs.
-struct Counted<'a>(&'a AtomicUsize);
+pub(super) struct Counted<'a>(&'a AtomicUsize);
 
 impl<'a> Counted<'a> {
-    fn new(count: &'a AtomicUsize) -> Self {
+    pub(super) fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }

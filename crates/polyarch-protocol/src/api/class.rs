@@ -237,6 +237,7 @@ impl RequestV3 {
             Self::Placements => RequestClass::PLACEMENTS,
             Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
             Self::Rules(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred),
+            Self::State(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
         }
     }
 

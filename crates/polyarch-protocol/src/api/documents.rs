@@ -29,7 +29,7 @@ impl OpenConflict {
 }
 
 /// A record and its open conflicts, from one read.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RecordRead {
     /// The record.

@@ -22,6 +22,7 @@ pub mod redis;
 pub(crate) mod redis_limit;
 mod refusal;
 pub mod rules;
+pub(crate) mod state;
 mod status;
 pub mod users;
 pub(crate) mod v3;

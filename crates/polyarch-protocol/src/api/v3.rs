@@ -14,6 +14,7 @@ use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
+use crate::api::state::{StatePage, StateRequest};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, Written, forward};
 use crate::codec::{self, CodecError, Kind};
 
@@ -32,6 +33,8 @@ pub enum RequestV3 {
     },
     /// Lists, checks or tries merge rules.
     Rules(RuleQuery),
+    /// Waits for the next page of live state.
+    State(Box<StateRequest>),
 }
 
 /// A response of client protocol 3.
@@ -49,6 +52,8 @@ pub enum ResponseV3 {
     Documents(Response, Vec<Vec<OpenConflict>>),
     /// To [`RequestV3::Rules`].
     Rules(RuleReport),
+    /// To [`RequestV3::State`].
+    State(Box<StatePage>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -58,6 +63,7 @@ enum EncodedRequest<'a> {
     SizeLimit(Cow<'a, str>),
     Invocations(Mode, #[serde(deserialize_with = "invocations")] Cow<'a, [(DatabaseId, Invocation)]>),
     Rules(Cow<'a, RuleQuery>),
+    State(Box<StateRequest>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -74,6 +80,7 @@ enum EncodedResponse {
     Coordination(Box<CoordinationView>, EvictionView),
     Documents(Response, #[serde(deserialize_with = "codec::changes")] Vec<Vec<OpenConflict>>),
     Rules(RuleReport),
+    State(Box<StatePage>),
 }
 
 impl RequestV3 {
@@ -139,6 +146,7 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
         RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
+        RequestV3::State(state) => frame(Kind::RequestV3, request, &EncodedRequest::State(state.clone())),
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -164,6 +172,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::Placements => RequestV3::Placements,
         EncodedRequest::SizeLimit(keyspace) => RequestV3::SizeLimit { keyspace: keyspace.into_owned() },
         EncodedRequest::Rules(query) => RequestV3::Rules(query.into_owned()),
+        EncodedRequest::State(state) => RequestV3::State(state),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -175,6 +184,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Placements(views) => EncodedResponse::Placements(views),
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
         ResponseV3::Rules(report) => EncodedResponse::Rules(report),
+        ResponseV3::State(page) => EncodedResponse::State(page),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(forward::encode).collect(), is_aborted, written }
         }
@@ -201,6 +211,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::Placements(views) => ResponseV3::Placements(views),
         EncodedResponse::SizeLimit(bytes) => ResponseV3::SizeLimit(bytes),
         EncodedResponse::Rules(report) => ResponseV3::Rules(report),
+        EncodedResponse::State(page) => ResponseV3::State(page),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))

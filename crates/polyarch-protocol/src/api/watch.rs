@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, SessionToken, append_encoded};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::bases::BasedSet;
@@ -107,18 +108,26 @@ impl Cursor {
 
     /// The cursor as opaque bytes: version (1), the cursor in postcard, and a checksum (4).
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = vec![CURSOR_VERSION];
-        append_encoded(self, &mut bytes);
-        bytes.extend(checksum(&bytes));
-        bytes
+        encode_cursor(CURSOR_VERSION, self)
     }
 
     /// Reads the result of [`Cursor::to_bytes`]. Returns `None` for any other bytes.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (bytes, sum) = bytes.split_last_chunk()?;
-        let body = bytes.strip_prefix(&[CURSOR_VERSION]).filter(|_| *sum == checksum(bytes))?;
-        postcard::from_bytes(body).ok()
+        decode_cursor(CURSOR_VERSION, bytes)
     }
+}
+
+pub(super) fn encode_cursor(version: u8, cursor: &impl Serialize) -> Vec<u8> {
+    let mut bytes = vec![version];
+    append_encoded(cursor, &mut bytes);
+    bytes.extend(checksum(&bytes));
+    bytes
+}
+
+pub(super) fn decode_cursor<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Option<T> {
+    let (bytes, sum) = bytes.split_last_chunk()?;
+    let body = bytes.strip_prefix(&[version]).filter(|_| *sum == checksum(bytes))?;
+    postcard::from_bytes(body).ok()
 }
 
 /// Users copy cursors by hand, and an altered cursor would skip or repeat changes.

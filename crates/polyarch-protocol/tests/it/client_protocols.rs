@@ -7,7 +7,7 @@ use polyarch_protocol::admin::{Command, CoordinationView};
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{
     ClientCodec, ClientRequest, ClientResponse, NodeCodec, OpenConflict, RecordRead, RecordView, Refusal,
-    RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, SiblingView, Written,
+    RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, SiblingView, StatePage, Written,
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
@@ -278,6 +278,17 @@ fn only_protocol_3_carries_queries_about_merge_rules() {
     assert_eq!((request.request.class().since, request.request.into_frozen()), (3, None));
     let report = response(Ok(ResponseV3::Rules(RuleReport::Try(RuleTrial::Merged("1".into())))));
     assert_eq!(ClientCodec::new(3).decode(&node(3).encode(report.clone())), Ok(report));
+}
+
+#[test]
+fn only_protocol_3_carries_live_state() {
+    let request = numbered(RequestV3::State(Box::default()));
+    assert_eq!(node(3).decode(&ClientCodec::new(3).encode(&request)).as_ref(), Ok(&request));
+    assert_eq!((request.request.class().since, request.request.into_frozen()), (3, None));
+    let mut page = Box::<StatePage>::default();
+    page.keys = vec![("k".into(), RecordRead::document(RecordView::default(), Vec::new()))];
+    let page = response(Ok(ResponseV3::State(page)));
+    assert_eq!(ClientCodec::new(3).decode(&node(3).encode(page.clone())), Ok(page));
 }
 
 #[test]

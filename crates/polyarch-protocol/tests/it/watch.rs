@@ -3,6 +3,7 @@
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Cursor, Operation, Refusal, WatchPage, WatchRequest};
+use polyarch_protocol::commit::Commit;
 use polyarch_protocol::edit::Action;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{WatchStep, Watcher};
@@ -66,6 +67,25 @@ fn each_kind_reports_its_operations_and_no_expiry() {
         let seen: Vec<_> = changes.map(|change| (change.field.as_str(), change.operation.clone())).collect();
         assert_eq!(seen, expected, "{name}");
     }
+}
+
+#[test]
+fn the_keys_of_a_write_set_include_those_whose_deadline_alone_changes() {
+    let mut node = Node::upgraded();
+    node.put("m/k", "v").expect("it is writable");
+    let cursor = present(&node, "m");
+    node.put("m/other", "v").expect("it is writable");
+    node.commit(with_ttl(Commit::default(), "m/k", Some(60_000))).expect("it is writable");
+    assert!(keys(watch(&node, "m", Some(&cursor))).is_empty());
+    let applied = node.replica.durable_applied();
+    let watcher = Watcher::new(&request("m", Some(&cursor)), CLUSTER, node.replica.catalog(), applied);
+    let mut watcher = watcher.expect("the keyspace exists");
+    let mut write_sets = Vec::new();
+    for _ in 0..100 {
+        let step = watcher.poll_keys(node.replica.storage(), KeyspaceKind::Mv, applied).expect("the log is complete");
+        write_sets.extend(step.write_sets);
+    }
+    assert_eq!(write_sets, [["k"]]);
 }
 
 #[test]

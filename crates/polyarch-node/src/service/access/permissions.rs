@@ -128,6 +128,8 @@ impl Permissions {
         match request {
             _ if self.has(verb) || self.account.is_none() => self.require_role(verb),
             RequestV3::Placements => Ok(()),
+            // The service checks the grants for each page, because the keyspace may have been renamed.
+            RequestV3::State(_) => Ok(()),
             _ if is_operation => self.require_operator(),
             _ => self.require_role(verb),
         }

@@ -2,7 +2,7 @@
 
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{
-    Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, WatchRequest,
+    Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, StateRequest, WatchRequest,
 };
 use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, size_limit_of};
@@ -21,6 +21,16 @@ impl<T: Transport> Pipeline<T> {
             _ = self.answers.recv() => Err(Refusal::Stopping),
             result = self.service.watch(request, &mut self.watcher, &mut self.permissions) => result,
         }
+    }
+
+    pub(super) async fn follow_state(&mut self, request: &StateRequest) -> Result<ResponseV3, Refusal> {
+        let page = tokio::select! {
+            biased;
+            // As for a watch, this returns only when the driver has ended.
+            _ = self.answers.recv() => return Err(Refusal::Stopping),
+            page = self.service.follow_state(request, &mut self.follower, &mut self.permissions) => page?,
+        };
+        Ok(ResponseV3::State(Box::new(page)))
     }
 
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.

@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, RequestPermit};
+use super::live::Follower;
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
 use crate::long_work::work_on;
@@ -53,6 +54,8 @@ pub(super) struct Pipeline<T> {
     advanced: watch::Receiver<u64>,
     /// The position of the last watch request in the log.
     watcher: Option<Watcher>,
+    /// The client's copy after the last request for live state.
+    follower: Option<Box<Follower>>,
     /// The forwarded writes of this connection that later reads wait for.
     forwarded: AppliedSet,
     /// When a read last waited for a leader in vain.
@@ -85,6 +88,7 @@ impl<T: Transport> Pipeline<T> {
             held: None,
             advanced,
             watcher: None,
+            follower: None,
             forwarded: AppliedSet::new(),
             no_quorum_at: None,
             rejected_at: None,
@@ -263,6 +267,15 @@ impl<T: Transport> Pipeline<T> {
                     }
                     Due::Deferred(deferred) => deferred,
                 };
+                if let RequestV3::State(request) = &request {
+                    self.transport.flush().await?;
+                    // The client's other streams must not wait for a change.
+                    drop(turn);
+                    let result = self.follow_state(request).await;
+                    turn = client.answering().await;
+                    self.transport.queue(ClientResponse { id, result });
+                    continue;
+                }
                 let RequestV3::Frozen(request) = request else {
                     // The request can be slow.
                     self.transport.flush().await?;

@@ -34,6 +34,19 @@ impl Service {
         })
     }
 
+    /// The first time after `now_ms` at which a deadline changes a key, which may be [`NEVER`].
+    pub(in crate::service) fn next_redis_deadline(
+        &self,
+        keyspace: KeyspaceId,
+        key: &[u8],
+        now_ms: u64,
+    ) -> Result<u64, Refusal> {
+        let mut usage = Usage::default();
+        let source = PublishedRecords::new(&self.view, Some(keyspace), &mut usage);
+        let next = Transaction::read_only(now_ms).with(source, |database| database.next_expiry(key));
+        Ok(next.map_err(ReadError::of_blocking_read)?.unwrap_or(NEVER))
+    }
+
     pub(in crate::service) fn scan_redis(
         &self,
         found: &Found,

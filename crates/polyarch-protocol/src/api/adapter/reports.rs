@@ -26,7 +26,7 @@ impl RequestV3 {
             Self::Frozen(request) => return Some(request),
             Self::Placements => Command::ListPlacements,
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
-            Self::Rules(_) => return None,
+            Self::Rules(_) | Self::State(_) => return None,
         };
         // Neither command waits for other members.
         Some(Request::Administer { command, timeout_ms: 0 })
@@ -45,7 +45,7 @@ impl ResponseV3 {
                 Response::KeyspaceStats { stats, next: None }
             }
             // No request of protocol 2 has this response.
-            Self::Rules(_) => Response::Done,
+            Self::Rules(_) | Self::State(_) => Response::Done,
         }
     }
 
@@ -57,7 +57,7 @@ impl ResponseV3 {
             (RequestV3::SizeLimit { .. }, Response::KeyspaceStats { stats, .. }) => {
                 Some(Self::SizeLimit(Some(stats.bytes).filter(|bytes| *bytes > 0)))
             }
-            (RequestV3::SizeLimit { .. } | RequestV3::Rules(_), _) => None,
+            (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
         }
     }
 }

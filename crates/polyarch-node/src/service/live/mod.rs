@@ -1,0 +1,141 @@
+//! Live state: a listing of keys, and then each key again when a read of it has changed.
+//!
+//! The log only names the keys that have changed, and their values come from reads. A client requests the next page when
+//! it has handled the last, so a slow client skips versions.
+
+mod changed;
+mod follower;
+mod page;
+mod reader;
+mod schedule;
+mod selection;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use polyarch_protocol::client::{Refusal, StateCursor, StatePage, StateRequest};
+use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::access::principal::CachedPermissions;
+use super::watch::{Counted, WAIT_MAX};
+use super::{Service, blocking};
+pub(super) use follower::Follower;
+use selection::Selection;
+
+/// How long a node that is behind a cursor waits before it resets the client's copy.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+impl Service {
+    /// Responds with the next page, which is empty if the wait ends. `kept` is the follower of the connection's last
+    /// request.
+    pub(super) async fn follow_state(
+        self: &Arc<Self>,
+        request: &StateRequest,
+        kept: &mut Option<Box<Follower>>,
+        permissions: &mut CachedPermissions,
+    ) -> Result<StatePage, Refusal> {
+        let _counted = Counted::new(&self.waiting_watches);
+        let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
+        let follower = match (kept.take(), &request.after) {
+            (Some(follower), _) if follower.last_page == request.previous => Some(follower),
+            (_, Some(cursor)) => self.resume_follower(request, cursor, permissions).await?,
+            (_, None) => None,
+        };
+        let (mut follower, mut page) = self.next_state_page(request, follower, permissions, until).await?;
+        page.id = (self.server_id, self.next_stream.fetch_add(1, Ordering::Relaxed));
+        page.token = self.view.published().token;
+        follower.last_page = Some(page.id);
+        *kept = Some(follower);
+        Ok(page)
+    }
+
+    /// Returns `None` if this node cannot bring the copy at `cursor` up to date.
+    async fn resume_follower(
+        &self,
+        request: &StateRequest,
+        cursor: &StateCursor,
+        permissions: &mut CachedPermissions,
+    ) -> Result<Option<Box<Follower>>, Refusal> {
+        let until = Instant::now() + CATCH_UP_MAX;
+        let mut advanced = self.view.advanced();
+        loop {
+            let selection = Selection::of(self, request, Some(cursor.keyspace()), permissions)?;
+            let is_behind = !cursor.is_included_in(&selection.applied)
+                || (selection.is_expiring() && selection.now_ms < cursor.clock_ms());
+            if !is_behind {
+                return Ok(Follower::resume(self, &selection, cursor).map(Box::new));
+            }
+            if Instant::now() >= until {
+                return Ok(None);
+            }
+            let _ = timeout_at(until, advanced.changed()).await;
+        }
+    }
+
+    /// Runs a follower until it has a page to send. A follower that is missing or cannot continue is replaced with one
+    /// that lists all keys.
+    async fn next_state_page(
+        self: &Arc<Self>,
+        request: &StateRequest,
+        mut current: Option<Box<Follower>>,
+        permissions: &mut CachedPermissions,
+        until: Instant,
+    ) -> Result<(Box<Follower>, StatePage), Refusal> {
+        let mut advanced = self.view.advanced();
+        let of_cursor = request.after.as_ref().map(StateCursor::keyspace);
+        let mut followed = current.as_deref().map(Follower::keyspace).or(of_cursor);
+        loop {
+            // Other users' changes must not keep the thread busy.
+            consume_budget().await;
+            let selection = Selection::of(self, request, followed, permissions)?;
+            followed = Some(selection.found.keyspace);
+            let mut follower = match current.take().filter(|follower| follower.fits(&selection)) {
+                Some(follower) => follower,
+                None => Box::new(Follower::start(self, &selection)?),
+            };
+            match follower.poll_log(self, &selection, &selection.applied) {
+                Err(Refusal::WatchGap) => continue,
+                polled => drop(polled?),
+            }
+            let is_late = Instant::now() >= until;
+            let mut page = StatePage::default();
+            let idle_time = follower.idle_time(selection.now_ms);
+            if follower.is_catching_up() {
+                yield_now().await;
+            } else if is_late || idle_time.is_zero() {
+                (follower, page) = match self.clone().read_state_page(follower, selection).await {
+                    Err(Refusal::WatchGap) => continue,
+                    read => read?,
+                };
+                // Access may have been revoked during the read.
+                if !follower.fits(&Selection::of(self, request, followed, permissions)?) {
+                    continue;
+                }
+            } else {
+                let wait = idle_time.min(until.saturating_duration_since(Instant::now()));
+                let _ = timeout(wait, advanced.changed()).await;
+            }
+            if is_late || page.is_reset || page.cursor.is_some() || !page.keys.is_empty() {
+                return Ok((follower, page));
+            }
+            current = Some(follower);
+        }
+    }
+
+    async fn read_state_page(
+        self: Arc<Self>,
+        mut follower: Box<Follower>,
+        selection: Selection,
+    ) -> Result<(Box<Follower>, StatePage), Refusal> {
+        let permit = self.view.scan_permit().await;
+        let reading = blocking(move || {
+            let _permit = permit;
+            let page = follower.next_page(&self, &selection)?;
+            Ok((follower, page))
+        });
+        reading.await
+    }
+}

@@ -1,0 +1,55 @@
+//! A page of live state, while its keys are read and rendered.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_protocol::client::{Refusal, StatePage};
+
+use super::changed::{Cause, memory_bytes};
+use super::reader::{Fetched, KeyReader};
+use crate::service::lua_rules::RuleBudget;
+
+/// The size of a page without the key that crosses it.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// A page that is not sent yet.
+#[derive(Default)]
+pub(super) struct Draft {
+    pub(super) page: StatePage,
+    /// The latest read of each key that is not rendered yet.
+    keys: BTreeMap<Bytes, (Fetched, Cause)>,
+    bytes: usize,
+}
+
+impl Draft {
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > PAGE_BYTES_MAX
+    }
+
+    pub(super) fn contains(&self, key: &Bytes) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    pub(super) fn insert(&mut self, key: Bytes, fetched: Fetched, cause: Cause) {
+        let key_bytes = memory_bytes(&key);
+        self.bytes += key_bytes + fetched.bytes();
+        if let Some((earlier, _)) = self.keys.insert(key, (fetched, cause)) {
+            self.bytes -= key_bytes + earlier.bytes();
+        }
+    }
+
+    /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules are slow, because scans
+    /// wait for the caller's permit.
+    pub(super) fn render(&mut self, reader: &KeyReader<'_>, now_ms: u64) -> Result<bool, Refusal> {
+        let rules = RuleBudget::start();
+        while !rules.is_spent()
+            && let Some((key, (fetched, cause))) = self.keys.pop_first()
+        {
+            let read = reader.render(&key, fetched, now_ms)?;
+            if cause == Cause::Changed || !read.view.siblings.is_empty() {
+                self.page.keys.push((key, read));
+            }
+        }
+        Ok(self.keys.is_empty())
+    }
+}

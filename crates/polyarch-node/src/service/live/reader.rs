@@ -1,0 +1,107 @@
+//! The reads of live state, for each kind of keyspace. They may block.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::{Record, expiry};
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::{RecordRead, RecordView, Refusal, Response};
+use polyarch_protocol::{RecordKey, client_key, sets_prefix};
+use polyarch_redis::Place;
+use polyarch_store::state::{ScanBudget, ScanRange};
+
+use super::selection::Selection;
+use crate::service::Service;
+use crate::service::reads::{Found, PAGE_BYTES, bytes_of, check_fits, too_long};
+use crate::service::render::VIEW_BYTES;
+
+/// The records that one step of a scan reads.
+const SCAN_BUDGET: ScanBudget = ScanBudget::new(1_000, PAGE_BYTES);
+
+/// A key as it was read.
+pub(super) enum Fetched {
+    /// It is rendered later, because a merge rule can be slow and the key may have to be read again.
+    Stored(Arc<Record>),
+    /// A key that consists of several records.
+    Rendered(RecordView),
+}
+
+impl Fetched {
+    /// Its approximate size in a response.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Stored(record) => bytes_of(record),
+            Self::Rendered(view) => view.siblings.iter().map(|sibling| VIEW_BYTES + sibling.value.len()).sum(),
+        }
+    }
+}
+
+/// Reads the keys of a selection.
+pub(super) struct KeyReader<'a> {
+    pub(super) service: &'a Service,
+    pub(super) selection: &'a Selection,
+}
+
+impl KeyReader<'_> {
+    /// The next keys that have records, and whether more may follow.
+    pub(super) fn keys(&self, prefix: &[u8], after: Option<&[u8]>) -> Result<(Vec<Bytes>, bool), Refusal> {
+        let Found { keyspace, kind, .. } = self.selection.found;
+        let range = if keyspace.is_redis() {
+            ScanRange::prefix_after(keyspace, &Place::head(prefix), after.map(Place::head).as_deref())
+        } else if kind == KeyspaceKind::Set {
+            let after_elements = after.map(|set| [&sets_prefix(set)[..], &[0, 2]].concat());
+            ScanRange::prefix_after(keyspace, &sets_prefix(prefix), after_elements.as_deref())
+        } else {
+            ScanRange::prefix_after(keyspace, prefix, after)
+        };
+        let read = self.service.view.records.scan(&range, SCAN_BUDGET);
+        let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let mut keys: Vec<Bytes> =
+            read.records.iter().filter_map(|(key, _)| client_key(keyspace, kind, key.key())).collect();
+        keys.dedup();
+        Ok((keys, read.is_full()))
+    }
+
+    /// Reads a key, and its [next deadline](Self::next_deadline).
+    pub(super) fn fetch(&self, key: &[u8], now_ms: u64) -> Result<(Fetched, u64), Refusal> {
+        let found = &self.selection.found;
+        let (response, deadline_ms) = if found.keyspace.is_redis() {
+            (self.service.get_redis(found, key)?, self.next_deadline(key, now_ms)?)
+        } else if found.kind == KeyspaceKind::Set {
+            (self.service.get_set(found.keyspace, key)?, expiry::NEVER)
+        } else {
+            let record = self.record(key)?;
+            let deadline_ms = expiry::next_deadline(&record, now_ms);
+            return Ok((Fetched::Stored(record), deadline_ms));
+        };
+        let Response::Record { record, .. } = response else { unreachable!("a read of a key returns its record") };
+        Ok((Fetched::Rendered(record), deadline_ms))
+    }
+
+    /// The key as a listing has it at `now_ms`.
+    pub(super) fn render(&self, key: &[u8], fetched: Fetched, now_ms: u64) -> Result<RecordRead, Refusal> {
+        let record = match fetched {
+            Fetched::Stored(record) => record,
+            Fetched::Rendered(view) => return Ok(view.into()),
+        };
+        let record_key = RecordKey::new(self.selection.found.keyspace, key);
+        let visible = record.visible(now_ms);
+        let len = bytes_of(&visible);
+        check_fits(len).map_err(|_| too_long(&record_key, len))?;
+        Ok(self.service.renderer(&self.selection.found).read(&record_key, &visible, &record.expiry_dots()))
+    }
+
+    /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].
+    pub(super) fn next_deadline(&self, key: &[u8], now_ms: u64) -> Result<u64, Refusal> {
+        let keyspace = self.selection.found.keyspace;
+        if keyspace.is_redis() {
+            return self.service.next_redis_deadline(keyspace, key, now_ms);
+        }
+        Ok(expiry::next_deadline(&*self.record(key)?, now_ms))
+    }
+
+    fn record(&self, key: &[u8]) -> Result<Arc<Record>, Refusal> {
+        let record = self.service.view.records.get(&RecordKey::new(self.selection.found.keyspace, key));
+        record.map_err(|error| Refusal::Unreadable(error.to_string()))
+    }
+}
