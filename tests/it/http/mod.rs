@@ -12,3 +12,4 @@ mod nginx;
 mod roles;
 mod security;
 mod sites;
+mod state;

@@ -34,6 +34,7 @@ gnrwoa 204 DELETE /login
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
 --rw-a 200 POST /read {"keys":[{"keyspace":"doc","key":"k"}]}
 --rw-a 200 GET /changes?keyspace=doc&seconds=0
+--rw-a 200 GET /changes?keyspace=doc&seconds=0&state
 --rw-a 200 GET /conflicts/{conflict}
 ---w-a 200 POST /conflicts/{conflict}/release
 ---w-a 200 POST /conflicts/{conflict}/claim {"take_over":true}

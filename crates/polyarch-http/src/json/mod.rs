@@ -14,7 +14,7 @@ pub use document::{ConflictsObject, DocumentObject};
 pub(crate) use record::text_or_base64;
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
-pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor};
+pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor, state_cursor_text};
 
 /// GTIDs as text.
 pub fn gtids(dots: &[polyarch_crdt::Dot]) -> Vec<String> {

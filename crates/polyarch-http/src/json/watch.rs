@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
-use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
+use polyarch_protocol::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -80,4 +80,12 @@ pub fn cursor_text(cursor: &Cursor) -> String {
 pub fn parse_cursor(text: &str) -> Result<Cursor, &'static str> {
     let cursor = URL_SAFE_NO_PAD.decode(text.trim()).ok().and_then(|bytes| Cursor::from_bytes(&bytes));
     cursor.ok_or("not a cursor, or an incomplete one; pass the \"cursor\" of a line of `watch --json`")
+}
+
+pub fn state_cursor_text(cursor: &StateCursor) -> String {
+    URL_SAFE_NO_PAD.encode(cursor.to_bytes())
+}
+
+pub fn parse_state_cursor(text: &str) -> Option<StateCursor> {
+    StateCursor::from_bytes(&URL_SAFE_NO_PAD.decode(text.trim()).ok()?)
 }

@@ -1,15 +1,18 @@
-//! The changes of a keyspace as server-sent events. The next page is read only when the client has taken the last.
+//! The changes or the live state of a keyspace as server-sent events. The next page is read only when the client has taken the last.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::response::IntoResponse;
+use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
-use polyarch_protocol::client::{Refusal, Request, WatchPage, WatchRequest};
+use polyarch_protocol::client::{Refusal, Request, WatchRequest};
+use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::state::{StateObject, StateStream};
 use super::{Reply, fetch};
 use crate::call::{Call, invalid};
 use crate::json::{WatchObject, cursor_text, parse_cursor};
@@ -19,8 +22,13 @@ use crate::problem::Problem;
 /// gone.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
+/// The schemas of events, which no response names.
+#[derive(OpenApi)]
+#[openapi(components(schemas(StateObject)))]
+struct EventSchemas;
+
 pub(super) fn router() -> OpenApiRouter {
-    OpenApiRouter::new().routes(routes!(watch_changes))
+    OpenApiRouter::with_openapi(EventSchemas::openapi()).routes(routes!(watch_changes))
 }
 
 /// Stream the changes of a keyspace
@@ -28,27 +36,31 @@ pub(super) fn router() -> OpenApiRouter {
 /// The first event is `ready`. Each unnamed event is one write, and its data is a `WatchObject`. An event `problem` ends
 /// the stream. Every `id` is a cursor that is valid on all nodes. The status is 410 if the node's log no longer has all
 /// changes after the cursor.
+///
+/// With `state`, the stream is live state instead. After an event `reset`, discard your copy and its cursor: a listing
+/// follows. The data of each unnamed event is a `StateObject`. The event `synced`, whose data has the `cursor`, ends a
+/// listing or the differences after a cursor. From then on, a key is sent again when a read of it has changed, and the keys
+/// of a batch are in one event. No `id` between `reset` and `synced` is a cursor, and an old cursor causes a `reset`
+/// instead of 410.
 #[utoipa::path(
     get, path = "/v1/changes", tag = "changes",
     params(
         ("keyspace" = String, Query, description = "The keyspace's name or id."),
         ("prefix" = Option<String>, Query, description = "Only keys that begin with these bytes."),
-        ("after" = Option<String>, Query, description = "The cursor to resume after. Default: the present."),
+        ("state" = Option<bool>, Query, description = "Send the current keys and their later values instead of writes."),
+        ("after" = Option<String>, Query, description = "The cursor to resume after. Default: the present, or with `state` a listing."),
         ("seconds" = Option<u32>, Query, description = "End the stream after this time."),
         ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Replaces `after`."),
     ),
     responses((status = 200, content_type = "text/event-stream")),
 )]
 async fn watch_changes(call: Call) -> Reply {
-    let request = watch_request(&call)?;
     let until =
         call.number("seconds", 0..=u32::MAX)?.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
+    let mut source = Source::of(&call)?;
     // The first page does not wait, and its error can still be the status.
-    let page = fetch!(call, Request::Watch(Box::new(request.clone())), Changes);
-    let start = cursor_text(request.after.as_ref().unwrap_or(&page.cursor));
-    let mut watch = Watch { call, request, until };
-    let first = format!("event: ready\nid: {start}\ndata: {{\"cursor\":\"{start}\"}}\n\n{}", watch.events(*page)?);
-    let rest = stream::unfold(Some(watch), |watch| async {
+    let first = source.next(&call, Duration::ZERO).await?;
+    let rest = stream::unfold(Some(Watch { call, source, until }), |watch| async {
         let mut watch = watch.filter(|watch| !watch.wait().is_zero())?;
         Some(match watch.next().await {
             Ok(events) => (events, Some(watch)),
@@ -59,19 +71,9 @@ async fn watch_changes(call: Call) -> Reply {
     Ok(([("content-type", "text/event-stream"), ("x-accel-buffering", "no")], body).into_response())
 }
 
-fn watch_request(call: &Call) -> Result<WatchRequest, Problem> {
-    let mut request = WatchRequest::default();
-    request.keyspace = call.query("keyspace")?.ok_or_else(|| Problem::malformed("give the parameter `keyspace`"))?;
-    request.prefix = call.query_bytes("prefix").unwrap_or_default();
-    let after: Option<String> = call.query("after")?;
-    let cursor = call.header("Last-Event-ID")?.into_iter().chain(after.as_deref()).find(|text| !text.is_empty());
-    request.after = cursor.map(parse_cursor).transpose().map_err(|_| invalid("cursor", "pass the `id` of an event"))?;
-    Ok(request)
-}
-
 struct Watch {
     call: Call,
-    request: WatchRequest,
+    source: Source,
     until: Option<Instant>,
 }
 
@@ -81,30 +83,71 @@ impl Watch {
     }
 
     async fn next(&mut self) -> Result<String, Problem> {
-        self.request.wait_ms = self.wait().as_millis() as u32 + 1;
-        let (call, request) = (&self.call, Request::Watch(Box::new(self.request.clone())));
-        let page = tokio::select! {
-            page = async { Ok(fetch!(call, request, Changes)) } => page?,
+        let wait = self.wait() + Duration::from_millis(1);
+        let call = &self.call;
+        let events = tokio::select! {
+            events = self.source.next(call, wait) => events?,
             () = call.client.gateway.shutdown.wait() => return Err(Refusal::Stopping.into()),
         };
         // A stream must not outlast its login.
         if call.client.authenticate(call.headers()).await? != *call.caller()? {
             return Err(Refusal::Unauthenticated.into());
         }
-        self.events(*page)
+        Ok(events)
+    }
+}
+
+enum Source {
+    Changes(WatchRequest),
+    State(StateStream),
+}
+
+impl Source {
+    fn of(call: &Call) -> Result<Self, Problem> {
+        let keyspace = call.query("keyspace")?.ok_or_else(|| Problem::malformed("give the parameter `keyspace`"))?;
+        let prefix = call.query_bytes("prefix").unwrap_or_default();
+        let after: Option<String> = call.query("after")?;
+        let cursor = call.header("Last-Event-ID")?.into_iter().chain(after.as_deref()).find(|text| !text.is_empty());
+        if call.flag("state")? {
+            StateStream::new(call, keyspace, prefix, cursor).map(Self::State)
+        } else {
+            watch_request(keyspace, prefix, cursor).map(Self::Changes)
+        }
     }
 
-    /// The text of a page. JSON and cursors contain no line break.
-    fn events(&mut self, page: WatchPage) -> Result<String, Problem> {
-        let mut text = String::new();
-        for event in &page.events {
-            let data = serde_json::to_string(&WatchObject::write(event)).map_err(Problem::internal)?;
-            text += &format!("id: {}\ndata: {data}\n\n", cursor_text(&event.cursor));
+    /// The text of the next page. Only the first has no `wait`.
+    async fn next(&mut self, call: &Call, wait: Duration) -> Result<String, Problem> {
+        match self {
+            Self::Changes(request) => next_changes(call, request, wait).await,
+            Self::State(stream) => stream.next(call, wait).await,
         }
-        if page.events.is_empty() && self.request.wait_ms > 0 {
-            text = format!("id: {}\n\n", cursor_text(&page.cursor));
-        }
-        self.request.after = Some(page.cursor);
-        Ok(text)
     }
+}
+
+fn watch_request(keyspace: String, prefix: Bytes, cursor: Option<&str>) -> Result<WatchRequest, Problem> {
+    let mut request = WatchRequest::default();
+    request.keyspace = keyspace;
+    request.prefix = prefix;
+    let after = cursor.map(parse_cursor).transpose();
+    request.after = after.map_err(|_| invalid("cursor", "pass the `id` of an event of a stream without `state`"))?;
+    Ok(request)
+}
+
+/// JSON and cursors contain no line break.
+async fn next_changes(call: &Call, request: &mut WatchRequest, wait: Duration) -> Result<String, Problem> {
+    request.wait_ms = wait.as_millis() as u32;
+    let page = fetch!(call, Request::Watch(Box::new(request.clone())), Changes);
+    let mut text = String::new();
+    if wait.is_zero() {
+        let start = cursor_text(request.after.as_ref().unwrap_or(&page.cursor));
+        text = format!("event: ready\nid: {start}\ndata: {{\"cursor\":\"{start}\"}}\n\n");
+    } else if page.events.is_empty() {
+        text = format!("id: {}\n\n", cursor_text(&page.cursor));
+    }
+    for event in &page.events {
+        let data = serde_json::to_string(&WatchObject::write(event)).map_err(Problem::internal)?;
+        text += &format!("id: {}\ndata: {data}\n\n", cursor_text(&event.cursor));
+    }
+    request.after = Some(page.cursor);
+    Ok(text)
 }

@@ -11,6 +11,7 @@ mod ranges;
 mod reads;
 mod rules;
 mod scans;
+mod state;
 mod unresolved;
 mod users;
 mod writes;

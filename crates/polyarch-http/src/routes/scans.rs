@@ -38,7 +38,7 @@ struct KeyPage {
 }
 
 #[derive(Serialize, ToSchema)]
-struct ListedKey {
+pub(super) struct ListedKey {
     #[serde(flatten)]
     key: KeyText,
     /// With `values`. The elements of a set can continue on the next page.
@@ -48,6 +48,18 @@ struct ListedKey {
     context: Option<String>,
     #[serde(flatten)]
     document: DocumentObject,
+}
+
+impl ListedKey {
+    /// A key, with its values if `read` is given.
+    pub(super) fn of(key: &[u8], read: Option<&RecordRead>) -> Self {
+        Self {
+            key: KeyText::of(key),
+            siblings: read.into_iter().flat_map(|read| &read.view.siblings).map(SiblingObject::from).collect(),
+            context: read.and_then(|read| reads::context_text(&read.view)),
+            document: read.map(DocumentObject::from).unwrap_or_default(),
+        }
+    }
 }
 
 /// A page of keys in the making.
@@ -73,18 +85,11 @@ impl Listing {
             }
             return;
         }
-        let key = KeyText::of(key);
-        let read = self.has_values.then_some(read);
-        let view = read.map(|read| &read.view);
-        let siblings = view.into_iter().flat_map(|view| &view.siblings).map(SiblingObject::from);
+        let listed = ListedKey::of(key, self.has_values.then_some(read));
         match self.page.items.last_mut() {
             // The node returns each element of a set as a record.
-            Some(last) if last.key == key => last.siblings.extend(siblings),
-            _ => {
-                let context = view.and_then(reads::context_text);
-                let document = read.map(DocumentObject::from).unwrap_or_default();
-                self.page.items.push(ListedKey { key, siblings: siblings.collect(), context, document });
-            }
+            Some(last) if last.key == listed.key => last.siblings.extend(listed.siblings),
+            _ => self.page.items.push(listed),
         }
     }
 

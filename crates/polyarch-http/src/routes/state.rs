@@ -1,0 +1,94 @@
+//! Live state as server-sent events.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use polyarch_protocol::client::{RequestV3, ResponseV3, StateCursor, StateProgress, StateRequest};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::scans::ListedKey;
+use crate::call::{Call, invalid};
+use crate::json::{KeyText, parse_state_cursor, state_cursor_text};
+use crate::problem::Problem;
+
+/// The `id` of a reset if the URL has a cursor. After an empty id, `EventSource` would resume from that cursor.
+const NO_CURSOR: &str = "none";
+
+/// Keys of live state that are listed or have changed.
+#[derive(Serialize, ToSchema)]
+pub(super) struct StateObject {
+    /// Keys that exist, as in a listing with `values`. A set has all its elements.
+    items: Vec<ListedKey>,
+    /// Keys that do not exist.
+    gone: Vec<KeyText>,
+    /// For reads that must include this event.
+    token: String,
+}
+
+/// The position of one stream.
+pub(super) struct StateStream {
+    request: StateRequest,
+    progress: StateProgress,
+    /// The `id` with which a reset replaces the client's last one, if the client has any.
+    reset_id: Option<&'static str>,
+}
+
+impl StateStream {
+    pub(super) fn new(call: &Call, keyspace: String, prefix: Bytes, cursor: Option<&str>) -> Result<Self, Problem> {
+        let mut request = StateRequest::default();
+        request.keyspace = keyspace;
+        request.prefix = prefix;
+        let not_a_cursor = || invalid("cursor", "pass the `id` of an event of a stream with `state`");
+        let after = cursor.filter(|text| *text != NO_CURSOR);
+        request.after = after.map(|text| parse_state_cursor(text).ok_or_else(not_a_cursor)).transpose()?;
+        let has_cursor_in_url = call.query_bytes("after").is_some_and(|after| !after.is_empty());
+        let reset_id = cursor.map(|_| if has_cursor_in_url { NO_CURSOR } else { "" });
+        Ok(Self { request, progress: StateProgress::default(), reset_id })
+    }
+
+    /// The text of the next page. JSON and cursors contain no line break.
+    pub(super) async fn next(&mut self, call: &Call, wait: Duration) -> Result<String, Problem> {
+        self.request.wait_ms = wait.as_millis() as u32;
+        let ResponseV3::State(page) = call.send_v3(RequestV3::State(Box::new(self.request.clone()))).await? else {
+            return Err(Problem::unexpected());
+        };
+        self.request.advance(&page);
+        let (cursor, synced) = self.progress.advance(&page);
+        let mut text = String::new();
+        if page.is_reset {
+            text += &format!("event: reset\n{}data: {{}}\n\n", self.reset_id.map(id_line).unwrap_or_default());
+        }
+        let id = cursor.as_ref().map(|cursor| id_line(&state_cursor_text(cursor))).unwrap_or_default();
+        if !page.keys.is_empty() {
+            let mut object = StateObject { items: Vec::new(), gone: Vec::new(), token: BASE64.encode(&page.token) };
+            for (key, read) in &page.keys {
+                if read.view.siblings.is_empty() {
+                    object.gone.push(KeyText::of(key));
+                } else {
+                    object.items.push(ListedKey::of(key, Some(read)));
+                }
+            }
+            text += &format!("{id}data: {}\n\n", serde_json::to_string(&object).map_err(Problem::internal)?);
+        }
+        if let Some(cursor) = &synced {
+            self.reset_id.get_or_insert("");
+            text += &synced_event(cursor);
+        }
+        if text.is_empty() {
+            text = if id.is_empty() { ":\n\n".to_owned() } else { id + "\n" };
+        }
+        Ok(text)
+    }
+}
+
+fn id_line(id: &str) -> String {
+    format!("id: {id}\n")
+}
+
+fn synced_event(cursor: &StateCursor) -> String {
+    let cursor = state_cursor_text(cursor);
+    format!("event: synced\nid: {cursor}\ndata: {{\"cursor\":\"{cursor}\"}}\n\n")
+}
