@@ -103,6 +103,7 @@ mod settings;
 mod sink;
 mod size_limit;
 mod snapshot;
+mod state;
 mod transaction;
 mod typed;
 mod users;
@@ -125,6 +126,7 @@ pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
 pub use settings::ClientSettings;
 pub use snapshot::SnapshotStream;
+pub use state::{StateEvent, StateUpdate, StateWatch};
 pub use transaction::Transaction;
 pub use typed::Documents;
 pub use watch::{Watch, WatchEvent};
@@ -150,7 +152,7 @@ pub use polyarch_protocol::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, OpenConflict,
     PeerView, RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
-pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
+pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
 pub use polyarch_protocol::client::{RefusalKind, RefusalOutcome, RetryAdvice};
 pub use polyarch_protocol::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
 pub use polyarch_protocol::condition::{

@@ -16,7 +16,7 @@ use crate::client::Client;
 use crate::error::Error;
 
 /// How long a node holds a request while nothing changes.
-const WAIT: Duration = Duration::from_secs(5);
+pub(crate) const WAIT: Duration = Duration::from_secs(5);
 
 /// An item of a [`Watch`].
 #[derive(Debug, Clone, PartialEq, Eq)]

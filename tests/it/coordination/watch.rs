@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::coordination::ring::{ALL, SHORT_LOG, WITHIN, ring};
+use crate::support::Cluster;
 use crate::support::watcher::Watcher;
 use crate::support::writers::{Pace, Rng, Writers};
 
@@ -34,6 +35,38 @@ fn the_command_prints_each_change_resumes_at_another_node_and_ends_at_a_drop() {
     let mut resumed = Watcher::start(&cluster, &["k", "--after", cursor, "--node", &cluster.address(4)]);
     assert_eq!(resumed.line()["gtid"], second["gtid"]);
     cluster.at(2, "keyspace drop k --yes").ok();
+    assert!(resumed.note().contains("dropped"));
+    assert_eq!(resumed.exit_code(), Some(3));
+}
+
+#[test]
+fn the_command_prints_the_state_and_resumes_across_a_restart_a_rename_and_a_truncation() {
+    let mut cluster = Cluster::start(1);
+    cluster.at(1, "keyspace create k --kind mv").ok();
+    cluster.at(1, "put k a 1").ok();
+    let watcher = Watcher::start(&cluster, &["k", "--state"]);
+    assert_eq!(watcher.line(), json!({"event": "reset"}));
+    let listed = watcher.line();
+    let scanned = cluster.at(1, "scan k --json").ok().json();
+    ["key", "siblings", "context"].iter().for_each(|name| assert_eq!(listed["items"][0][name], scanned[name]));
+    assert_eq!(listed["cursor"], json!(null));
+    assert_eq!(watcher.line()["event"], "synced");
+
+    cluster.node(1).stop();
+    cluster.node(1).serve();
+    cluster.at(1, "delete k a").ok();
+    assert_eq!(watcher.line()["gone"], json!([{"key": "a"}]));
+    cluster.at(1, "keyspace truncate k --yes").ok();
+    assert_eq!(watcher.line()["event"], "reset");
+    let synced = watcher.line();
+    drop(watcher);
+
+    cluster.at(1, "keyspace rename k n").ok();
+    cluster.at(1, "put n b 2").ok();
+    let mut resumed = Watcher::start(&cluster, &["k", "--state", "--after", synced["cursor"].as_str().unwrap()]);
+    assert_eq!(resumed.line()["items"][0]["key"], "b");
+    assert_eq!(resumed.line()["event"], "synced");
+    cluster.at(1, "keyspace drop n --yes").ok();
     assert!(resumed.note().contains("dropped"));
     assert_eq!(resumed.exit_code(), Some(3));
 }

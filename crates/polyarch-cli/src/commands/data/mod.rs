@@ -20,6 +20,7 @@ pub(crate) mod record;
 mod rejected_change;
 pub(crate) mod scan;
 mod size_limit;
+mod state;
 pub(crate) mod text;
 pub(crate) mod transfer;
 pub(crate) mod watch;

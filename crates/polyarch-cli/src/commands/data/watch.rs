@@ -1,14 +1,15 @@
-//! `polyarch watch`: print the changes of a keyspace as they happen.
+//! `polyarch watch`: print the changes or the live state of a keyspace.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::StreamExt;
-use polyarch_client::{Cursor, Watch, WatchEvent, WriteEvent};
-use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor};
+use futures_util::{Stream, StreamExt};
+use polyarch_client::{Cursor, Error, Session, StateCursor, Watch, WatchEvent, WriteEvent};
+use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor};
 
+use super::state;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
 use crate::terminal::{Output, escaped, note};
@@ -31,7 +32,13 @@ With --json, one line per write:
 If no node has all changes after the cursor, the line is `reset`, or has \"reset\": true and no changes. Replace any \
 local copy with the result of `scan --token TOKEN`.
 
+With --state, prints `reset`, the current keys, `synced`, and then each key again when a read of it has changed. A key is \
+the line `key`, KEY and its values, or `gone` and KEY. A slow reader skips versions. After another `reset`, discard any \
+local copy. With --json, \"event\" is reset, keys or synced, and each of \"items\" is a line of `scan --json`:
+  {\"event\": \"keys\", \"items\": [..], \"gone\": [{\"key\"}], \"cursor\"}
+
 Examples:
+  polyarch watch orders --prefix shop-7/ --state
   polyarch watch settings --prefix limits/
   polyarch watch orders --json --after \"$(tail -n 1 orders.jsonl | jq -r .cursor)\" >> orders.jsonl")]
 pub(crate) struct WatchCommand {
@@ -41,8 +48,11 @@ pub(crate) struct WatchCommand {
     #[arg(long, allow_negative_numbers = true)]
     prefix: Option<OsString>,
     /// Resume after the line with this "cursor"
-    #[arg(long, value_name = "CURSOR", value_parser = parse_cursor)]
-    after: Option<Cursor>,
+    #[arg(long, value_name = "CURSOR", value_parser = parse_after)]
+    after: Option<After>,
+    /// Print the current keys and their later values instead of writes
+    #[arg(long)]
+    state: bool,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -50,29 +60,43 @@ pub(crate) struct WatchCommand {
     session: SessionArguments,
 }
 
+/// The value of `--after`.
+#[derive(Debug, Clone)]
+enum After {
+    Changes(Cursor),
+    State(StateCursor),
+}
+
 impl WatchCommand {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
-        let prefix = self.prefix.as_deref().unwrap_or_default().as_bytes();
         connection.run(async |connection| {
             let session = self.session.session(&connection.client)?;
-            let mut watch = match self.after.clone() {
-                Some(cursor) => session.watch_after(&self.keyspace, prefix, cursor).await?,
-                None => session.watch(&self.keyspace, prefix).await?,
-            };
-            note(&format!("watching `{}` after cursor {}", self.keyspace, cursor_text(watch.cursor())));
-            let mut output = Output::stdout();
-            while let Some(item) = watch.next().await {
-                match item {
-                    Ok(event) => self.print(&event, &mut output).and_then(|()| output.flush())?,
-                    Err(error) if Watch::is_transient(&error) => {
-                        note(&format!("{error}; the watch continues"));
-                        tokio::time::sleep(RETRY_DELAY).await;
-                    }
-                    Err(error) => return Err(error.into()),
-                }
-            }
-            Ok(())
+            if self.state { self.watch_state(&session).await } else { self.watch_changes(&session).await }
         })
+    }
+
+    fn prefix(&self) -> &[u8] {
+        self.prefix.as_deref().unwrap_or_default().as_bytes()
+    }
+
+    async fn watch_changes(&self, session: &Session) -> Result<(), Failure> {
+        let watch = match self.after.clone() {
+            Some(After::Changes(cursor)) => session.watch_after(&self.keyspace, self.prefix(), cursor).await?,
+            Some(After::State(_)) => return Err(Failure::usage("the cursor is of live state; add --state")),
+            None => session.watch(&self.keyspace, self.prefix()).await?,
+        };
+        note(&format!("watching `{}` after cursor {}", self.keyspace, cursor_text(watch.cursor())));
+        follow(watch, |event, output| self.print(event, output)).await
+    }
+
+    async fn watch_state(&self, session: &Session) -> Result<(), Failure> {
+        let watch = match self.after.clone() {
+            Some(After::State(cursor)) => session.watch_state_after(&self.keyspace, self.prefix(), cursor).await?,
+            Some(After::Changes(_)) => return Err(Failure::usage("the cursor is of changes; omit --state or --after")),
+            None => session.watch_state(&self.keyspace, self.prefix()).await?,
+        };
+        note(&format!("watching the state of `{}`", self.keyspace));
+        follow(watch, if self.json { state::print_json } else { state::print_text }).await
     }
 
     fn print(&self, event: &WatchEvent, output: &mut Output) -> Result<(), Failure> {
@@ -87,6 +111,32 @@ impl WatchCommand {
             _ => Ok(()),
         }
     }
+}
+
+fn parse_after(text: &str) -> Result<After, &'static str> {
+    match parse_state_cursor(text) {
+        Some(cursor) => Ok(After::State(cursor)),
+        None => parse_cursor(text).map(After::Changes),
+    }
+}
+
+/// Prints the events of a stream until it fails for good.
+async fn follow<E>(
+    mut events: impl Stream<Item = Result<E, Error>> + Unpin,
+    print: impl Fn(&E, &mut Output) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut output = Output::stdout();
+    while let Some(item) = events.next().await {
+        match item {
+            Ok(event) => print(&event, &mut output).and_then(|()| output.flush())?,
+            Err(error) if Watch::is_transient(&error) => {
+                note(&format!("{error}; the watch continues"));
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
 
 fn print_changes(write: &WriteEvent, output: &mut Output) -> Result<(), Failure> {
