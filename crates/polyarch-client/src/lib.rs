@@ -95,6 +95,7 @@ mod ranges;
 mod record;
 pub mod redis;
 mod routes;
+mod rules;
 mod scan;
 mod schema;
 mod session;
@@ -102,6 +103,7 @@ mod settings;
 mod sink;
 mod size_limit;
 mod snapshot;
+mod state;
 mod transaction;
 mod typed;
 mod users;
@@ -119,10 +121,12 @@ pub use keyspace::Keyspace;
 pub use profile::{PROFILE_ENV, Profile, ProfileError};
 pub use quiesce::QuiesceProof;
 pub use record::{MultipleValues, Record};
+pub use rules::RuleRef;
 pub use scan::{Page, Scan, ScanStream};
 pub use session::Session;
 pub use settings::ClientSettings;
 pub use snapshot::SnapshotStream;
+pub use state::{StateEvent, StateUpdate, StateWatch};
 pub use transaction::Transaction;
 pub use typed::Documents;
 pub use watch::{Watch, WatchEvent};
@@ -142,13 +146,13 @@ pub use polyarch_protocol::admin::{
     CoordinationCounters, CoordinationView, EvictionView, KeyspaceStats, QuiesceView, Release,
 };
 pub use polyarch_protocol::call::MemberReport;
-pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus};
+pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus, RuleDefinition};
 pub use polyarch_protocol::certificates::{CertificatesView, Revocation};
 pub use polyarch_protocol::client::{
-    AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, PeerView,
-    RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
+    AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, OpenConflict,
+    PeerView, RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
-pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, WriteEvent};
+pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
 pub use polyarch_protocol::client::{RefusalKind, RefusalOutcome, RetryAdvice};
 pub use polyarch_protocol::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
 pub use polyarch_protocol::condition::{
@@ -165,6 +169,7 @@ pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, Fie
 pub use polyarch_protocol::placements::{HolderView, PlacementView};
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
+pub use polyarch_protocol::rules::{RuleCheck, RuleTrial, StoredRuleView};
 pub use polyarch_protocol::sequence::Sequence;
 pub use polyarch_protocol::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
 pub use polyarch_protocol::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};

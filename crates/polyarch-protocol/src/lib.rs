@@ -39,6 +39,7 @@ pub use api::placements;
 pub use api::ranges;
 pub use api::redis;
 pub use api::redis_limit::RedisLimit;
+pub use api::rules;
 pub use api::users;
 pub use api::voter;
 pub use background_scan::{BackgroundScan, Scanned};
@@ -85,7 +86,7 @@ pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompres
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::{one_line, plural};
-pub use watch::{WatchStep, Watcher};
+pub use watch::{KeyStep, WatchStep, Watcher, client_key};
 
 pub mod client {
     //! The client protocol: requests and responses.
@@ -94,6 +95,8 @@ pub mod client {
     //! Responses come in the order of the requests, and a read waits for the writes before it.
 
     pub use crate::api::codecs::{ClientCodec, NodeCodec};
+    pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
+    pub use crate::api::state::{StateCursor, StatePage, StateProgress, StateRequest};
     pub use crate::api::v3::{RequestV3, ResponseV3};
     pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
     pub use crate::api::{

@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
-use polyarch_protocol::client::{BucketScan, FieldRulesView, KeyspaceView, Refusal, Request, Response, ScanRequest};
+use polyarch_protocol::client::{
+    BucketScan, FieldRulesView, KeyspaceView, RecordRead, Refusal, Request, Response, ResponseV3, ScanRequest,
+};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
 use polyarch_protocol::limits::wire;
@@ -20,6 +22,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
 use crate::service::access::permissions::Permissions;
+use crate::service::lua_rules::RuleBudget;
 use crate::service::render::{self, Renderer, VIEW_BYTES};
 use crate::service::{Service, blocking};
 use crate::view::Published;
@@ -41,7 +44,7 @@ const SET_BUDGET: ScanBudget = ScanBudget::new(ELEMENTS_MAX + 1, 3 * RECORD_BYTE
 /// The outcome of [`Service::read`].
 pub(crate) enum Read {
     /// The response.
-    Done(Response),
+    Done(ResponseV3),
     /// The request reads a key range: pass it to [`Service::read_range`].
     Range(RangeRead),
 }
@@ -61,6 +64,7 @@ pub(crate) enum RangeRead {
 impl Service {
     /// Executes a [normalized](Request::normalized) read, unless it reads a key range.
     pub(crate) fn read(&self, request: Request) -> Result<Read, Refusal> {
+        let done = |response| Read::Done(ResponseV3::Frozen(response));
         Ok(match request {
             Request::Get { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::GetSet(keyspace, key)),
@@ -70,17 +74,17 @@ impl Service {
             Request::Explain { keyspace, key } => match self.resolve(&keyspace)? {
                 Found { kind: KeyspaceKind::Set, keyspace, .. } => Read::Range(RangeRead::ExplainSet(keyspace, key)),
                 found if found.keyspace.is_redis() => Read::Range(RangeRead::ExplainRedis(found, key)),
-                found => Read::Done(self.explain(&found, &key)?),
+                found => done(self.explain(&found, &key)?),
             },
-            Request::GetFieldRules { keyspace } => Read::Done(self.field_rules(&keyspace)?),
+            Request::GetFieldRules { keyspace } => done(self.field_rules(&keyspace)?),
             Request::Lifetime { keyspace, key } => match self.resolve(&keyspace)? {
                 found if found.keyspace.is_redis() => Read::Range(RangeRead::RedisLifetime(found, key)),
-                found => Read::Done(self.lifetime(&keyspace, &found, &key)?),
+                found => done(self.lifetime(&keyspace, &found, &key)?),
             },
             Request::KeyspaceStats { keyspace, after } => Read::Range(RangeRead::Stats(keyspace, after)),
             Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
             Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
-            Request::ListKeyspaces => Read::Done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
+            Request::ListKeyspaces => done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
             _ => return Err(Refusal::Malformed("not a read".to_owned())),
         })
     }
@@ -90,12 +94,12 @@ impl Service {
         self: Arc<Self>,
         read: RangeRead,
         permissions: Permissions,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<ResponseV3, Refusal> {
         let permit = self.view.scan_permit().await;
         let reading = blocking(move || {
             let _permit = permit;
-            match read {
-                RangeRead::Scan(scan) => self.granted_scan(&scan, &permissions),
+            let result = match read {
+                RangeRead::Scan(scan) => return self.granted_scan(&scan, &permissions),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
                 RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
@@ -103,12 +107,13 @@ impl Service {
                 RangeRead::GetRedis(found, key) => self.get_redis(&found, &key),
                 RangeRead::ExplainRedis(found, key) => self.explain_redis(&found, &key),
                 RangeRead::RedisLifetime(found, key) => self.redis_lifetime(&found, &key),
-            }
+            };
+            result.map(ResponseV3::Frozen)
         });
         reading.await
     }
 
-    fn get(&self, found: &Found, key: &[u8]) -> Result<Response, Refusal> {
+    fn get(&self, found: &Found, key: &[u8]) -> Result<ResponseV3, Refusal> {
         let record_key = RecordKey::new(found.keyspace, key);
         let record = self.view.records.get(&record_key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let expiry_dots = record.expiry_dots();
@@ -120,11 +125,11 @@ impl Service {
             self.contested_reads.fetch_add(1, Ordering::Relaxed);
         }
         let found = Found { catalog, ..*found };
-        Ok(Response::Record { record: self.renderer(&found).record(&record_key, &record, &expiry_dots), token })
+        Ok(ResponseV3::of_record(self.renderer(&found).read(&record_key, &record, &expiry_dots), token))
     }
 
     /// All elements of a set, if they fit in a response.
-    fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
+    pub(super) fn get_set(&self, keyspace: KeyspaceId, key: &[u8]) -> Result<Response, Refusal> {
         let range = ScanRange::prefix(keyspace, &elements_prefix(key));
         let elements = self.view.records.scan(&range, SET_BUDGET);
         let elements = elements.map_err(|error| Refusal::Unreadable(error.to_string()))?;
@@ -177,21 +182,21 @@ impl Service {
         let names: BTreeSet<&str> = rules.rules.iter().map(|rule| rule.rule.as_str()).collect();
         let disagreements = names.iter().map(|name| ((*name).to_owned(), catalog.members_without(name)));
         let disagreements = disagreements.filter(|(_, members)| !members.is_empty()).collect();
-        let known = self.merging.known();
+        let known = self.merging.known(&catalog);
         let merged = self.merging.merged();
         let version = catalog.field_rules_version(keyspace);
         let view = FieldRulesView { version, hash: rules.hash(), rules, disagreements, known, merged };
         Ok(Response::FieldRules(Box::new(view)))
     }
 
-    pub(super) fn scan(&self, scan: &ScanRequest) -> Result<Response, Refusal> {
+    pub(super) fn scan(&self, scan: &ScanRequest) -> Result<ResponseV3, Refusal> {
         let found = self.resolve(&scan.keyspace)?;
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
         if limit == 0 {
-            return Ok(Response::Page { records: Vec::new(), next: None, token: self.view.published().token });
+            return Ok(ResponseV3::of_page((Vec::new(), None), self.view.published().token));
         }
         if found.keyspace.is_redis() {
-            return self.scan_redis(&found, scan, limit);
+            return self.scan_redis(&found, scan, limit).map(ResponseV3::Frozen);
         }
         let is_set = found.kind == KeyspaceKind::Set;
         let range = if is_set {
@@ -215,11 +220,12 @@ impl Service {
         let mut bytes = 0;
         let mut last = None;
         let mut has_more = read.is_full();
+        let rules = RuleBudget::start();
         for (record_key, record) in read.records {
             let expiry_dots = record.expiry_dots();
             let record = self.view.visible(record);
             let len = bytes_of(&record);
-            if bytes + len > RESPONSE_BYTES_MAX && !page.is_empty() {
+            if (bytes + len > RESPONSE_BYTES_MAX || rules.is_spent()) && !page.is_empty() {
                 has_more = true;
                 break;
             }
@@ -227,16 +233,16 @@ impl Service {
             last = Some(record_key.key_bytes());
             // Each element of a set is an entry under the set's key.
             let (key, shown) = match split_element(record_key.key()).filter(|_| is_set) {
-                Some((set, element)) => (set.into(), render::set([(element, &*record)])),
-                None => (record_key.key_bytes(), renderer.record(&record_key, &record, &expiry_dots)),
+                Some((set, element)) => (set.into(), RecordRead::from(render::set([(element, &*record)]))),
+                None => (record_key.key_bytes(), renderer.read(&record_key, &record, &expiry_dots)),
             };
-            if !shown.siblings.is_empty() {
+            if !shown.view.siblings.is_empty() {
                 bytes += record_key.key().len() + len;
                 page.push((key, shown));
             }
         }
         let next = last.filter(|_| has_more);
-        Ok(Response::Page { records: page, next, token })
+        Ok(ResponseV3::of_page((page, next), token))
     }
 
     pub(crate) fn resolve(&self, name: &str) -> Result<Found, Refusal> {
@@ -256,7 +262,7 @@ impl Service {
 pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) kind: KeyspaceKind,
-    catalog: Arc<Catalog>,
+    pub(super) catalog: Arc<Catalog>,
 }
 
 pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {
@@ -274,7 +280,7 @@ fn element_of((key, record): &(RecordKey, Arc<Record>)) -> Option<(&[u8], &Recor
 
 /// The size of a record in a response: its values, and for each field its name in the document and twice in the
 /// context, with a hash and dots.
-fn bytes_of(record: &Record) -> usize {
+pub(super) fn bytes_of(record: &Record) -> usize {
     let field = |field: &polyarch_crdt::Field| {
         let values: usize = field.siblings().iter().map(|sibling| sibling.value.len()).sum();
         let name = field.path().as_str().len();
@@ -292,7 +298,7 @@ pub(super) fn check_fits(len: usize) -> Result<(), Refusal> {
 }
 
 /// The error for a record that blocks a scan. It names the key, so that the client can resolve the siblings.
-fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
+pub(super) fn too_long(record_key: &RecordKey, len: usize) -> Refusal {
     let key = record_key.key_bytes();
     let len = len as u64;
     let max = RECORD_BYTES_MAX as u64;

@@ -10,8 +10,11 @@ use polyarch_redis::Invocation;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::api::admin::{CoordinationView, EvictionView};
+use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
+use crate::api::rules::{RuleQuery, RuleReport};
+use crate::api::state::{StatePage, StateRequest};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, Written, forward};
 use crate::codec::{self, CodecError, Kind};
 
@@ -28,6 +31,10 @@ pub enum RequestV3 {
         /// The keyspace's name, or its id as text.
         keyspace: String,
     },
+    /// Lists, checks or tries merge rules.
+    Rules(RuleQuery),
+    /// Waits for the next page of live state.
+    State(Box<StateRequest>),
 }
 
 /// A response of client protocol 3.
@@ -40,6 +47,13 @@ pub enum ResponseV3 {
     Placements(Vec<PlacementView>),
     /// To [`RequestV3::SizeLimit`]: the limit in bytes, if there is one.
     SizeLimit(Option<u64>),
+    /// To a read or a scan of a `doc` keyspace: a [`Response::Record`] or [`Response::Page`], and the open conflicts of
+    /// each of its records. A stream carries it as [`ResponseV3::Frozen`] if there are no conflicts.
+    Documents(Response, Vec<Vec<OpenConflict>>),
+    /// To [`RequestV3::Rules`].
+    Rules(RuleReport),
+    /// To [`RequestV3::State`].
+    State(Box<StatePage>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -48,6 +62,8 @@ enum EncodedRequest<'a> {
     Placements,
     SizeLimit(Cow<'a, str>),
     Invocations(Mode, #[serde(deserialize_with = "invocations")] Cow<'a, [(DatabaseId, Invocation)]>),
+    Rules(Cow<'a, RuleQuery>),
+    State(Box<StateRequest>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -62,6 +78,9 @@ enum EncodedResponse {
         written: Written,
     },
     Coordination(Box<CoordinationView>, EvictionView),
+    Documents(Response, #[serde(deserialize_with = "codec::changes")] Vec<Vec<OpenConflict>>),
+    Rules(RuleReport),
+    State(Box<StatePage>),
 }
 
 impl RequestV3 {
@@ -71,10 +90,63 @@ impl RequestV3 {
     }
 }
 
+impl ResponseV3 {
+    /// The response to a read of one key.
+    pub fn of_record(RecordRead { view, conflicts }: RecordRead, token: Bytes) -> Self {
+        let response = Response::Record { record: view, token };
+        match conflicts {
+            Some(conflicts) => Self::Documents(response, vec![conflicts]),
+            None => Self::Frozen(response),
+        }
+    }
+
+    /// The response to a scan.
+    pub fn of_page((reads, next): PageRead, token: Bytes) -> Self {
+        let mut conflicts = Vec::new();
+        let mut records = Vec::with_capacity(reads.len());
+        for (key, read) in reads {
+            conflicts.extend(read.conflicts);
+            records.push((key, read.view));
+        }
+        let response = Response::Page { records, next, token };
+        if conflicts.is_empty() { Self::Frozen(response) } else { Self::Documents(response, conflicts) }
+    }
+
+    /// The part of the response that protocol 2 has too, if any.
+    pub fn frozen(&self) -> Option<&Response> {
+        if let Self::Frozen(response) | Self::Documents(response, _) = self { Some(response) } else { None }
+    }
+
+    /// The record, if this is the response to a read of one key.
+    pub fn into_record(self) -> Option<RecordRead> {
+        match self {
+            Self::Frozen(Response::Record { record, .. }) => Some(record.into()),
+            Self::Documents(Response::Record { record, .. }, mut conflicts) => {
+                Some(RecordRead::document(record, conflicts.pop().unwrap_or_default()))
+            }
+            _ => None,
+        }
+    }
+
+    /// The page, if this is the response to a scan.
+    pub fn into_page(self) -> Option<PageRead> {
+        let (records, next, conflicts) = match self {
+            Self::Frozen(Response::Page { records, next, .. }) => (records, next, Vec::new()),
+            Self::Documents(Response::Page { records, next, .. }, conflicts) => (records, next, conflicts),
+            _ => return None,
+        };
+        let mut conflicts = conflicts.into_iter();
+        let reads = records.into_iter().map(|(key, view)| (key, RecordRead { view, conflicts: conflicts.next() }));
+        Some((reads.collect(), next))
+    }
+}
+
 pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
     match &request.request {
         RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
+        RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
+        RequestV3::State(state) => frame(Kind::RequestV3, request, &EncodedRequest::State(state.clone())),
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -99,6 +171,8 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
     Ok(request.checked()?.map(|request| match request {
         EncodedRequest::Placements => RequestV3::Placements,
         EncodedRequest::SizeLimit(keyspace) => RequestV3::SizeLimit { keyspace: keyspace.into_owned() },
+        EncodedRequest::Rules(query) => RequestV3::Rules(query.into_owned()),
+        EncodedRequest::State(state) => RequestV3::State(state),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -109,6 +183,8 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
     let encoded = match response {
         ResponseV3::Placements(views) => EncodedResponse::Placements(views),
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
+        ResponseV3::Rules(report) => EncodedResponse::Rules(report),
+        ResponseV3::State(page) => EncodedResponse::State(page),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(forward::encode).collect(), is_aborted, written }
         }
@@ -116,7 +192,12 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
             let eviction = take(&mut view.eviction);
             EncodedResponse::Coordination(view, eviction)
         }
-        ResponseV3::Frozen(response) => return ClientResponse { id, result: Ok(response) }.encode(),
+        ResponseV3::Documents(response, conflicts) if conflicts.iter().any(|open| !open.is_empty()) => {
+            EncodedResponse::Documents(response, conflicts)
+        }
+        ResponseV3::Frozen(response) | ResponseV3::Documents(response, _) => {
+            return ClientResponse { id, result: Ok(response) }.encode();
+        }
     };
     codec::encode(Kind::ResponseV3, &(id, encoded))
 }
@@ -129,6 +210,8 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
     let response = match encoded {
         EncodedResponse::Placements(views) => ResponseV3::Placements(views),
         EncodedResponse::SizeLimit(bytes) => ResponseV3::SizeLimit(bytes),
+        EncodedResponse::Rules(report) => ResponseV3::Rules(report),
+        EncodedResponse::State(page) => ResponseV3::State(page),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))
@@ -137,6 +220,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
             view.eviction = eviction;
             ResponseV3::Frozen(Response::Coordination(view))
         }
+        EncodedResponse::Documents(response, conflicts) => ResponseV3::Documents(response, conflicts),
     };
     Ok(ClientResponse { id, result: Ok(response) })
 }

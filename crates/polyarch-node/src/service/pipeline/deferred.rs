@@ -1,7 +1,8 @@
 //! The evaluation of deferred requests: reads, watches, reports and some of the administration.
 
+use polyarch_protocol::admin::Command;
 use polyarch_protocol::client::{
-    Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, WatchRequest,
+    Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, StateRequest, WatchRequest,
 };
 use polyarch_protocol::users::NewToken;
 use polyarch_protocol::{Input, size_limit_of};
@@ -22,13 +23,23 @@ impl<T: Transport> Pipeline<T> {
         }
     }
 
+    pub(super) async fn follow_state(&mut self, request: &StateRequest) -> Result<ResponseV3, Refusal> {
+        let page = tokio::select! {
+            biased;
+            // As for a watch, this returns only when the driver has ended.
+            _ = self.answers.recv() => return Err(Refusal::Stopping),
+            page = self.service.follow_state(request, &mut self.follower, &mut self.permissions) => page?,
+        };
+        Ok(ResponseV3::State(Box::new(page)))
+    }
+
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
     pub(super) async fn evaluate(
         &mut self,
         request: Request,
         class: RequestClass,
         since: Instant,
-    ) -> Result<Result<Response, Refusal>, String> {
+    ) -> Result<Result<ResponseV3, Refusal>, String> {
         if self.answers.is_closed() {
             // Queued scans must not keep a stopping node's store open.
             return Ok(Err(Refusal::Stopping));
@@ -39,10 +50,10 @@ impl<T: Transport> Pipeline<T> {
         }
         if class.execution != Execution::Published {
             self.transport.flush().await?;
-            return Ok(self.report(request).await);
+            return Ok(self.report(request).await.map(ResponseV3::Frozen));
         }
         if let Request::Commands(commands) = request {
-            let result = self.read_commands(commands).await;
+            let result = self.read_commands(commands).await.map(ResponseV3::Frozen);
             self.service.latencies.reads.note(since.elapsed());
             return Ok(result);
         }
@@ -59,16 +70,20 @@ impl<T: Transport> Pipeline<T> {
     }
 
     /// Evaluates a request that only client protocol 3 has.
-    pub(super) fn evaluate_v3(&mut self, request: &RequestV3) -> Result<ResponseV3, Refusal> {
+    pub(super) async fn evaluate_v3(&mut self, request: RequestV3) -> Result<ResponseV3, Refusal> {
         if self.answers.is_closed() {
             return Err(Refusal::Stopping);
         }
         // Access may have been revoked while the request waited.
-        self.service.authorize_v3(self.permissions.current(), request)?;
+        self.service.authorize_v3(self.permissions.current(), &request)?;
         match request {
             RequestV3::Placements => Ok(ResponseV3::Placements(self.service.placements.views())),
             RequestV3::SizeLimit { keyspace } => {
-                size_limit_of(&self.service.view.published().catalog, keyspace).map(ResponseV3::SizeLimit)
+                size_limit_of(&self.service.view.published().catalog, &keyspace).map(ResponseV3::SizeLimit)
+            }
+            RequestV3::Rules(query) => {
+                let service = self.service.clone();
+                blocking(move || service.query_rules(query)).await.map(ResponseV3::Rules)
             }
             _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
@@ -97,8 +112,8 @@ impl<T: Transport> Pipeline<T> {
             }
             Request::ConflictValue(query) => return blocking(move || service.conflict_value(&query)).await,
             Request::CheckMergeRule { rule, keyspace } => {
-                let check = move || service.check_merge_rule(&rule, keyspace.as_deref());
-                return blocking(check).await.map(|()| Response::Done);
+                let check = move || service.check_merge_rule(&rule, &[], keyspace.as_deref());
+                return blocking(check).await.map(|_| Response::Done);
             }
             Request::SetFieldRules { keyspace, rules } => {
                 let check = move || Ok((service.check_field_rules(&keyspace, rules)?, keyspace));
@@ -117,6 +132,12 @@ impl<T: Transport> Pipeline<T> {
             Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, Vec::new()),
             Request::Alarms => {
                 ToDriver::Alarms(tag, [service.certificates.alarms(), service.placements.alarms()].concat())
+            }
+            Request::Administer {
+                command: command @ (Command::DefineRule { .. } | Command::AssignRule { .. }),
+                timeout_ms,
+            } => {
+                Input::Administer(tag, blocking(move || service.check_rule_command(command)).await?, timeout_ms).into()
             }
             Request::Administer { command, .. } => return service.placements.change(command).await,
             Request::Certificates => {

@@ -16,6 +16,8 @@ pub(super) mod rules;
 pub(super) mod schema;
 pub(super) mod size_limit;
 pub(super) mod sizes;
+pub(super) mod stored_rules;
+mod under_review;
 mod writable;
 
 use std::collections::BTreeSet;
