@@ -415,11 +415,9 @@ impl ConflictReader<'_> {
             return true;
         }
         let reviewer = settled.reviewer();
-        for (path, values) in settled.fields() {
-            let is_alone = values.len() == 1 && !document::has_conflicting_shape(&settled.values, path);
-            if is_alone && kind == Some(KeyspaceKind::Doc) {
-                continue;
-            }
+        let fields =
+            if kind == Some(KeyspaceKind::Doc) { document_fields(&settled) } else { settled.fields().collect() };
+        for (path, values) in fields {
             let values: Vec<ConflictValue> = values.into_iter().map(|sibling| value(&settled.key, sibling)).collect();
             let state = ConflictState::of_settled(&values);
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
@@ -458,6 +456,17 @@ impl ConflictReader<'_> {
     }
 }
 
+/// The resolved fields of a document, except where `{}` is the only other shape.
+fn document_fields(settled: &Settled) -> Vec<(&FieldPath, Vec<&Sibling>)> {
+    // The entry has the resolving write's own values only on nodes where they arrived late.
+    let mut superseded = Record::default();
+    for (path, values) in settled.fields() {
+        superseded.add_siblings(path, values.into_iter().cloned());
+    }
+    let fields = settled.fields();
+    fields.filter(|(path, values)| values.len() > 1 || document::has_conflicting_shape(&superseded, path)).collect()
+}
+
 fn value(key: &RecordKey, sibling: &Sibling) -> ConflictValue {
     let known = Settled::knows(sibling).then(|| logical_value(key, (sibling.hlc, sibling.value.clone())));
     ConflictValue { dot: sibling.dot, known }
@@ -478,6 +487,20 @@ mod tests {
 
     use super::*;
     use crate::driver::chain_hash::tests::Log;
+
+    #[test]
+    fn a_late_value_of_the_resolving_write_is_no_conflicting_shape() {
+        let dot = |seq| Dot::new(Origin::new(1, 7), seq);
+        let hlc = Hlc::new(1, 0);
+        for (above, listed) in [("{}", 0), ("4", 2)] {
+            let mut settled = Settled { key: Log::key(), dot: dot(3), hlc, values: Record::default() };
+            settled.values.add_siblings(&"/t".into(), [Sibling { dot: dot(1), hlc, value: above.into() }]);
+            settled.values.add_siblings(&"/t/a".into(), [Sibling { dot: dot(2), hlc, value: "1".into() }]);
+            assert_eq!(document_fields(&settled).len(), listed);
+            settled.values.add_siblings(&"/t".into(), [Sibling { dot: dot(3), hlc, value: "5".into() }]);
+            assert_eq!(document_fields(&settled).len(), listed);
+        }
+    }
 
     #[test]
     fn a_value_is_read_from_the_log_unless_a_snapshot_brought_it() {
