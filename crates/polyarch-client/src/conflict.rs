@@ -28,8 +28,10 @@ impl Client {
     /// Lists conflicts on the current node: the newest ones, or one page of the ledger.
     ///
     /// Nodes with equal applied-sets list the same conflicts, except that each node prunes old resolved conflicts by
-    /// its own retention limits. Values that the node does not have are fetched from the other members, even by an
-    /// [`only`](Client::only) client. A value remains missing if no member that responds in time has it.
+    /// its own retention limits, and lists a replaced `{}` with its members if it has only the GTID of that `{}`.
+    ///
+    /// Values that the node does not have are fetched from the other members, even by an [`only`](Client::only) client.
+    /// A value remains missing if no member that responds in time has it.
     ///
     /// # Errors
     /// As [`Client::get`].

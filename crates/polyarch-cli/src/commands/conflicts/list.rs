@@ -24,7 +24,7 @@ const VALUE_CHARS_MAX: usize = 24;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 A conflict is two or more values of one field that were written concurrently. Nodes that have applied the same \
-write sets list the same conflicts under the same names. The states are:
+write sets list the same unresolved conflicts, and a conflict has the same name on every node. The states are:
   open      all values are live, and a decision is needed
   claimed   open, and claimed by a reviewer
   merged    all values are live, and a merge rule decides what reads return (lww: the latest)
