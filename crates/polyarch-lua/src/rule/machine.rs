@@ -27,6 +27,11 @@ const RETAINED_BYTES_MAX: usize = 4 << 20;
 const COMPILED_MAX: usize = 256;
 /// The longest reason of a failure. A rule chooses the text of its errors.
 const REASON_CHARS_MAX: usize = 200;
+/// Parts of the messages of native functions that could not grow the stack. The memory limit can be the cause, and whether
+/// the stack must grow depends on earlier calls.
+const STACK_MESSAGES: [&str; 3] = ["stack overflow", "too many results to unpack", "out of Lua stack"];
+/// More than the Lua values that Rust refers to during a call, of which most are the captures of a pattern.
+const CALL_REFERENCES_MAX: usize = 64;
 
 thread_local! {
     /// The hook has no argument through which it could reach the meter of its state.
@@ -68,6 +73,9 @@ impl Machine {
         let call = load(include_str!("sandbox.lua")).call((&native, count, LuaValue::NULL, STEP_BYTES))?;
         install_hook(&lua)?;
         let object = lua.create_table()?;
+        // mlua panics if the memory limit keeps its stack of references from growing, so that stack grows now.
+        let references: Vec<Table> = (0..COMPILED_MAX + CALL_REFERENCES_MAX).map(|_| lua.globals()).collect();
+        drop(references);
         Ok(Self { meter, compiled: BTreeMap::new(), retained_bytes: lua.used_memory(), call, object, lua })
     }
 
@@ -140,6 +148,9 @@ impl Machine {
             Error::SyntaxError { message, .. } => message.clone(),
             error => self.meter.explain(error),
         };
+        if STACK_MESSAGES.iter().any(|part| message.contains(part)) {
+            self.meter.stop(Stop::Depth);
+        }
         let message = message.replacen("user_script:", "line ", 1);
         message.chars().filter(|character| !character.is_control()).take(REASON_CHARS_MAX).collect()
     }

@@ -153,6 +153,14 @@ fn every_runaway_rule_reaches_a_limit_and_the_next_rule_is_unaffected() {
 }
 
 #[test]
+fn a_stack_that_a_short_run_cannot_grow_changes_no_result() {
+    for values in ["unpack({}, 1, 7500)", "('x'):rep(7500):byte(1, -1)"] {
+        let source = format!("local held = ('y'):rep(40000) return select('#', {values})");
+        assert_eq!(merged(&source, "[1, 2]"), "7500");
+    }
+}
+
+#[test]
 fn large_values_get_a_long_run() {
     let numbers = |range: std::ops::Range<u32>| Value::from_iter(range);
     let candidates = candidates(&json!([numbers(0..2_000), numbers(1_000..3_000)]).to_string());
