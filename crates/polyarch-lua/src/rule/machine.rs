@@ -148,6 +148,10 @@ impl Machine {
             Error::SyntaxError { message, .. } => message.clone(),
             error => self.meter.explain(error),
         };
+        // The text of such a value is its address.
+        if ["table: ", "function: ", "userdata: "].iter().any(|kind| message.starts_with(kind)) {
+            return "its error is not a string".to_owned();
+        }
         if STACK_MESSAGES.iter().any(|part| message.contains(part)) {
             self.meter.stop(Stop::Depth);
         }

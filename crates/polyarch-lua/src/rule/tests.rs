@@ -172,6 +172,7 @@ fn large_values_get_a_long_run() {
 fn errors_name_their_line_and_results_must_be_json() {
     let reason = |source: &str| outcome(source, "[1, 2]").unwrap_err().reason;
     assert_eq!(reason("local a = candidates[1]\nerror('no stage')"), "line 2: no stage");
+    assert_eq!(reason("error(candidates[1])"), "its error is not a string");
     assert!(check_syntax("\nreturn (").unwrap_err().starts_with("line 2: "));
     assert!(check_syntax("\x1bLua").is_err());
     for result in ["0/0", "math.huge", "type", "'\\255'", "{[2] = 1}", "{1, a = 1}", "('x'):rep(2000)"] {
