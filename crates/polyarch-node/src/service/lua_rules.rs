@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::Candidate;
 use polyarch_lua::rule::{self, RuleFailure, RuleResult};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::long_work::wait_in_place;
 
@@ -23,6 +24,25 @@ const PAGE_TIME_MAX: Duration = Duration::from_millis(100);
 thread_local! {
     /// The time that this thread has spent on such rules.
     static SLOW_TIME: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// The permit of the scan that this thread runs.
+    static SCAN_PERMIT: Cell<Option<OwnedSemaphorePermit>> = const { Cell::new(None) };
+}
+
+/// Holds a scan's permit until it is dropped, or until its thread starts a long run. Reads of other keys need the permits.
+pub(crate) struct ScanPermit(());
+
+impl ScanPermit {
+    /// Only for a blocking thread, which runs one scan at a time.
+    pub(crate) fn hold(permit: OwnedSemaphorePermit) -> Self {
+        SCAN_PERMIT.set(Some(permit));
+        Self(())
+    }
+}
+
+impl Drop for ScanPermit {
+    fn drop(&mut self) {
+        SCAN_PERMIT.set(None);
+    }
 }
 
 /// The long runs of a node's rules.
@@ -48,6 +68,7 @@ impl LuaRules {
         let input = hash_of(source, path, candidates);
         let recall = || self.failures.lock().get(&input).cloned().map_or(Ok(()), Err);
         recall()?;
+        SCAN_PERMIT.set(None);
         let turn = self.turn_of(source);
         let _turn = turn.lock();
         // The run before may have had the same input.
@@ -70,7 +91,7 @@ impl LuaRules {
     }
 }
 
-/// Ends a page of a scan early if its rules are slow, because other scans wait for its permit.
+/// Ends a page of a scan early if its rules are slow, so that its client does not time out.
 pub(crate) struct RuleBudget {
     slow_time_at_start: Duration,
 }
@@ -120,6 +141,18 @@ mod tests {
         assert_eq!(run(COUNTING, 5), Ok(Some(json!(5))));
         assert_eq!(run(&format!("{COUNTING} -- another rule"), 100_000), Ok(Some(json!(100_000))));
         assert_eq!(run(COUNTING, 1 << 40), Err(failure));
+    }
+
+    #[test]
+    fn a_scan_releases_its_permit_for_a_long_run() {
+        let rules = LuaRules::default();
+        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
+        let permits = Arc::new(tokio::sync::Semaphore::new(1));
+        let hold = || ScanPermit::hold(permits.clone().try_acquire_owned().unwrap());
+        drop(hold());
+        let _permit = hold();
+        assert_eq!((run(5).is_ok(), permits.available_permits()), (true, 0));
+        assert_eq!((run(100_000).is_ok(), permits.available_permits()), (true, 1));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use polyarch_store::state::{ScanBudget, ScanRange};
 
 use crate::buckets;
 use crate::service::access::permissions::Permissions;
-use crate::service::lua_rules::RuleBudget;
+use crate::service::lua_rules::{RuleBudget, ScanPermit};
 use crate::service::render::{self, Renderer, VIEW_BYTES};
 use crate::service::{Service, blocking};
 use crate::view::Published;
@@ -97,7 +97,7 @@ impl Service {
     ) -> Result<ResponseV3, Refusal> {
         let permit = self.view.scan_permit().await;
         let reading = blocking(move || {
-            let _permit = permit;
+            let _permit = ScanPermit::hold(permit);
             let result = match read {
                 RangeRead::Scan(scan) => return self.granted_scan(&scan, &permissions),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),

@@ -20,6 +20,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::access::principal::CachedPermissions;
+use super::lua_rules::ScanPermit;
 use super::watch::{Counted, WAIT_MAX};
 use super::{Service, blocking};
 pub(super) use follower::Follower;
@@ -132,7 +133,7 @@ impl Service {
     ) -> Result<(Box<Follower>, StatePage), Refusal> {
         let permit = self.view.scan_permit().await;
         let reading = blocking(move || {
-            let _permit = permit;
+            let _permit = ScanPermit::hold(permit);
             let page = follower.next_page(&self, &selection)?;
             Ok((follower, page))
         });

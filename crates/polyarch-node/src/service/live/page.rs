@@ -38,8 +38,7 @@ impl Draft {
         }
     }
 
-    /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules are slow, because scans
-    /// wait for the caller's permit.
+    /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules are slow.
     pub(super) fn render(&mut self, reader: &KeyReader<'_>, now_ms: u64) -> Result<bool, Refusal> {
         let rules = RuleBudget::start();
         while !rules.is_spent()
