@@ -246,6 +246,34 @@ fn a_copy_follows_a_conflict_and_its_rules() {
 }
 
 #[test]
+fn a_copy_has_the_open_conflicts_of_a_runaway_rule() {
+    let sites = Sites::start(2, "");
+    let api = sites.admin(1);
+    let source = "local best
+                  for _, one in ipairs(candidates) do
+                    while one.value == 7777 do end
+                    if type(one.value) ~= 'number' then return nil end
+                    best = math.max(best or one.value, one.value)
+                  end
+                  return best";
+    api.send("PUT", "/merge-rules/own", json!({"source": source, "samples": [3, 7]})).ok();
+    api.send("PUT", "/keyspaces/doc/rules", json!({"rules": [{"fields": "/n", "rule": "own"}]})).ok();
+    sites.converge();
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    sites.partition(|| {
+        for key in keys {
+            api.put(&format!("/keyspaces/doc/keys/{key}"), r#"{"n":7777}"#).ok();
+            sites.admin(2).put(&format!("/keyspaces/doc/keys/{key}"), r#"{"n":3}"#).ok();
+        }
+    });
+    let copy = LiveCopy::open(&api, "doc", "");
+    assert_eq!((&copy.keys, copy.resets), (&copy.listing(), 1));
+    for key in keys {
+        assert_eq!(copy.keys[key]["conflicts"]["/n"].as_array().unwrap().len(), 2);
+    }
+}
+
+#[test]
 fn a_move_sends_only_the_differences_unless_the_node_is_missing_writes() {
     let sites = Sites::start(2, "");
     let one = sites.admin(1);

@@ -155,7 +155,7 @@ impl Follower {
         Ok(batched)
     }
 
-    /// Does a limited amount of work on the next page, and returns an empty page if more remains. It may block.
+    /// Does a limited amount of work on the next page, and returns an empty page if nothing can be sent yet. It may block.
     ///
     /// # Errors
     /// [`Refusal::WatchGap`] if the log is missing a write set, or the differences of a complete copy do not fit in a
@@ -169,14 +169,14 @@ impl Follower {
         if draft.render(&reader, self.clock_ms)? {
             return Ok(draft.page);
         }
-        self.draft = Some(draft);
-        Ok(StatePage::default())
+        Ok(self.draft.insert(draft).take_partial_page())
     }
 
     fn draft_page(&mut self, reader: &KeyReader<'_>) -> Result<Draft, Refusal> {
         let mut draft = Draft::default();
         draft.page.is_reset = self.phase == Phase::Reset;
         let is_listing = matches!(self.phase, Phase::Reset | Phase::Listing);
+        draft.is_listing = is_listing;
         self.advance_clock(reader.selection.now_ms);
         self.phase = if is_listing { Phase::Listing } else { Phase::Updating };
         if !self.changed.is_full() {

@@ -1,6 +1,7 @@
 //! A page of live state, while its keys are read and rendered.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 
 use bytes::Bytes;
 use polyarch_protocol::client::{Refusal, StatePage};
@@ -16,6 +17,8 @@ const PAGE_BYTES_MAX: usize = 4 << 20;
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) page: StatePage,
+    /// Whether the client's copy is incomplete, so that the keys need not arrive together.
+    pub(super) is_listing: bool,
     /// The latest read of each key that is not rendered yet.
     keys: BTreeMap<Bytes, (Fetched, Cause)>,
     bytes: usize,
@@ -50,5 +53,35 @@ impl Draft {
             }
         }
         Ok(self.keys.is_empty())
+    }
+
+    /// Removes the part that can be sent before all keys are rendered.
+    pub(super) fn take_partial_page(&mut self) -> StatePage {
+        let mut partial = StatePage::default();
+        if self.is_listing {
+            partial.is_reset = take(&mut self.page.is_reset);
+            partial.keys = take(&mut self.page.keys);
+        }
+        partial
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use polyarch_protocol::client::RecordRead;
+
+    use super::*;
+
+    #[test]
+    fn only_a_listing_is_sent_in_parts_and_no_part_is_repeated() {
+        let mut draft = Draft::default();
+        draft.page.keys.push(("a".into(), RecordRead::default()));
+        assert_eq!(draft.take_partial_page(), StatePage::default());
+
+        draft.is_listing = true;
+        draft.page.is_reset = true;
+        let rendered = draft.page.clone();
+        assert_eq!(draft.take_partial_page(), rendered);
+        assert_eq!(draft.page, StatePage::default());
     }
 }
