@@ -296,7 +296,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             It is logged at most once in 10 seconds for each limit.",
         risk: "The request had no effect. A job queue that repeats it stays stopped, and its library may drop the job.",
         action: "If an upgrade is not finished, run `polyarch upgrade finish`, which raises the limits. Otherwise \
-            raise the limit under [redis] in the configuration, or make the key smaller with separate commands.",
+            make the request or its key smaller, as the error advises. Under [redis], `script_ms_max` can be raised, and \
+            so can a size limit that was lowered.",
     },
     AlarmGuide {
         name: "refused",

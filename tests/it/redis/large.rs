@@ -146,6 +146,12 @@ fn a_rejection_is_counted_and_its_alarm_names_the_limit_and_the_key() {
         eventually(&alarm, WITHIN, || cluster.at(1, "alarms").text().find(&alarm));
         assert!(std::fs::read_to_string(cluster.node(1).log()).unwrap().contains(&alarm));
     }
+    redis.rejects("SETBIT bits 4000000000 1", "the limit is 16777216");
+    redis.rejects(&format!("PUBLISH channel {}", value.repeat(3)), "the limit is 4194304");
+    for limit in ["value", "request"] {
+        let sample = format!("polyarch_redis_limit_rejections_total{{limit=\"{limit}\"}} 3\n");
+        eventually(&sample, WITHIN, || http::get(&format!("http://{address}/metrics")).text().find(&sample));
+    }
     redis.expect("KEYS *", "[kept]");
 }
 

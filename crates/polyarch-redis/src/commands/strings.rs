@@ -226,6 +226,7 @@ fn set_range(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
         return Err(ErrorReply::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)").into());
     }
     let len = end.max(old.len());
+    db.check_string(len)?;
     db.reserve(len)?;
     let mut value = old.to_vec();
     value.resize(len, 0);

@@ -333,6 +333,10 @@ impl Database<'_> {
         self.source.count_work(bytes)
     }
 
+    pub(crate) fn check_string(&mut self, len: usize) -> Result<(), Aborted> {
+        self.source.check_string(len)
+    }
+
     pub(crate) fn reserved(&mut self, bytes: Bytes) -> Result<Bytes, Aborted> {
         self.reserve(bytes.len()).map(|()| bytes)
     }

@@ -41,6 +41,14 @@ pub trait Source {
         Ok(())
     }
 
+    /// Precedes the allocation of a string of `len` bytes.
+    ///
+    /// # Errors
+    /// If no value can be that long.
+    fn check_string(&mut self, _len: usize) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
     /// Accounts for work that reads no stored record, and takes about as long as reading `bytes` of one. By default it
     /// is unlimited.
     ///
@@ -135,6 +143,10 @@ impl<S: Source> Source for Erased<S> {
 
     fn check_held(&mut self, held: Held) -> Result<(), Aborted> {
         self.source.check_held(held).map_err(|error| self.keep(error))
+    }
+
+    fn check_string(&mut self, len: usize) -> Result<(), Aborted> {
+        self.source.check_string(len).map_err(|error| self.keep(error))
     }
 
     fn count_work(&mut self, bytes: usize) -> Result<(), Aborted> {

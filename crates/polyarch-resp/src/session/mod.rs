@@ -154,6 +154,9 @@ impl<'a> Session<'a> {
         if known.is_some_and(|spec| spec.name == "info") && self.has_logged_in() {
             Box::pin(self.gateway.monitoring.overview(&self.client).refresh(&self.client.connector)).await;
         }
+        if let Some(spec) = known {
+            self.report_large_message(spec, &request);
+        }
         let result = match spec.and_then(|spec| self.check_login(spec).map(|()| spec)) {
             // A web page can send HTTP to this port, with commands in the body.
             Err(_) if [&b"post"[..], b"host:"].iter().any(|word| request[0].eq_ignore_ascii_case(word)) => {

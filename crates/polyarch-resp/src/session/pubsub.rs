@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_node::{ReceivedMessage, Subscriber};
 use polyarch_protocol::pubsub::SubscriptionKind::{self, Channel, Pattern, Shard};
 use polyarch_protocol::pubsub::SubscriptionQuery;
-use polyarch_redis::{Arguments, ChannelMessage, ErrorReply, Value, echoed};
+use polyarch_redis::{Arguments, ChannelMessage, ErrorReply, Flag, Value, echoed};
 
 use super::Session;
 use crate::errors::{NO_AUTH, refused};
@@ -41,6 +41,16 @@ impl Session<'_> {
         let node = self.node().ok().filter(|_| self.replies.is_idle())?;
         let receivers = node.try_publish(ChannelMessage::of(arguments).ok()?, self.replies.last_write)?;
         Some(Value::Integer(receivers as i64))
+    }
+
+    /// Raises the alarm if a command publishes a message that is beyond a limit. The command returns the error itself.
+    pub(super) fn report_large_message(&self, spec: &Spec, request: &[Bytes]) {
+        if let Handler::Data(data, _) = spec.handler
+            && data.flags.contains(&Flag::Publishes)
+            && let Err(error) = ChannelMessage::of(Arguments::new(spec.name, request))
+        {
+            self.report_large_request(request, &error.to_string());
+        }
     }
 
     /// The size of the messages that have not reached the output.

@@ -11,6 +11,7 @@ use super::IndexCache;
 use super::limits::{TimeLimit, check_held};
 use crate::api::Refusal;
 use crate::api::redis::{Commands, ReplyBytes};
+use crate::limits::RedisLimits;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::replica::coordination::Proposals;
 use crate::scan::ScanBudget;
@@ -154,6 +155,11 @@ impl<S: Storage> Source for Staged<'_, S> {
         held.records += self.usage.held_elsewhere.records;
         held.bytes += self.usage.held_elsewhere.bytes;
         check_held(held)
+    }
+
+    fn check_string(&mut self, len: usize) -> Result<(), Refusal> {
+        let max = RedisLimits::MAX.value_bytes_max;
+        if len > max { Err(Refusal::ValueTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
     }
 
     fn count_work(&mut self, bytes: usize) -> Result<(), Refusal> {

@@ -125,6 +125,7 @@ fn run(db: &mut Database<'_>, key: &[u8], operations: &[(Field, Action)]) -> Out
     let old = head.string().unwrap_or_default();
     let mut string = Cow::Borrowed(&old[..]);
     if let Some(len) = written_bytes(operations).map(|len| len.max(old.len())) {
+        db.check_string(len)?;
         if len > STRING_BYTES_MAX {
             let problem = format!("bit offset is out of range: a string of {len} bytes exceeds the limit for values");
             return Err(ErrorReply::new(problem).into());
