@@ -72,6 +72,9 @@ fn the_command_line_tries_and_checks_rules_and_names_the_assignments_that_it_rem
     let define = |source: &str| cluster.at_with_input(1, "merge define r -", source.as_bytes());
     define("return (").exits(3).says("merge rule `r` is not valid Lua: line 1");
     define(STAGE).exits(3).says("it merged 0 of");
+    define("\n").exits(3).says("is empty");
+    define("r\0e\0").exits(2).says("not UTF-8");
+    cluster.at_with_input(1, "merge define max -", STAGE.as_bytes()).exits(3).says("built-in");
     define("return candidates[1]").exits(3).says("it is not commutative: for 1 and 2 it returns 1");
     cluster.at(1, "merge define r - --sample new").exits(2).says("double quotes");
     assert_eq!(cluster.at(1, "merge list").ok().text(), "");
@@ -139,6 +142,9 @@ fn rules_are_defined_tried_checked_assigned_and_removed_over_http() {
     let samples = json!(["new", "repaired"]);
     let defined = admin.send("PUT", "/merge-rules/stage", json!({"source": STAGE, "samples": samples})).ok();
     assert!(defined["check"]["merged"].as_u64() > Some(0), "{defined}");
+    // A replacement keeps the samples.
+    let source = format!("\u{feff}{STAGE}");
+    let replaced = admin.send("PUT", "/merge-rules/stage", json!({"source": source})).ok();
     assert_eq!(admin.post("/merge-rules/stage/check", json!({})).ok(), defined["check"]);
 
     let trial = |body: Value| admin.post("/merge-rules/stage/try", body);
@@ -152,8 +158,7 @@ fn rules_are_defined_tried_checked_assigned_and_removed_over_http() {
         admin.post("/keyspaces/doc/rules", json!({"fields": fields, "rule": rule})).ok();
     }
     assert_eq!(column(&admin.get("/keyspaces/doc/rules").ok()["rules"], "rule"), ["stage", "lww"]);
-    let expected =
-        json!({"name": "stage", "version": defined["gtid"], "source": STAGE, "samples": samples, "keyspaces": ["doc"]});
+    let expected = json!({"name": "stage", "version": replaced["gtid"], "source": source, "samples": samples, "keyspaces": ["doc"]});
     assert_eq!(admin.get("/merge-rules").ok()["items"], json!([expected]));
     admin.call("DELETE", "/merge-rules/stage", "").fails(422, "field-rules");
     admin.call("DELETE", "/keyspaces/doc/rules?fields=/stage", "").ok();

@@ -112,7 +112,7 @@ struct DefinitionInput {
     /// Lua source that reads `candidates`, and returns one of them, a new value or nothing.
     #[schema(example = "for _, one in ipairs(candidates) do if one.value == true then return one end end")]
     source: String,
-    /// Values that the rule merges, for the convergence check.
+    /// Values that the rule merges, for the convergence check. Without any, a replacement keeps the earlier ones.
     #[serde(default)]
     #[schema(value_type = Vec<serde_json::Value>, max_items = 24)]
     samples: Vec<Box<RawValue>>,

@@ -80,7 +80,7 @@ impl Machine {
     }
 
     pub(super) fn check_syntax(&self, source: &str) -> std::result::Result<(), String> {
-        self.load(source.as_bytes()).map(drop).map_err(|error| self.reason(&error))
+        self.load(without_bom(source).as_bytes()).map(drop).map_err(|error| self.reason(&error))
     }
 
     pub(super) fn run(&mut self, source: &str, path: &str, candidates: &[Candidate], limits: Limits) -> RuleResult {
@@ -114,7 +114,7 @@ impl Machine {
         if let Some(rule) = self.compiled.get(source) {
             return Ok(rule.clone());
         }
-        let rule = self.load(&keys::guarded(source))?;
+        let rule = self.load(&keys::guarded(without_bom(source)))?;
         self.compiled.insert(source.to_owned(), rule.clone());
         Ok(rule)
     }
@@ -185,4 +185,9 @@ fn install_hook(lua: &Lua) -> Result<()> {
             ffi::lua_sethook(state, Some(hook), ffi::LUA_MASKCOUNT, SAMPLE_INSTRUCTIONS as c_int);
         })
     }
+}
+
+/// Some editors write a byte order mark.
+fn without_bom(source: &str) -> &str {
+    source.trim_start_matches('\u{feff}')
 }

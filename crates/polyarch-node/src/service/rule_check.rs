@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::document::{self, value_of};
 use polyarch_crdt::merge::law::{self, SAMPLES_MAX};
-use polyarch_crdt::merge::{Candidate, PathPattern, PatternError, is_leaf};
+use polyarch_crdt::merge::{Candidate, PathPattern, PatternError, is_built_in, is_leaf};
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRule, FieldRules, RuleDefinition};
 use polyarch_protocol::client::Refusal;
@@ -64,16 +64,23 @@ impl Service {
         self.check_on(rule, self.samples(samples, keyspace)?)
     }
 
-    /// Checks a new definition, also with the values of the fields that it would apply to.
+    /// Checks a new definition, also with the values of the fields that it would apply to. One without samples gets those
+    /// of the definition that it replaces.
     pub(crate) fn check_definition(
         &self,
         rule: &str,
-        definition: &RuleDefinition,
+        definition: &mut RuleDefinition,
         keyspace: Option<&str>,
     ) -> Result<RuleCheck, Refusal> {
+        if is_built_in(rule) {
+            return Err(Refusal::FieldRules(format!("`{rule}` is a built-in merge rule; choose another name")));
+        }
         check_source(rule, definition)?;
-        let mut samples = self.samples(&definition.samples, keyspace)?;
         let catalog = self.view.published().catalog;
+        if let Some(earlier) = catalog.stored_rule(rule).filter(|_| definition.samples.is_empty()) {
+            definition.samples.clone_from(&earlier.definition.samples);
+        }
+        let mut samples = self.samples(&definition.samples, keyspace)?;
         for (id, assignment) in catalog.assignments(rule).filter(|(_, assignment)| !assignment.is_unlawful) {
             self.add_samples(&mut samples, &id.to_string(), &assignment.pattern)?;
         }
@@ -131,6 +138,9 @@ struct Samples {
 /// Checks the size and the syntax of a definition.
 pub(super) fn check_source(rule: &str, definition: &RuleDefinition) -> Result<(), Refusal> {
     definition.check_size().map_err(Refusal::FieldRules)?;
+    if definition.source.trim().is_empty() {
+        return Err(Refusal::FieldRules(format!("the source of merge rule `{rule}` is empty")));
+    }
     polyarch_lua::rule::check_syntax(&definition.source)
         .map_err(|error| Refusal::FieldRules(format!("merge rule `{rule}` is not valid Lua: {error}")))
 }

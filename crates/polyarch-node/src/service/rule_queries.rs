@@ -17,8 +17,8 @@ impl Service {
         match query {
             RuleQuery::List => Ok(RuleReport::List(StoredRuleView::all_of(&catalog))),
             RuleQuery::Check { rule, source: Some(source), samples, keyspace } => {
-                let definition = RuleDefinition::new(source, samples);
-                self.check_definition(&rule, &definition, keyspace.as_deref()).map(RuleReport::Check)
+                let mut definition = RuleDefinition::new(source, samples);
+                self.check_definition(&rule, &mut definition, keyspace.as_deref()).map(RuleReport::Check)
             }
             RuleQuery::Check { rule, source: None, samples, keyspace } => {
                 self.check_merge_rule(&rule, &samples, keyspace.as_deref()).map(RuleReport::Check)

@@ -21,7 +21,7 @@ a candidate, a new value, or nothing to leave the conflict open. A new definitio
 name.
 
 The rule must pass the convergence check, and merge at least one case in it. The check generates only a few simple values, \
-so give the values that the rule is for as samples.
+so give the values that the rule is for as samples. Without --sample, a replacement keeps the earlier samples.
 
 With --json: {\"gtid\", \"hlc\", \"token\", \"check\": {\"cases\", \"merged\", \"failed\", \"first_failure\"}}
 
@@ -224,7 +224,9 @@ fn read_source(file: &PathOrStdio) -> Result<String, Failure> {
     let max = RuleDefinition::SOURCE_BYTES_MAX;
     let bytes = read_bounded(file.open()?.0, max).map_err(|error| unusable(&error))?;
     let bytes = bytes.ok_or_else(|| unusable(&format_args!("the source is longer than the limit of {max} bytes")))?;
-    let source = String::from_utf8(bytes).map_err(|_| unusable(&"the source is not UTF-8 text"))?;
+    // UTF-16 without a byte order mark can be valid UTF-8, with zeros.
+    let source = String::from_utf8(bytes).ok().filter(|source| !source.contains('\0'));
+    let source = source.ok_or_else(|| unusable(&"the source is not UTF-8 text"))?;
     // Some editors write a byte order mark.
     Ok(source.trim_start_matches('\u{feff}').to_owned())
 }
