@@ -159,7 +159,7 @@ impl Get {
             match (&record, self.json) {
                 (Some(record), true) => output.json(&RecordObject::read(self.place.key(), record, &session.token()))?,
                 (None, true) => {
-                    output.json(&RecordObject::absent(self.place.key(), context.as_ref(), &session.token()))?
+                    output.json(&RecordObject::absent(self.place.key(), context.as_ref(), &session.token()))?;
                 }
                 (Some(record), false) => print_values(record, &mut output)?,
                 (None, false) => {}
