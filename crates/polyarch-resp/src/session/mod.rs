@@ -173,6 +173,8 @@ impl<'a> Session<'a> {
             Ok(spec) if self.queue.is_some() && Queue::takes(spec) => {
                 let result = self.enqueue(spec, request);
                 self.reply(result);
+                // The links' tasks must not wait for a million commands.
+                tokio::task::coop::consume_budget().await;
                 Ok(Next::Continue)
             }
             Ok(spec) => self.run(spec, request).await,

@@ -153,7 +153,7 @@ impl Session<'_> {
             self.unwatch().await;
             return Err(ErrorReply::fixed("EXECABORT Transaction discarded because of previous errors."));
         }
-        let pubsub = queue.pubsub_commands();
+        let pubsub = work_on(queue.bytes, || queue.pubsub_commands());
         let changes_client =
             !pubsub.is_empty() || queue.commands.iter().any(|(spec, _)| matches!(spec.handler, Handler::Local(_)));
         let before = changes_client.then(|| self.client.clone());
