@@ -197,25 +197,6 @@ fn a_killed_node_has_all_of_a_large_transaction_or_nothing() {
 }
 
 #[test]
-#[ignore = "takes minutes; .ci/long runs it"]
-fn the_largest_transactions_succeed_in_both_kinds_of_databases() {
-    let (mut cluster, follower) = with_follower("");
-    for database in [0, 1] {
-        let mut redis = cluster.redis(follower);
-        redis.0.set_read_timeout(Some(10 * WITHIN)).unwrap();
-        redis.expect(&format!("SELECT {database}"), "OK");
-        let replies = redis.run(&large_transaction("k", 256));
-        assert!(replies.ends_with(" OK]"), "{replies}");
-        redis.expect("FLUSHDB", "OK");
-        make_many_changes(&mut redis, 1_000_000, 1_000_000);
-        migrate_jobs(&mut redis, 100_000);
-        cluster.wait_until_equal(&VOTERS, 5 * WITHIN);
-    }
-    cluster.stop();
-    cluster.verify_equal_histories();
-}
-
-#[test]
 #[ignore = "long; .ci/long runs it"]
 fn a_large_message_for_many_subscribers_causes_no_election() {
     let cluster = certified::cluster(3, "");

@@ -24,7 +24,7 @@ LIBRARIES = {
     "celery": (sys.executable, "celery_jobs.py", ["large", "due"]),
     "sidekiq": ("ruby", "sidekiq_jobs.rb", ["large", "due", "clean"]),
     "laravel": ("php", "laravel_jobs.php", ["large", "due"]),
-    "redis-py": (sys.executable, "trim.py", ["trim"]),
+    "redis-py": (sys.executable, "transactions.py", ["trim", "commands", "values"]),
 }
 COUNTS = {
     "large": 3,
@@ -32,6 +32,8 @@ COUNTS = {
     "clean": 100_000,
     "retention": 100_000,
     "trim": 1_000_000,
+    "commands": 1_000_000,
+    "values": 256,
 }
 
 

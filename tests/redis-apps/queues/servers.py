@@ -48,6 +48,10 @@ def cluster(binary: str, directory: Path, kind: str) -> Iterator[str]:
     def leaders() -> set[tuple[int | None, int]]:
         return {(it["leader"], it["term"]) for it in ask_all("certify", "status")}
 
+    def lost_links() -> int:
+        logs = (directory / "cluster").glob("*.log")
+        return sum(log.read_text().count("is down") for log in logs)
+
     def are_equal() -> bool:
         return len({(*it["applied"], it["digest"]) for it in ask_all("status")}) == 1
 
@@ -62,11 +66,13 @@ def cluster(binary: str, directory: Path, kind: str) -> Iterator[str]:
         # The leader runs the commands in both cases. Certified ones are forwarded to it.
         node = leader % 3 + 1 if kind == "certified" else leader
         urls = [f"{url}/{number}" for url in gateways for number in DATABASES.values()]
+        lost_before = lost_links()
         with bystanders(urls):
             yield f"{gateways[node - 1]}/{DATABASES[kind]}"
         wait_for("equal digests", are_equal)
         after = leaders()
         assert after == {(leader, term)}, f"leader and term {leader, term}, now {after}"
+        assert lost_links() == lost_before, "a link was lost"
 
 
 @contextmanager
