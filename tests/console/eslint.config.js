@@ -12,7 +12,7 @@ export default [
     { ignores: [CONSOLE], languageOptions: { globals: globals.node } },
     {
         // The browser tests also contain functions that run in the page.
-        files: [CONSOLE, 'tests/console/*.js'],
+        files: [CONSOLE, 'tests/console/*.js', 'clients/js/example/page.js'],
         languageOptions: { globals: globals.browser },
         rules: {
             'max-len': ['error', 120],

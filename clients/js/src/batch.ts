@@ -1,0 +1,86 @@
+import type { Data } from './bytes.js';
+import type { Document, Documents } from './documents.js';
+import type { Handle, Register, WriteOptions } from './handle.js';
+import { type JsonObject, parse, stringify } from './json.js';
+import type { Counters, Sets } from './kinds.js';
+import type { Transport } from './transport.js';
+import type { ConditionInput, EditInput } from './wire.js';
+import { commit } from './writes.js';
+
+export interface BatchOptions {
+    /** Allows conditions on keys that are neither certified nor owned. They hold on one node only. */
+    local?: boolean;
+}
+
+/** Changes of several keys, which `commit` writes atomically. */
+export class Batch {
+    readonly #transport: Transport;
+    readonly #options: BatchOptions;
+    readonly #edits: EditInput[] = [];
+    readonly #conditions: ConditionInput[] = [];
+    #isCommitted = false;
+
+    /** @internal */
+    constructor(transport: Transport, options: BatchOptions) {
+        this.#transport = transport;
+        this.#options = options;
+    }
+
+    put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this {
+        return this.#edit(handle.putting(key, value, options));
+    }
+
+    patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, { ttl }: WriteOptions = {}): this {
+        return this.#edit({ ...handle.place(key), patch: parse(stringify(patch)), ttl });
+    }
+
+    save<T>(handle: Documents<T>, document: Document<T>, value = document.value, options?: WriteOptions): this {
+        return this.#edit(handle.saving(document, value, options));
+    }
+
+    delete(handle: Handle<unknown>, key: Data): this {
+        return this.#edit({ ...handle.place(key), delete: true });
+    }
+
+    increment(handle: Counters, key: Data, amount: number | bigint): this {
+        return this.#edit(handle.adding(key, amount));
+    }
+
+    add<T>(handle: Sets<T>, key: Data, ...elements: T[]): this {
+        return this.#edit(handle.changing(key, 'add_base64', elements));
+    }
+
+    remove<T>(handle: Sets<T>, key: Data, ...elements: T[]): this {
+        return this.#edit(handle.changing(key, 'remove_base64', elements));
+    }
+
+    requireAbsent(handle: Handle<unknown>, key: Data): this {
+        this.#checkOpen();
+        this.#conditions.push({ ...handle.place(key), absent: true });
+        return this;
+    }
+
+    requireValue<T>(handle: Register<T, unknown>, key: Data, value: T): this {
+        this.#checkOpen();
+        this.#conditions.push(handle.putting(key, value));
+        return this;
+    }
+
+    /** Writes all changes or none. A batch can be committed once. */
+    async commit(): Promise<void> {
+        this.#checkOpen();
+        this.#isCommitted = true;
+        if (this.#edits.length + this.#conditions.length === 0) return;
+        await commit(this.#transport, { edits: this.#edits, conditions: this.#conditions, local: this.#options.local });
+    }
+
+    #edit(edit: EditInput | undefined): this {
+        this.#checkOpen();
+        if (edit) this.#edits.push(edit);
+        return this;
+    }
+
+    #checkOpen(): void {
+        if (this.#isCommitted) throw new TypeError('the batch was already committed; start a new one');
+    }
+}

@@ -1,0 +1,52 @@
+// Keys and values, which are text or bytes, in JSON and in URLs.
+
+import type { KeyText, ValueText } from './wire.js';
+
+/** A key or a value. A string is stored as UTF-8, and a read returns a key as a string if it is UTF-8. */
+export type Data = string | Uint8Array;
+
+export function toBytes(data: Data): Uint8Array {
+    if (data instanceof Uint8Array) return data;
+    if (typeof data !== 'string') throw new TypeError(`expected a string or a Uint8Array, found ${typeof data}`);
+    if (/\p{Surrogate}/u.test(data)) throw new TypeError('the string has a lone surrogate, which UTF-8 cannot store');
+    return new TextEncoder().encode(data);
+}
+
+export function toBase64(data: Data): string {
+    return btoa(Array.from(toBytes(data), (byte) => String.fromCharCode(byte)).join(''));
+}
+
+export function fromBase64(text: string): Uint8Array {
+    return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+}
+
+export function keyText(key: Data): KeyText {
+    return typeof key === 'string' ? { key } : { key_base64: toBase64(key) };
+}
+
+export function valueText(value: Data): ValueText {
+    return typeof value === 'string' ? { value } : { value_base64: toBase64(value) };
+}
+
+export function keyOf(object: KeyText): Data {
+    return object.key ?? fromBase64(object.key_base64 ?? '');
+}
+
+export function valueOf(object: ValueText): Data {
+    return object.value ?? fromBase64(object.value_base64 ?? '');
+}
+
+/** A query string without the parameters that are `undefined`. `URLSearchParams` cannot encode bytes. */
+export function query(parameters: Record<string, Data | undefined>): string {
+    const escape = (byte: number) => `%${byte.toString(16).padStart(2, '0')}`;
+    const pairs = Object.entries(parameters).flatMap(([name, value]) => {
+        return value === undefined ? [] : [`${name}=${Array.from(toBytes(value), escape).join('')}`];
+    });
+    return `?${pairs.join('&')}`;
+}
+
+/** A name as one segment of a path. */
+export function segment(name: string): string {
+    if (/^\.{0,2}$/.test(name)) throw new TypeError(`"${name}" cannot be the name of a keyspace or a rule`);
+    return encodeURIComponent(name);
+}

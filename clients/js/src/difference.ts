@@ -1,0 +1,34 @@
+// The fields in which two documents differ.
+
+import { isObject, pointer, stringify } from './json.js';
+import type { FieldInput } from './wire.js';
+
+/** The edits that turn one parsed document into another. An array is one field. */
+export function difference(before: unknown, after: unknown, path = ''): FieldInput[] {
+    if (isEqual(before, after)) return [];
+    if (after === undefined) return [{ path }];
+    // An emptied object is written as `{}`, because an object disappears with its last field.
+    if (!isObject(before) || !isObject(after) || Object.keys(after).length === 0) {
+        return [{ path, value: stringify(after) }];
+    }
+    const names = new Set([...Object.keys(before), ...Object.keys(after)]);
+    return [...names].flatMap((name) => difference(member(before, name), member(after, name), pointer(path, name)));
+}
+
+/** Whether two JSON Pointers are equal, or one is below the other. */
+export function overlaps(one: string, other: string): boolean {
+    return `${one}/`.startsWith(`${other}/`) || `${other}/`.startsWith(`${one}/`);
+}
+
+function isEqual(one: unknown, other: unknown): boolean {
+    if (Array.isArray(one) && Array.isArray(other)) {
+        return one.length === other.length && one.every((item, index) => isEqual(item, other[index]));
+    }
+    if (!isObject(one) || !isObject(other)) return one === other;
+    const names = Object.keys(one);
+    return names.length === Object.keys(other).length && names.every((name) => isEqual(one[name], member(other, name)));
+}
+
+function member(object: Record<string, unknown>, name: string): unknown {
+    return Object.hasOwn(object, name) ? object[name] : undefined;
+}

@@ -1,0 +1,182 @@
+// Documents, their edits and their conflicts.
+
+import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
+import { json } from './codecs.js';
+import { difference, overlaps } from './difference.js';
+import { InvalidValueError, NoEffectError, OpenConflictError } from './errors.js';
+import { nameOf, Register, type WriteOptions } from './handle.js';
+import { type Json, type JsonObject, parse, stringify } from './json.js';
+import type { Transport } from './transport.js';
+import type { CandidateObject, EditInput, FieldInput, ListedKey } from './wire.js';
+import { hasCode, untilCertified, writeOnce } from './writes.js';
+
+/** The result of a resolver that removes the field. */
+export const REMOVE: unique symbol = Symbol('REMOVE');
+
+/** One of the concurrent values of a field. */
+export interface Candidate {
+    value: Json;
+    /** The member that accepted the write. */
+    serverId: number;
+    gtid: string;
+    hlc: string;
+}
+
+/** Functions by JSON Pointer. Each returns one of a field's candidates, a new value, or `REMOVE`. */
+export type Resolvers = Record<string, (candidates: Candidate[]) => Candidate | Json | typeof REMOVE>;
+
+export interface UpdateOptions extends WriteOptions {
+    /** Resolves these conflicts first, as a separate write. */
+    resolve?: Resolvers;
+}
+
+export interface EditOptions<T> extends UpdateOptions {
+    /** What an absent key starts as. Default: an empty object. */
+    default?: T;
+}
+
+/** One read of a document. */
+export class Document<T> {
+    readonly key: Data;
+    /** `undefined` if the key is absent. */
+    value: T | undefined;
+    readonly exists: boolean;
+    /** The values of each field whose conflict no rule merges, by JSON Pointer. */
+    readonly conflicts: Record<string, Candidate[]>;
+    /** @internal */
+    readonly keyspace: string;
+    /** @internal */
+    readonly context: string | undefined;
+    /** @internal */
+    readonly text: string | undefined;
+    /** @internal */
+    isSaved = false;
+
+    /** @internal */
+    constructor(keyspace: string, item: ListedKey) {
+        if (!item.conflicts) throw new InvalidValueError(`keyspace ${JSON.stringify(keyspace)} has no documents`);
+        const conflicts = Object.entries(item.conflicts).map(([path, all]) => [path, all.map(candidateOf)]);
+        this.key = keyOf(item);
+        this.keyspace = keyspace;
+        this.context = item.context ?? undefined;
+        this.text = item.siblings?.[0]?.value;
+        this.exists = this.text !== undefined;
+        this.value = this.text === undefined ? undefined : (parse(this.text) as T);
+        this.conflicts = Object.fromEntries(conflicts);
+    }
+}
+
+/** A `doc` keyspace: concurrent changes of different fields merge. Stored documents are not checked against `T`. */
+export class Documents<T = JsonObject> extends Register<T, Document<T>> {
+    constructor(transport: Transport, keyspace: string) {
+        super(transport, keyspace, json<T>());
+    }
+
+    /**
+     * Passes the document to `change`, which modifies it, and writes the changed fields. The objects that `change`
+     * receives have no prototype. In a certified keyspace, it can run several times.
+     */
+    edit(key: Data, change: (draft: T) => unknown, options: EditOptions<T> = {}): Promise<void> {
+        return untilCertified(this.transport, async () => {
+            const document = await this.#getResolved(key, options.resolve);
+            const draft = parse(document.text ?? stringify(options.default ?? {}), true) as T;
+            await change(draft);
+            if (document.exists || stringify(draft) !== '{}') await this.save(document, draft, options);
+        });
+    }
+
+    /** Like `edit`, with a function that returns the new document. An absent key is `undefined`. */
+    update(key: Data, change: (current: T | undefined) => T | Promise<T>, options: UpdateOptions = {}): Promise<T> {
+        return untilCertified(this.transport, async () => {
+            const document = await this.#getResolved(key, options.resolve);
+            const value = await change(document.value);
+            await this.save(document, value, options);
+            return value;
+        });
+    }
+
+    /** Writes the fields in which `value` differs from an earlier read. Each read can be saved once. */
+    async save(document: Document<T>, value = document.value, options?: WriteOptions): Promise<void> {
+        const edit = this.saving(document, value, options);
+        try {
+            if (edit) await this.write(edit);
+        } catch (error) {
+            if (error instanceof NoEffectError) document.isSaved = false;
+            throw error;
+        }
+    }
+
+    /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
+    async patch(key: Data, patch: JsonObject, { ttl }: WriteOptions = {}): Promise<void> {
+        await this.write({ ...this.place(key), patch, ttl });
+    }
+
+    /**
+     * Resolves the open conflicts that have a resolver. If a person decides, pass the document that they saw: a value
+     * that was written since then is kept.
+     */
+    async resolve(target: Data | Document<T>, resolvers: Resolvers): Promise<void> {
+        if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
+        else await this.#getResolved(target, resolvers);
+    }
+
+    /** @internal */
+    decode(item: ListedKey): Document<T> {
+        return new Document(this.keyspace, item);
+    }
+
+    /** @internal */
+    saving(document: Document<T>, value: T | undefined, { ttl }: WriteOptions = {}): EditInput | undefined {
+        const { key, context, text, conflicts, isSaved } = this.own(document);
+        // A second difference from the same read would omit a field that was changed back.
+        if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
+        const fields = difference(text === undefined ? undefined : parse(text), parse(stringify(value)));
+        const open = Object.keys(conflicts).filter((path) => fields.some((field) => overlaps(path, field.path)));
+        if (open.length > 0) {
+            const message = `${nameOf(keyText(key))} has an open conflict in ${JSON.stringify(open)}`;
+            throw new OpenConflictError(open, `${message}, so nothing was written; resolve it first`);
+        }
+        if (fields.length === 0) return ttl === undefined ? undefined : { ...this.place(key), ttl };
+        document.isSaved = true;
+        return { ...this.place(key), context, fields, ttl };
+    }
+
+    /** @internal */
+    own(document: Document<T>): Document<T> {
+        if (document.keyspace !== this.keyspace) throw new TypeError('the document was not read from this keyspace');
+        return document;
+    }
+
+    async #getResolved(key: Data, resolvers: Resolvers = {}): Promise<Document<T>> {
+        const document = await this.get(key);
+        try {
+            if (!(await this.#resolve(document, resolvers))) return document;
+        } catch (error) {
+            // Another client was faster.
+            if (!hasCode(error, ['no-conflict'])) throw error;
+        }
+        return this.get(key);
+    }
+
+    /** Returns whether anything was written. */
+    async #resolve(document: Document<T>, resolvers: Resolvers): Promise<boolean> {
+        const paths = Object.keys(resolvers).filter((path) => Object.hasOwn(document.conflicts, path));
+        const fields = paths.map((path): FieldInput => {
+            const candidates = document.conflicts[path];
+            const result = resolvers[path]([...candidates]);
+            if (result === REMOVE) return { path };
+            const chosen = candidates.find((candidate) => candidate === result);
+            return { path, value: stringify(chosen ? chosen.value : result, path) };
+        });
+        if (fields.length === 0) return false;
+        const place = toBase64(Uint8Array.from([...toBytes(`${this.keyspace}/`), ...toBytes(document.key)]));
+        const id = place.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+        const body = stringify({ context: document.context, fields });
+        await writeOnce(this.transport, { method: 'POST', path: `/v1/conflicts/${id}/resolve`, body });
+        return true;
+    }
+}
+
+function candidateOf({ value, server_id, gtid, hlc }: CandidateObject): Candidate {
+    return { value: value as Json, serverId: server_id, gtid, hlc };
+}

@@ -1,0 +1,104 @@
+import type { ProblemObject } from './wire.js';
+
+/** The base class of the client's errors. An invalid argument is a `TypeError` instead, and writes nothing. */
+export class PolyarchError extends Error {
+    override name = 'PolyarchError';
+}
+
+/** The request has changed nothing. */
+export class NoEffectError extends PolyarchError {
+    override name = 'NoEffectError';
+}
+
+/** A node rejected the request. */
+export class RejectedError extends NoEffectError {
+    override name = 'RejectedError';
+    /** The stable name of the error, such as `unknown-keyspace`. */
+    readonly code: string;
+    readonly status: number;
+
+    constructor(problem: ProblemObject) {
+        super(problem.detail);
+        this.code = problem.code;
+        this.status = problem.status;
+    }
+}
+
+/** A condition does not hold, or a certified key has changed since it was read. */
+export class ConditionFailedError extends RejectedError {
+    override name = 'ConditionFailedError';
+}
+
+/** No node could serve the request within the timeout. */
+export class UnavailableError extends NoEffectError {
+    override name = 'UnavailableError';
+
+    /** @param code A node's reason, such as `no-quorum`, or else `unreachable`. */
+    constructor(
+        readonly code: string,
+        message: string,
+        options?: ErrorOptions,
+    ) {
+        super(message, options);
+    }
+}
+
+/** The reachable nodes are missing writes of the session. `Client.newSession` continues without them. */
+export class SessionBehindError extends UnavailableError {
+    override name = 'SessionBehindError';
+}
+
+/** The call would discard or hide concurrent values that the program has not considered. */
+export class OpenConflictError extends NoEffectError {
+    override name = 'OpenConflictError';
+
+    /** @param fields The JSON Pointers of the conflicts. A value that is no document has the empty pointer. */
+    constructor(
+        readonly fields: string[],
+        message: string,
+    ) {
+        super(message);
+    }
+}
+
+/** A stored value does not match the handle's type. */
+export class InvalidValueError extends NoEffectError {
+    override name = 'InvalidValueError';
+}
+
+/** The write stands, but has fewer copies so far than its write concern asks for. Do not repeat it. */
+export class UnreplicatedError extends PolyarchError {
+    override name = 'UnreplicatedError';
+}
+
+/** The write was sent, and no node could report its outcome. Making the call again could apply it twice. */
+export class OutcomeUnknownError extends PolyarchError {
+    override name = 'OutcomeUnknownError';
+    readonly #repeat?: () => Promise<void>;
+
+    constructor(cause: Error, repeat?: () => Promise<void>) {
+        const action = repeat ? 'call `retry()` of this error' : 'read the current state before you repeat it';
+        super(`the write may have taken effect; ${action}. Cause: ${cause.message}`, { cause });
+        this.#repeat = repeat;
+    }
+
+    /** Whether the write has an idempotency key that is still valid. */
+    get canRetry(): boolean {
+        return this.#repeat !== undefined;
+    }
+
+    /** Sends the same write again, so that it takes effect once. Rejects with this error unless `canRetry`. */
+    retry(): Promise<void> {
+        return this.#repeat?.() ?? Promise.reject(this);
+    }
+}
+
+/** The error for a node's problem, if the request had no earlier attempt with an unknown outcome. */
+export function errorOf(problem: ProblemObject): PolyarchError {
+    const { code, status, detail } = problem;
+    if (code === 'unreplicated') return new UnreplicatedError(detail);
+    if (code === 'behind') return new SessionBehindError(code, `${detail}. \`newSession()\` continues without them`);
+    if (status === 412) return new ConditionFailedError(problem);
+    if (status === 421 || status < 400 || status >= 500) return new UnavailableError(code, detail);
+    return new RejectedError(problem);
+}

@@ -1,0 +1,24 @@
+export { Batch, type BatchOptions } from './batch.js';
+export type { Data } from './bytes.js';
+export { Client, connect, type ConnectOptions, type KeyspaceKind, type KeyspaceOptions } from './client.js';
+export { bytes, type Codec, json, text } from './codecs.js';
+export { Document, Documents, REMOVE } from './documents.js';
+export type { Candidate, EditOptions, Resolvers, UpdateOptions } from './documents.js';
+export {
+    ConditionFailedError,
+    InvalidValueError,
+    NoEffectError,
+    OpenConflictError,
+    OutcomeUnknownError,
+    PolyarchError,
+    RejectedError,
+    SessionBehindError,
+    UnavailableError,
+    UnreplicatedError,
+} from './errors.js';
+export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
+export type { Json, JsonObject } from './json.js';
+export { Counters, Sets, Siblings, Values } from './kinds.js';
+export type { Change, StreamOptions, WatchEvent, WatchOptions } from './streams.js';
+export { Transaction } from './transaction.js';
+export type { CallOptions } from './transport.js';

@@ -1,0 +1,57 @@
+import { type Data, toBase64 } from './bytes.js';
+import type { Document, Documents } from './documents.js';
+import type { Handle, Register } from './handle.js';
+import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
+
+/** One attempt of a transaction in certified keyspaces. Its reads include its own writes. */
+export class Transaction {
+    readonly #reads = new Map<string, Promise<ListedKey>>();
+    readonly #conditions = new Map<string, ConditionInput>();
+    readonly #edits = new Map<string, EditInput>();
+    #hasEnded = false;
+
+    async get<T, R>(handle: Register<T, R>, key: Data): Promise<R> {
+        const id = this.#idOf(handle, key);
+        const edit = this.#edits.get(id);
+        if (edit) {
+            const siblings = edit.delete ? [] : [{ ...edit, gtid: '', hlc: '', server_id: 0 }];
+            return handle.decode({ ...handle.place(key), siblings, conflicts: {} });
+        }
+        const read = this.#reads.get(id) ?? handle.read(key);
+        this.#reads.set(id, read);
+        const item = await read;
+        this.#require(handle, key, Boolean(item.siblings?.length), item.context);
+        return handle.decode(item);
+    }
+
+    put<T>(handle: Register<T, unknown>, key: Data, value: T): void {
+        this.#edits.set(this.#idOf(handle, key), handle.putting(key, value));
+    }
+
+    /** Puts a document, on the condition that it is unchanged since its read. */
+    save<T>(handle: Documents<T>, document: Document<T>, value = document.value): void {
+        const { key, exists, context } = handle.own(document);
+        if (context) this.#require(handle, key, exists, context);
+        this.put(handle, key, value as T);
+    }
+
+    delete(handle: Handle<unknown>, key: Data): void {
+        this.#edits.set(this.#idOf(handle, key), { ...handle.place(key), delete: true });
+    }
+
+    /** @internal */
+    end(): BatchInput {
+        this.#hasEnded = true;
+        return { edits: [...this.#edits.values()], conditions: [...this.#conditions.values()] };
+    }
+
+    #require(handle: Handle<unknown>, key: Data, exists: boolean, context?: string | null): void {
+        const check = exists ? { context: context ?? undefined } : { absent: true };
+        this.#conditions.set(`${this.#idOf(handle, key)} ${check.context}`, { ...handle.place(key), ...check });
+    }
+
+    #idOf(handle: Handle<unknown>, key: Data): string {
+        if (this.#hasEnded) throw new TypeError('the transaction has ended; is an `await` missing in its function?');
+        return `${handle.keyspace} ${toBase64(key)}`;
+    }
+}

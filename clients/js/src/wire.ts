@@ -1,0 +1,102 @@
+// The JSON objects of the HTTP API. A test compares each with the schema of the same name in the OpenAPI document.
+
+export interface KeyText {
+    key?: string;
+    key_base64?: string;
+}
+
+export interface ValueText {
+    value?: string;
+    value_base64?: string;
+}
+
+export interface SiblingObject extends ValueText {
+    gtid: string;
+    hlc: string;
+    server_id: number;
+}
+
+export interface CandidateObject {
+    value: unknown;
+    gtid: string;
+    hlc: string;
+    server_id: number;
+}
+
+export interface ListedKey extends KeyText {
+    siblings?: SiblingObject[];
+    context?: string | null;
+    conflicts?: { [path: string]: CandidateObject[] };
+}
+
+export interface Record extends ListedKey {
+    expires_ms?: number | null;
+}
+
+export interface KeyPage {
+    items: ListedKey[];
+    next: string | null;
+}
+
+export interface FieldInput {
+    path: string;
+    value?: string;
+}
+
+export interface EditInput extends KeyText, ValueText {
+    keyspace: string;
+    context?: string;
+    fields?: FieldInput[];
+    patch?: unknown;
+    delete?: boolean;
+    increment?: number | bigint;
+    add_base64?: string[];
+    remove_base64?: string[];
+    ttl?: number;
+    persist?: boolean;
+}
+
+export interface ConditionInput extends KeyText, ValueText {
+    keyspace: string;
+    absent?: boolean;
+    context?: string;
+}
+
+export interface BatchInput {
+    edits: EditInput[];
+    conditions?: ConditionInput[];
+    local?: boolean;
+}
+
+export interface Caller {
+    server_id: number;
+}
+
+export interface StateObject {
+    items: ListedKey[];
+    gone: KeyText[];
+    token: string;
+}
+
+export interface ChangeObject extends KeyText, ValueText {
+    op: string;
+    field?: string;
+}
+
+export interface WatchObject {
+    cursor: string;
+    gtid: string;
+    token: string;
+    changes: ChangeObject[];
+}
+
+export interface ProblemObject {
+    code: string;
+    status: number;
+    detail: string;
+}
+
+export interface Keyspace {
+    kind: string;
+    certified: boolean;
+}

@@ -1,0 +1,99 @@
+// Writes that take effect at most once.
+
+import { v7 as uuid7 } from 'uuid';
+import { REPEATS_REQUESTS } from '#runtime';
+import { ConditionFailedError, OutcomeUnknownError, RejectedError, UnreplicatedError } from './errors.js';
+import { stringify } from './json.js';
+import { backoff, type Turn } from './nodes.js';
+import { LostAttempt, type Request, type Transport } from './transport.js';
+import type { BatchInput, Caller } from './wire.js';
+
+/** A write to a node that has died is in doubt until it returns. So a node that was silent this long is asked first. */
+const SILENCE_MS_MAX = 1_000;
+/** The codes with which a node rejects an idempotency key, but would accept the write without one. */
+const KEY_UNAVAILABLE = ['idempotency-unavailable', 'upgrade-not-finished'];
+/** The codes after which no attempt with the same key can succeed. */
+const KEY_SPENT = ['retry-too-late', 'idempotency-mismatch'];
+
+/** Writes keys atomically, with an idempotency key. */
+export async function commit(transport: Transport, batch: BatchInput): Promise<void> {
+    const { writeConcern } = transport.options;
+    const headers: Record<string, string> = {};
+    if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
+    const plain: Request = { method: 'POST', path: '/v1/batch', body: stringify(batch), headers };
+    const mayOmitKey = !REPEATS_REQUESTS || batch.edits.every((edit) => edit.increment === undefined);
+    // The key stays the same at the next node, because a browser can have repeated a request by itself.
+    let key: string | undefined;
+    await transport.failOver(async (turn) => {
+        const member = String(await serverIdOf(transport, turn));
+        // Nodes reject a key whose time is far from theirs, and the clock of a user's device can be wrong.
+        key ??= uuid7({ msecs: Date.now() + turn.node.clockAheadMs });
+        const keyed = withHeaders(plain, { 'Idempotency-Key': key, 'Polyarch-Deciding-Member': member });
+        try {
+            await transport.send(turn, withHeaders(keyed, { 'Polyarch-First-Attempt': 'true' }));
+        } catch (error) {
+            if (error instanceof LostAttempt) return repeat(transport, keyed);
+            if (mayOmitKey && hasCode(error, KEY_UNAVAILABLE)) return sendOnce(transport, turn, plain);
+            throw hasCode(error, KEY_SPENT) ? new OutcomeUnknownError(error) : error;
+        }
+    });
+}
+
+/** Sends a write to a route without idempotency keys. It is repeated only after attempts that had no effect. */
+export function writeOnce(transport: Transport, request: Request): Promise<void> {
+    return transport.failOver(async (turn) => {
+        await serverIdOf(transport, turn);
+        await sendOnce(transport, turn, request);
+    });
+}
+
+/** Runs a read and its write again while a certified key changes between them, until the timeout. */
+export async function untilCertified<T>(transport: Transport, attempt: () => Promise<T>): Promise<T> {
+    const deadlineMs = performance.now() + transport.timeoutMs;
+    for (let failures = 0; ; failures++) {
+        try {
+            return await attempt();
+        } catch (error) {
+            if (!(error instanceof ConditionFailedError) || performance.now() >= deadlineMs) throw error;
+        }
+        await backoff(failures);
+    }
+}
+
+/** Whether a node rejected a request with one of these codes. */
+export function hasCode(error: unknown, codes: string[]): error is RejectedError {
+    return error instanceof RejectedError && codes.includes(error.code);
+}
+
+/** Repeats a write whose outcome is unknown. That a later attempt had no effect says nothing about the first. */
+async function repeat(transport: Transport, keyed: Request): Promise<void> {
+    try {
+        await transport.failOver((turn) => transport.send(turn, keyed));
+    } catch (error) {
+        // The deciding member evaluates conditions only if it has no receipt of the write.
+        if (error instanceof ConditionFailedError || error instanceof UnreplicatedError) throw error;
+        const again = hasCode(error, KEY_SPENT) ? undefined : () => repeat(transport, keyed);
+        throw new OutcomeUnknownError(error as Error, again);
+    }
+}
+
+async function sendOnce(transport: Transport, turn: Turn, request: Request): Promise<void> {
+    try {
+        await transport.send(turn, request);
+    } catch (error) {
+        throw error instanceof LostAttempt ? new OutcomeUnknownError(error) : error;
+    }
+}
+
+async function serverIdOf(transport: Transport, turn: Turn): Promise<number> {
+    const { node } = turn;
+    if (node.serverId === undefined || performance.now() - node.respondedMs > SILENCE_MS_MAX) {
+        const caller = await transport.send<Caller>(turn, { method: 'GET', path: '/v1/me', isSessionless: true });
+        node.serverId = caller.server_id;
+    }
+    return node.serverId;
+}
+
+function withHeaders(request: Request, headers: Record<string, string>): Request {
+    return { ...request, headers: { ...request.headers, ...headers } };
+}
