@@ -2,7 +2,13 @@
 
 import { v7 as uuid7 } from 'uuid';
 import { REPEATS_REQUESTS } from '#runtime';
-import { ConditionFailedError, OutcomeUnknownError, RejectedError, UnreplicatedError } from './errors.js';
+import {
+    ConditionFailedError,
+    OutcomeUnknownError,
+    RejectedError,
+    UnavailableError,
+    UnreplicatedError,
+} from './errors.js';
 import { stringify } from './json.js';
 import { backoff, type Turn } from './nodes.js';
 import { LostAttempt, type Request, type Transport } from './transport.js';
@@ -21,7 +27,7 @@ export async function commit(transport: Transport, batch: BatchInput): Promise<v
     const headers: Record<string, string> = {};
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
     const plain: Request = { method: 'POST', path: '/v1/batch', body: stringify(batch), headers };
-    const mayOmitKey = !REPEATS_REQUESTS || batch.edits.every((edit) => edit.increment === undefined);
+    const mayCountTwice = REPEATS_REQUESTS && batch.edits.some((edit) => edit.increment !== undefined);
     // The key stays the same at the next node, because a browser can have repeated a request by itself.
     let key: string | undefined;
     await transport.failOver(async (turn) => {
@@ -33,7 +39,10 @@ export async function commit(transport: Transport, batch: BatchInput): Promise<v
             await transport.send(turn, withHeaders(keyed, { 'Polyarch-First-Attempt': 'true' }));
         } catch (error) {
             if (error instanceof LostAttempt) return repeat(transport, keyed);
-            if (mayOmitKey && hasCode(error, KEY_UNAVAILABLE)) return sendOnce(transport, turn, plain);
+            // The 503 can belong to the browser's second copy of a request whose first copy took effect.
+            const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';
+            if (mayCountTwice && isUnavailable) return repeat(transport, keyed);
+            if (!mayCountTwice && hasCode(error, KEY_UNAVAILABLE)) return sendOnce(transport, turn, plain);
             throw hasCode(error, KEY_SPENT) ? new OutcomeUnknownError(error) : error;
         }
     });

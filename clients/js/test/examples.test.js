@@ -10,7 +10,7 @@ import { build } from 'esbuild';
 import { chromium } from 'playwright-core';
 import { connect, json } from 'polyarch';
 import { BINARY, Cluster, collect, DEADLINE_MS, eventually, printed, run, stop } from './cluster.js';
-import { startProxy } from './proxy.js';
+import { sendProblem, startProxy } from './proxy.js';
 
 const CHROMIUM_FLAGS = [
     '--disable-background-networking',
@@ -108,22 +108,24 @@ describe('the examples', () => {
         await button(page, 'Heal the link').click();
         for (const site of [paris, rome]) await button(site, 'Goat milk Rome').waitFor();
         await eventually(() => rome.getByRole('checkbox').nth(1).isChecked(), true);
-        if (process.env.SCREENSHOT) await page.screenshot({ path: process.env.SCREENSHOT });
         await button(rome, 'Oat milk Paris').click();
         await eventually(() => page.getByRole('group', { name: 'Conflict' }).count(), 0);
         await expectTexts([paris, rome], ['Oat milk', 'Focaccia', 'Basil']);
         await button(paris, 'Remove').nth(2).click();
         await expectTexts([paris, rome], ['Oat milk', 'Focaccia']);
 
-        // The browser repeats this write by itself, or else the client does.
-        let losses = 0;
+        // The browser repeats this write by itself, so the client sees only the 503 of the second copy.
+        const firstAttempts = [];
         const lossy = await startProxy(context, cluster.urls[0], (request, response) => {
-            return request.method === 'POST' && losses++ < 3 && response.destroy();
+            if (request.method !== 'POST' || request.url !== '/v1/batch') return false;
+            const count = firstAttempts.push(request.headers['polyarch-first-attempt']);
+            response.setHeader('Access-Control-Allow-Origin', '*');
+            return count === 1 ? response.destroy() : count === 2 && sendProblem(response, 503, 'stopping');
         });
         const bundle = await build({ stdin: { contents: INCREMENT, resolveDir: '.' }, bundle: true, write: false });
         await page.addScriptTag({ content: bundle.outputFiles[0].text });
         assert.equal(await page.evaluate((urls) => globalThis.increment(urls), [lossy]), '1');
-        assert.ok(losses > 3);
+        assert.deepEqual(firstAttempts.slice(2), [undefined]);
         assert.deepEqual([...problems, ...(await page.getByRole('alert').allTextContents())], []);
 
         await stop(server, 'SIGINT');
