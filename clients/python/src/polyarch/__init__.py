@@ -1,0 +1,52 @@
+"""A client of Polyarch, a multi-master key-value store. Start with `connect` or `connect_async`."""
+
+from ._batch import Batch, Transaction
+from ._client import Client, connect, connect_async
+from ._core.streams import Change, Event
+from ._documents import REMOVE, Candidate, Document, Documents, Resolvers
+from ._drivers import Async, Blocking
+from ._errors import (
+    ConditionFailed,
+    Error,
+    InvalidValue,
+    NoEffect,
+    OpenConflict,
+    OutcomeUnknown,
+    Rejected,
+    SessionBehind,
+    Unavailable,
+    Unreplicated,
+)
+from ._handles import Counters, Handle, Sets, Siblings, Values
+
+__all__ = [
+    "REMOVE",
+    "Async",
+    "Batch",
+    "Blocking",
+    "Candidate",
+    "Change",
+    "Client",
+    "ConditionFailed",
+    "Counters",
+    "Document",
+    "Documents",
+    "Error",
+    "Event",
+    "Handle",
+    "InvalidValue",
+    "NoEffect",
+    "OpenConflict",
+    "OutcomeUnknown",
+    "Rejected",
+    "Resolvers",
+    "SessionBehind",
+    "Sets",
+    "Siblings",
+    "Transaction",
+    "Unavailable",
+    "Unreplicated",
+    "Values",
+    "connect",
+    "connect_async",
+]

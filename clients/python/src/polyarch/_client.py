@@ -1,0 +1,239 @@
+"""The client and its creation."""
+
+import json
+import os
+import re
+import ssl
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from dataclasses import replace
+from typing import Any, Literal, TypeAlias, TypedDict, Unpack, overload
+
+import httpx
+from typing_extensions import TypeVar
+
+from ._batch import Batch, Transaction
+from ._core import wire
+from ._core.calls import Call, Node, Nodes, Scope
+from ._core.effects import Invoke, R, Steps
+from ._core.fields import dump
+from ._core.session import Session
+from ._documents import Documents
+from ._drivers import Async, Blocking
+from ._errors import Rejected
+from ._forms import Block, Bound, F, operation
+from ._handles import Counters, Sets, Siblings, Values
+
+DocumentType = TypeVar("DocumentType", default=dict[str, Any])
+ValueType = TypeVar("ValueType", default=bytes)
+ElementType = TypeVar("ElementType", default=str)
+Kind: TypeAlias = Literal["lww", "mv", "doc", "set", "counter"]
+
+
+class CallOptions(TypedDict, total=False):
+    timeout: float
+    """Seconds for which a request is retried. Default: 15."""
+    write_concern: int | Literal["majority", "all"] | None
+    """The members that must have a write before it is acknowledged. Default: one."""
+    stale: bool
+    """Whether certified keyspaces are read without a quorum. Default: false."""
+
+
+class Options(CallOptions, total=False):
+    token: str | None
+    """A user's token."""
+    tls: str | os.PathLike[str] | ssl.SSLContext | None
+    """The certificate file of a private CA, or complete settings. Default: the system's CAs."""
+    placement: str | None
+    """Default: the placement of the token, or else the root."""
+    session: str | None
+    """The `session_token` of another client."""
+
+
+class Client(Bound[F]):
+    """A session with a cluster. Threads can share a blocking client, and tasks an asynchronous one."""
+
+    @property
+    def session_token(self) -> str:
+        """Continues this session in another client or process."""
+        return self._scope.session.token
+
+    def new_session(self, token: str | None = None) -> "Client[F]":
+        """A client with the same connections and its own session, which is empty or continues from `token`."""
+        return Client(self._driver, replace(self._scope, session=Session(token)))
+
+    def with_options(self, **options: Unpack[CallOptions]) -> "Client[F]":
+        """A client with the same connections and session."""
+        return Client(self._driver, replace(self._scope, **options))
+
+    def documents(self, keyspace: str, model: type[DocumentType] | None = None) -> Documents[F, DocumentType]:
+        """A `doc` keyspace. `model` can be a dataclass or a Pydantic model; by default, documents are plain JSON."""
+        return Documents(self._driver, self._scope, keyspace, model)
+
+    def values(self, keyspace: str, model: type[ValueType] | None = None) -> Values[F, ValueType]:
+        """An `lww` keyspace. Values are `bytes` by default."""
+        return Values[F, Any](self._driver, self._scope, keyspace, model or bytes)
+
+    def siblings(self, keyspace: str, model: type[ValueType] | None = None) -> Siblings[F, ValueType]:
+        """An `mv` keyspace. Values are `bytes` by default."""
+        return Siblings[F, Any](self._driver, self._scope, keyspace, model or bytes)
+
+    def sets(self, keyspace: str, model: type[ElementType] | None = None) -> Sets[F, ElementType]:
+        """A `set` keyspace. Elements are `str` by default."""
+        return Sets[F, Any](self._driver, self._scope, keyspace, model or str)
+
+    def counters(self, keyspace: str) -> Counters[F]:
+        """A `counter` keyspace."""
+        return Counters(self._driver, self._scope, keyspace, int)
+
+    def batch(self, *, local: bool = False) -> Block[F, Batch[F]]:
+        """A `with` block whose changes are atomic. `local` allows conditions that hold only on one node."""
+
+        def begin() -> Steps[tuple[Batch[F], Callable[[], Steps[None]]]]:
+            yield from ()
+            batch = Batch(self._driver, self._scope)
+            return batch, lambda: batch._commit(local)
+
+        return Block(self._driver, begin)
+
+    @overload
+    def transaction(self: "Client[Blocking]", function: Callable[[Transaction[Blocking]], R]) -> R: ...
+    @overload
+    def transaction(
+        self: "Client[Async]", function: Callable[[Transaction[Async]], Awaitable[R]]
+    ) -> Coroutine[Any, Any, R]: ...
+    def transaction(self, function: Callable[[Any], Any]) -> Any:
+        """Runs `function` until the certified keys that it read are unchanged at its commit, and returns its result.
+
+        Raises `ConditionFailed` if other transactions come first until the timeout.
+        """
+
+        def attempt() -> Steps[Any]:
+            transaction = Transaction(self._driver, replace(self._scope, stale=False))
+            result = yield Invoke(lambda: function(transaction))
+            yield from transaction._commit()
+            return result
+
+        return self._driver.run(wire.until_unchanged(self._scope, attempt))
+
+    @operation
+    def create_keyspace(self, name: str, kind: Kind, *, certified: bool = False, exist_ok: bool = False) -> Steps[None]:
+        """Creates a keyspace. `exist_ok` accepts an existing one with the same kind and certification."""
+        path = f"/v1/keyspaces/{wire.segment(name)}"
+        try:
+            yield from self._administer("PUT", path, {"kind": kind, "certified": certified})
+        except Rejected as error:
+            if not exist_ok or error.code != "keyspace-exists":
+                raise
+            existing = yield from Call(self._scope, "read", "GET", path).json()
+            if existing["kind"] != kind or existing["certified"] != certified:
+                raise
+
+    @operation
+    def drop_keyspace(self, name: str) -> Steps[None]:
+        """Deletes a keyspace and its data."""
+        return self._administer("DELETE", f"/v1/keyspaces/{wire.segment(name)}")
+
+    @operation
+    def define_rule(self, name: str, source: str, samples: Iterable[object] = ()) -> Steps[None]:
+        """Stores a merge rule in Lua. The convergence check needs `samples` of values that the rule merges."""
+        body = {"source": source, "samples": json.loads(dump(list(samples)))}
+        return self._administer("PUT", f"/v1/merge-rules/{wire.segment(name)}", body)
+
+    @operation
+    def add_rule(self, keyspace: str, fields: str, rule: str) -> Steps[None]:
+        """Assigns a merge rule to the fields that match a JSON Pointer, and keeps the other assignments."""
+        body = {"fields": fields, "rule": rule}
+        return self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/rules", body)
+
+    @operation
+    def remove_rule(self, keyspace: str, fields: str) -> Steps[None]:
+        """Removes one assignment of a merge rule."""
+        path = f"/v1/keyspaces/{wire.segment(keyspace)}/rules"
+        yield from Call(self._scope, "write", "DELETE", path, query={"fields": fields}).send()
+
+    @operation
+    def cut_link(self, server_id: int) -> Steps[None]:
+        """Cuts the link between a member and the node that responds. Use a client of only that node."""
+        return self._administer("POST", f"/v1/links/{server_id:d}/cut")
+
+    @operation
+    def heal_link(self, server_id: int) -> Steps[None]:
+        """Reverses `cut_link`."""
+        return self._administer("POST", f"/v1/links/{server_id:d}/heal")
+
+    def _administer(self, method: str, path: str, body: object = None) -> Steps[None]:
+        yield from Call(self._scope, "write", method, path, body).send()
+
+    @overload
+    def close(self: "Client[Blocking]") -> None: ...
+    @overload
+    def close(self: "Client[Async]") -> Coroutine[Any, Any, None]: ...
+    def close(self) -> Any:
+        """Closes the connections, which the clients of `new_session` and `with_options` share."""
+        return self._driver.close()
+
+    def __enter__(self: "Client[Blocking]") -> "Client[Blocking]":
+        if not isinstance(self._driver, Blocking):
+            raise TypeError("the client is asynchronous; use `async with`")
+        return self
+
+    def __exit__(self: "Client[Blocking]", *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self: "Client[Async]") -> "Client[Async]":
+        if not isinstance(self._driver, Async):
+            raise TypeError("the client is blocking; use `with`, or `connect_async`")
+        return self
+
+    async def __aexit__(self: "Client[Async]", *_: object) -> None:
+        await self.close()
+
+
+def connect(urls: str | Iterable[str], **options: Unpack[Options]) -> Client[Blocking]:
+    """Creates a blocking client of the nodes with these HTTP addresses. It connects at its first call."""
+    scope = scope_of(urls, options)
+    return Client(Blocking(tls_of(options)), scope)
+
+
+def connect_async(urls: str | Iterable[str], **options: Unpack[Options]) -> Client[Async]:
+    """Like `connect`, for asyncio."""
+    scope = scope_of(urls, options)
+    return Client(Async(tls_of(options)), scope)
+
+
+def scope_of(urls: str | Iterable[str], options: Options) -> Scope:
+    if unknown := options.keys() - Options.__optional_keys__:
+        raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
+    nodes = [node_of(url) for url in ([urls] if isinstance(urls, str) else urls)]
+    if not nodes:
+        raise ValueError("give the URL of at least one node")
+    headers = {}
+    if (token := options.get("token")) is not None:
+        headers["Authorization"] = "Bearer " + header_word("token", token.strip())
+    if (placement := options.get("placement")) is not None:
+        headers["Polyarch-Placement"] = header_word("placement", placement)
+    return Scope(
+        Nodes(nodes, headers),
+        Session(options.get("session")),
+        timeout=options.get("timeout", 15),
+        write_concern=options.get("write_concern"),
+        stale=options.get("stale", False),
+    )
+
+
+def node_of(text: str) -> Node:
+    url = httpx.URL(text)
+    if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
+        raise ValueError("a node's URL must be like http://HOST:PORT or https://HOST:PORT, without credentials")
+    return Node(text.rstrip("/"))
+
+
+def header_word(name: str, text: str) -> str:
+    if not re.fullmatch(r"[!-~]+", text):
+        raise ValueError(f"`{name}` must be printable ASCII without spaces, and not empty")
+    return text
+
+
+def tls_of(options: Options) -> ssl.SSLContext:
+    tls = options.get("tls")
+    return tls if isinstance(tls, ssl.SSLContext) else ssl.create_default_context(cafile=tls)

@@ -1,0 +1,72 @@
+"""Errors, grouped by the effect of the failed write."""
+
+from collections.abc import Callable
+from typing import Any
+
+from ._core.effects import Steps
+
+
+class Error(Exception):
+    """The base class of the client's errors. `code` is stable; `status` is the HTTP status, if a node responded."""
+
+    def __init__(self, message: str, code: str = "", status: int | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+        self.status = status
+
+
+class NoEffect(Error):
+    """Nothing was written."""
+
+
+class Rejected(NoEffect):
+    """A node rejected the request, and would reject it again."""
+
+
+class ConditionFailed(Rejected):
+    """A condition does not hold, or a certified key has changed since it was read."""
+
+
+class Unavailable(NoEffect):
+    """No node could serve the request in time. The call can be made again."""
+
+
+class SessionBehind(Unavailable):
+    """The reachable nodes are missing writes of the session. `Client.new_session` continues without them."""
+
+
+class OpenConflict(NoEffect):
+    """The call would discard one of several concurrent values."""
+
+
+class InvalidValue(NoEffect, ValueError):
+    """A value does not match the type of its handle, or is not JSON."""
+
+
+class Unreplicated(Error):
+    """The write stands, but its write concern was not met in time. Do not repeat it."""
+
+
+class OutcomeUnknown(Error):
+    """The write was sent, and may have taken effect. Use `retry` instead of making the call again."""
+
+    # The core sets the steps that repeat the write, and the driver sets itself.
+    _steps: Callable[[], Steps[object]] | None = None
+    _driver: Any = None
+
+    @property
+    def can_retry(self) -> bool:
+        """Whether the write has an idempotency key, which `retry` needs."""
+        return self._steps is not None
+
+    def retry(self) -> None:
+        """Sends the same write again, so that it takes effect once. Raises the errors of the original call."""
+        if self._steps is None:
+            raise self
+        self._driver.run_blocking(self._steps())
+
+    async def retry_async(self) -> None:
+        """Like `retry`, for a client of `connect_async`."""
+        if self._steps is None:
+            raise self
+        await self._driver.run_async(self._steps())

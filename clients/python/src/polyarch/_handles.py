@@ -1,0 +1,160 @@
+"""Handles of keyspaces. `Documents` has its own module."""
+
+import base64
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
+from typing import Generic, TypeVar
+
+from ._core import wire
+from ._core.calls import Scope
+from ._core.codec import Codec, T
+from ._core.effects import Emit, Steps
+from ._core.streams import Event, Listing, LiveView, Watch
+from ._core.wire import Json, Key
+from ._errors import OpenConflict
+from ._forms import Bound, F, Items, iteration, operation
+
+V = TypeVar("V")
+
+
+class Handle(Bound[F], ABC, Generic[F, T, V]):
+    """A keyspace that stores values of type `T`, and returns `V` for each key."""
+
+    def __init__(self, driver: F, scope: Scope, keyspace: str, model: type[T] | None) -> None:
+        super().__init__(driver, scope)
+        self.keyspace = keyspace
+        self._codec = Codec(model)
+
+    @operation
+    def get(self, key: Key) -> Steps[V]:
+        """Reads a key, which may be absent."""
+        return self._decode((yield from self._read(key)))
+
+    @operation
+    def delete(self, key: Key) -> Steps[None]:
+        """Removes the values that the node has. Concurrent writes at other nodes are kept."""
+        return self._write(key, {"delete": True})
+
+    @iteration
+    def scan(self, prefix: Key = "", *, start: Key = "", end: Key = "") -> Items[tuple[str, V]]:
+        """Yields the keys with this prefix, from `start` and before `end`, in byte order and with their values."""
+        return Items(self._scan(Listing(self._scope, self.keyspace, prefix, start, end)))
+
+    @iteration
+    def live(self, prefix: Key = "") -> Items[dict[str, V]]:
+        """Yields all keys with this prefix, and again after each change. Successive views share unchanged values."""
+        return Items(LiveView(self._scope, self.keyspace, prefix, self._decode).follow())
+
+    @iteration
+    def watch(self, prefix: Key = "", *, after: str | None = None) -> Items[Event]:
+        """Yields a `ready` event, and then each write after the cursor `after`, by default from now on."""
+        return Items(Watch(self._scope, self.keyspace, prefix, after).follow())
+
+    @abstractmethod
+    def _decode(self, item: Json) -> V: ...
+
+    def _values(self, item: Json) -> list[T]:
+        distinct = dict.fromkeys(wire.bytes_of(sibling, "value") for sibling in item["siblings"])
+        return [self._codec.decode(data, wire.key_of(item)) for data in distinct]
+
+    def _read(self, key: Key) -> Steps[Json]:
+        return wire.read(self._scope, self.keyspace, key)
+
+    def _write(self, key: Key, change: Json) -> Steps[None]:
+        return wire.commit(self._scope, [wire.place(self.keyspace, key) | change])
+
+    def _scan(self, listing: Listing) -> Steps[None]:
+        while not listing.is_done:
+            for item in (yield from listing.next_page()):
+                yield Emit((wire.key_of(item), self._decode(item)))
+
+
+class Register(Handle[F, T, V]):
+    """A keyspace whose values are put, and can expire."""
+
+    @operation
+    def put(self, key: Key, value: T, *, ttl: float | None = None) -> Steps[None]:
+        """Replaces all values that the node has. The key expires after `ttl` seconds, rounded up, or else never."""
+        return self._write(key, self._put(value) | wire.lifetime(ttl))
+
+    @operation
+    def expire(self, key: Key, ttl: float) -> Steps[None]:
+        """Lets the key expire after `ttl` seconds, if it exists."""
+        return self._write(key, wire.lifetime(ttl))
+
+    @operation
+    def persist(self, key: Key) -> Steps[None]:
+        """Removes the key's deadline."""
+        return self._write(key, {"persist": True})
+
+    @operation
+    def expires_at(self, key: Key) -> Steps[datetime | None]:
+        """The key's deadline, or None if it has none or is absent."""
+        deadline_ms = (yield from self._read(key))["expires_ms"]
+        return None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC)
+
+    def _put(self, value: T) -> Json:
+        return wire.member("value", self._codec.encode(value))
+
+
+class Values(Register[F, T, T | None]):
+    """An `lww` keyspace, in which the last writer wins."""
+
+    def _decode(self, item: Json) -> T | None:
+        values = self._values(item)
+        if len(values) > 1:
+            message = f"{wire.key_of(item)!r} has {len(values)} values; read it with `siblings` or `sets`"
+            raise OpenConflict(message, "multiple-values")
+        return values[0] if values else None
+
+
+class Siblings(Register[F, T, list[T]]):
+    """An `mv` keyspace, which keeps concurrent values."""
+
+    @operation
+    def update(self, key: Key, merge: Callable[[list[T]], T], *, ttl: float | None = None) -> Steps[T]:
+        """Replaces the key's siblings with the result of `merge`. An absent key has none. `ttl` is as for `put`."""
+
+        def attempt() -> Steps[T]:
+            item = yield from self._read(key)
+            value = merge(self._decode(item))
+            yield from self._write(key, self._put(value) | wire.lifetime(ttl) | {"context": item["context"]})
+            return value
+
+        return wire.until_unchanged(self._scope, attempt)
+
+    def _decode(self, item: Json) -> list[T]:
+        return self._values(item)
+
+
+class Sets(Handle[F, T, set[T]]):
+    """A `set` keyspace, in which an addition wins over a concurrent removal."""
+
+    @operation
+    def add(self, key: Key, *elements: T) -> Steps[None]:
+        """Adds the elements atomically."""
+        return self._write(key, {"add_base64": self._elements(elements)})
+
+    @operation
+    def remove(self, key: Key, *elements: T) -> Steps[None]:
+        """Removes the elements atomically."""
+        return self._write(key, {"remove_base64": self._elements(elements)})
+
+    def _elements(self, elements: Iterable[T]) -> list[str]:
+        return [base64.b64encode(self._codec.encode(element)).decode() for element in elements]
+
+    def _decode(self, item: Json) -> set[T]:
+        return set(self._values(item))
+
+
+class Counters(Handle[F, int, int]):
+    """A `counter` keyspace, in which concurrent increments add up."""
+
+    @operation
+    def add(self, key: Key, amount: int = 1) -> Steps[None]:
+        """Adds an amount, which can be negative."""
+        return self._write(key, {"increment": amount})
+
+    def _decode(self, item: Json) -> int:
+        return sum(self._values(item))
