@@ -1,0 +1,164 @@
+"""Clusters of real nodes, and a proxy that loses messages."""
+
+import contextlib
+import os
+import random
+import socket
+import subprocess
+import threading
+import time
+
+import polyarch
+
+DEADLINE_SECONDS = 120
+WATCH_GAP = (
+    b"HTTP/1.1 410 Gone\r\nContent-Type: application/problem+json\r\nConnection: close\r\n\r\n"
+    b'{"code": "watch-gap", "status": 410, "detail": "the log is missing changes"}'
+)
+
+
+def eventually(check):
+    """Returns the first true result of `check`."""
+    deadline = time.monotonic() + DEADLINE_SECONDS
+    while not (result := check()):
+        assert time.monotonic() < deadline, "the condition did not become true"
+        time.sleep(0.05)
+    return result
+
+
+def free_ports():
+    """The first of seven free ports, below the range that the system gives to outgoing connections."""
+    base = random.randrange(21100, 21990)
+    with contextlib.ExitStack() as sockets:
+        for port in range(base, base + 7):
+            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+                try:
+                    sockets.enter_context(socket.socket(type=kind)).bind(("127.0.0.1", port))
+                except OSError:
+                    return None
+    return base
+
+
+class Cluster:
+    """Three nodes with the ports of `polyarch dev`."""
+
+    def __init__(self, directory, scheme="http"):
+        self.binary = os.environ["POLYARCH_BINARY"]
+        self.directory = directory / "polyarch-dev"
+        self.base_port = eventually(free_ports)
+        self.urls = [f"{scheme}://127.0.0.1:{self.base_port + 3 + node}" for node in (1, 2, 3)]
+        self.options = {"timeout": DEADLINE_SECONDS}
+        self.processes = {}
+        self.clients = []
+
+    def run(self, *arguments, check=True):
+        profile = ["--profile", self.directory / "client.toml", "--timeout", f"{DEADLINE_SECONDS}s"]
+        result = subprocess.run([self.binary, *arguments, *profile], capture_output=True, text=True, check=False)
+        assert result.returncode == 0 or not check, result.stderr
+        return result
+
+    def spawn(self, name, arguments, ready):
+        log = self.directory.with_name(f"{name}.log")
+        with log.open("w") as output:
+            self.processes[name] = subprocess.Popen([self.binary, *arguments], stdout=output, stderr=output)
+        eventually(lambda: ready in log.read_text() or self.processes[name].poll() is not None)
+        assert ready in log.read_text(), log.read_text()
+
+    def start(self, node):
+        self.spawn(node, ["serve", "--config", self.directory / f"node-{node}.toml"], "listening on")
+
+    def kill(self, node):
+        self.processes[node].kill()
+        self.processes.pop(node).wait()
+
+    def stop(self):
+        for process in self.processes.values():
+            process.terminate()
+        for process in self.processes.values():
+            process.wait(DEADLINE_SECONDS)
+
+    def token(self, user, *permissions, placement=()):
+        self.run("user", "add", user, *permissions, *placement)
+        return self.run("user", "token", user, *placement).stdout.strip()
+
+    def connect(self, urls=None, **options):
+        self.clients.append(polyarch.connect(urls or self.urls, **self.options | options))
+        return self.clients[-1]
+
+    def close_clients(self):
+        while self.clients:
+            self.clients.pop().close()
+
+    @contextlib.contextmanager
+    def cut_off(self, node):
+        admin = self.connect(self.urls[node - 1], token=self.admin_token)
+        others = {1, 2, 3} - {node}
+        for member in others:
+            admin.cut_link(member)
+        try:
+            yield
+        finally:
+            for member in others:
+                admin.heal_link(member)
+
+
+class Proxy:
+    """Forwards connections to a node. Each write takes the first of `faults`."""
+
+    def __init__(self, url):
+        self.faults = []
+        self.is_down = False
+        self._node = ("127.0.0.1", int(url.rpartition(":")[2]))
+        self._connections = []
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def disconnect(self):
+        while self._connections:
+            end(self._connections.pop())
+
+    def close(self):
+        end(self._listener)
+        self._listener.close()
+        self.disconnect()
+
+    def _accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                client, _ = self._listener.accept()
+                self._connections.append(client)
+                threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+
+    def _serve(self, client):
+        with client, socket.create_connection(self._node) as node, contextlib.suppress(OSError):
+            pending = []
+            threading.Thread(target=self._respond, args=(node, client, pending), daemon=True).start()
+            while (data := client.recv(1 << 16)) and (pending or not self.is_down):
+                if data.startswith(b"GET /v1/changes") and self.faults == ["watch gap"]:
+                    self.faults.clear()
+                    client.sendall(WATCH_GAP)
+                    break
+                is_write = data.startswith((b"POST /v1/batch", b"POST /v1/conflicts"))
+                if is_write and self.faults and (fault := self.faults.pop(0)):
+                    pending.append(fault)
+                    self.is_down = fault == "lose response and stay down"
+                if pending == ["lose request"]:
+                    break
+                node.sendall(data)
+            end(node)
+
+    def _respond(self, node, client, pending):
+        with contextlib.suppress(OSError):
+            while data := node.recv(1 << 16):
+                if pending == ["503 of a proxy"]:
+                    client.sendall(b"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+                if pending:
+                    break
+                client.sendall(data)
+        end(client)
+
+
+def end(connection):
+    with contextlib.suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)

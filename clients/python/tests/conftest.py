@@ -1,0 +1,102 @@
+import uuid
+
+import httpx
+import pytest
+from cluster import DEADLINE_SECONDS, Cluster, Proxy, eventually
+from openapi import Contract
+
+from polyarch._core import streams
+
+
+@pytest.fixture(scope="session")
+def dev(tmp_path_factory):
+    """The cluster of `polyarch dev`."""
+    cluster = Cluster(tmp_path_factory.mktemp("dev"))
+    try:
+        arguments = ["dev", "--dir", cluster.directory, "--base-port", str(cluster.base_port)]
+        cluster.spawn("dev", arguments, "The cluster is ready")
+        cluster.admin_token = cluster.token("owner", "--role", "admin")
+        cluster.run("keyspace", "create", "bank", "--kind", "doc", "--certified", "--write-concern", "all")
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+@pytest.fixture(scope="session")
+def secure(tmp_path_factory):
+    """A cluster with TLS and without anonymous access. Nodes 2 and 3 may hold the placement `shop`."""
+    cluster = Cluster(tmp_path_factory.mktemp("secure"), "https")
+    directory = ["--dir", cluster.directory]
+    try:
+        cluster.run("certs", "dev", "--base-port", str(cluster.base_port), *directory)
+        cluster.run("certs", "gateway", "--host", "127.0.0.1", "--name", "web", *directory)
+        for node, url in enumerate(cluster.urls, 1):
+            config = cluster.directory / f"node-{node}.toml"
+            settings = f'listen = "{url.removeprefix("https://")}"\ntls = true\n'
+            settings += 'cert = "gateway-web.pem"\nkey = "gateway-web.key"\n'
+            config.write_text(f"{config.read_text()}\n[http]\n{settings}")
+            if node > 1:
+                cluster.run("certs", "node", "--server-id", str(node), "--placement", "shop", "--overwrite", *directory)
+            cluster.run("init" if node == 1 else "join", "--config", config)
+            cluster.start(node)
+        eventually(lambda: cluster.run("node", "list", check=False).stdout.count("active") == 3)
+        cluster.admin_token = cluster.token("owner", "--role", "admin")
+        cluster.options |= {"token": cluster.admin_token, "tls": cluster.directory / "ca.pem"}
+        yield cluster
+    finally:
+        cluster.close_clients()
+        cluster.stop()
+
+
+@pytest.fixture(scope="session")
+def openapi_document(dev):
+    return httpx.get(f"{dev.urls[0]}/v1/openapi.json", trust_env=False, timeout=DEADLINE_SECONDS).json()
+
+
+@pytest.fixture(autouse=True)
+def contract(dev, openapi_document, monkeypatch):
+    """Checks all requests, responses and events of each test against the OpenAPI document."""
+    contract = Contract(openapi_document)
+    send = httpx.Client.send
+
+    def checked_send(client, request, **options):
+        operation = contract.check_request(request)
+        response = send(client, request, **options)
+        contract.check_response(operation, response)
+        return response
+
+    def checked(on_event):
+        def checked_on_event(follower, name, cursor, data):
+            contract.check_event(data)
+            return on_event(follower, name, cursor, data)
+
+        return checked_on_event
+
+    monkeypatch.setattr(httpx.Client, "send", checked_send)
+    for follower in (streams.Watch, streams.LiveView):
+        monkeypatch.setattr(follower, "on_event", checked(follower.on_event))
+    yield contract
+    dev.close_clients()
+    assert contract.violations == []
+
+
+@pytest.fixture
+def db(dev):
+    return dev.connect()
+
+
+@pytest.fixture
+def admin(dev):
+    return dev.connect(token=dev.admin_token)
+
+
+@pytest.fixture
+def proxy(dev):
+    proxy = Proxy(dev.urls[0])
+    yield proxy
+    proxy.close()
+
+
+@pytest.fixture
+def key():
+    return f"test/{uuid.uuid4()}"

@@ -1,0 +1,37 @@
+"""Checked by mypy and never run: each form has exact types, and misuse is an error."""
+
+from dataclasses import dataclass
+from typing import Any, assert_type
+
+import polyarch
+
+
+@dataclass
+class Job:
+    stage: str
+
+
+def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
+    jobs = db.documents("doc", Job)
+    assert_type(jobs.get("a").value, Job | None)
+    assert_type(next(jobs.live()), dict[str, polyarch.Document[Job]])
+    assert_type(db.documents("doc").get("a").value, dict[str, Any] | None)
+    assert_type(db.values("lww").get("a"), bytes | None)
+    assert_type(db.siblings("mv", set[str]).get("a"), list[set[str]])
+    assert_type(db.sets("set").get("a"), set[str])
+    assert_type(db.transaction(lambda tx: tx.get(jobs, "a").exists), bool)
+    with jobs.edit("a") as job:
+        assert_type(job, Job)
+    jobs.put("a", {})  # type: ignore[arg-type]
+
+
+async def asynchronous(db: polyarch.Client[polyarch.Async]) -> None:
+    jobs = db.documents("doc", Job)
+    assert_type(await jobs.update("a", lambda job: job), Job)
+    async for item in db.counters("counter").scan():
+        assert_type(item, tuple[str, int])
+    async with jobs.edit("a") as job:
+        assert_type(job, Job)
+    jobs.delete("a")  # type: ignore[unused-coroutine]
+    with db.batch():  # type: ignore[misc]
+        pass
