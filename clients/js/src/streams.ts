@@ -2,7 +2,7 @@
 
 import { createParser, type EventSourceMessage } from 'eventsource-parser';
 import { type Data, keyOf, query, toBase64, valueOf } from './bytes.js';
-import { errorOf, type PolyarchError, UnavailableError } from './errors.js';
+import { errorOf, type PolyarchError, SessionBehindError, UnavailableError } from './errors.js';
 import { parse } from './json.js';
 import { clearer, type Turn } from './nodes.js';
 import type { Transport } from './transport.js';
@@ -105,11 +105,12 @@ async function* follow(transport: Transport, subscription: Subscription): AsyncG
     for (;;) {
         let failure: UnavailableError | undefined;
         let failuresSinceGap = 0;
+        let hasProgressed = false;
         for await (const turn of transport.turns()) {
             try {
                 for await (const message of connect(transport, turn, subscription)) {
                     if (subscription.signal?.aborted) return;
-                    hasStarted = true;
+                    hasProgressed = true;
                     failuresSinceGap = 0;
                     yield message;
                 }
@@ -124,7 +125,8 @@ async function* follow(transport: Transport, subscription: Subscription): AsyncG
             }
             if (failuresSinceGap === nodes.count) yield { event: 'gap', data: '' };
         }
-        if (!hasStarted) throw failure;
+        hasStarted ||= hasProgressed;
+        if (!hasProgressed && (!hasStarted || failure instanceof SessionBehindError)) throw failure;
     }
 }
 

@@ -143,6 +143,17 @@ describe('a client in a failing cluster', () => {
         assert.deepEqual(cursors, [null, 'idle', 'idle', null]);
     });
 
+    it('ends a live view whose session the reachable nodes stay behind', async (context) => {
+        let requests = 0;
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            if (++requests > 1) return sendProblem(response, 503, 'behind');
+            return response.end('event: reset\ndata: {}\n\nevent: synced\nid: cursor\ndata: {}\n\n');
+        });
+        const views = open(url, BRIEF).values('lww').live();
+        assert.deepEqual((await views.next()).value, new Map());
+        await assert.rejects(views.next(), { name: 'SessionBehindError' });
+    });
+
     it('loses no edit and counts each increment once through a cut and a killed node', async (context) => {
         const controller = new AbortController();
         context.after(() => controller.abort());
