@@ -62,7 +62,8 @@ async function serve({ port, paris, rome }, setLinks) {
     await once(server.listen(Number(port), '127.0.0.1'), 'listening');
     const address = /** @type {import('node:net').AddressInfo} */ (server.address());
     console.log(`Open http://127.0.0.1:${address.port}/ and press Ctrl-C when you are done.`);
-    await Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')]);
+    // The listeners stay, because npm can pass the same signal on again during the cleanup.
+    await new Promise((resolve) => process.on('SIGINT', resolve).on('SIGTERM', resolve));
     server.close();
     server.closeAllConnections();
 }
