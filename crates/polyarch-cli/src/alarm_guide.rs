@@ -126,9 +126,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     },
     AlarmGuide {
         name: "disk-full",
-        meaning: "The node's disk is full. The node accepts no writes from clients or from other members.",
-        risk: "No acknowledged write. The node falls behind until there is free space.",
-        action: "Free disk space or enlarge the file system, but delete nothing in the data directory. The node \
+        meaning: "The node's disk is full. The node serves reads and accepts deletes, but no other writes of clients.",
+        risk: "No acknowledged write. The node falls behind once half of its reserve is used.",
+        action: "Delete keys or enlarge the file system, but delete no files in the data directory. The node \
             resumes by itself, unless state-failed is also active.",
     },
     AlarmGuide {

@@ -84,7 +84,9 @@ pub use replication::snapshot::{
 };
 pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
 pub use scan::{ScanBudget, ScanPage};
-pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
+pub use storage::{
+    LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, ReserveUse, Storage, StorageError,
+};
 pub use text::{one_line, plural};
 pub use watch::{KeyStep, WatchStep, Watcher, client_key};
 

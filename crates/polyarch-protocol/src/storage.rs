@@ -88,6 +88,17 @@ pub trait Records {
     }
 }
 
+/// The purpose for which the log uses the disk's reserve. Each may use more than the previous one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReserveUse {
+    /// The reserve stays free.
+    Nothing,
+    /// The write sets of other members and certified write sets, through which their deletes arrive.
+    Replication,
+    /// This node's deletes and administrative writes.
+    Deletes,
+}
+
 /// The log and the records of one node as its replica sees them, including staged data.
 pub trait Storage: Records {
     /// The record as staged, empty when there is none.
@@ -110,6 +121,14 @@ pub trait Storage: Records {
     /// # Errors
     /// When the storage has failed permanently.
     fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, StorageError>;
+
+    /// Whether a full disk still has reserved space, which [`Storage::use_reserve`] can release.
+    fn has_reserve(&self) -> bool {
+        false
+    }
+
+    /// Sets how much of the reserve [`Storage::append`] and [`Storage::has_room`] may use from now on.
+    fn use_reserve(&mut self, _purpose: ReserveUse) {}
 
     /// The end of what is staged.
     fn staged_end(&self) -> LogPosition;

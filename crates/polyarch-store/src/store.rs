@@ -22,7 +22,8 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
 use polyarch_protocol::{
-    Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, Storage, StorageError,
+    Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, ReserveUse, Storage,
+    StorageError,
 };
 
 use crate::checkpointer::{CheckpointDone, CheckpointJob, CheckpointSummary, Checkpointer, Purpose};
@@ -92,6 +93,8 @@ pub struct Store<F: Files, S: StateStore> {
     log_check: Option<LogCheckThread>,
     /// Why writes are rejected until a checkpoint succeeds.
     held: Option<String>,
+    /// The configured reserve of the disk.
+    reserve_bytes: u64,
     // Dropped last.
     _lock: Option<DirectoryLock>,
     #[cfg(feature = "seeded-bugs")]
@@ -197,6 +200,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
             retired: None,
             log_check: None,
             held: None,
+            reserve_bytes: config.log.reserve_bytes,
             _lock: None,
             #[cfg(feature = "seeded-bugs")]
             bugs: config.bugs,
@@ -468,6 +472,19 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
 
     fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, StorageError> {
         Ok(self.held.is_none() && self.log.has_room(write_set_bytes, before).map_err(storage_error)?)
+    }
+
+    fn has_reserve(&self) -> bool {
+        self.reserve_bytes > 0
+    }
+
+    fn use_reserve(&mut self, purpose: ReserveUse) {
+        // What stays free is for the checkpoints that bring the deletes into the state store.
+        self.log.set_reserve_bytes(match purpose {
+            ReserveUse::Nothing => self.reserve_bytes,
+            ReserveUse::Replication => self.reserve_bytes / 2,
+            ReserveUse::Deletes => self.reserve_bytes / 8,
+        });
     }
 
     fn staged_end(&self) -> LogPosition {

@@ -3,6 +3,7 @@
 //! Each test mounts a tmpfs in its own namespace, so it needs no root if the kernel allows unprivileged namespaces
 //! (`unshare -rm`). `POLYARCH_FULL_ROUNDS` sets how often a disk is filled to its last byte (default 1).
 
+mod deletes;
 mod disk;
 pub(crate) mod namespace;
 
@@ -127,7 +128,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
     run_isolated_on_each_backend("disk_full::a_full_disk_stops_writes_and_nothing_else", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 16\nlog_retention = \"all\"\n").await;
-        fixture.disk.take(16);
+        fixture.disk.take(22);
         let pid = fixture.cluster.node(1).pid();
         let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
         let mut history = Writers::start(&clients, 2, "k", seed).finish().await;
@@ -141,7 +142,10 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         let alarms = fixture.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
         assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
 
-        // Node 2 accepts writes, which node 1 cannot store.
+        // Node 2 accepts writes, which node 1 stores only until they have used half of its reserve.
+        for _ in 0..(10 << 20) / FILLER_BYTES {
+            replace(&clients[1], "other", noise(&mut rng), &mut history).await.expect("node 2 takes writes");
+        }
         let writers = Writers::start(&clients[1..], 2, "k", seed.wrapping_add(1));
         // The lag must be large enough to affect many keys, because several of these writes go to one key.
         let is_behind = |status: &Value| status["peers"][0]["behind"].as_u64() > Some(400);

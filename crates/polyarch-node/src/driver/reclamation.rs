@@ -19,7 +19,7 @@ use super::snapshots::Snapshots;
 const QUIET: Duration = Duration::from_secs(2);
 /// Deletes that never pause are reviewed at this interval.
 const REVIEW_EVERY: Duration = Duration::from_secs(300);
-/// Deletes count from this size on, and from a quarter of the state store's size.
+/// Deletes count from this size on, and unless the disk is full, from a quarter of the state store's size.
 const DELETED_BYTES_MIN: u64 = 1 << 20;
 /// The delay after a failed or interrupted compaction. It doubles each time.
 const RETRY_MIN: Duration = Duration::from_secs(5);
@@ -83,7 +83,8 @@ impl Reclamation {
             Some(running) => _ = running.stop.fetch_or(must_yield, Ordering::Relaxed),
             None if must_yield => {}
             None => {
-                self.review_deletes(committer.replica.storage_mut());
+                let is_disk_full = committer.replica.is_full();
+                self.review_deletes(committer.replica.storage_mut(), is_disk_full);
                 self.begin(committer.replica.storage_mut());
             }
         }
@@ -97,7 +98,7 @@ impl Reclamation {
         }
     }
 
-    fn review_deletes(&mut self, store: &mut DiskStore) {
+    fn review_deletes(&mut self, store: &mut DiskStore, is_disk_full: bool) {
         let (deleted_bytes, now) = (store.deleted_bytes(), Instant::now());
         if deleted_bytes != self.deleted.0 {
             self.deleted = (deleted_bytes, now);
@@ -109,7 +110,7 @@ impl Reclamation {
             self.reviewed.1 = now;
         } else if is_time {
             self.reviewed = (deleted_bytes, now);
-            if pending_bytes >= store.reader().state_bytes().unwrap_or(0) / 4 {
+            if is_disk_full || pending_bytes >= store.reader().state_bytes().unwrap_or(0) / 4 {
                 store.request_checkpoints(2);
                 (self.reclaimed_bytes, self.due) = (deleted_bytes, Some((AFTER_DELETES, now)));
             }

@@ -82,7 +82,9 @@ impl LogPruner {
                 age: self.policy.needs_age().then(|| age(segment.number)).flatten(),
             })
             .collect();
-        self.policy.floor(members_have.min(before_newest(self.watch_bytes, &segments)), &segments)
+        // On a full disk, the log that only watchers need can be what keeps writes from resuming.
+        let watch_bytes = if committer.replica.is_full() { 0 } else { self.watch_bytes };
+        self.policy.floor(members_have.min(before_newest(watch_bytes, &segments)), &segments)
     }
 
     /// Logs an alarm once for each member that the log no longer reaches back to.

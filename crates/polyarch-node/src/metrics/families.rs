@@ -79,8 +79,11 @@ impl Measured<'_> {
     }
 
     fn node(&self, text: &mut Exposition) {
-        text.gauge("polyarch_takes_writes", "Whether this node accepts writes. If not, /readyz gives the reason.")
-            .value(u32::from(self.status.writes_refused.is_none()));
+        text.gauge(
+            "polyarch_takes_writes",
+            "Whether this node accepts writes. If not, `polyarch status` gives the reason.",
+        )
+        .value(u32::from(self.status.writes_refused.is_none()));
         text.counter("polyarch_alarms_total", "Alarms raised by this node.").value(self.alarms_raised);
         let mut alarms: BTreeMap<&str, usize> = BTreeMap::new();
         self.alarms.iter().for_each(|alarm| *alarms.entry(&alarm.name).or_default() += 1);

@@ -56,6 +56,11 @@ impl From<Vec<Edit>> for Commit {
 }
 
 impl Commit {
+    /// Whether the commit can only remove data.
+    pub(crate) fn only_deletes(&self) -> bool {
+        self.expiries.is_empty() && self.edits.iter().all(Edit::only_deletes)
+    }
+
     /// All keys that the commit reads or writes, each with its keyspace.
     pub fn keys(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         let edits = self.edits.iter().map(|edit| (&*edit.keyspace, &edit.key));

@@ -30,6 +30,13 @@ pub struct Edit {
     pub supersede: Supersede,
 }
 
+impl Edit {
+    /// Whether the edit can only remove data.
+    pub(crate) fn only_deletes(&self) -> bool {
+        matches!(self.action, Action::Delete | Action::Remove(_))
+    }
+}
+
 /// An operation on a key. Variants are appended only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {

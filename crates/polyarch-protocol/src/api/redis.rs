@@ -34,6 +34,30 @@ const KEYSPACES: [&str; 16] = [
     "redis-10", "redis-11", "redis-12", "redis-13", "redis-14", "redis-15",
 ];
 
+/// The commands that a node accepts while its disk is full.
+const DELETING: &[&str] = &[
+    "del",
+    "flushall",
+    "flushdb",
+    "getdel",
+    "hdel",
+    "lpop",
+    "lrem",
+    "ltrim",
+    "rpop",
+    "spop",
+    "srem",
+    "unlink",
+    "xdel",
+    "xtrim",
+    "zpopmax",
+    "zpopmin",
+    "zrem",
+    "zremrangebylex",
+    "zremrangebyrank",
+    "zremrangebyscore",
+];
+
 /// A Redis database, 0 to 15. Database `N` is the keyspace `redis-N`, which its first write creates.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u8")]
@@ -279,6 +303,12 @@ impl Commands {
     /// Whether any command can change data.
     pub fn writes(&self) -> bool {
         if self.form == Form::Typed { self.any(Command::writes) } else { self.has(Flag::Write) }
+    }
+
+    /// Whether the request writes, and each of its writing commands can only remove data.
+    pub(crate) fn only_deletes(&self) -> bool {
+        let adds_nothing = |invocation: &Invocation| !invocation.writes() || DELETING.contains(&invocation.spec().name);
+        self.has(Flag::Write) && self.invocations.iter().all(|(_, invocation)| adds_nothing(invocation))
     }
 
     /// Whether the reply grows with the size of a collection or of a database.

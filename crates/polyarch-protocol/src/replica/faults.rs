@@ -1,9 +1,12 @@
 //! Storage faults: a failure stops writes until a restart, a full disk until there is space.
+//!
+//! Only deletes can free a disk that the data itself has filled. If the storage has a reserve, they continue in it, and
+//! so do the feeds and the voter, which deliver the deletes of other members.
 
 use super::{Now, Output, Replica};
 use crate::api::event::Event;
 use crate::replication::LinkId;
-use crate::storage::{Storage, StorageError};
+use crate::storage::{ReserveUse, Storage, StorageError};
 
 /// The disk is full.
 #[derive(Debug)]
@@ -12,6 +15,10 @@ struct Full {
     reason: String,
     /// The length of the write set that did not fit.
     write_set_bytes: usize,
+    /// The length of the last replicated write set that did not fit into the reserve either.
+    replicated_bytes: usize,
+    /// Whether replication continues in the reserve.
+    is_replicating: bool,
 }
 
 /// The storage faults that currently stop writes.
@@ -30,6 +37,15 @@ impl Faults {
     /// The storage's error message, while the disk is full.
     pub(super) fn full_reason(&self) -> Option<&str> {
         self.full.as_ref().map(|full| full.reason.as_str())
+    }
+
+    /// How much of the reserve a write set may use. `is_own`: whether this process has just written it.
+    pub(super) fn reserve_use(&self, is_own: bool) -> ReserveUse {
+        match self.full {
+            None => ReserveUse::Nothing,
+            Some(_) if is_own => ReserveUse::Deletes,
+            Some(_) => ReserveUse::Replication,
+        }
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
@@ -51,6 +67,11 @@ impl<S: Storage> Replica<S> {
     /// Whether writes are stopped because the disk is full, until a tick finds free space.
     pub fn is_full(&self) -> bool {
         self.faults.full.is_some()
+    }
+
+    /// Whether the disk is too full even for the write sets of other members.
+    pub(super) fn is_too_full_to_replicate(&self) -> bool {
+        self.faults.full.as_ref().is_some_and(|full| !full.is_replicating)
     }
 
     /// Handles the result of committing a peer's write set of `len` bytes. A storage failure ends all writing, and a
@@ -82,21 +103,36 @@ impl<S: Storage> Replica<S> {
     /// Stops writing until there is disk space. Everything else continues, because the space for staged writes is
     /// reserved.
     pub(super) fn stop_for_full_disk(&mut self, reason: String, write_set_bytes: usize, now: Now) {
-        self.event(Event::DiskFull { reason: reason.clone() });
-        self.faults.full = Some(Full { reason, write_set_bytes });
+        if let Some(full) = &mut self.faults.full {
+            full.replicated_bytes = write_set_bytes;
+            full.is_replicating = false;
+        } else {
+            self.event(Event::DiskFull { reason: reason.clone() });
+            self.faults.full = Some(Full { reason, write_set_bytes, replicated_bytes: 0, is_replicating: false });
+        }
         self.replan(now);
     }
 
     pub(super) fn check_disk_space(&mut self) {
-        let Some(full) = self.faults.full.as_ref().filter(|_| self.faults.failed.is_none()) else { return };
-        match self.storage.has_room(full.write_set_bytes, &self.frontier.heads) {
-            Ok(false) => {}
-            Ok(true) => {
-                self.faults.full = None;
-                self.event(Event::DiskHasRoom);
-            }
-            Err(error) => self.fail(error.into_reason()),
+        if self.faults.failed.is_none()
+            && let Err(error) = self.resume_with_space()
+        {
+            self.fail(error.into_reason());
         }
+    }
+
+    /// Resumes all writes, or else replication, if there is space for it.
+    fn resume_with_space(&mut self) -> Result<(), StorageError> {
+        let Some(full) = &mut self.faults.full else { return Ok(()) };
+        self.storage.use_reserve(ReserveUse::Nothing);
+        if self.storage.has_room(full.write_set_bytes, &self.frontier.heads)? {
+            self.faults.full = None;
+            self.event(Event::DiskHasRoom);
+        } else if !full.is_replicating && self.storage.has_reserve() {
+            self.storage.use_reserve(ReserveUse::Replication);
+            full.is_replicating = self.storage.has_room(full.replicated_bytes, &self.frontier.heads)?;
+        }
+        Ok(())
     }
 
     pub(super) fn close_after_failure(&mut self, link: LinkId) {

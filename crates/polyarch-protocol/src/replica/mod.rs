@@ -314,7 +314,7 @@ impl<S: Storage> Replica<S> {
         if !is_synced && !applied.includes_all(&self.durable.applied) {
             return Err("durable is ahead of staged");
         }
-        if self.is_full() && self.peers.is_fed() {
+        if self.is_too_full_to_replicate() && self.peers.is_fed() {
             return Err("the disk is full, but a peer feeds this node");
         }
         if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {

@@ -1,8 +1,8 @@
 //! A full disk: what is rejected, what is deferred, and what continues.
 
 use polyarch_crdt::{Dot, Origin};
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::{Dependencies, Event};
+use polyarch_protocol::client::{Refusal, Supersede};
+use polyarch_protocol::{Dependencies, Event, ReserveUse};
 
 use crate::support::{Node, change, foreign};
 
@@ -115,11 +115,34 @@ fn write_sets_that_waited_for_another_origin_are_requested_again() {
 fn previously_staged_writes_are_synced_and_acknowledged() {
     let mut node = Node::founded(1);
     node.syncs = false;
-    let changes = vec![change("k", Some("1"), polyarch_protocol::client::Supersede::Held)];
+    let changes = vec![change("k", Some("1"), Supersede::Held)];
     let write = polyarch_protocol::client::WriteRequest { changes };
     let waiting = node.ask(|tag| polyarch_protocol::Input::Write(tag, write));
     set_full(&mut node, true);
     node.syncs = true;
     assert_eq!(node.put("k", "2"), Err(full()));
     assert!(node.written(waiting).is_ok());
+}
+
+#[test]
+fn the_reserve_takes_replicated_write_sets_and_deletes_but_no_new_data() {
+    let mut node = fed(2);
+    node.put("k", "1").expect("it is writable");
+    node.put("l", "1").expect("it is writable");
+    node.replica.storage_mut().reserve_for = vec![ReserveUse::Replication, ReserveUse::Deletes];
+    set_full(&mut node, true);
+    assert_eq!(node.put("k", "2"), Err(full()));
+    node.run_ms(100);
+    node.feed(1, &[foreign(Dot::new(OTHER, 1), &[], "x")]);
+    assert_eq!(node.applied().seq(OTHER), 1);
+    assert_eq!(node.put("k", "2"), Err(full()));
+    node.write(vec![change("k", None, Supersede::Held)]).expect("a delete fits");
+
+    node.replica.storage_mut().reserve_for = vec![ReserveUse::Deletes];
+    node.feed(1, &[foreign(Dot::new(OTHER, 2), &[], "y")]);
+    node.run_ms(100);
+    assert_eq!((node.applied().seq(OTHER), node.fed_on(1)), (1, Vec::new()));
+    node.write(vec![change("l", None, Supersede::Held)]).expect("a delete still fits");
+    assert!(node.shown("k").is_empty() && node.shown("l").is_empty());
+    assert_eq!((reported(&node), node.status().writes_refused), ((1, 0), Some(full().to_string())));
 }

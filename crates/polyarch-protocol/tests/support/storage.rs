@@ -6,7 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Record};
 use polyarch_protocol::{
     ChainHeads, Frontier, KeyspaceId, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, Records,
-    ScanBudget, ScanPage, SnapshotRecords, Storage, StorageError, WriteSet,
+    ReserveUse, ScanBudget, ScanPage, SnapshotRecords, Storage, StorageError, WriteSet,
 };
 
 /// The number of write sets in a segment. Each segment starts with a seek point.
@@ -28,6 +28,10 @@ pub(crate) struct MemoryStorage {
     pub(crate) fails_appends: bool,
     /// The disk is full.
     pub(crate) is_full: bool,
+    /// The purposes for which the reserve of a full disk still has space.
+    pub(crate) reserve_for: Vec<ReserveUse>,
+    /// Whether the replica has selected one of those purposes.
+    pub(crate) is_using_reserve: bool,
     /// Reads of records fail.
     pub(crate) fails_records: bool,
     /// Reads of the log fail.
@@ -187,7 +191,7 @@ impl Storage for MemoryStorage {
         if self.fails_appends {
             return Err(StorageError::Failed("the disk does not answer".to_owned()));
         }
-        if self.is_full {
+        if self.is_full && !self.is_using_reserve {
             return Err(StorageError::Full("no space".to_owned()));
         }
         if write_set.len() > polyarch_protocol::limits::wire::WRITE_SET_BYTES_MAX {
@@ -198,7 +202,15 @@ impl Storage for MemoryStorage {
     }
 
     fn has_room(&mut self, _: usize, _: &ChainHeads) -> Result<bool, StorageError> {
-        Ok(!self.is_full)
+        Ok(!self.is_full || self.is_using_reserve)
+    }
+
+    fn has_reserve(&self) -> bool {
+        !self.reserve_for.is_empty()
+    }
+
+    fn use_reserve(&mut self, purpose: ReserveUse) {
+        self.is_using_reserve = self.reserve_for.contains(&purpose);
     }
 
     fn staged_end(&self) -> LogPosition {

@@ -214,6 +214,10 @@ impl<F: Files> Log<F> {
     /// If the log has failed, now or earlier. The error is permanent.
     pub fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, LogError> {
         self.check_poison()?;
+        // Space that was allocated under a smaller reserve does not count.
+        if self.files.free_bytes().is_some_and(|free| free < self.config.reserve_bytes) {
+            return Ok(false);
+        }
         let spare = (SPARE_STEPS * self.config.allocate_bytes).min(self.config.segment_bytes);
         let bytes = frame_bytes(write_set_bytes).max(spare);
         match self.reserve_space(bytes, before) {
@@ -221,6 +225,11 @@ impl<F: Files> Log<F> {
             Err(LogError::Full { .. }) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+
+    /// Changes [`LogConfig::reserve_bytes`].
+    pub(crate) fn set_reserve_bytes(&mut self, bytes: u64) {
+        self.config.reserve_bytes = bytes;
     }
 
     /// Where the last staged frame ends.

@@ -86,7 +86,7 @@ impl<S: Storage> Replica<S> {
             .established()
             // A node with a full disk subscribes to nothing: arriving write sets would be dropped, and are requested
             // again later.
-            .filter(|_| !self.is_full())
+            .filter(|_| !self.is_too_full_to_replicate())
             .filter_map(|(link, session)| {
                 let heartbeat = session.heartbeat.as_ref()?;
                 let is_feedable =
@@ -134,7 +134,7 @@ impl<S: Storage> Replica<S> {
         let is_fetching = self.fetches_snapshot_from().is_some();
         for link in links {
             let wanted = actions.origins.remove(&link).unwrap_or_default();
-            let is_full = self.is_full();
+            let is_full = self.is_too_full_to_replicate();
             let is_held = |s: &PeerSession| is_full && s.is_fed();
             let is_other = |s: &PeerSession| {
                 wanted.iter().any(|origin| !s.subscribed.contains_key(origin))

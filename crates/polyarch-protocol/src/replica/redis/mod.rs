@@ -143,7 +143,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Option<Replies>, Refusal> {
         if request.writes() {
             self.check_feature(Feature::RedisWrites)?;
-            self.check_writable()?;
+            self.check_change(request.only_deletes())?;
             // List positions and stream ids contain the origin, so the epoch must be open.
             self.dot_of_next_write(now);
         } else if let Some(reason) = self.faults.failure() {

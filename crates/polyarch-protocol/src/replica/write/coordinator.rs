@@ -96,7 +96,12 @@ impl<S: Storage> Replica<S> {
         expiries: &[KeyExpiry],
         writer: Writer,
     ) -> Result<Vec<Change>, Refusal> {
-        self.check_writable()?;
+        if writer == Writer::Leader {
+            // The disk of the member that received the request decides whether it may add data.
+            self.check_certified_change(true)?;
+        } else {
+            self.check_change(expiries.is_empty() && request.edits.iter().all(Edit::only_deletes))?;
+        }
         self.check_size(&request)?;
         let gives_context = |edit: &Edit| matches!(edit.supersede, Supersede::Shown(_));
         self.conflicts.set_gives_context(request.edits.iter().any(gives_context));

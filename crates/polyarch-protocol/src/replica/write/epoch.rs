@@ -25,7 +25,10 @@ impl<S: Storage> Replica<S> {
             Ok(_) => self.counters.written += 1,
             Err(StorageError::Full(reason)) => {
                 self.writes.restore_dependencies(write_set.dependencies);
-                self.stop_for_full_disk(reason.clone(), bytes.len(), now);
+                // A delete that is too large for the reserve does not stop replication.
+                if !self.is_full() {
+                    self.stop_for_full_disk(reason.clone(), bytes.len(), now);
+                }
                 return Err(Refusal::DiskFull { reason });
             }
             Err(StorageError::Failed(reason)) => {

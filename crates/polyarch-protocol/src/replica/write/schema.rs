@@ -113,7 +113,7 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn drop_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Drop)?;
-        self.check_writable()?;
+        self.check_change(true)?;
         // The barrier of a rename can miss a joining member.
         if !self.own_record_is(MemberStatus::Active) {
             return Err(Refusal::Joining);
@@ -144,7 +144,7 @@ impl<S: Storage> Replica<S> {
     /// The changes that replace a keyspace with an empty one.
     pub(in crate::replica) fn truncation(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
         self.check_feature(Feature::Truncate)?;
-        self.check_writable()?;
+        self.check_change(true)?;
         let (old, definition) = self.definition(name)?;
         let definition = definition.clone();
         let sequence = self.catalog.sequence(old);

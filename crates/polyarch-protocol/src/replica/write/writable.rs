@@ -12,6 +12,22 @@ impl<S: Storage> Replica<S> {
         self.writes_refused().map_or(Ok(()), Err)
     }
 
+    /// Like `check_writable`, but a request that only deletes may use the reserve of a full disk.
+    pub(in crate::replica) fn check_change(&self, only_deletes: bool) -> Result<(), Refusal> {
+        let refusal = if only_deletes { self.deletes_refused() } else { self.writes_refused() };
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Like `check_change` for a certified keyspace, whose write sets arrive by replication.
+    pub(in crate::replica) fn check_certified_change(&self, only_deletes: bool) -> Result<(), Refusal> {
+        self.check_change(only_deletes && !self.is_too_full_to_replicate())
+    }
+
+    /// Whether this node can lead the voters. If every disk is full, certified deletes still need a leader.
+    pub(in crate::replica) fn can_certify(&self) -> bool {
+        self.check_certified_change(true).is_ok()
+    }
+
     /// Whether this node may write to the system keyspace. A draining node may. A removed node may not, because no
     /// member would receive the write.
     pub(in crate::replica) fn check_administrable(&self) -> Result<(), Refusal> {
@@ -30,23 +46,42 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// The reason why client writes are rejected, if they are.
+    /// The reason why client writes are rejected, if they are. It is a full disk only if there is no other reason.
     pub fn writes_refused(&self) -> Option<Refusal> {
-        let refusing = self.own_status().filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
-        let loading = self.is_loading().then_some(Refusal::NotJoined);
-        self.system_writes_refused().or(refusing.map(Refusal::MemberIs)).or(loading)
+        self.node_refusal().or_else(|| self.member_refusal()).or_else(|| self.disk_refusal())
+    }
+
+    /// The reason why even deletes are rejected, if they are.
+    pub(in crate::replica) fn deletes_refused(&self) -> Option<Refusal> {
+        self.node_refusal().or_else(|| self.member_refusal()).or_else(|| self.reserve_refusal())
     }
 
     /// The reason why all writes are rejected, including those to the system keyspace.
     fn system_writes_refused(&self) -> Option<Refusal> {
+        self.node_refusal().or_else(|| self.reserve_refusal())
+    }
+
+    fn member_refusal(&self) -> Option<Refusal> {
+        let refusing = self.own_status().filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
+        let loading = self.is_loading().then_some(Refusal::NotJoined);
+        refusing.map(Refusal::MemberIs).or(loading)
+    }
+
+    fn disk_refusal(&self) -> Option<Refusal> {
+        self.faults.full_reason().map(|reason| Refusal::DiskFull { reason: reason.to_owned() })
+    }
+
+    /// With a reserve, only the append shows whether a write set fits.
+    fn reserve_refusal(&self) -> Option<Refusal> {
+        self.disk_refusal().filter(|_| !self.storage.has_reserve())
+    }
+
+    fn node_refusal(&self) -> Option<Refusal> {
         if let Some(reason) = self.faults.failure() {
             return Some(Refusal::WritesStopped(reason.to_owned()));
         }
         if let Some(addresses) = self.peers.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
             return Some(Refusal::Twin { addresses: addresses.to_vec() });
-        }
-        if let Some(reason) = self.faults.full_reason() {
-            return Some(Refusal::DiskFull { reason: reason.to_owned() });
         }
         self.catalog
             .cluster_keys()

@@ -47,7 +47,7 @@ impl<S: Storage> Replica<S> {
             let is_caretaker = self.is_caretaker();
             self.coordination.sweep.start_job(is_caretaker);
         }
-        let is_writable = self.writes_refused().is_none();
+        let is_writable = self.deletes_refused().is_none();
         if let Some(scan) = self.sweeper().continue_job(is_writable, now) {
             self.output(Output::Scan(scan));
         }
@@ -62,7 +62,7 @@ impl<S: Storage> Replica<S> {
                     let ages = &self.coordination.sweep.ages;
                     page.keys.retain(|key| self.storage.record(key).is_ok_and(|record| ages.is_old(&record)));
                 }
-                let is_paused = self.writes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
+                let is_paused = self.deletes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
                 let is_swept = !is_paused && self.delete_records(&page, now);
                 if let Some(scan) = self.sweeper().finish_page(page, is_swept, now) {
                     self.output(Output::Scan(scan));

@@ -76,7 +76,7 @@ impl<S: Storage> Replica<S> {
     /// Sends the voter the group in force and its circumstances, if they have changed.
     pub(in crate::replica::coordination) fn follow_group(&mut self) {
         let excused = self.coordination.confirmation.excused();
-        if let Some(group) = self.certification().group(excused, self.writes_refused().is_none())
+        if let Some(group) = self.certification().group(excused, self.can_certify())
             && self.coordination.certifier.follow(&group)
         {
             self.send_to_voter(ToVoter::Follow(group));
@@ -106,7 +106,7 @@ impl<S: Storage> Replica<S> {
         queued: &Queued,
         now: Now,
     ) -> Result<Route, Refusal> {
-        match self.certification().route(queued, self.writes_refused().is_none(), now) {
+        match self.certification().route(queued, self.can_certify(), now) {
             Ok(route) => Ok(route),
             Err(Unrouted::NoVoters) => Err(Refusal::NoVoters),
             Err(Unrouted::OtherLeader(server_id)) => Err(self.not_owner(server_id)),
@@ -151,7 +151,7 @@ impl<S: Storage> Replica<S> {
         }
         commit.expiries.iter().try_for_each(|expiry| self.check_not_certified(&expiry.keyspace, "expiry"))?;
         if !commit.edits.is_empty() {
-            self.check_writable()?;
+            self.check_certified_change(commit.only_deletes())?;
         }
         Ok(true)
     }

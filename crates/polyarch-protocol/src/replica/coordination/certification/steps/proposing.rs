@@ -28,7 +28,7 @@ impl<S: Storage> Replica<S> {
         let Some(leadership) = &mut self.coordination.certifier.leadership else { return };
         leadership.proposals.prune(self.frontier.heads.applied());
         if let Some(leader) = self.certification().due_record()
-            && self.writes_refused().is_none()
+            && self.can_certify()
             && let Ok(mut held) = self.held(&leader_key())
         {
             if self.certification().has_foreign_record() && !seeded_bug("divergence-ignored") {
@@ -120,7 +120,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether this node leads, and can propose a write set now.
     pub(super) fn can_propose(&self) -> bool {
-        self.certification().is_ready_leader(self.writes_refused().is_none()) && self.coordination.certifier.has_room()
+        self.certification().is_ready_leader(self.can_certify()) && self.coordination.certifier.has_room()
     }
 
     /// The GTID of the next proposal of a leader that has recorded its leadership.

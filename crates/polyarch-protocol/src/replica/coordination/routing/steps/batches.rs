@@ -40,7 +40,7 @@ impl<S: Storage> Replica<S> {
             return if now.mono_ms < queued.deadline_ms { Ok(Some(Route::Wait)) } else { Err(converting(database)) };
         }
         if request.writes() {
-            self.check_writable()?;
+            self.check_certified_change(request.only_deletes())?;
         }
         check_commands(request, BATCH_BYTES + request.encoded_bytes())?;
         Ok(Some(Route::Batch))

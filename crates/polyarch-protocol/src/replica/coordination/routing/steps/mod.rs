@@ -153,7 +153,7 @@ impl<S: Storage> Replica<S> {
                 if commit.keys().next().is_none() || self.receipt(commit, &queued.submission.client)?.is_some() {
                     return Ok(None);
                 }
-                self.check_writable()?;
+                self.check_change(commit.only_deletes())?;
                 self.router().commit_needs(commit)?
             }
             Work::Review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { .. } }) => {
@@ -167,7 +167,7 @@ impl<S: Storage> Replica<S> {
             }
             Work::Commands(request) => {
                 if request.writes() {
-                    self.check_writable()?;
+                    self.check_change(request.only_deletes())?;
                 } else if !matches!(request.mode, Mode::Watch | Mode::WatchMore) {
                     return Ok(None);
                 }

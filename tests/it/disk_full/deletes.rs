@@ -1,0 +1,93 @@
+//! A disk that the data itself has filled.
+
+use std::time::Duration;
+
+use super::disk::SmallDisk;
+use super::{FILLER_BYTES, noise, run_isolated_on_each_backend};
+use crate::availability::probes::{enable_probes, http};
+use crate::support::redis::{Redis, open_gateway};
+use crate::support::writers::Rng;
+use crate::support::{Cluster, eventually};
+
+const DISK_MIB: u64 = 96;
+const STORAGE: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\ndisk_reserve_mib = 64\n";
+/// With it, the node stays full after deletes.
+const KEEP_LOG: &str = "log_retention = 'all'\n";
+const WITHIN: Duration = Duration::from_secs(120);
+
+fn start(storage: &str) -> (SmallDisk, Cluster) {
+    let mut cluster = Cluster::prepare(1);
+    let disk = SmallDisk::under(&mut cluster, 1, DISK_MIB);
+    enable_probes(&mut cluster, 1);
+    cluster.begin(&format!("{}{storage}", open_gateway()));
+    (disk, cluster)
+}
+
+/// Writes new keys until the node rejects one, and returns their number.
+fn fill(redis: &mut Redis, rng: &mut Rng) -> u64 {
+    let is_rejected = |number: &u64| {
+        let reply = redis.run(&format!("SET key-{number} {}", noise(rng)));
+        assert!(reply == "OK" || reply.starts_with("OOM"), "{reply}");
+        reply != "OK"
+    };
+    (0..(DISK_MIB << 20) / FILLER_BYTES as u64).find(is_rejected).expect("the disk is smaller than that")
+}
+
+fn await_reply(redis: &mut Redis, command: &str, reply: &str) {
+    eventually(command, WITHIN, || (redis.run(command) == reply).then_some(()));
+}
+
+#[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+fn a_full_node_stays_ready_and_accepts_only_deletes() {
+    run_isolated_on_each_backend("disk_full::deletes::a_full_node_stays_ready_and_accepts_only_deletes", async || {
+        let (_, mut rng) = Rng::from_environment();
+        let (disk, cluster) = start(&format!("{STORAGE}{KEEP_LOG}"));
+        cluster.at(1, "keyspace create k --kind lww").ok();
+        cluster.at(1, "put k a value").ok();
+        cluster.at(1, "certify voters 1").ok();
+        cluster.at(1, "keyspace certify redis-1").ok();
+        let mut certified = cluster.redis(1);
+        certified.expect("SELECT 1", "OK");
+        await_reply(&mut certified, "MSET a 1 b 2", "OK");
+        let mut redis = cluster.redis(1);
+        assert!(fill(&mut redis, &mut rng) > 2);
+        // Keeps the node full if the backend releases some space.
+        disk.take(8);
+
+        redis.rejects("SET new value", "OOM");
+        certified.rejects("SET new value", "OOM");
+        cluster.at(1, "put k b value").exits(3).says("disk is full");
+        let is_ready = || http(cluster.unused_address(), "GET /readyz", "", "").filter(|status| *status == 200);
+        eventually("readiness", WITHIN, is_ready);
+
+        redis.expect("STRLEN key-0; DEL key-0; EXISTS key-0", &format!("{FILLER_BYTES}; 1; 0"));
+        eventually("a certified delete", WITHIN, || certified.run("DEL a").parse::<u8>().ok());
+        await_reply(&mut certified, "EXISTS a b", "1");
+        cluster.at(1, "delete k a").ok();
+        cluster.at(1, "keyspace truncate k --yes").ok();
+        cluster.at(1, "keyspace drop k --yes").ok();
+        redis.rejects("SET new value", "OOM");
+        assert!(cluster.at(1, "alarms").exits(1).text().contains("ALARM disk-full"));
+    });
+}
+
+#[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+fn deletes_free_a_full_disk() {
+    run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_full_disk", async || {
+        let (_, mut rng) = Rng::from_environment();
+        let (disk, cluster) = start(STORAGE);
+        let mut redis = cluster.redis(1);
+        let keys = fill(&mut redis, &mut rng);
+        assert!(keys > 30, "{keys} keys");
+        // Keeps the node full while it releases its log.
+        disk.take(8);
+        redis.expect("FLUSHALL; DBSIZE", "OK; 0");
+        eventually("the state store to shrink", WITHIN, || {
+            let disk = cluster.status(1)?["disk"].clone();
+            (disk["state_bytes"].as_u64()? < keys * FILLER_BYTES as u64 / 2).then_some(())
+        });
+        await_reply(&mut redis, "SET new value", "OK");
+    });
+}
