@@ -97,7 +97,10 @@ impl Connector {
     /// # Errors
     /// If the node does not hold the placement, or does not serve it now.
     pub fn placement(&self, name: &str) -> Result<Self, Refusal> {
-        self.shared.placements.find(name).map(|scope| self.with_scope(scope))
+        match self.shared.placements.find(name) {
+            Err(Refusal::PlacementClosed(_)) if self.shared.placements.is_loading(name) => Err(Refusal::NotJoined),
+            found => found.map(|scope| self.with_scope(scope)),
+        }
     }
 
     /// The connector of the root or the placement that a client logged in to.
@@ -142,8 +145,18 @@ impl Connector {
         if token.is_none() || has_token(&self.scope) {
             return Ok((self.clone(), login));
         }
-        let scope = self.shared.placements.open().into_iter().find(has_token);
-        Ok((scope.map_or_else(|| self.clone(), |scope| self.with_scope(scope)), login))
+        let placements = &self.shared.placements;
+        let search = || placements.open().into_iter().find(has_token);
+        if let Some(scope) = search() {
+            return Ok((self.with_scope(scope), login));
+        }
+        let refusal = self.availability().refusal().or_else(|| placements.unknown_token_refusal());
+        // A placement may have finished loading since the first search.
+        match (search(), refusal) {
+            (Some(scope), _) => Ok((self.with_scope(scope), login)),
+            (None, Some(refusal)) => Err(refusal),
+            (None, None) => Ok((self.clone(), login)),
+        }
     }
 
     async fn verify(&self, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {

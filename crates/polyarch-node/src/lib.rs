@@ -77,6 +77,7 @@ pub use lifecycle::bootstrap::bootstrap;
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
+pub use lifecycle::placements::placement_directories;
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, check_restore_target, restore, restore_placement};
 pub use long_work::work_on;

@@ -49,6 +49,8 @@ pub(crate) struct View {
     pub(crate) rejections: Rejections,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
+    /// See [`Replica::has_failed`](polyarch_protocol::Replica::has_failed).
+    pub(crate) has_failed: AtomicBool,
     /// Whether the driver has stopped in order, and has responded to every request that it ran.
     pub(crate) has_answered_all: AtomicBool,
     published: RwLock<Published>,
@@ -87,6 +89,7 @@ impl View {
             stalls: Arc::new(Stalls::new()),
             rejections: Rejections::default(),
             is_voter_ready: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
             has_answered_all: AtomicBool::new(false),
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),

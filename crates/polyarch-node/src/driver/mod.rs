@@ -305,6 +305,7 @@ impl Driver {
     fn publish_availability(&mut self) {
         let availability = self.availability_files.update(&self.committer.replica);
         let view = &self.committer.view;
+        view.has_failed.store(self.committer.replica.has_failed(), std::sync::atomic::Ordering::Relaxed);
         if view.availability.get() != availability {
             view.availability.set(availability);
             // Waiting watches and blocked commands must move to another node.

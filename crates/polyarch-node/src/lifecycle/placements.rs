@@ -1,6 +1,6 @@
 //! The data directories of a node's placements: their listing, creation and deletion.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -31,21 +31,31 @@ pub(crate) enum Beginning {
 
 /// The placements in the root's data directory. It also finishes an interrupted erasure.
 pub(crate) fn stored(root: &Path) -> Result<BTreeSet<PlacementName>, StartError> {
-    let parent = root.join(PLACEMENTS_DIRECTORY);
-    let entries = match fs::read_dir(&parent) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        entries => entries.map_err(|error| unusable(&parent, error))?,
-    };
-    if let Err(error) = remove_erased(&parent) {
+    if let Err(error) = remove_erased(&root.join(PLACEMENTS_DIRECTORY)) {
         tracing::warn!(%error, "cannot delete the files of an erased placement; the next start tries again");
     }
-    let mut names = BTreeSet::new();
+    Ok(placement_directories(root)?.into_keys().collect())
+}
+
+/// The placements that a node's data directory stores, each with its own data directory. Nothing is changed.
+///
+/// # Errors
+/// If the directory of the placements cannot be read.
+pub fn placement_directories(root: &Path) -> Result<BTreeMap<PlacementName, PathBuf>, StartError> {
+    let parent = root.join(PLACEMENTS_DIRECTORY);
+    let entries = match fs::read_dir(&parent) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(BTreeMap::new()),
+        entries => entries.map_err(|error| unusable(&parent, error))?,
+    };
+    let mut directories = BTreeMap::new();
     for entry in entries {
         let entry = entry.map_err(|error| unusable(&parent, error))?;
-        let name = entry.file_name().to_str().and_then(|name| name.parse().ok());
-        names.extend(name.filter(|_| check_vacant(&entry.path()).is_err()));
+        let name: Option<PlacementName> = entry.file_name().to_str().and_then(|name| name.parse().ok());
+        if let Some(name) = name.filter(|_| check_vacant(&entry.path()).is_err()) {
+            directories.insert(name, entry.path());
+        }
     }
-    Ok(names)
+    Ok(directories)
 }
 
 /// Initializes the vacant directory of a placement, whose settings `config` has.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use polyarch_protocol::admin::CoordinationView;
-use polyarch_protocol::client::{AlarmView, Request, Response, StatusView};
+use polyarch_protocol::client::{AlarmView, Refusal, Request, Response, StatusView};
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
 use polyarch_protocol::disk::DiskView;
@@ -37,6 +37,11 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
+    /// Why a placement keeps the node from being ready, if one does.
+    pub(super) fn unready_placement(&self) -> Option<String> {
+        self.root.service.placements.unready()
+    }
+
     /// The metrics of the process, of the root, and of each placement whose driver responds.
     pub(super) async fn text<'a>(&self, of_root: &'a Collected) -> &'a str {
         let render = async || {
@@ -70,7 +75,8 @@ pub(super) struct Collected {
     answers: Answers,
     /// For the root: the page that a scrape got.
     text: OnceCell<String>,
-    /// Why clients cannot write, if they cannot.
+    /// Why clients cannot write, unless the reason is a full disk. That leaves reads and deletes, and often affects all
+    /// nodes at the same time.
     pub(super) writes_refused: Option<String>,
 }
 
@@ -107,8 +113,9 @@ impl Collector {
             latest.asking = None;
         }
         let collected = answer.and_then(Result::ok).flatten().map(|answers| {
-            let writes_refused =
-                answers.status.writes_refused.clone().or_else(|| self.service.certificates.rejection());
+            let refusal = answers.status.writes_refused.clone().filter(|message| !is_disk_full(message));
+            let unavailable = || self.service.view.availability.get().refusal().map(|refusal| refusal.to_string());
+            let writes_refused = refusal.or_else(unavailable).or_else(|| self.service.certificates.rejection());
             Arc::new(Collected { answers, text: OnceCell::new(), writes_refused })
         });
         if collected.is_some() {
@@ -158,6 +165,12 @@ impl Collector {
             measured.of_process(text);
         }
     }
+}
+
+/// Whether a status reports [`Refusal::DiskFull`]. The status carries only the message.
+fn is_disk_full(message: &str) -> bool {
+    let template = Refusal::DiskFull { reason: "\0".to_owned() }.to_string();
+    template.split_once('\0').is_some_and(|(prefix, _)| message.starts_with(prefix))
 }
 
 /// What the driver said.

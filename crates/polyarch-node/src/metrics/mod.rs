@@ -174,6 +174,9 @@ async fn answer(page: Result<Page, StatusCode>, monitor: Option<&Monitor>) -> Re
             let reason = "this voter has not caught up since its start; see `polyarch certify status`\n";
             response(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
         }
+        (Page::Readiness, None) if let Some(reason) = monitor.unready_placement() => {
+            response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n"))
+        }
         (Page::Readiness, None) => response(StatusCode::OK, "ok\n".to_owned()),
         (Page::Readiness, Some(reason)) => response(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     }

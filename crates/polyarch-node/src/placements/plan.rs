@@ -4,9 +4,11 @@ use crate::availability::Availability;
 
 const NOT_PERMITTED: &str = "this node's certificate does not permit it; install one that does, or delete this node's \
                              copy with `polyarch placement erase`";
+const NOT_RECOVERABLE: &str = "this node is listed as a holder, but it has no copy and its certificate does not permit \
+                               one; install a certificate that does, or run `polyarch placement erase`";
 const NO_ROOT: &str = "this node serves no data of the root, so it cannot know which certificates are revoked";
 const NO_SOURCE: &str = "this node's copy is gone, and no other holder has the data; restore it with `polyarch restore \
-                         --placement`";
+                         --placement`, or give it up with `polyarch placement erase`";
 
 /// What is known about a placement.
 #[derive(Debug, Clone, Copy)]
@@ -16,6 +18,8 @@ pub(super) struct Facts {
     pub(super) is_open: bool,
     /// Whether the directory lists this node as a holder.
     pub(super) is_advertised: bool,
+    /// Whether it lists this node as a holder that was neither drained nor removed.
+    pub(super) is_needed: bool,
     /// Whether it lists another holder that has the data.
     pub(super) has_source: bool,
     pub(super) root: Availability,
@@ -48,6 +52,7 @@ impl Facts {
             (false, ..) if self.is_leaving => Plan::Ignore,
             (false, true, true) if self.has_source => Plan::Join,
             (false, true, true) if self.is_advertised => Plan::Close(NO_SOURCE),
+            (false, false, true) if self.is_needed => Plan::Close(NOT_RECOVERABLE),
             (false, ..) => Plan::Ignore,
         }
     }
@@ -62,6 +67,7 @@ mod tests {
         is_stored: true,
         is_open: true,
         is_advertised: true,
+        is_needed: true,
         has_source: true,
         root: Availability::ReadWrite,
         is_leaving: false,
@@ -72,7 +78,9 @@ mod tests {
     fn no_record_of_the_directory_grants_or_withdraws_a_placement() {
         for (is_advertised, has_source) in [(false, false), (false, true), (true, false), (true, true)] {
             assert_eq!(Facts { is_advertised, has_source, ..HOLDER }.plan(), Plan::Serve);
-            assert_eq!(Facts { is_advertised, has_source, is_permitted: false, ..EMPTY }.plan(), Plan::Ignore);
+            let forbidden = Facts { is_advertised, has_source, is_permitted: false, ..EMPTY };
+            assert_eq!(Facts { is_needed: false, ..forbidden }.plan(), Plan::Ignore);
+            assert_eq!(forbidden.plan(), Plan::Close(NOT_RECOVERABLE));
         }
     }
 

@@ -84,7 +84,9 @@ impl Supervisor {
         let credentials = self.process.certificates.credentials();
         let mut is_busy = true;
         while self.open.values().all(|instance| instance.running.has_changed().is_ok()) {
-            let is_idle = self.stored.is_empty() && self.failed.is_empty();
+            // The directory can list a node with an empty disk, whatever its certificate permits.
+            let is_idle =
+                self.stored.is_empty() && self.failed.is_empty() && self.process.placements.unready().is_none();
             let due = async {
                 if is_idle {
                     credentials.permit_placements().await;
@@ -127,6 +129,8 @@ impl Supervisor {
             }
         }
         self.publish_memberships();
+        // Records that the node has all its placements, even if no probe asks.
+        self.process.placements.unready();
         has_opened
     }
 
@@ -143,6 +147,7 @@ impl Supervisor {
             is_stored: self.stored.contains(placement),
             is_open: self.open.contains_key(placement),
             is_advertised: self.advertised(placement).is_some(),
+            is_needed: self.advertised(placement).is_some_and(|status| !status.has_left()),
             has_source: self.other_holders(placement).iter().any(has_data),
             is_leaving: !status_in_catalog(&self.root).takes_writes(),
             root,

@@ -1,7 +1,9 @@
 //! The placements of a node as requests see them. The supervisor changes them.
 
+mod readiness;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
@@ -36,6 +38,8 @@ pub(crate) struct Registry {
     states: RwLock<BTreeMap<PlacementName, State>>,
     credentials: ReloadableCredentials,
     changes: mpsc::Sender<Change>,
+    /// Whether this process has had all its placements at some time.
+    was_complete: AtomicBool,
     /// The descriptors that the gateways may use, once they run.
     pub(crate) gateway_descriptors: AtomicUsize,
 }
@@ -43,8 +47,15 @@ pub(crate) struct Registry {
 impl Registry {
     pub(crate) fn new(credentials: ReloadableCredentials) -> (Self, mpsc::Receiver<Change>) {
         let (changes, receiver) = mpsc::channel(QUEUED_MAX);
-        let gateway_descriptors = AtomicUsize::new(0);
-        (Self { root: OnceLock::new(), states: RwLock::default(), credentials, changes, gateway_descriptors }, receiver)
+        let registry = Self {
+            root: OnceLock::new(),
+            states: RwLock::default(),
+            credentials,
+            changes,
+            was_complete: AtomicBool::new(false),
+            gateway_descriptors: AtomicUsize::new(0),
+        };
+        (registry, receiver)
     }
 
     pub(crate) fn set_root(&self, root: Arc<Scope>) {
