@@ -31,7 +31,9 @@ impl Cluster {
     pub(crate) fn permit(&self, server_id: u32, patterns: &str) {
         let (server_id, directory) = (server_id.to_string(), self.directory().to_str().expect("the path is text"));
         let mut arguments = vec!["certs", "node", "--overwrite", "--server-id", &server_id, "--dir", directory];
-        if !patterns.is_empty() {
+        if patterns.is_empty() {
+            arguments.push("--no-placements");
+        } else {
             arguments.extend(["--placement", patterns]);
         }
         self.polyarch(arguments).ok();

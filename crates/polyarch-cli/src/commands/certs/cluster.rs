@@ -8,10 +8,12 @@ use polyarch_client::NodeAddress;
 use polyarch_transport::certs::{
     CertificateFiles, CertificateOptions, create_ca, create_password, issue_gateway, issue_holder,
 };
-use polyarch_transport::{ClientName, ClusterName, Credentials, Host, Identity, PlacementPattern, describe_all};
+use polyarch_transport::{
+    ClientName, ClusterName, Credentials, Host, Identity, PlacementName, PlacementPattern, describe_all,
+};
 use toml::Value;
 
-use super::{cluster_of, written};
+use super::{cluster_of, placements_in, written};
 use crate::failure::Failure;
 use crate::local_cluster::files::profile_path;
 use crate::terminal::{Output, note};
@@ -32,7 +34,7 @@ Writes these files into one directory, and prints their paths:
   client.toml                     with --address: the profile of the client `admin`
 
 Existing files are kept, so repeat the command to add nodes, clients or a region. --placement lists the placements that \
-the new nodes may hold.
+the new nodes may hold. If there is no new node and an existing certificate lacks one, the command fails.
 
 Examples:
   polyarch certs cluster --cluster orders --host db.example.com,10.0.0.1
@@ -70,6 +72,7 @@ impl Cluster {
         let authority = CertificateFiles::of_authority(&self.dir);
         let gateway = CertificateFiles::of_gateway(&self.dir, None);
         self.check_existing(&authority, &gateway)?;
+        self.check_placements(placements)?;
         if !authority.certificate.exists() {
             written(&create_ca(&self.dir, &self.cluster, &CertificateOptions::default())?)?;
         }
@@ -125,6 +128,27 @@ impl Cluster {
         Ok(())
     }
 
+    /// `--placement` changes no existing certificate. That is an error unless the option applies to a new node.
+    fn check_placements(&self, placements: &[PlacementPattern]) -> Result<(), Failure> {
+        if placements.is_empty() {
+            return Ok(());
+        }
+        let nodes = self.identities().filter(Identity::is_node);
+        let files: Vec<PathBuf> = nodes.map(|node| CertificateFiles::of(&self.dir, &node).certificate).collect();
+        let has_new_node = files.iter().any(|file| !file.exists());
+        for file in files.iter().filter(|file| file.exists()) {
+            let permitted = placements_in(file)?;
+            let Some(missing) = placements.iter().find(|pattern| !includes(&permitted, pattern)) else { continue };
+            let message = format!("{} exists and does not permit placement `{missing}`", file.display());
+            if !has_new_node {
+                return Err(Failure::usage(format_args!("{message}; nothing was changed"))
+                    .hint("replace it with `polyarch certs node --overwrite --server-id ID --placement NAMES`"));
+            }
+            note(&message);
+        }
+        Ok(())
+    }
+
     fn identities(&self) -> impl Iterator<Item = Identity> {
         let server_ids = self.first_server_id..self.first_server_id + self.nodes;
         let nodes = server_ids.map(|server_id| Identity::Node { cluster: self.cluster.clone(), server_id });
@@ -150,6 +174,12 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+/// Whether a certificate with the `permitted` patterns has this pattern, or permits this name.
+fn includes(permitted: &[PlacementPattern], pattern: &PlacementPattern) -> bool {
+    let name = pattern.to_string().parse::<PlacementName>();
+    permitted.contains(pattern) || name.is_ok_and(|name| permitted.iter().any(|own| own.matches(&name)))
 }
 
 fn print(path: &Path) -> Result<(), Failure> {

@@ -10,13 +10,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use polyarch_transport::certs::{CertificateFiles, CertificateOptions, create_ca, issue, issue_gateway, issue_holder};
 use polyarch_transport::{
-    CertificateDetails, CertificateName, CertificateNameError, ClientName, ClusterName, Host, Identity, describe_all,
+    CertificateDetails, CertificateName, CertificateNameError, ClientName, ClusterName, Host, Identity,
+    PlacementPattern, describe_all,
 };
 
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::CertificateObject;
-use crate::terminal::{Output, printable_line};
+use crate::terminal::{Output, note, printable_line};
 
 pub(crate) use dev::Dev;
 
@@ -37,12 +38,15 @@ pub(crate) enum Certs {
     /// Issue the certificate of a node: node-ID.pem and node-ID.key
     #[command(
         after_help = "--placement lists the placements that the node may hold. A trailing `*` matches all names with that \
-        beginning.\n\nExamples:\n  polyarch certs node --server-id 1\n  polyarch certs node --server-id 2 --placement 'shop-*,eu'"
+        beginning. Without --placement, --overwrite keeps the placements of the certificate that it replaces.\n\nExamples:\n  polyarch certs node --server-id 1\n  polyarch certs node --server-id 2 --placement 'shop-*,eu'"
     )]
     Node {
         /// Server id: a number from 1 that is unique in the cluster
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         server_id: u32,
+        /// Do not keep the placements of the replaced certificate
+        #[arg(long)]
+        no_placements: bool,
         #[command(flatten)]
         making: Making,
     },
@@ -113,21 +117,15 @@ impl Certs {
         match self {
             Self::Ca { cluster, making } => {
                 written(&create_ca(&making.dir, &cluster, &making.options())?)?;
-                crate::terminal::note("ca.key is needed only to issue certificates; do not copy it to the nodes");
+                note("ca.key is needed only to issue certificates; do not copy it to the nodes");
                 Ok(())
             }
-            Self::Node { server_id, making } => {
-                let identity = Identity::Node { cluster: cluster_of(&making.dir)?, server_id };
-                let placements = connection.placement_patterns();
-                let replaced =
-                    describe_all(CertificateFiles::of(&making.dir, &identity).certificate).unwrap_or_default();
-                written(&issue_holder(&making.dir, &identity, placements, &making.options())?)?;
-                for omitted in replaced.iter().flat_map(|old| &old.placements).filter(|old| !placements.contains(old)) {
-                    crate::terminal::note(&format!(
-                        "the replaced certificate had `--placement {omitted}`, and the new one does not"
-                    ));
+            Self::Node { server_id, no_placements, making } => {
+                let given = connection.placement_patterns();
+                if no_placements && !given.is_empty() {
+                    return Err(Failure::usage("--no-placements cannot be used with --placement"));
                 }
-                Ok(())
+                issue_node(server_id, (no_placements || !given.is_empty()).then_some(given), &making)
             }
             Self::Client { name, making } => {
                 let identity = Identity::Client { cluster: cluster_of(&making.dir)?, name };
@@ -143,6 +141,34 @@ impl Certs {
             Self::Dev(dev) => dev.run(program),
         }
     }
+}
+
+/// Issues a node's certificate with the `given` placements, or else with those of the certificate that it replaces.
+fn issue_node(server_id: u32, given: Option<&[PlacementPattern]>, making: &Making) -> Result<(), Failure> {
+    let identity = Identity::Node { cluster: cluster_of(&making.dir)?, server_id };
+    let file = CertificateFiles::of(&making.dir, &identity).certificate;
+    let former = match placements_in(&file) {
+        Ok(former) => former,
+        Err(failure) if given.is_none() && making.overwrite && file.exists() => {
+            return Err(failure.hint("its placements are unknown, so pass --placement or --no-placements"));
+        }
+        Err(_) => Vec::new(),
+    };
+    let placements = given.unwrap_or(&former);
+    written(&issue_holder(&making.dir, &identity, placements, &making.options())?)?;
+    for pattern in &former {
+        if given.is_none() {
+            note(&format!("the new certificate keeps `--placement {pattern}`"));
+        } else if !placements.contains(pattern) {
+            note(&format!("the replaced certificate had `--placement {pattern}`, and the new one does not"));
+        }
+    }
+    Ok(())
+}
+
+/// The placements that a node's certificate permits.
+fn placements_in(file: &Path) -> Result<Vec<PlacementPattern>, Failure> {
+    Ok(describe_all(file)?.swap_remove(0).placements)
 }
 
 /// The cluster that the CA in a directory belongs to.

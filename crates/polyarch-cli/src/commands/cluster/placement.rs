@@ -50,7 +50,7 @@ The node is that of --node. Its certificate must no longer permit the placement,
 
 Example:
   polyarch node drain 3 --placement eu && polyarch node remove 3 --placement eu
-  polyarch certs node --server-id 3 --overwrite    # and install it
+  polyarch certs node --server-id 3 --no-placements --overwrite    # and install it
   polyarch placement erase eu --node 127.0.0.1:7403")]
     Erase {
         /// The placement
