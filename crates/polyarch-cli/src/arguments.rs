@@ -69,7 +69,7 @@ Exit status:
   3         rejected by the node, or a condition does not hold
   4         unreachable, timed out, or outcome of a write unknown
   5         the write stands, but not enough members acknowledged it in time
-  6         `import` left out keys
+  6         keys or placements were left out
   78        invalid configuration for `start`
   130, 143  interrupted by Ctrl-C or SIGTERM")]
 pub(crate) struct Arguments {

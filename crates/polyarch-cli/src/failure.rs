@@ -72,7 +72,7 @@ impl Failure {
         Self::new(Status::Usage, message)
     }
 
-    /// An import has ended, but left out keys.
+    /// A command has ended, but left out keys or placements.
     pub(crate) fn incomplete(message: impl Display) -> Self {
         Self::new(Status::Incomplete, message)
     }

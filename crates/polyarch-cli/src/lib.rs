@@ -12,6 +12,7 @@
 //! - `demo`: a scripted tour of replication and conflicts.
 //! - `local_cluster`: files, ports and node processes of a cluster on this machine, for `dev`, `demo` and `bench`.
 //! - `connection`: creation of a client from the profile and the flags.
+//! - `coverage`: the placements that a command about a whole node or cluster covers or leaves out.
 //! - `node_config`: a node's settings, from a file and the environment.
 //! - `systemd`: notifications of the service manager.
 //! - `permission`: reports that need a role.
@@ -38,6 +39,7 @@
 //! | 3 | a node rejected the request or cannot run, a condition does not hold, or `verify` found a problem |
 //! | 4 | no node is reachable, the request timed out, or the outcome of a write is unknown |
 //! | 5 | the write stands, but its write concern was not met in time; or a change of owners stands, but a member has not confirmed it |
+//! | 6 | `import` left out keys, or a command left out a placement |
 //! | 78 | `start` only: the configuration is invalid, so a restart cannot help |
 //! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
 
@@ -47,6 +49,7 @@ mod arguments;
 mod bench;
 mod commands;
 mod connection;
+mod coverage;
 mod demo;
 mod diagnosis;
 mod failure;

@@ -4,7 +4,7 @@ use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use polyarch_node::{ConfigSource, NodeConfig, NodeSettings, PlacementName};
+use polyarch_node::{ConfigSource, NodeConfig, NodeSettings, PlacementName, placement_directories};
 
 use crate::failure::Failure;
 use crate::terminal::{note, shell_word};
@@ -38,6 +38,23 @@ impl ConfigArguments {
             )));
         }
         Ok(config)
+    }
+
+    /// The settings of each placement that the node stores. There are none if one placement is `selected`.
+    pub(crate) fn load_placements(
+        &self,
+        selected: Option<&PlacementName>,
+    ) -> Result<Vec<(PlacementName, NodeConfig)>, Failure> {
+        if selected.is_some() {
+            return Ok(Vec::new());
+        }
+        // Loading the root has reported the warnings.
+        let settings = self.load_with(drop)?;
+        let of = |placement: PlacementName| {
+            let config = settings.for_placement(&placement).config;
+            (placement, config)
+        };
+        Ok(placement_directories(&settings.config.data_dir)?.into_keys().map(of).collect())
     }
 
     /// With a file, an unknown variable is only a warning, because earlier releases ignored the environment.

@@ -1,5 +1,6 @@
 //! Placements behind the Redis, HTTP and metrics ports.
 
+use polyarch_client::MemberChange;
 use serde_json::json;
 
 use crate::http::api::Api;
@@ -76,14 +77,15 @@ fn messages_stay_within_their_placement() {
     assert_eq!(in_eu.receive(), "[message news again]");
 }
 
-#[test]
-fn waiting_clients_are_disconnected_when_their_placement_closes() {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_clients_are_disconnected_when_their_placement_closes() {
     let (cluster, token) = start("redis");
     let (mut blocked, mut subscriber) = (cluster.redis(2), cluster.redis(2));
     subscriber.expect(&format!("AUTH {token}; SUBSCRIBE news"), "OK; [subscribe news 1]");
     blocked.expect(&format!("AUTH {token}"), "OK");
     blocked.send("BLPOP list 0");
-    cluster.at(1, "node remove 2 --force").ok().says("--force --placement eu");
+    // Unlike the command, this removes the member only from the root.
+    cluster.client_of(1).change_member(2, MemberChange::Remove { force: true }).await.unwrap();
     for client in [&mut blocked, &mut subscriber] {
         let error =
             (0..2).find_map(|_| client.0.recv_response().err()).expect("at most an error reply precedes the end");

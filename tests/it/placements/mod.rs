@@ -6,3 +6,4 @@ mod lifecycle;
 mod maintenance;
 mod residency;
 mod shops;
+mod whole_node;

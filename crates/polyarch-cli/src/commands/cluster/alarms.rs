@@ -15,6 +15,7 @@ use crate::advice::{explain_command, section};
 use crate::alarm_guide::{self, AlarmGuide, GUIDES};
 use crate::commands::cluster::placement::open_placements;
 use crate::connection::ConnectionArguments;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, should_run};
 use crate::json::AlarmObject;
@@ -42,7 +43,7 @@ With --json, one line per alarm:
 \"holds\" is true for an active alarm. \"since_ms\" is when the node last reported the alarm, or null if unknown. \
 \"section\" refers to the manual. With --explain, the object is {\"name\", \"meaning\", \"risk\", \"to_do\"}.
 
-Exit status: 0 if no alarm is active, 1 if any is, 4 if no node responded.
+Exit status: 0 if no alarm is active, 1 if any is, 4 if no node responded, 6 if a placement rejected the request.
 
 Examples:
   polyarch alarms
@@ -53,6 +54,8 @@ pub(crate) struct Alarms {
     #[arg(long, value_name = "NAME", hide_possible_values = true)]
     #[arg(value_parser = PossibleValuesParser::new(GUIDES.iter().map(|guide| guide.name)))]
     explain: Option<String>,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -78,9 +81,16 @@ impl Alarms {
             let selected = connection.client.placement_name();
             let mut alarms: Vec<Found> =
                 alarms.into_iter().map(|(server_id, alarm)| (server_id, selected.cloned(), alarm)).collect();
-            alarms.extend(of_placements(&fan_out).await?);
+            let mut coverage = Coverage::default();
+            alarms.extend(of_placements(&fan_out, &mut coverage).await?);
             alarms.sort_by_key(|(server_id, _, alarm)| (!alarm.holds, *server_id));
-            self.print(&fan_out, &alarms)
+            match self.print(&fan_out, &alarms) {
+                Ok(()) => coverage.finish(self.coverage),
+                Err(failure) => {
+                    coverage.mention();
+                    Err(failure)
+                }
+            }
         })
     }
 
@@ -147,7 +157,7 @@ type Found = (u32, Option<PlacementName>, AlarmView);
 
 /// The alarms of the placements on the nodes that responded. Each placement authorizes the request itself, because the text
 /// of an alarm can name a key.
-async fn of_placements(fan_out: &FanOut) -> Result<Vec<Found>, Failure> {
+async fn of_placements(fan_out: &FanOut, coverage: &mut Coverage) -> Result<Vec<Found>, Failure> {
     let mut alarms = Vec::new();
     let mut statuses: BTreeMap<PlacementName, Vec<StatusView>> = BTreeMap::new();
     for (server_id, placement, client) in open_placements(fan_out).await? {
@@ -157,7 +167,7 @@ async fn of_placements(fan_out: &FanOut) -> Result<Vec<Found>, Failure> {
                 statuses.entry(placement).or_default().push(status);
             }
             Err(error) if error.is_refusal() => {
-                note(&format!("placement `{placement}` on node {server_id} is not covered: {error}"));
+                coverage.leave_out(&placement, format_args!("node {server_id}: {error}"));
             }
             Err(error) => alarms.push((
                 server_id,

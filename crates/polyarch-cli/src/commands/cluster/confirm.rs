@@ -4,6 +4,7 @@ use clap::Args;
 use polyarch_client::Client;
 
 use crate::connection::ConnectionArguments;
+use crate::coverage::note_if_root_only;
 use crate::failure::Failure;
 use crate::json::coordination::CoordinationObject;
 use crate::terminal::{Output, note};
@@ -42,6 +43,7 @@ impl Confirm {
                 note("this node's disk was restored. Writes that only the excused members have can be repeated or overwritten");
             }
             connection.client.confirm(&self.without).await?;
+            note_if_root_only("the confirmation covers", &connection.client).await;
             let mut output = Output::stdout();
             match self.json {
                 true => {

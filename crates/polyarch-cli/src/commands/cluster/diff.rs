@@ -20,6 +20,7 @@ use polyarch_client::{
 use polyarch_protocol::plural;
 
 use crate::connection::{Connection, ConnectionArguments};
+use crate::coverage::note_if_root_only;
 use crate::failure::Failure;
 use crate::json::redis::element_path;
 use crate::json::{DiffObject, DifferenceObject};
@@ -114,6 +115,9 @@ impl Diff {
             let mut found = Found { buckets: buckets.as_ref().map(Vec::len), ..Found::default() };
             if buckets.as_ref().is_none_or(|differing| !differing.is_empty()) {
                 self.compare(&pair, &keyspaces, buckets.unwrap_or_default(), &mut found, &mut output).await?;
+            }
+            if self.keyspace.is_none() {
+                note_if_root_only("the comparison covers", &pair.here.client).await;
             }
             self.conclude(&pair, &found, &mut output)
         })

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use crate::advice::placement_option;
 use crate::commands::serve::Initialize;
 use crate::connection::{Connection, ConnectionArguments};
+use crate::coverage::{Coverage, CoverageArguments, note_root_only};
 use crate::failure::Failure;
 use crate::json::{MemberObject, WrittenObject};
 use crate::terminal::{Output, note};
@@ -71,6 +72,9 @@ Example:
 The member's replicated writes are kept. The other members close their links to it, and it serves no data once it \
 learns of the removal.
 
+--force also removes the member from its placements. If it is the last holder of one, or one cannot be changed, the \
+member stays in the root and the exit status is 6.
+
 Example:
   polyarch node remove 3")]
     Remove {
@@ -102,6 +106,8 @@ pub(crate) struct Which {
     /// Apply the change in each placement that the member holds, and in the root
     #[arg(long)]
     all_placements: bool,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print one JSON object: {"gtid", "hlc", "token"}
     #[arg(long)]
     json: bool,
@@ -124,17 +130,28 @@ impl Which {
         connection.run(async |connection| {
             // A removed member opens no placement, so it rejoins the root first and leaves the root last.
             let is_root_first = change == MemberChange::Rejoin;
+            let is_root = connection.client.placement_name().is_none();
             if self.all_placements {
                 connection.require_root()?;
             }
             if self.all_placements && !is_root_first {
-                self.change_in_placements(connection, change).await?;
-            } else if change == (MemberChange::Remove { force: true }) && connection.client.placement_name().is_none() {
-                self.note_placements(&connection.client).await;
+                self.change_in_placements(connection, change, connection.placements().await?).await?;
+            } else if is_root && change == (MemberChange::Remove { force: true }) {
+                // After its removal from the root, no listing shows the member as a holder.
+                self.change_in_placements(connection, change, connection.client.placements().await?).await?;
             }
-            let written = self.change_in(connection, change, waits).await?;
+            let written = match self.change_in(connection, change, waits, self.all_placements).await {
+                Err(failure) if failure.mentions("holds placements") => {
+                    return Err(
+                        failure.and_hint(format_args!("it holds {}", self.held_names(connection).await.join(", ")))
+                    );
+                }
+                written => written?,
+            };
             if self.all_placements && is_root_first {
-                self.change_in_placements(connection, change).await?;
+                self.change_in_placements(connection, change, connection.placements().await?).await?;
+            } else if is_root && is_root_first {
+                note_root_only("without --all-placements, the rejoin covers", self.held_names(connection).await);
             }
             let mut output = Output::stdout();
             if let Some(written) = written.filter(|_| self.json) {
@@ -144,12 +161,13 @@ impl Which {
         })
     }
 
-    /// Returns `None` if an earlier run with `--all-placements` has made the change.
+    /// Returns `None` if the change `is_repeatable`, and an earlier run has made it.
     async fn change_in(
         &self,
         connection: &Connection,
         change: MemberChange,
         waits: bool,
+        is_repeatable: bool,
     ) -> Result<Option<Written>, Failure> {
         let client = match change {
             MemberChange::Rejoin => rejoin_client(connection, self.server_id).await?,
@@ -160,7 +178,7 @@ impl Which {
             _ => status == MemberStatus::Removed,
         };
         let written = match client.change_member(self.server_id, change).await {
-            Err(Error::Refused(Refusal::MemberChange { status, .. })) if self.all_placements && is_done(status) => {
+            Err(Error::Refused(Refusal::MemberChange { status, .. })) if is_repeatable && is_done(status) => {
                 return Ok(None);
             }
             result => result.map_err(not_changed)?,
@@ -171,15 +189,36 @@ impl Which {
         Ok(Some(written))
     }
 
-    async fn change_in_placements(&self, connection: &Connection, change: MemberChange) -> Result<(), Failure> {
+    /// Changes nothing if the member is the last holder of a placement.
+    async fn change_in_placements(
+        &self,
+        connection: &Connection,
+        change: MemberChange,
+        mut views: Vec<PlacementView>,
+    ) -> Result<(), Failure> {
         let is_drain = change == MemberChange::Drain;
-        for (placement, status) in self.held(connection.placements().await?) {
-            if status == MemberStatus::Removed && change != MemberChange::Rejoin {
+        let leaves = change != MemberChange::Rejoin;
+        let mut coverage = Coverage::default();
+        for view in views.extract_if(.., |view| leaves && is_last_holder(view, self.server_id, is_drain)) {
+            let reason = format!(
+                "member {} is its last holder, so add another holder first, or back the placement up and erase it",
+                self.server_id
+            );
+            coverage.leave_out(&view.name, reason);
+        }
+        coverage.finish(self.coverage).map_err(|failure| failure.after("nothing was changed"))?;
+
+        let mut coverage = Coverage::default();
+        for (placement, status) in self.held(views) {
+            if status == MemberStatus::Removed && leaves {
                 continue;
             }
-            let changed = self.change_in(&connection.in_placement(Some(&placement)), change, is_drain).await;
-            changed.map_err(|failure| failure.after(format_args!("placement `{placement}`")))?;
+            let changed = self.change_in(&connection.in_placement(Some(&placement)), change, is_drain, true).await;
+            if coverage.keep(&placement, changed)?.is_some() && !self.all_placements {
+                note(&format!("removed member {} from placement `{placement}`", self.server_id));
+            }
         }
+        coverage.finish(self.coverage)?;
         if is_drain {
             // The root rejects the drain until the member's records have reached it.
             let has_left = |views| self.held(views).iter().all(|(_, status)| status.has_left());
@@ -188,15 +227,10 @@ impl Which {
         Ok(())
     }
 
-    /// After its removal from the root, no listing shows the member as a holder.
-    async fn note_placements(&self, client: &Client) {
-        let server_id = self.server_id;
-        for (placement, _) in self.held(client.placements().await.unwrap_or_default()) {
-            note(&format!(
-                "placement `{placement}` keeps member {server_id} until you run `polyarch node remove {server_id} --force \
-                 --placement {placement}`"
-            ));
-        }
+    /// The names of the member's placements, for a message.
+    async fn held_names(&self, connection: &Connection) -> Vec<String> {
+        let held = self.held(connection.client.placements().await.unwrap_or_default());
+        held.iter().map(|(placement, _)| placement.to_string()).collect()
     }
 
     /// The member's placements, each with its status there.
@@ -207,6 +241,13 @@ impl Which {
         };
         views.into_iter().filter_map(own).collect()
     }
+}
+
+/// Whether no other holder would remain with the data of a placement. A drain waits for a holder that is still loading.
+fn is_last_holder(view: &PlacementView, server_id: u32, is_drain: bool) -> bool {
+    let holds = view.holders.iter().any(|holder| holder.server_id == server_id && !holder.status.has_left());
+    let remains = |status| status == MemberStatus::Active || (is_drain && status == MemberStatus::Joining);
+    holds && !view.holders.iter().any(|holder| holder.server_id != server_id && remains(holder.status))
 }
 
 /// The client for a rejoin request. If the responding node is the removed member itself, this selects another node. A

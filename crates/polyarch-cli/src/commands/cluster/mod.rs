@@ -3,6 +3,7 @@
 pub(crate) mod alarms;
 pub(crate) mod certify;
 pub(crate) mod confirm;
+mod convergence;
 pub(crate) mod diff;
 pub(crate) mod events;
 pub(crate) mod link;

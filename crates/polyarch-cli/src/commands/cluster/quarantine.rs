@@ -1,14 +1,16 @@
 //! `polyarch quarantine`: list and resume a node's quarantined feeds.
 
 use clap::{Args, Subcommand};
-use polyarch_client::{Dot, ForkMember, ForkSide, NodeAddress, Origin, PauseCause, PausedView};
+use polyarch_client::{Client, Dot, ForkMember, ForkSide, NodeAddress, Origin, PauseCause, PausedView};
 use polyarch_protocol::plural;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::advice::quarantine_remedy;
 use crate::connection::{Connection, ConnectionArguments};
+use crate::coverage::{Coverage, CoverageArguments, note_if_root_only};
 use crate::failure::Failure;
+use crate::json::placements::PartObject;
 use crate::json::{PausedObject, RetriedObject};
 use crate::terminal::Output;
 
@@ -17,10 +19,11 @@ use crate::terminal::Output;
 pub(crate) enum Quarantine {
     /// List a node's quarantined feeds, each with its cause, start time, missing write sets and remedy
     #[command(after_help = "\
-Each node quarantines feeds independently. The command queries any node of the profile, or --node. With --json, one \
-line per origin:
+Each node quarantines feeds independently. The command queries any node of the profile, or --node, and covers its \
+placements. With --json, one line per origin:
   {\"origin\", \"cause\": \"fork\"|\"poison\"|\"waits\", \"gtid\", \"reason\", \"on\",
-   \"members\": [{\"server_id\", \"side\"}], \"since_ms\", \"applied\", \"behind\", \"to_do\"}
+   \"members\": [{\"server_id\", \"side\"}], \"since_ms\", \"applied\", \"behind\", \"to_do\",
+   \"placement\" (unless it is the root)}
 \"gtid\" is where the feed stopped: the last write set whose history differs, or the write set that cannot be read. \
 \"on\" is the origin that the feed waits for. \"side\" is \"other\" for a member that has a different history from \
 this node, and \"stopped\" for a member that has also quarantined the origin. Fields that do not apply are null or \
@@ -30,6 +33,8 @@ Examples:
   polyarch quarantine list --node 127.0.0.1:7401
   polyarch quarantine list --json | jq -r .origin")]
     List {
+        #[command(flatten)]
+        coverage: CoverageArguments,
         /// Print JSON lines
         #[arg(long)]
         json: bool,
@@ -61,36 +66,55 @@ pub(crate) struct Retry {
 impl Quarantine {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| match self {
-            Self::List { json } => list(connection, json).await,
+            Self::List { coverage, json } => list(connection, coverage, json).await,
             Self::Retry(retry) => retry.run(connection).await,
         })
     }
 }
 
-async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let Some(condition) = connection.client.condition().await? else {
-        return Err(Failure::refused("this node's version does not report why feeds are quarantined")
-            .hint("`polyarch status` lists the quarantined feeds, and the node's log has the causes"));
-    };
+async fn list(connection: &Connection, arguments: CoverageArguments, json: bool) -> Result<(), Failure> {
+    let (address, _) = connection.client.status_with_node().await?;
+    let node = connection.client.only(&address);
+    let mut found = vec![(None, quarantined(&node).await?)];
+    let mut coverage = Coverage::default();
+    for (placement, client) in coverage.of_node(&node).await? {
+        if let Some(feeds) = coverage.keep(&placement, quarantined(&client).await)? {
+            found.push((Some(placement), feeds));
+        }
+    }
     let mut output = Output::stdout();
-    for paused in &condition.paused {
-        match json {
-            true => output.json(&PausedObject::from(paused))?,
-            false => {
-                output.line(format_args!("{}  {}", paused.origin, described(paused)))?;
-                output.line(format_args!("  to do  {}", quarantine_remedy(paused)))?;
+    for (placement, feeds) in &found {
+        for paused in feeds {
+            if json {
+                output.json(&PartObject::of(placement.as_ref(), PausedObject::from(paused)))?;
+                continue;
+            }
+            output.line(format_args!("{}  {}", paused.origin, described(paused)))?;
+            output.line(format_args!("  to do  {}", quarantine_remedy(paused)))?;
+            if let Some(placement) = placement {
+                output.line(format_args!("  note   add `--placement {placement}` to these commands"))?;
             }
         }
     }
-    if condition.paused.is_empty() && !json {
+    if found.iter().all(|(_, feeds)| feeds.is_empty()) && !json {
         output.line("no feed is quarantined on this node")?;
     }
-    output.flush()
+    output.flush()?;
+    coverage.finish(arguments)
+}
+
+async fn quarantined(client: &Client) -> Result<Vec<PausedView>, Failure> {
+    let Some(condition) = client.condition().await? else {
+        return Err(Failure::refused("this node's version does not report why feeds are quarantined")
+            .hint("`polyarch status` lists the quarantined feeds, and the node's log has the causes"));
+    };
+    Ok(condition.paused)
 }
 
 impl Retry {
     async fn run(&self, connection: &Connection) -> Result<(), Failure> {
         let retried = connection.client.retry_origin(picked(connection)?, self.origin).await?;
+        note_if_root_only("the retry covers", &connection.client).await;
         let mut output = Output::stdout();
         match self.json {
             true => output.json(&RetriedObject::from(&retried[..]))?,

@@ -9,6 +9,7 @@ use polyarch_client::{Dot, QuiesceProof, Release, Session, WriteConcern};
 use crate::advice::placement_option;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, parse_duration};
+use crate::coverage::note_if_root_only;
 use crate::failure::Failure;
 use crate::json::coordination::ProofObject;
 use crate::signals::{StopSignal, StopSignals};
@@ -56,6 +57,9 @@ impl Quiesce {
         let for_release = arguments.clone();
         arguments.run(async |connection| {
             let session = connection.client.session();
+            if self.keyspace.is_none() {
+                note_if_root_only("this command covers", &connection.client).await;
+            }
             if self.release {
                 return self.release(&session).await;
             }

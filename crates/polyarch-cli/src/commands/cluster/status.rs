@@ -1,6 +1,6 @@
 //! `polyarch status`: show the status of nodes and whether they have converged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use clap::Args;
 use futures_util::future::join_all;
@@ -12,12 +12,15 @@ use polyarch_client::{
 };
 
 use crate::advice::quarantine_remedy;
+use crate::commands::cluster::convergence::{Comparison, Members, convergence};
 use crate::commands::cluster::quarantine;
 use crate::connection::{Connection, ConnectionArguments};
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
-use crate::fan_out::{FanOut, cause};
+use crate::fan_out::{Answered, FanOut, cause};
 use crate::json::certificates::CertificatesObject;
 use crate::json::coordination::CoordinationObject;
+use crate::json::placements::PlacementObject;
 use crate::json::{NoStatusObject, StatusObject};
 use crate::permission::if_permitted;
 use crate::terminal::{Output, counted, moment, note};
@@ -56,6 +59,9 @@ A node knows the progress of linked members only. For other members, \"behind\" 
 If a node does not respond, --all prints {\"node\", \"member\", \"error\"} for it. The exit status is 4 if the \
 profile lists that node.
 
+--all also compares the holders of each placement, and adds \"converged\", \"applied\" and \"digest\" to the objects \
+in \"placements\". The exit status is 6 if a placement is closed on a holder, or cannot be queried.
+
 Examples:
   polyarch status --node 127.0.0.1:7401
   polyarch status --all --json | jq -c '[.server_id, .digest]'")]
@@ -63,6 +69,8 @@ pub(crate) struct Status {
     /// Query every member of the cluster
     #[arg(long, conflicts_with = "node")]
     all: bool,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -80,22 +88,25 @@ impl Status {
         let (node, status) = connection.client.status_with_node().await?;
         let answer = Answer::with(status, &connection.client.only(&node)).await?;
         let mut output = Output::stdout();
-        self.print(&node, &answer, &mut output)?;
+        self.print(&node, &answer, &[], &mut output)?;
         output.flush()
     }
 
     async fn of_all(&self, connection: &Connection) -> Result<(), Failure> {
         let FanOut { answered, silent, attempts } = FanOut::attempt(connection).await;
         let has_holder = !answered.is_empty();
-        let answers = answered.into_iter().map(async |(id, node)| (id, Answer::with(node.status, &node.client).await));
-        let mut answers: BTreeMap<u32, _> = join_all(answers).await.into_iter().collect();
+        let answers =
+            answered.iter().map(async |(id, node)| (*id, Answer::with(node.status.clone(), &node.client).await));
+        let mut answers: BTreeMap<u32, Result<Answer, Error>> = join_all(answers).await.into_iter().collect();
+        let mut coverage = Coverage::default();
+        let comparisons = Comparison::of_all(&members_of_root(&answered, &answers), &mut coverage).await;
         let (mut statuses, mut missing, mut first_error) = (Vec::new(), Vec::new(), None);
         let (mut output, mut unreported) = (Output::stdout(), silent.iter().collect::<Vec<_>>());
         let mut rejection = None;
         for (node, outcome) in attempts {
             let (member, error) = match outcome.map(|server_id| (server_id, answers.remove(&server_id))) {
                 Ok((_, Some(Ok(answer)))) => {
-                    self.print(&node, &answer, &mut output)?;
+                    self.print(&node, &answer, &comparisons, &mut output)?;
                     statuses.push(answer.status);
                     continue;
                 }
@@ -128,14 +139,17 @@ impl Status {
         }
         // A node that rejected the request is running, and whether it has converged is unknown.
         if !self.json && rejection.is_none() {
-            output.line(verdict(&statuses, &missing))?;
+            comparisons.iter().try_for_each(|comparison| output.line(comparison.described()))?;
+            let unequal = comparisons.iter().filter(|comparison| !comparison.has_converged());
+            let unequal: Vec<&str> = unequal.map(|comparison| comparison.placement.as_str()).collect();
+            output.line(verdict(&statuses, &missing, &unequal))?;
         }
         output.flush()?;
         if let Some(error) = rejection {
             return Err(error.into());
         }
         match first_error {
-            None => Ok(()),
+            None => coverage.finish(self.coverage),
             // These errors have their own exit status and hint.
             Some(error) if statuses.is_empty() || error.obstacle() != Some(Obstacle::NoAnswer) => Err(error.into()),
             _ => Err(Failure::unreachable(format_args!("no response from {}", missing.join(", ")))),
@@ -171,11 +185,18 @@ impl Status {
         Ok(name)
     }
 
-    fn print(&self, node: &NodeAddress, answer: &Answer, output: &mut Output) -> Result<(), Failure> {
+    fn print(
+        &self,
+        node: &NodeAddress,
+        answer: &Answer,
+        comparisons: &[Comparison],
+        output: &mut Output,
+    ) -> Result<(), Failure> {
         let Answer { status, condition, conflict_rates, coordination, certificates, disk, placements } = answer;
         if self.json {
             let object = StatusObject::of(node, status, condition.as_ref(), conflict_rates.as_deref());
-            let object = object.with_placements(placements.iter().map(Into::into).collect());
+            let placements = placements.iter().map(|view| placement_object(view, status.server_id, comparisons));
+            let object = object.with_placements(placements.collect());
             let object = object.with_disk(disk.as_ref().map(Into::into));
             let object = object.with_certificates(certificates.as_ref().map(CertificatesObject::from));
             return output.json(&object.with(coordination.as_ref().map(CoordinationObject::from)));
@@ -282,6 +303,29 @@ impl Answer {
             tokio::try_join!(client.coordination(), client.certificates(), client.disk())?;
         Ok(Self { status, condition, conflict_rates, coordination, certificates, disk, placements })
     }
+}
+
+/// The nodes that responded. There are none if the command is about one placement.
+fn members_of_root<'a>(
+    answered: &'a BTreeMap<u32, Answered>,
+    answers: &'a BTreeMap<u32, Result<Answer, Error>>,
+) -> Members<'a> {
+    let mut members = Members::new();
+    for (server_id, node) in answered.iter().filter(|(_, node)| node.client.placement_name().is_none()) {
+        if let Some(Ok(answer)) = answers.get(server_id) {
+            members.insert(*server_id, (&node.client, &answer.placements[..]));
+        }
+    }
+    members
+}
+
+fn placement_object<'a>(view: &'a PlacementView, server_id: u32, comparisons: &'a [Comparison]) -> PlacementObject<'a> {
+    let object = PlacementObject::from(view);
+    let Some(comparison) = comparisons.iter().find(|comparison| comparison.placement.as_str() == view.name) else {
+        return object;
+    };
+    let copy = comparison.copies.iter().find(|status| status.server_id == server_id);
+    object.with_comparison(comparison.has_converged(), copy)
 }
 
 fn described_placement(view: &PlacementView) -> String {
@@ -475,52 +519,18 @@ fn is_progress_unknown(peer: &PeerView) -> bool {
     peer.reachable && !peer.linked
 }
 
-/// The last line of `--all`: which nodes have converged, and which did not respond.
-fn verdict(statuses: &[StatusView], missing: &[String]) -> String {
+/// The last line of `--all`: which nodes have converged, which did not respond, and which placements are `unequal`.
+fn verdict(statuses: &[StatusView], missing: &[String], unequal: &[&str]) -> String {
     let nodes = statuses.len();
-    match missing {
-        [] => convergence(statuses, &format!("all {nodes} members")),
+    let success = if unequal.is_empty() { "have converged" } else { "are equal in the root" };
+    let root = match missing {
+        [] => convergence(statuses, &format!("all {nodes} members"), success),
         _ => {
-            let others = convergence(statuses, &format!("the {nodes} members that responded"));
+            let others = convergence(statuses, &format!("the {nodes} members that responded"), success);
             format!("{others}; NO RESPONSE from {}", missing.join(", "))
         }
-    }
-}
-
-fn convergence(statuses: &[StatusView], subject: &str) -> String {
-    let mut alike: BTreeMap<&[Dot], Vec<&StatusView>> = BTreeMap::new();
-    for status in statuses {
-        alike.entry(&status.applied).or_default().push(status);
-    }
-    // A node reports no digest while writes are waiting for a sync.
-    let differ = |group: &&Vec<&StatusView>| {
-        let known: BTreeSet<&str> =
-            group.iter().map(|s| s.digest.as_str()).filter(|digest| !digest.is_empty()).collect();
-        known.len() > 1
     };
-    if let Some(group) = alike.values().find(differ) {
-        return format!("ALARM: members {} have equal applied-sets but different digests", named(group));
-    }
-    let is_unknown = statuses.iter().any(|status| status.digest.is_empty());
-    match alike.len() {
-        _ if statuses.len() < 2 => format!("{} responded", counted(statuses.len() as u64, "member")),
-        1 if is_unknown => format!("{subject} have equal applied-sets; a digest is not available yet, so try again"),
-        1 => format!("{subject} have converged"),
-        _ => {
-            let groups = alike.values().filter(|group| group.len() > 1);
-            let groups: String = groups.map(|group| format!("; {} are equal", named(group))).collect();
-            format!("the {} members that responded have not converged yet{groups}", statuses.len())
-        }
-    }
-}
-
-/// The nodes by their server ids, as in `1, 2 and 5`.
-fn named(group: &[&StatusView]) -> String {
-    let mut ids: Vec<u32> = group.iter().map(|status| status.server_id).collect();
-    ids.sort_unstable();
-    let (last, others) = ids.split_last().expect("a group has a node");
-    let others: Vec<String> = others.iter().map(u32::to_string).collect();
-    if others.is_empty() { last.to_string() } else { format!("{} and {last}", others.join(", ")) }
+    if unequal.is_empty() { root } else { format!("{root}; NOT CONVERGED: placement {}", unequal.join(", ")) }
 }
 
 #[cfg(test)]
@@ -562,9 +572,13 @@ mod tests {
             digest: digest.to_owned(),
             ..status(None)
         };
-        let said = |statuses: &[StatusView]| verdict(statuses, &[]);
+        let said = |statuses: &[StatusView]| verdict(statuses, &[], &[]);
         assert_eq!(said(&[of(1, 5, "a")]), "1 member responded");
         assert_eq!(said(&[of(1, 5, "a"), of(2, 5, "a")]), "all 2 members have converged");
+        assert_eq!(
+            verdict(&[of(1, 5, "a"), of(2, 5, "a")], &[], &["eu"]),
+            "all 2 members are equal in the root; NOT CONVERGED: placement eu"
+        );
         assert!(said(&[of(1, 5, "a"), of(2, 5, "")]).contains("try again"));
         let apart = [of(5, 4, "b"), of(1, 5, "a"), of(3, 6, "c"), of(2, 5, "a"), of(4, 4, "b")];
         assert_eq!(

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use polyarch_node::placement_directories;
 use polyarch_protocol::{Effect, LogPosition, WriteSet, plural};
 use polyarch_store::{LogEntry, dump};
 
 use crate::failure::Failure;
 use crate::json::LogEntryObject;
-use crate::terminal::{Output, escaped};
+use crate::terminal::{Output, escaped, note};
 
 /// Inspect the write-ahead log of a stopped node.
 #[derive(Debug, Subcommand)]
@@ -66,6 +67,9 @@ impl Dump {
             }
         }
         output.flush()?;
+        for (placement, directory) in placement_directories(&self.dir).unwrap_or_default() {
+            note(&format!("placement `{placement}` has its own log in {}", directory.display()));
+        }
         ended
     }
 }

@@ -11,7 +11,9 @@ use polyarch_store::{Problem, RepairError, RepairReport};
 use tokio::runtime::Builder;
 
 use crate::commands::maintenance::dropped_writes::DroppedWritesFile;
+use crate::coverage::{Coverage, CoverageArguments, note_root_only};
 use crate::failure::Failure;
+use crate::json::placements::{PartObject, WholeObject};
 use crate::json::{AbandonedObject, RepairedObject};
 use crate::node_config::ConfigArguments;
 use crate::signals::{StopSignal, stoppable};
@@ -33,11 +35,13 @@ removes the waiting write sets and writes them to FILE as JSON lines for review:
   {\"gtid\", \"hlc\", \"dependencies\",
    \"changes\": [{\"op\", \"keyspace\", \"key\", \"field\", \"supersedes\", \"value\"}]}
 
-The command repairs the root, or with --placement one placement.
+The command covers the root and every placement in the data directory, or with --placement one placement. Without that \
+option, --force and --abandon apply only to the root.
 
 If a repair is interrupted, run the same command again. With --json:
   {\"problems\": [{\"place\", \"what\"}], \"repaired\", \"resumed\", \"segments\", \"write_sets\",
-   \"damaged_places\", \"waiting\", \"state_lost\", \"set_aside\": [..]}
+   \"damaged_places\", \"waiting\", \"state_lost\", \"set_aside\": [..],
+   \"placements\": [{\"placement\", and the same keys}] (if there are any)}
 With --json and --abandon: {\"abandoned\": COUNT}
 
 Examples:
@@ -53,37 +57,44 @@ pub(crate) struct Repair {
     /// exist
     #[arg(long, value_name = "FILE", conflicts_with = "force")]
     abandon: Option<PathBuf>,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-impl Repair {
-    pub(crate) fn run(self, placement: Option<&PlacementName>) -> Result<(), Failure> {
-        let config = self.config.load_for(placement)?;
-        match &self.abandon {
-            Some(file) => self.discard_salvage(&config, file),
-            None => self.repair(config),
-        }
-    }
+/// The repair of the root or of one placement.
+struct Outcome {
+    problems: Vec<Problem>,
+    /// `None` if no repair was needed.
+    report: Option<RepairReport>,
+}
 
-    fn repair(&self, config: NodeConfig) -> Result<(), Failure> {
-        let found = match self.force {
-            true => None,
-            false => Some(survey(&config)?),
-        };
+impl Outcome {
+    fn of(config: NodeConfig, force: bool) -> Result<Self, Failure> {
+        let found = if force { None } else { Some(survey(&config)?) };
         if found.as_ref().is_some_and(|report| report.is_clean()) {
-            return self.print(&RepairedObject::unneeded(), &[]);
+            return Ok(Self { problems: Vec::new(), report: None });
         }
-        let problems: Vec<_> = found.into_iter().flat_map(|report| report.problems).collect();
+        let problems = found.into_iter().flat_map(|report| report.problems).collect();
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
-        let repaired = runtime.block_on(repaired(config))?;
-        self.print(&RepairedObject::of(&problems, &repaired), &self.summary_lines(&problems, &repaired))
+        Ok(Self { problems, report: Some(runtime.block_on(repaired(config))?) })
     }
 
-    fn summary_lines(&self, problems: &[Problem], report: &RepairReport) -> Vec<String> {
+    fn object(&self) -> RepairedObject<'_> {
+        match &self.report {
+            Some(report) => RepairedObject::of(&self.problems, report),
+            None => RepairedObject::unneeded(),
+        }
+    }
+
+    fn lines(&self) -> Vec<String> {
         const LISTED_MAX: usize = 10;
+        let Self { problems, report: Some(report) } = self else {
+            return vec!["no problems found; nothing was changed".to_owned()];
+        };
         let mut lines: Vec<String> =
             problems.iter().take(LISTED_MAX).map(|problem| format!("problem  {problem}")).collect();
         if problems.len() > LISTED_MAX {
@@ -104,16 +115,47 @@ impl Repair {
                 .push(format!("waiting  {}, to be applied after the node starts", plural(report.waiting, "write set")));
         }
         lines.extend(report.set_aside.iter().map(|path| format!("moved    {}", path.display())));
-        lines.push(format!("now run `{}`", self.config.serve_command()));
         lines
     }
+}
 
-    fn print(&self, object: &RepairedObject<'_>, lines: &[String]) -> Result<(), Failure> {
+impl Repair {
+    pub(crate) fn run(self, selected: Option<&PlacementName>) -> Result<(), Failure> {
+        let config = self.config.load_for(selected)?;
+        let placements = self.config.load_placements(selected)?;
+        if let Some(file) = &self.abandon {
+            note_root_only("--abandon covers", placements.iter().map(|(placement, _)| placement));
+            return self.discard_salvage(&config, file);
+        }
+        let first = Outcome::of(config, self.force)?;
+        let mut coverage = Coverage::default();
+        let mut others = Vec::new();
+        for (placement, config) in &placements {
+            let outcome = Outcome::of(config.clone(), false);
+            others.extend(coverage.keep(placement, outcome)?.map(|outcome| (placement, outcome)));
+        }
+        self.print(&first, &others, !placements.is_empty())?;
+        coverage.finish(self.coverage)
+    }
+
+    fn print(&self, first: &Outcome, others: &[(&PlacementName, Outcome)], has_parts: bool) -> Result<(), Failure> {
         let mut output = Output::stdout();
-        match self.json {
-            true => output.json(object)?,
-            false if lines.is_empty() => output.line("no problems found; nothing was changed")?,
-            false => lines.iter().try_for_each(|line| output.line(line))?,
+        if self.json {
+            let parts = others.iter().map(|(placement, outcome)| PartObject::of(Some(*placement), outcome.object()));
+            output.json(&WholeObject { root: first.object(), placements: parts.collect() })?;
+            return output.flush();
+        }
+        let label = if has_parts { "root: " } else { "" };
+        for line in first.lines() {
+            output.line(format_args!("{label}{line}"))?;
+        }
+        for (placement, outcome) in others {
+            for line in outcome.lines() {
+                output.line(format_args!("placement {placement}: {line}"))?;
+            }
+        }
+        if first.report.is_some() || others.iter().any(|(_, outcome)| outcome.report.is_some()) {
+            output.line(format_args!("now run `{}`", self.config.serve_command()))?;
         }
         output.flush()
     }

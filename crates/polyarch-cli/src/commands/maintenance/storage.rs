@@ -12,8 +12,10 @@ use polyarch_store::{ConvertError, ConvertPhase, ConvertProgress, Converted};
 use tokio::runtime::Builder;
 
 use crate::commands::maintenance::repair::nothing_changed;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
 use crate::json::disk::ConvertedObject;
+use crate::json::placements::{PartObject, WholeObject};
 use crate::node_config::ConfigArguments;
 use crate::signals::stoppable;
 use crate::terminal::{Output, counted, note};
@@ -33,10 +35,11 @@ the user that runs the node.
 
 If the command is interrupted or killed, the node has either the old or the new state store. Run it again to finish.
 
-A configuration without `storage.state_backend` needs no change afterwards. The command converts the root, or with \
---placement one placement.
+A configuration without `storage.state_backend` needs no change afterwards. The command converts the root and every \
+placement, or with --placement one placement.
 
-With --json: {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"bytes_after\"}
+With --json: {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"bytes_after\",
+  \"placements\": [{\"placement\", and the same keys}] (if there are any)}
 
 Example:
   polyarch storage convert --config certs/node-1.toml --to fjall")]
@@ -46,6 +49,8 @@ pub(crate) struct Convert {
     /// The new backend
     #[arg(long, value_enum, value_name = "BACKEND")]
     to: Backend,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -78,20 +83,37 @@ impl Convert {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
         let converted = runtime.block_on(convert_until_signal(config, to))?;
-        let mut output = Output::stdout();
-        match self.json {
-            true => output.json(&ConvertedObject::of(&converted, to))?,
-            false => output.line(summary(&converted, to))?,
+        let mut coverage = Coverage::default();
+        let mut others = Vec::new();
+        for (name, config) in self.config.load_placements(placement)? {
+            let part = runtime.block_on(convert_until_signal(config, to));
+            others.extend(coverage.keep(&name, part)?.map(|part| (name, part)));
         }
-        output.flush()?;
-        let of_target =
-            |root: NodeSettings| placement.map_or_else(|| root.clone(), |placement| root.for_placement(placement));
-        if self.config.source().load().map(of_target).is_ok_and(|settings| settings.config.storage.state_backend != to)
-        {
+        self.print(&converted, &others, to)?;
+        let differs = |root: NodeSettings| {
+            let is_other = |settings: NodeSettings| settings.config.storage.state_backend != to;
+            others.iter().any(|(name, _)| is_other(root.for_placement(name)))
+                || is_other(placement.map_or_else(|| root.clone(), |placement| root.for_placement(placement)))
+        };
+        if self.config.source().load().is_ok_and(differs) {
             let file = self.config.name();
             note(&format!("before you start the node, remove `state_backend` from {file} or set it to \"{to}\""));
         }
-        Ok(())
+        coverage.finish(self.coverage)
+    }
+
+    fn print(&self, first: &Converted, others: &[(PlacementName, Converted)], to: StateBackend) -> Result<(), Failure> {
+        let mut output = Output::stdout();
+        if self.json {
+            let parts = others.iter().map(|(name, part)| PartObject::of(Some(name), ConvertedObject::of(part, to)));
+            output.json(&WholeObject { root: ConvertedObject::of(first, to), placements: parts.collect() })?;
+        } else {
+            output.line(summary(first, to))?;
+            for (name, part) in others {
+                output.line(format_args!("placement {name}: {}", summary(part, to)))?;
+            }
+        }
+        output.flush()
     }
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use polyarch_node::{NodeIdentity, StartError, restore_is_unfinished};
+use polyarch_node::{NodeIdentity, StartError, placement_directories, restore_is_unfinished};
 use polyarch_protocol::{ChainHeads, plural};
 use polyarch_store::{
     BackupManifest, BackupReport, BackupSurvey, Problem, VerifyConfig, VerifyReport, verify, verify_backup,
@@ -14,6 +14,7 @@ use tokio::runtime::Builder;
 
 use super::archive;
 use crate::failure::Failure;
+use crate::json::placements::{PartObject, WholeObject};
 use crate::json::{BackupReportObject, VerifyObject};
 use crate::terminal::{Output, PathOrStdio, shell_word};
 
@@ -27,7 +28,8 @@ the state store. The directory can be read-only. With --json:
   {\"clean\", \"segments\", \"write_sets\", \"log_end\", \"unsynced_bytes\", \"from_the_beginning\",
    \"state_position\", \"state_records\", \"applied\": [GTID..], \"digest\",
    \"chain_heads\": [{\"gtid\", \"hash\"}], \"problems\": [{\"place\", \"what\"}],
-   \"problems_unlisted\"}
+   \"problems_unlisted\", \"placements\": [{\"placement\", and the same keys}] (if there are any)}
+Each placement in the directory is checked too, and its problems are also listed among those of the root.
 
 For a backup, checks the checksum, all records and write sets, and that manifest.toml matches them. A backup \
 without a manifest is reported as incomplete. An archive is first unpacked under $TMPDIR. With --json:
@@ -76,12 +78,28 @@ impl Verify {
     }
 
     fn verify_data(&self) -> Result<(), Failure> {
-        let mut report = verify(&self.dir, &VerifyConfig::default())?;
-        check_identity(&self.dir, &mut report)?;
+        let mut report = verify_directory(&self.dir)?;
+        let mut placements = Vec::new();
+        for (placement, directory) in placement_directories(&self.dir)? {
+            let part = verify_directory(&directory);
+            let part = part.map_err(|failure| failure.after(format_args!("placement `{placement}`")))?;
+            for Problem { place, what } in &part.problems {
+                report.problems.push(Problem { place: format!("placement {placement}, {place}"), what: what.clone() });
+            }
+            report.problems_unlisted += part.problems_unlisted;
+            placements.push((placement, part));
+        }
         let mut output = Output::stdout();
-        match self.json {
-            true => output.json(&VerifyObject::from(&report))?,
-            false => print(&report, &mut output)?,
+        if self.json {
+            let parts = placements.iter().map(|(name, part)| PartObject::of(Some(name), VerifyObject::from(part)));
+            output.json(&WholeObject { root: VerifyObject::from(&report), placements: parts.collect() })?;
+        } else {
+            print(&report, &mut output)?;
+            for (placement, part) in &placements {
+                output.line(format_args!("\nplacement {placement}"))?;
+                print(part, &mut output)?;
+            }
+            print_problems(&report, &mut output)?;
         }
         output.flush()?;
         self.ended(report.problems.len() as u64 + report.problems_unlisted)
@@ -105,6 +123,13 @@ fn verify_archive(archive: PathOrStdio) -> Result<BackupReport, Failure> {
     // After a signal, a thread can still be waiting for standard input.
     runtime.shutdown_background();
     Ok(verified?.1)
+}
+
+/// Verifies the root or one placement.
+fn verify_directory(directory: &Path) -> Result<VerifyReport, Failure> {
+    let mut report = verify(directory, &VerifyConfig::default())?;
+    check_identity(directory, &mut report)?;
+    Ok(report)
 }
 
 /// Checks that a directory which contains data also has an identity.
@@ -197,6 +222,10 @@ fn print(report: &VerifyReport, output: &mut Output) -> Result<(), Failure> {
         output.line(format_args!("applied {}", applied.join(", ")))?;
         output.line(format_args!("digest  {:032x}", frontier.digest.total()))?;
     }
+    Ok(())
+}
+
+fn print_problems(report: &VerifyReport, output: &mut Output) -> Result<(), Failure> {
     report.problems.iter().try_for_each(|problem| output.line(format_args!("problem {problem}")))?;
     if report.problems_unlisted > 0 {
         output.line(format_args!("        and {} more", report.problems_unlisted))?;

@@ -8,6 +8,7 @@ use polyarch_client::{Error, Refusal, Session, UserChange, UserView};
 
 use crate::commands::announce;
 use crate::connection::ConnectionArguments;
+use crate::coverage::note_if_root_only;
 use crate::failure::Failure;
 use crate::json::users::{NewTokenObject, UserObject};
 use crate::signals::StopSignals;
@@ -118,13 +119,16 @@ Example:
 impl User {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-// Without a handler, Ctrl-C at a password prompt would leave the terminal's echo off.
-let (mut signals, session) = (StopSignals::listen()?, connection.client.session());
-tokio::select! {
+            if matches!(self.action, Action::Remove { .. }) {
+                note_if_root_only("a placement has its own users, so the removal covers", &connection.client).await;
+            }
+            // Without a handler, Ctrl-C at a password prompt would leave the terminal's echo off.
+            let (mut signals, session) = (StopSignals::listen()?, connection.client.session());
+            tokio::select! {
                 result = self.action.run(&session, self.json) => result,
                 signal = signals.next() => Err(Failure::stopped(signal, format_args!("interrupted by {}", signal.name()))),
             }
-})
+        })
     }
 }
 
