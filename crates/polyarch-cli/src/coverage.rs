@@ -7,7 +7,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use clap::Args;
-use polyarch_client::{Client, Error, PlacementName};
+use polyarch_client::{Client, Error, HolderView, PlacementName};
 
 use crate::failure::Failure;
 use crate::terminal::note;
@@ -66,6 +66,21 @@ impl Coverage {
             }
         }
         Ok(clients)
+    }
+
+    /// For a command about the root alone: leaves out each placement that has a holder for which `is_affected` is true.
+    pub(crate) async fn of_root_only(client: &Client, is_affected: impl Fn(u32) -> bool) -> Result<Self, Error> {
+        let mut coverage = Self::default();
+        if client.placement_name().is_some() {
+            return Ok(coverage);
+        }
+        let holds = |holder: &HolderView| !holder.status.has_left() && is_affected(holder.server_id);
+        for view in client.placements().await? {
+            if view.holders.iter().any(holds) {
+                coverage.leave_out(&view.name, format_args!("it needs its own run with `--placement {}`", view.name));
+            }
+        }
+        Ok(coverage)
     }
 
     /// Fails if a placement was left out, or with `--allow-partial` only names it.

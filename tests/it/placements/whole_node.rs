@@ -122,6 +122,7 @@ fn a_holder_whose_certificate_omits_its_placement_is_not_ready() {
     cluster.polyarch(["status", "--all", "--allow-partial"]).ok().says("placement `eu` is not covered");
     cluster.polyarch(["events", "--all-nodes"]).exits(6).says("placement `eu`");
     cluster.at(2, "quarantine list").exits(6).says("placement `eu`");
+    cluster.at(2, "doctor").exits(6).says("placement `eu`");
     assert_eq!(readiness(&cluster), Some(503));
 
     // An empty disk does not hide the missing copy.
@@ -148,6 +149,9 @@ fn status_verify_repair_and_conversion_cover_the_placements() {
     assert_ne!(copies[0]["applied"], copies[1]["applied"]);
     cluster.at(1, "link heal 2 --placement eu").ok();
     assert!(await_verdict(&cluster, CONVERGED).contains("placement eu: all 2 holders are equal"));
+    cluster.at(1, "diff 2 --wait 60").exits(6).says("`--placement eu`");
+    cluster.at(1, "diff 2 --wait 60 --placement eu").ok();
+    cluster.at(1, "quiesce --all").exits(6).says("nothing was paused").says("`--placement eu`");
     let events = cluster.polyarch(["events", "--all-nodes", "--json", "--limit", "1000"]).ok().json_lines();
     assert!(events.iter().any(|event| event["placement"] == "eu"), "{events:#?}");
 

@@ -4,7 +4,7 @@ use clap::Args;
 use polyarch_client::Client;
 
 use crate::connection::ConnectionArguments;
-use crate::coverage::note_if_root_only;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
 use crate::json::coordination::CoordinationObject;
 use crate::terminal::{Output, note};
@@ -15,7 +15,7 @@ use crate::terminal::{Output, note};
 A process may have started on an old disk image, so it asks the other members before its first conditional write as an \
 owner, sequence id or retried write, and before it votes. After a restart it needs a majority. It needs every member after \
 a restore, when it becomes the owner of a range, and with restart_check = \"all-members\". Plain reads and writes never \
-wait for that. This command runs the check now. It needs --node.
+wait for that. This command runs the check now. It needs --node, and covers the node's root and placements.
 
 Use --without only if the member cannot be reached, accepts no writes for this node's ranges, and this node's disk was \
 not restored from an image. The exception is logged, and lasts until the member returns or the node restarts.
@@ -28,6 +28,8 @@ pub(crate) struct Confirm {
     /// Do not wait for these members
     #[arg(long, value_name = "ID", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     without: Vec<u32>,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -43,7 +45,11 @@ impl Confirm {
                 note("this node's disk was restored. Writes that only the excused members have can be repeated or overwritten");
             }
             connection.client.confirm(&self.without).await?;
-            note_if_root_only("the confirmation covers", &connection.client).await;
+            let mut coverage = Coverage::default();
+            for (placement, client) in coverage.of_node(&connection.client).await? {
+                coverage.keep(&placement, self.confirm_placement(&client).await)?;
+            }
+            coverage.finish(self.coverage).map_err(|failure| failure.after("the root is confirmed"))?;
             let mut output = Output::stdout();
             match self.json {
                 true => {
@@ -54,6 +60,14 @@ impl Confirm {
             }
             output.flush()
         })
+    }
+
+    /// A placement rejects the ids of members that do not hold it.
+    async fn confirm_placement(&self, client: &Client) -> Result<(), Failure> {
+        let peers = client.status().await?.peers;
+        let mut without = self.without.clone();
+        without.retain(|server_id| peers.iter().any(|peer| peer.server_id == *server_id));
+        Ok(client.confirm(&without).await?)
     }
 }
 

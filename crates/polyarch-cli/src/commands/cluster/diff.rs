@@ -20,7 +20,7 @@ use polyarch_client::{
 use polyarch_protocol::plural;
 
 use crate::connection::{Connection, ConnectionArguments};
-use crate::coverage::note_if_root_only;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
 use crate::json::redis::element_path;
 use crate::json::{DiffObject, DifferenceObject};
@@ -56,7 +56,8 @@ The last line is a summary:
 \"unsettled\" counts the keys that changed too often to be compared. A key that is not UTF-8 is in \"key_base64\". \
 Each field of a Redis hash and each member of a Redis set has its own line, with \"element\": \"/NAME\".
 
-Exit status: 0 equal, 1 different, 4 if a node is unreachable or the applied-sets were not equal within --wait.
+Exit status: 0 equal, 1 different, 4 if a node is unreachable or the applied-sets were not equal within --wait. \
+Without --keyspace or --placement, it is 6 if the root is equal and one of the nodes holds a placement.
 
 Examples:
   polyarch diff 2 --node 127.0.0.1:7401
@@ -76,6 +77,8 @@ pub(crate) struct Diff {
     /// Seconds to wait for both nodes to have applied the same write sets
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     wait: u64,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -116,10 +119,12 @@ impl Diff {
             if buckets.as_ref().is_none_or(|differing| !differing.is_empty()) {
                 self.compare(&pair, &keyspaces, buckets.unwrap_or_default(), &mut found, &mut output).await?;
             }
-            if self.keyspace.is_none() {
-                note_if_root_only("the comparison covers", &pair.here.client).await;
+            self.conclude(&pair, &found, &mut output)?;
+            if self.keyspace.is_some() {
+                return Ok(());
             }
-            self.conclude(&pair, &found, &mut output)
+            let is_compared = |server_id: u32| server_id == pair.here.server_id || server_id == pair.there.server_id;
+            Coverage::of_root_only(&pair.here.client, is_compared).await?.finish(self.coverage)
         })
     }
 

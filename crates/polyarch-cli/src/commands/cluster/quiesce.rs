@@ -9,7 +9,7 @@ use polyarch_client::{Dot, QuiesceProof, Release, Session, WriteConcern};
 use crate::advice::placement_option;
 use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, parse_duration};
-use crate::coverage::note_if_root_only;
+use crate::coverage::{Coverage, CoverageArguments, note_if_root_only};
 use crate::failure::Failure;
 use crate::json::coordination::ProofObject;
 use crate::signals::{StopSignal, StopSignals};
@@ -26,6 +26,9 @@ the same writes and the same digest, which it prints. The pause then lasts until
 
 If a member does not respond, the command names it, releases the pause and exits with status 4. Ctrl-C before the proof \
 releases the pause too.
+
+A pause covers the root, or with --placement one placement. If the cluster has placements, --all for the root pauses \
+nothing and exits with status 6, unless you pass --allow-partial.
 
 With --json: {\"gtid\", \"keyspace\", \"applied\", \"digest\", \"members\": [{\"server_id\", \"applied\", \"digest\"}]}
 With --release and --json: {\"gtid\", \"hlc\", \"token\"}; \"gtid\" and \"hlc\" are null if nothing was paused.
@@ -47,6 +50,8 @@ pub(crate) struct Quiesce {
     /// End the quiesces of the keyspace, or all quiesces
     #[arg(long, conflicts_with = "time")]
     release: bool,
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -57,11 +62,16 @@ impl Quiesce {
         let for_release = arguments.clone();
         arguments.run(async |connection| {
             let session = connection.client.session();
-            if self.keyspace.is_none() {
-                note_if_root_only("this command covers", &connection.client).await;
-            }
             if self.release {
-                return self.release(&session).await;
+                self.release(&session).await?;
+                if self.keyspace.is_none() {
+                    note_if_root_only("the release covers", &connection.client).await;
+                }
+                return Ok(());
+            }
+            if self.all {
+                let coverage = Coverage::of_root_only(&connection.client, |_| true).await?;
+                coverage.finish(self.coverage).map_err(|failure| failure.after("nothing was paused"))?;
             }
             let (mut stop_signals, begun) = (StopSignals::listen()?.and_hang_up()?, Cell::new(None));
             let quiesce = session.quiesce_with(self.keyspace.as_deref(), self.time, |gtid| begun.set(Some(gtid)));

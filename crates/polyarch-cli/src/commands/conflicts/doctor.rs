@@ -10,8 +10,8 @@ use clap::Args;
 use polyarch_client::{Client, ConflictCause, ConflictRateView, Error, HotKey, MemberStatus, StatusView};
 
 use crate::advice::explain_command;
-use crate::commands::cluster::placement::open_placements;
 use crate::connection::ConnectionArguments;
+use crate::coverage::{Coverage, CoverageArguments};
 use crate::diagnosis::Diagnosis;
 use crate::failure::Failure;
 use crate::fan_out::FanOut;
@@ -49,6 +49,8 @@ Examples:
   polyarch doctor
   polyarch doctor --json | jq -c 'select(.alarm) | [.keyspace, .cause]'")]
 pub(crate) struct Doctor {
+    #[command(flatten)]
+    coverage: CoverageArguments,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -60,11 +62,14 @@ impl Doctor {
             let fan_out = FanOut::of(connection).await?;
             let mut rates = Vec::new();
             let mut warnings = BTreeSet::new();
-            for answered in fan_out.answered.values() {
+            let mut coverage = Coverage::default();
+            let mut placements = Vec::new();
+            for (server_id, answered) in &fan_out.answered {
                 warnings.extend(size_warning(&answered.client, &answered.status));
                 rates.extend(diagnose(&answered.client, &answered.status).await?);
+                placements.extend(coverage.of_node(&answered.client).await?.into_iter().map(|open| (*server_id, open)));
             }
-            for (server_id, placement, client) in open_placements(&fan_out).await? {
+            for (server_id, (placement, client)) in placements {
                 let of_placement = async {
                     let status = client.status().await?;
                     warnings.extend(size_warning(&client, &status));
@@ -72,7 +77,7 @@ impl Doctor {
                 };
                 match of_placement.await {
                     Ok(found) => rates.extend(found),
-                    Err(error) => note(&format!("placement `{placement}` on node {server_id} is not covered: {error}")),
+                    Err(error) => coverage.leave_out(&placement, format_args!("node {server_id}: {error}")),
                 }
             }
             warnings.iter().for_each(|warning| note(warning));
@@ -84,7 +89,8 @@ impl Doctor {
             if !covers_all {
                 note("only keyspaces that are granted completely are covered; the others need the role `operate`");
             }
-            self.print(&rates, covers_all)
+            self.print(&rates, covers_all)?;
+            coverage.finish(self.coverage)
         })
     }
 
