@@ -48,6 +48,11 @@ impl Faults {
         }
     }
 
+    /// Records a full disk without stopping replication, so that a delete can use the reserve immediately.
+    pub(super) fn open_reserve(&mut self, reason: String, write_set_bytes: usize) {
+        self.full = Some(Full { reason, write_set_bytes, replicated_bytes: 0, is_replicating: true });
+    }
+
     pub(super) fn alarm(&self) -> Option<Event> {
         match (&self.failed, &self.full) {
             (Some(reason), _) => Some(Event::StorageFailed { reason: reason.clone() }),

@@ -146,3 +146,15 @@ fn the_reserve_takes_replicated_write_sets_and_deletes_but_no_new_data() {
     assert!(node.shown("k").is_empty() && node.shown("l").is_empty());
     assert_eq!((reported(&node), node.status().writes_refused), ((1, 0), Some(full().to_string())));
 }
+
+#[test]
+fn a_delete_that_is_the_first_to_find_the_disk_full_uses_the_reserve() {
+    let mut node = Node::founded(1);
+    node.put("k", "1").expect("it is writable");
+    node.replica.storage_mut().reserve_for = vec![ReserveUse::Replication, ReserveUse::Deletes];
+    set_full(&mut node, true);
+    node.write(vec![change("k", None, Supersede::Held)]).expect("a delete fits");
+    assert!(node.shown("k").is_empty());
+    assert_eq!(node.put("k", "2"), Err(full()));
+    assert_eq!(reported(&node), (1, 0));
+}

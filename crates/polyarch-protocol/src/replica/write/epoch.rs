@@ -5,9 +5,15 @@ use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SessionToken, seeded_bug};
 use super::Epoch;
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
+use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::{Now, Replica};
 use crate::storage::{Storage, StorageError};
+
+/// Whether a change is a delete, the receipt of one, or a change of the catalog such as a truncation.
+fn adds_no_data(change: &Change) -> bool {
+    change.effect.value().is_none() || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
+}
 
 impl<S: Storage> Replica<S> {
     /// Commits changes as a write set of this process's epoch.
@@ -21,7 +27,18 @@ impl<S: Storage> Replica<S> {
         let write_set = WriteSet { dot, hlc, dependencies: self.dependencies(dot), changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()), "every node must be able to read a local write set");
         let bytes = write_set.encode();
-        match self.commit(&write_set, &bytes, now) {
+        let mut result = self.commit(&write_set, &bytes, now);
+        // A delete can be the first write to find the disk full: after a restart, or if another placement has filled it.
+        if let Err(StorageError::Full(reason)) = &result
+            && !self.is_full()
+            && self.storage.has_reserve()
+            && write_set.changes.iter().all(adds_no_data)
+        {
+            self.event(Event::DiskFull { reason: reason.clone() });
+            self.faults.open_reserve(reason.clone(), bytes.len());
+            result = self.commit(&write_set, &bytes, now);
+        }
+        match result {
             Ok(_) => self.counters.written += 1,
             Err(StorageError::Full(reason)) => {
                 self.writes.restore_dependencies(write_set.dependencies);
