@@ -12,7 +12,7 @@ use polyarch_protocol::client::{
 use polyarch_protocol::commit::WriteConcern;
 use polyarch_protocol::condition::ConditionView;
 use polyarch_protocol::conflict_rate::ConflictRateView;
-use polyarch_protocol::{ChainHash, PeerDigest, Resume, SnapshotFetch, Topology};
+use polyarch_protocol::{ChainHash, ChainHeads, IncrementFetch, PeerDigest, Resume, SnapshotFetch, Topology};
 use polyarch_transport::{CloseCode, ConnectionStats, Credentials};
 
 use crate::address::NodeAddress;
@@ -25,7 +25,7 @@ use crate::profile::Profile;
 use crate::record::Record;
 use crate::scan::Scan;
 use crate::session::{Seen, Session};
-use crate::snapshot::SnapshotStream;
+use crate::snapshot::{Fetch, SnapshotStream};
 
 /// The longest timeout. Larger values are reduced to this.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -402,7 +402,8 @@ impl Client {
     /// [`Error::Unreachable`] or [`Error::TimedOut`]. [`Error::SnapshotGivenUp`] if the node rejects the request.
     /// [`Error::SnapshotBrokeOff`] if the connection is lost, or if the node's version does not support snapshots.
     pub async fn snapshot_of(&self, node: &NodeAddress, resume: Option<Resume>) -> Result<SnapshotStream, Error> {
-        SnapshotStream::open(&self.only(node), SnapshotFetch { resume, ..SnapshotFetch::default() }).await
+        SnapshotStream::open(&self.only(node), Fetch::Snapshot(SnapshotFetch { resume, ..SnapshotFetch::default() }))
+            .await
     }
 
     /// Resumes a snapshot like [`snapshot_of`](Self::snapshot_of), without repeating the write sets in `log_held`, which
@@ -416,7 +417,17 @@ impl Client {
         resume: Resume,
         log_held: AppliedSet,
     ) -> Result<SnapshotStream, Error> {
-        SnapshotStream::open(&self.only(node), SnapshotFetch { resume: Some(resume), log_held }).await
+        SnapshotStream::open(&self.only(node), Fetch::Snapshot(SnapshotFetch { resume: Some(resume), log_held })).await
+    }
+
+    /// Streams the write sets that a node has and an earlier backup is missing, as a snapshot without records. `since`
+    /// is the content of that backup's last frame, and must be of the same cluster or placement.
+    ///
+    /// # Errors
+    /// As [`snapshot_of`](Self::snapshot_of). [`Error::SnapshotGivenUp`], also from the stream, if the node's log does
+    /// not continue that backup or its release is older than 0.5.
+    pub async fn increment_of(&self, node: &NodeAddress, since: ChainHeads) -> Result<SnapshotStream, Error> {
+        SnapshotStream::open(&self.only(node), Fetch::Increment(IncrementFetch { since })).await
     }
 
     /// The name of the cluster in this client's certificate.

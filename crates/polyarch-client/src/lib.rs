@@ -174,8 +174,8 @@ pub use polyarch_protocol::sequence::Sequence;
 pub use polyarch_protocol::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
 pub use polyarch_protocol::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
 pub use polyarch_protocol::{
-    ChainHash, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest, RecordKey, Resume,
-    SnapshotId, Topology, TopologyError, of_all_buckets,
+    ChainHash, ChainHeads, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest,
+    RecordKey, Resume, SnapshotId, Topology, TopologyError, of_all_buckets,
 };
 pub use polyarch_transport::{
     BindError, CertificateError, CertificateNameError, ClientName, ClusterName, CongestionControl, ConnectionStats,

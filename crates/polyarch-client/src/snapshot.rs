@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::limits::wire::LARGE_FRAME_BYTES_MAX;
-use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
+use polyarch_protocol::{IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
 use polyarch_transport::{CloseReason, FrameReader, StreamError};
 
 use crate::address::NodeAddress;
@@ -18,6 +18,8 @@ use crate::nodes::Nodes;
 
 /// The first client protocol that has [`SnapshotFetch`].
 const FETCH_SINCE_VERSION: u8 = 2;
+/// The first client protocol that has [`IncrementFetch`].
+const INCREMENT_SINCE_VERSION: u8 = 3;
 /// How long a snapshot transfer may stall on a low-latency path.
 const SILENT_MAX: Duration = Duration::from_secs(30);
 
@@ -36,14 +38,35 @@ pub struct SnapshotStream {
     _nodes: Arc<Nodes>,
 }
 
+/// What a stream requests.
+pub(crate) enum Fetch {
+    Snapshot(SnapshotFetch),
+    Increment(IncrementFetch),
+}
+
+impl Fetch {
+    /// The request in a version of the client protocol, if that version has it.
+    fn encode(self, version: u8) -> Option<Vec<u8>> {
+        match self {
+            Self::Snapshot(fetch) if version >= FETCH_SINCE_VERSION => Some(fetch.encode()),
+            Self::Snapshot(fetch) => Some(SnapshotRequest { resume: fetch.resume }.encode()),
+            Self::Increment(fetch) => (version >= INCREMENT_SINCE_VERSION).then(|| fetch.encode()),
+        }
+    }
+}
+
 impl SnapshotStream {
     /// Requests a snapshot from the client's only node, and waits for the first frame.
-    pub(crate) fn open(client: &Client, fetch: SnapshotFetch) -> Boxed<'_, Result<Self, Error>> {
+    pub(crate) fn open(client: &Client, fetch: Fetch) -> Boxed<'_, Result<Self, Error>> {
         Box::pin(async move {
             let (index, link) = client.nodes.link(&Deadline::start(client.timeout)).await?;
             let node = client.nodes.address(index).clone();
             let after = client.timeout.duration();
-            let opening = ask(&link, fetch, after).await;
+            let Some(request) = fetch.encode(link.version()) else {
+                let reason = "incremental backups need release 0.5 or later".to_owned();
+                return Err(Error::SnapshotGivenUp { node, reason });
+            };
+            let opening = ask(&link, &request, after).await;
             let (first, reader) = match opening {
                 Ok(answered) => answered,
                 Err(StreamError::Stalled { .. }) => return Err(Error::TimedOut { node, after }),
@@ -117,17 +140,10 @@ fn decode(frame: Bytes) -> Result<(SnapshotPart, Bytes), CodecError> {
     Ok((SnapshotPart::decode(&frame)?, frame))
 }
 
-async fn ask(
-    link: &Link,
-    fetch: SnapshotFetch,
-    timeout: Duration,
-) -> Result<(Option<Bytes>, FrameReader), StreamError> {
+async fn ask(link: &Link, request: &[u8], timeout: Duration) -> Result<(Option<Bytes>, FrameReader), StreamError> {
     let (mut writer, mut reader) = link.open_stream().await.map_err(StreamError::ConnectionLost)?;
     let stall_max = timeout + reader.connection().delay_max();
-    writer.queue(&match link.version() >= FETCH_SINCE_VERSION {
-        true => fetch.encode(),
-        false => SnapshotRequest { resume: fetch.resume }.encode(),
-    });
+    writer.queue(request);
     writer.flush_unless_stalled(stall_max).await?;
     let first = reader.next_unless_stalled(LARGE_FRAME_BYTES_MAX, stall_max).await?;
     Ok((first, reader))

@@ -48,6 +48,8 @@ pub enum Kind {
     ResponseV3 = b'a',
     /// A [part](crate::parts) of a large message between members.
     Part = b'L',
+    /// A [`crate::IncrementFetch`].
+    IncrementFetch = b'I',
 }
 
 /// Why a frame cannot be decoded.

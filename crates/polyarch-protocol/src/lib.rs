@@ -74,6 +74,7 @@ pub use replication::digest_diff::{
     BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
 pub use replication::feed::{Feed, FeedStep};
+pub use replication::increment::{IncrementError, IncrementFetch, IncrementSource};
 pub use replication::parts;
 pub use replication::peer;
 pub use replication::plan::{FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
@@ -86,7 +87,7 @@ pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompres
 pub use scan::{ScanBudget, ScanPage};
 pub use storage::{LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, Storage, StorageError};
 pub use text::{one_line, plural};
-pub use watch::{KeyStep, WatchStep, Watcher, client_key};
+pub use watch::{KeyStep, WatchStep, Watcher, client_key, key_change};
 
 pub mod client {
     //! The client protocol: requests and responses.

@@ -269,7 +269,8 @@ fn redis_change(Change { key, field, supersedes, effect, .. }: Change) -> Option
     Some(KeyChange { key: place.key.into_owned().into(), field: field.unwrap_or_default(), operation, supersedes })
 }
 
-fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
+/// A stored change as clients see it, if they do. `kind` is the kind of its keyspace.
+pub fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
     if change.keyspace.is_redis() {
         return redis_change(change);
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::SnapshotRequest;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, NodeCodec, Refusal, ResponseV3};
 use polyarch_protocol::limits::wire;
+use polyarch_protocol::{IncrementFetch, SnapshotRequest};
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
 use tracing::warn;
 
@@ -51,7 +51,7 @@ impl Service {
         let client = Principal::trusted(client, &self);
         match requests.next().await? {
             None => Ok(()),
-            Some((frame, _)) if SnapshotRequest::is_kind(&frame) => {
+            Some((frame, _)) if SnapshotRequest::is_kind(&frame) || IncrementFetch::is_kind(&frame) => {
                 self.back_up(&client, &frame, writer).await;
                 Ok(())
             }
@@ -63,10 +63,12 @@ impl Service {
         }
     }
 
-    /// Sends a snapshot of this node to an administrator.
+    /// Sends a snapshot or an increment of this node to an administrator.
     async fn back_up(&self, client: &Principal, frame: &[u8], mut writer: FrameWriter) {
+        let to = format!("client {}", client.name());
         match self.authorize_backup(&client.permissions()) {
-            Ok(()) => self.donor.clone().serve(frame, writer, format!("client {}", client.name())).await,
+            Ok(()) if IncrementFetch::is_kind(frame) => self.donor.clone().serve_increment(frame, writer, to).await,
+            Ok(()) => self.donor.clone().serve(frame, writer, to).await,
             Err(refusal) => give_up(&mut writer, refusal.to_string()).await,
         }
     }

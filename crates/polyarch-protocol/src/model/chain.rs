@@ -115,6 +115,14 @@ impl ChainHeads {
         self.applied.iter().map(|last| (last.origin, self.head(last.origin)))
     }
 
+    /// A write set at which both have a head of its origin, with different hashes.
+    pub fn fork_from(&self, other: &Self) -> Option<Dot> {
+        self.iter().find_map(|(origin, ours)| {
+            let theirs = other.head(origin);
+            (ours.seq == theirs.seq && ours.hash != theirs.hash).then_some(Dot::new(origin, ours.seq))
+        })
+    }
+
     /// The same heads, relative to another base. `None` if they do not include that base, or the write set that
     /// published it was not applied.
     pub fn rebased(&self, base: &Arc<Base>) -> Option<Self> {

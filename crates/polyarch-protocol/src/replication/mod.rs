@@ -4,6 +4,7 @@ pub mod call;
 pub(crate) mod causal_buffer;
 pub(crate) mod digest_diff;
 pub(crate) mod feed;
+pub(crate) mod increment;
 pub mod parts;
 pub mod peer;
 pub(crate) mod plan;

@@ -307,7 +307,7 @@ pub struct SnapshotSource {
 }
 
 /// The approximate size of a part, in bytes.
-const PART_BYTES: usize = wire::FEED_GROUP_BYTES_MAX / 2;
+pub(super) const PART_BYTES: usize = wire::FEED_GROUP_BYTES_MAX / 2;
 
 impl SnapshotSource {
     /// A scan that starts from the state that was durable and published at `position` of the donor's log. Until the

@@ -15,8 +15,9 @@ use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::Idempotency;
 use polyarch_protocol::peer::{ClockReply, FeedGroup, PeerMessage, PeerVersion};
 use polyarch_protocol::{
-    Digest, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review, SnapshotFetch, SnapshotId, SnapshotPart,
-    SnapshotRequest, Submission, Work, WriteSet, compress_part, decompress_part,
+    ChainHash, ChainHead, Digest, IncrementFetch, KeysHeld, KeyspaceId, PeerDigest, RecordKey, Resume, Review,
+    SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRequest, Submission, Work, WriteSet, compress_part,
+    decompress_part,
 };
 
 use crate::coordination_samples;
@@ -187,6 +188,16 @@ fn frames_since_peer_protocol_3() {
     let part = SnapshotPart::Log(vec![Bytes::from(vec![b'v'; 100])]).encode();
     assert_eq!(compress_part(part.clone())[..6], frozen[..6]);
     assert_eq!(decompress_part(frozen.into()), Ok(part.into()));
+}
+
+#[test]
+fn the_request_for_an_increment() {
+    let head = ChainHead { seq: 42, hash: ChainHash([0xab; 32]) };
+    let fetch = IncrementFetch { since: std::collections::BTreeMap::from([(Origin::new(3, 7), head)]).into() };
+    let frozen = unhex(&format!("49010103072a{}", "ab".repeat(32)));
+    assert_eq!(fetch.encode(), frozen);
+    assert_eq!(IncrementFetch::decode(&frozen), Ok(fetch));
+    assert_eq!(SnapshotId::INCREMENT.to_string(), "706f6c79617263682d696e63726d6e74");
 }
 
 #[test]

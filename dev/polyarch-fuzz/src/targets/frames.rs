@@ -8,7 +8,9 @@ use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, Cursor, NodeCodec};
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{FeedGroup, PeerMessage, PeerVersion};
-use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part};
+use polyarch_protocol::{
+    IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, WriteSet, compress_part, decompress_part,
+};
 use polyarch_transport::{FRAME_HEADER_BYTES, FrameDecoder, FrameError};
 
 /// An input is used both as a frame, whose first byte selects the decoder, and as a stream of frames.
@@ -85,6 +87,7 @@ pub(super) fn frame(bytes: &[u8]) {
         Some(b'a') => response_v3(bytes),
         Some(b'S') => _ = read_again(bytes, SystemRecord::decode, |record| record.encode().to_vec()),
         Some(b'R' | b'G') => snapshot_request(bytes),
+        Some(b'I') => _ = read_again(bytes, IncrementFetch::decode, IncrementFetch::encode),
         Some(b'N' | b'Y') => snapshot_part(bytes),
         Some(b'W') => write_set(bytes),
         // Expiries and cursors start with their version, not with a kind.

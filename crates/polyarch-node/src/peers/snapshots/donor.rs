@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{
-    LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotSource, SnapshotStep, compress_part,
+    IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotSource,
+    SnapshotStep, compress_part,
 };
 use polyarch_store::DonorRecords;
 use polyarch_transport::{Alpn, CloseCode, FrameWriter};
@@ -62,14 +63,16 @@ impl Donor {
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
             return give_up(&mut writer, format!("the donor is already sending {WALKS_MAX} snapshots")).await;
         };
-        let (walk, source) = match self.walk(request).await {
+        let (walk, mut source) = match self.walk(request).await {
             Ok(walk) => walk,
             Err(reason) => return give_up(&mut writer, reason).await,
         };
         let id = walk.begin.id;
         info!(%to, %id, "sending a snapshot");
         let compresses = accepts_compression && self.compression.applies_to(writer.connection().remote_address());
-        match self.clone().send(walk.clone(), source, &mut writer, compresses).await {
+        let donor = self.clone();
+        let scanned = walk.clone();
+        match send(&mut writer, move |parts| donor.read(&scanned, &mut source, parts, compresses)).await {
             Ok(records) => {
                 info!(%to, %id, records, "sent a snapshot");
                 self.walks.release(id);
@@ -80,6 +83,44 @@ impl Donor {
                 self.walks.hold(walk);
             }
         }
+    }
+
+    /// Serves a client's request for an incremental backup, as [`Donor::serve`] does for a full one.
+    pub(crate) async fn serve_increment(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String) {
+        let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
+            return give_up(&mut writer, format!("the donor is already sending {WALKS_MAX} snapshots")).await;
+        };
+        let mut source = match self.increment(frame).await {
+            Ok(source) => source,
+            Err(reason) => return give_up(&mut writer, reason).await,
+        };
+        let compresses = self.compression.applies_to(writer.connection().remote_address());
+        match send(&mut writer, move |parts| self.read_increment(&mut source, parts, compresses)).await {
+            Ok(()) => info!(%to, "sent an incremental backup"),
+            Err(reason) => {
+                warn!(%to, %reason, "an incremental backup was interrupted");
+                writer.reset(CloseCode::NONE);
+            }
+        }
+    }
+
+    async fn increment(&self, frame: &[u8]) -> Result<IncrementSource, String> {
+        let IncrementFetch { since } = IncrementFetch::decode(frame).map_err(|error| error.to_string())?;
+        let Pinned { pin } = self.pin().await?;
+        let source = IncrementSource::new(self.cluster_id, self.server_id, pin.start(), since, &self.log);
+        source.map_err(|error| error.to_string())
+    }
+
+    fn read_increment(
+        &self,
+        source: &mut IncrementSource,
+        parts: &mpsc::Sender<Vec<u8>>,
+        compresses: bool,
+    ) -> Result<(), String> {
+        while let Some(part) = source.next_part(&self.log).map_err(|error| error.to_string())? {
+            queue(parts, part.encode(), compresses)?;
+        }
+        Ok(())
     }
 
     /// The requested scan, if it is still held, or else a new scan.
@@ -110,36 +151,6 @@ impl Donor {
         pinned.await.map_err(|_| "the donor's log no longer accepts writes".to_owned())
     }
 
-    /// Reads on its own thread and sends the parts at the receiver's pace. Returns the number of records.
-    async fn send(
-        self: Arc<Self>,
-        walk: Arc<Walk>,
-        mut source: SnapshotSource,
-        writer: &mut FrameWriter,
-        compresses: bool,
-    ) -> Result<u64, String> {
-        let (sender, mut parts) = mpsc::channel(PARTS_AHEAD);
-        let reading = tokio::task::spawn_blocking(move || self.read(&walk, &mut source, &sender, compresses));
-        let stall_max = if writer.connection().alpn() == Alpn::Peer { MEMBER_STALL_MAX } else { STALL_MAX };
-        while let Some(part) = parts.recv().await {
-            writer.queue(&part);
-            writer.flush_unless_stalled(stall_max).await.map_err(|error| error.to_string())?;
-        }
-        let read = reading.await.map_err(|error| error.to_string())?;
-        match read {
-            Ok(records) => {
-                writer.finish().await.map_err(|error| error.to_string())?;
-                // Megabytes may still be buffered. They are within the receiver's window, so they wait only for the link.
-                writer.delivered().await.map_err(|error| error.to_string())?;
-                Ok(records)
-            }
-            Err(reason) => {
-                give_up(writer, reason.clone()).await;
-                Err(reason)
-            }
-        }
-    }
-
     fn read(
         &self,
         walk: &Walk,
@@ -154,12 +165,7 @@ impl Donor {
                 return Err("the donor merged another snapshot during the transfer".to_owned());
             }
             match source.poll(&records) {
-                SnapshotStep::Part(part) => {
-                    let part = if compresses { compress_part(part) } else { part };
-                    if parts.blocking_send(part).is_err() {
-                        return Err("the receiver disconnected".to_owned());
-                    }
-                }
+                SnapshotStep::Part(part) => queue(parts, part, compresses)?,
                 SnapshotStep::AwaitDurable => self.sync()?,
                 SnapshotStep::Done => return Ok(source.records()),
                 SnapshotStep::Failed(reason) => return Err(reason),
@@ -173,6 +179,37 @@ impl Donor {
         let _ = self.driver.send(ToDriver::Pin(sender));
         pinned.blocking_recv().map(drop).map_err(|_| "the donor's log no longer accepts writes".to_owned())
     }
+}
+
+/// Runs `read` on its own thread, and sends its parts at the receiver's pace.
+async fn send<T: Send + 'static>(
+    writer: &mut FrameWriter,
+    read: impl FnOnce(&mpsc::Sender<Vec<u8>>) -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let (sender, mut parts) = mpsc::channel(PARTS_AHEAD);
+    let reading = tokio::task::spawn_blocking(move || read(&sender));
+    let stall_max = if writer.connection().alpn() == Alpn::Peer { MEMBER_STALL_MAX } else { STALL_MAX };
+    while let Some(part) = parts.recv().await {
+        writer.queue(&part);
+        writer.flush_unless_stalled(stall_max).await.map_err(|error| error.to_string())?;
+    }
+    match reading.await.map_err(|error| error.to_string())? {
+        Ok(result) => {
+            writer.finish().await.map_err(|error| error.to_string())?;
+            // Megabytes may still be buffered. They are within the receiver's window, so they wait only for the link.
+            writer.delivered().await.map_err(|error| error.to_string())?;
+            Ok(result)
+        }
+        Err(reason) => {
+            give_up(writer, reason.clone()).await;
+            Err(reason)
+        }
+    }
+}
+
+fn queue(parts: &mpsc::Sender<Vec<u8>>, part: Vec<u8>, compresses: bool) -> Result<(), String> {
+    let part = if compresses { compress_part(part) } else { part };
+    parts.blocking_send(part).map_err(|_| "the receiver disconnected".to_owned())
 }
 
 pub(crate) async fn give_up(writer: &mut FrameWriter, reason: String) {
