@@ -1,21 +1,20 @@
 //! Offline reads of a backup.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Record, expiry};
+use polyarch_crdt::{Dot, FieldChange, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{RecordView, SiblingView};
-use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{KeyspaceId, RecordKey, split_element};
+use polyarch_protocol::{Change, Effect, KeyspaceId, RecordKey, WriteSet, key_change, split_element};
 use polyarch_redis::{Invocation, Source, SourcePage, Transaction, Value};
-use polyarch_store::files::Directory;
 use polyarch_store::state::{ScanBudget, ScanRange, StateBackend, StateError};
 use polyarch_store::{
-    AdoptError, DiskStore, JoinError, JoinProgress, OpenError, SnapshotError, SnapshotReceiver, StoreConfig,
-    VerifyError, verify_backup,
+    AdoptError, BackupChain, BackupLink, ChainError, DiskStore, JoinError, JoinProgress, OpenError, SnapshotError,
+    StoreConfig, VerifyError,
 };
 
 use crate::node::NodeBuilder;
@@ -34,7 +33,7 @@ pub struct BackupReader {
     store: DiskStore,
     catalog: Catalog,
     merging: Merging,
-    cluster_id: ClusterId,
+    chain: BackupChain,
 }
 
 /// Why a backup cannot be read. The backup is unchanged.
@@ -78,6 +77,19 @@ pub enum BackupReadError {
     /// The temporary store cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
+    /// The backups are not a chain, or it cannot stop at the requested point.
+    #[error(transparent)]
+    Chain(ChainError),
+}
+
+impl From<ChainError> for BackupReadError {
+    fn from(error: ChainError) -> Self {
+        match error {
+            ChainError::Verify(error) => Self::Verify(error),
+            ChainError::Damaged { backup, problems } => Self::Damaged { backup, problems },
+            error => Self::Chain(error),
+        }
+    }
 }
 
 impl NodeBuilder {
@@ -96,44 +108,32 @@ impl NodeBuilder {
         scratch: &Path,
         mut proceed: impl FnMut(&JoinProgress) -> bool,
     ) -> Result<BackupReader, BackupReadError> {
-        self.merge_backup(backup, scratch, &mut proceed)
+        self.read_backup_chain(BackupChain::new(BackupLink::verify(backup, backup)?)?, scratch, &mut proceed)
     }
 
-    /// Not generic, so that the store is not compiled again in the caller's crate.
-    fn merge_backup(
+    /// Like [`read_backup`](Self::read_backup), for a chain up to its stop point.
+    ///
+    /// # Errors
+    /// See [`BackupReadError`].
+    pub fn read_backup_chain(
         self,
-        backup: &Path,
+        chain: BackupChain,
         scratch: &Path,
         proceed: &mut dyn FnMut(&JoinProgress) -> bool,
     ) -> Result<BackupReader, BackupReadError> {
-        let damaged = |problems: String| BackupReadError::Damaged { backup: backup.to_owned(), problems };
-        let changed = || damaged("it changed while it was being read".to_owned());
-        let report = verify_backup(backup)?;
-        let cluster_id = match &report.survey {
-            Some(survey) if report.is_clean() => survey.begin.cluster_id,
-            _ => return Err(damaged(report.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))),
-        };
-        let unreadable = |source| VerifyError::Unreadable { path: backup.to_owned(), source };
-        let files = Directory::existing(backup).map_err(unreadable)?;
-        let snapshot = SnapshotReceiver::read_backup(files)?.ok_or_else(changed)?;
-
         let mut config = StoreConfig::default();
         // The backend with bounded memory, if this build has it.
         config.state.backend = Some(StateBackend::Fjall).filter(|backend| backend.is_built());
         let (mut store, frontier, _) = DiskStore::open_directory(scratch, &config)?;
         store.sync().map_err(OpenError::Log)?;
-        let joined = store.begin_join(snapshot, &frontier).map_err(|_| changed())?.run(proceed)?;
+        let joined = chain.merge(&mut store, &frontier, proceed)?;
         store.adopt(joined, &frontier)?;
         store.publish_staged();
 
-        let mut system = Vec::new();
-        for entry in store.reader().iter(ScanRange::prefix(KeyspaceId::SYSTEM, b""), PAGE) {
-            let (key, record) = entry?;
-            system.push((key, Arc::unwrap_or_clone(record)));
-        }
+        let catalog = Catalog::load(&system_records(&store)?);
         // There is no driver to report a failing rule to.
         let merging = Merging::new(self.rules, mpsc::channel().0);
-        Ok(BackupReader { store, catalog: Catalog::load(&system), merging, cluster_id })
+        Ok(BackupReader { store, catalog, merging, chain })
     }
 }
 
@@ -203,6 +203,45 @@ impl BackupReader {
         commands.into_iter().map(|mut command| Ok(transaction.run(source(), &mut command)?)).collect()
     }
 
+    /// Passes the keys of a keyspace that were written after the chain's stop point, and then lost that value, field or
+    /// element to a delete. A key can be passed several times.
+    ///
+    /// # Errors
+    /// [`BackupReadError::UnknownKeyspace`], or if the chain cannot be read.
+    pub fn deleted_later(&self, keyspace: &str, visit: &mut dyn FnMut(&[u8])) -> Result<(), BackupReadError> {
+        let (id, definition) = self.catalog.keyspace(keyspace).ok_or_else(|| self.unknown_keyspace(keyspace))?;
+        // A truncation gives the name a new id.
+        let mut ids = BTreeSet::from([id]);
+        let mut system: BTreeMap<RecordKey, Record> = system_records(&self.store)?.into_iter().collect();
+        let kept = self.chain.kept();
+        let mut applied = kept.clone();
+        let is_later_delete = |change: &Change| {
+            change.effect == Effect::Delete && change.supersedes.iter().any(|dot| !kept.includes(*dot))
+        };
+        self.chain.read_omitted(&mut |WriteSet { dot, hlc, changes, .. }| {
+            let mut changes_catalog = false;
+            for change in changes {
+                if change.keyspace == KeyspaceId::SYSTEM {
+                    let Change { field, supersedes, effect, .. } = &change;
+                    let field_change = FieldChange { path: field, supersedes, put: effect.value() };
+                    let _ = system.entry(change.record_key()).or_default().apply(dot, hlc, &field_change, &applied);
+                    changes_catalog = true;
+                } else if ids.contains(&change.keyspace)
+                    && is_later_delete(&change)
+                    && let Some(deleted) = key_change(change, definition.kind)
+                {
+                    visit(&deleted.key);
+                }
+            }
+            applied.reach(dot);
+            if changes_catalog {
+                let records: Vec<_> = system.clone().into_iter().collect();
+                ids.extend(Catalog::load(&records).keyspace(&definition.name).map(|(id, _)| id));
+            }
+        })?;
+        Ok(())
+    }
+
     fn unknown_keyspace(&self, name: &str) -> BackupReadError {
         let mut known: Vec<String> =
             self.catalog.keyspaces().map(|(_, definition, _)| definition.name.clone()).collect();
@@ -211,12 +250,12 @@ impl BackupReader {
     }
 
     fn renderer(&self, name: &str) -> Result<Renderer<'_>, BackupReadError> {
-        let Self { catalog, merging, cluster_id, .. } = self;
+        let Self { catalog, merging, chain, .. } = self;
         let (keyspace, definition) = catalog.keyspace(name).ok_or_else(|| self.unknown_keyspace(name))?;
         if keyspace.is_redis() {
             return Err(BackupReadError::Redis(name.to_owned()));
         }
-        Ok(Renderer { catalog, merging, cluster_id: *cluster_id, keyspace, kind: definition.kind })
+        Ok(Renderer { catalog, merging, cluster_id: chain.cluster_id(), keyspace, kind: definition.kind })
     }
 }
 
@@ -241,6 +280,15 @@ impl Source for StoredRecords<'_> {
     fn reserve(&mut self, _bytes: usize) -> Result<(), StateError> {
         Ok(())
     }
+}
+
+fn system_records(store: &DiskStore) -> Result<Vec<(RecordKey, Record)>, StateError> {
+    let mut system = Vec::new();
+    for entry in store.reader().iter(ScanRange::prefix(KeyspaceId::SYSTEM, b""), PAGE) {
+        let (key, record) = entry?;
+        system.push((key, Arc::unwrap_or_clone(record)));
+    }
+    Ok(system)
 }
 
 fn now_ms() -> u64 {

@@ -78,12 +78,16 @@ pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
-pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, check_restore_target, restore, restore_placement};
+pub use lifecycle::restore::{
+    RestoreError, RestoreSource, Restored, RestoredNode, check_restore_target, restore, restore_node,
+    restore_placement, restore_placement_chain,
+};
 pub use long_work::work_on;
 pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
 pub use polyarch_store::state::StateBackend;
+pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use polyarch_transport::tcp::ClientCertificate;
 pub use polyarch_transport::{CongestionControl, PlacementName};
 pub use pubsub::mailboxes::ReceivedMessage;

@@ -4,7 +4,8 @@
 //! the result of applying them, and is written by background checkpoints. The [memtable] holds the changes in between.
 //! [`Store`] combines the three for the replica, and [`verify()`] checks them against each other. Data that a peer's
 //! log no longer has arrives as a snapshot ([`SnapshotReceiver`]), and is merged while the store runs
-//! ([`Store::begin_join`]). A backup is a stored snapshot ([`BackupDirectory`], [`verify_backup`]).
+//! ([`Store::begin_join`]). A backup is a stored snapshot ([`BackupDirectory`], [`verify_backup`]), which increments can
+//! continue ([`BackupChain`]).
 
 pub mod files;
 pub mod host;
@@ -34,6 +35,7 @@ pub use maintenance::backup::{
     BackupDirectory, BackupDirectoryError, BackupManifest, BackupOrigin, BackupReport, BackupSurvey, SurveyError,
     verify_backup,
 };
+pub use maintenance::backup_chain::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use maintenance::convert::{ConvertError, ConvertPhase, ConvertProgress, Converted, convert};
 pub use maintenance::rebuild::Rebuild;
 pub use maintenance::repair::{

@@ -2,17 +2,20 @@
 //!
 //! `restoring.toml` is written first, with the future contents of `identity.toml`, and renaming it is the last step. A
 //! directory that a crash left half restored is therefore recognizable: the next `restore` starts over, and `serve`
-//! rejects it.
+//! rejects it. The root is begun before its placements and renamed after them, so a node never starts with a part of
+//! one restore.
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{KeyspaceId, PlacementDirectory, Storage};
 use polyarch_store::files::{Directory, Files, is_lost_and_found};
 use polyarch_store::{
-    AdoptError, BackupManifest, BackupReport, DirectoryLock, DiskStore, JoinError, JoinProgress, LockError, OpenError,
-    SnapshotError, SnapshotReceiver, VerifyError, verify_backup,
+    AdoptError, BackupChain, BackupLink, BackupManifest, ChainError, DirectoryLock, DiskStore, JoinError, JoinProgress,
+    LockError, OpenError, SnapshotError, VerifyError,
 };
 use polyarch_transport::{Credentials, PlacementName};
 
@@ -25,6 +28,7 @@ use crate::lifecycle::init::{
     IDENTITY_FILE, NodeIdentity, RESTORING_FILE, check_vacant, credentials, identified, identity, lock_vacant,
     restore_is_unfinished,
 };
+use crate::lifecycle::placements::{create_directories, identity_in};
 
 /// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +37,18 @@ pub struct Restored {
     pub identity: NodeIdentity,
     /// The manifest of the backup.
     pub manifest: BackupManifest,
+}
+
+/// The result of [`restore_node`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RestoredNode {
+    /// The restored root.
+    pub root: Restored,
+    /// The placements that were not restored, because the data directory has them.
+    pub kept: Vec<PlacementName>,
+    /// The placements that have holders according to the restored root.
+    pub advertised: Vec<PlacementName>,
 }
 
 /// Why nothing was restored. The backup is never changed.
@@ -111,6 +127,19 @@ pub enum RestoreError {
     /// The data was written but not installed. The data directory is not restored.
     #[error(transparent)]
     Adopt(#[from] AdoptError),
+    /// The backups are not a chain, or it cannot stop at the requested point. The data directory is unchanged.
+    #[error(transparent)]
+    Chain(ChainError),
+}
+
+impl From<ChainError> for RestoreError {
+    fn from(error: ChainError) -> Self {
+        match error {
+            ChainError::Verify(error) => Self::Verify(error),
+            ChainError::Damaged { backup, problems } => Self::Backup { backup, problems },
+            error => Self::Chain(error),
+        }
+    }
 }
 
 impl RestoreError {
@@ -129,6 +158,12 @@ pub struct RestoreSource {
     pub of_any_authority: bool,
 }
 
+impl RestoreSource {
+    fn chain(&self) -> Result<BackupChain, ChainError> {
+        BackupChain::new(BackupLink::verify(&self.backup, &self.backup)?)
+    }
+}
+
 /// Restores the backup in `source` into the empty or missing data directory of `config`. The directory gets the server
 /// id of the certificate, whichever node the backup was taken from. The backup is verified first. `may_continue` is
 /// called every few thousand records. The restore reads the backup a few times and writes it once, and needs as much
@@ -143,7 +178,47 @@ pub fn restore(
     source: &RestoreSource,
     mut may_continue: impl FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
-    restore_as(config, None, source, &mut may_continue)
+    check_restore_target(config)?;
+    let chain = source.chain()?;
+    let target = Target::check(config.clone(), None, &chain, source.of_any_authority)?;
+    target.restore(&mut may_continue)
+}
+
+/// [`restore`] for the chains of the root and of placements, all of which the certificate must permit. A placement that
+/// the data directory already has is kept. The node cannot start before all chains are restored.
+///
+/// # Errors
+/// As for [`restore`] and [`restore_placement`].
+pub fn restore_node(
+    settings: &NodeSettings,
+    root: &BackupChain,
+    placements: &[(PlacementName, BackupChain)],
+    of_any_authority: bool,
+    may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
+) -> Result<RestoredNode, RestoreError> {
+    let root_id = root.cluster_id();
+    let root = Target::check(settings.config.clone(), None, root, of_any_authority)?;
+    let mut targets = Vec::new();
+    let mut kept = Vec::new();
+    for (name, chain) in placements {
+        let config = settings.for_placement(name).config;
+        if NodeIdentity::read(&config.data_dir)?.is_some() {
+            identity_in(&config.data_dir, root_id.of_placement(name.as_str()), root.identity.server_id)?;
+            kept.push(name.clone());
+        } else {
+            targets.push(Target::check(config, Some((name, root_id)), chain, of_any_authority)?);
+        }
+    }
+    let directory = root.build(may_continue)?;
+    for target in &targets {
+        target.build(may_continue)?;
+    }
+    for target in targets {
+        target.commit()?;
+    }
+    let is_held = |name: &&str| directory.holders(name).any(|(_, status)| !status.has_left());
+    let advertised = directory.names().filter(is_held).filter_map(|name| name.parse().ok()).collect();
+    Ok(RestoredNode { root: root.commit()?, kept, advertised })
 }
 
 /// [`restore`] for a placement. The root must be restored or joined first, and the certificate must permit the placement.
@@ -156,49 +231,109 @@ pub fn restore_placement(
     source: &RestoreSource,
     mut may_continue: impl FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
-    let (credentials, identity) = identified(&root.config)?;
-    if !credentials.permits(placement) {
-        let problem = format!("{} does not permit placement `{placement}`", root.config.cert.display());
-        return Err(StartError::Placement { problem }.into());
-    }
-    let root_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
-    let target = (placement, root_id.of_placement(placement.as_str()));
-    restore_as(&root.for_placement(placement).config, Some(target), source, &mut may_continue)
+    restore_placement_chain(root, placement, &source.chain()?, source.of_any_authority, &mut may_continue)
 }
 
-/// `placement`: the name and the id of the target, unless it is the root.
-fn restore_as(
-    config: &NodeConfig,
-    placement: Option<(&PlacementName, ClusterId)>,
-    source: &RestoreSource,
+/// [`restore_placement`] for a chain.
+///
+/// # Errors
+/// As for [`restore_placement`].
+pub fn restore_placement_chain(
+    root: &NodeSettings,
+    placement: &PlacementName,
+    chain: &BackupChain,
+    of_any_authority: bool,
     may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
 ) -> Result<Restored, RestoreError> {
-    let (credentials, cluster, server_id) = credentials(config)?;
-    let directory = &config.data_dir;
-    let is_begun = restore_is_unfinished(directory)?;
-    if !is_begun {
-        check_vacant(directory)?;
+    let (_, identity) = identified(&root.config)?;
+    let root_id = identity.parsed_cluster_id().expect("NodeIdentity::read checks it");
+    let config = root.for_placement(placement).config;
+    Target::check(config, Some((placement, root_id)), chain, of_any_authority)?.restore(may_continue)
+}
+
+/// The directory of the root or of one placement, and a chain that may be restored into it.
+struct Target<'a> {
+    config: NodeConfig,
+    chain: &'a BackupChain,
+    identity: NodeIdentity,
+}
+
+impl<'a> Target<'a> {
+    /// Changes nothing. `placement` is the target's name and the id of its root, unless the target is the root.
+    fn check(
+        config: NodeConfig,
+        placement: Option<(&PlacementName, ClusterId)>,
+        chain: &'a BackupChain,
+        of_any_authority: bool,
+    ) -> Result<Self, RestoreError> {
+        let (credentials, cluster, server_id) = credentials(&config)?;
+        if let Some((name, _)) = placement.filter(|(name, _)| !credentials.permits(name)) {
+            let problem = format!("{} does not permit placement `{name}`", config.cert.display());
+            return Err(StartError::Placement { problem }.into());
+        }
+        if !restore_is_unfinished(&config.data_dir)? {
+            check_vacant(&config.data_dir)?;
+        }
+        let backup = chain.full().name();
+        let found = &chain.full().manifest().cluster;
+        if *found != cluster {
+            return Err(RestoreError::OtherCluster {
+                backup: backup.to_owned(),
+                found: found.clone(),
+                wanted: cluster,
+            });
+        }
+        // All backups of a chain have one cluster id, so the CA may have been replaced before the last.
+        if let Some(last) = chain.links().last().filter(|_| !of_any_authority) {
+            check_authority(last.name(), last.manifest(), &credentials)?;
+        }
+        let placement = placement.map(|(name, root_id)| (name, root_id.of_placement(name.as_str())));
+        check_placement(backup, chain.cluster_id(), placement)?;
+        let mut identity = identity(cluster, chain.cluster_id(), server_id);
+        // Backups and directories raise their formats together.
+        identity.format = chain.links().map(|link| link.manifest().format).fold(identity.format, u32::max);
+        Ok(Self { config, chain, identity })
     }
-    let (manifest, cluster_id) = verified(&source.backup, &cluster)?;
-    if !source.of_any_authority {
-        check_authority(&source.backup, &manifest, &credentials)?;
+
+    fn restore(self, may_continue: &mut dyn FnMut(&JoinProgress) -> bool) -> Result<Restored, RestoreError> {
+        self.build(may_continue)?;
+        self.commit()
     }
-    check_placement(&source.backup, cluster_id, placement)?;
-    if placement.is_some() {
-        super::placements::create_directories(directory)?;
+
+    /// Loads the chain into an empty store, in the same way as a peer's snapshot. Returns the placements that it lists.
+    fn build(&self, may_continue: &mut dyn FnMut(&JoinProgress) -> bool) -> Result<PlacementDirectory, RestoreError> {
+        let directory = &self.config.data_dir;
+        if self.chain.cluster_id().is_of_placement() {
+            create_directories(directory)?;
+        }
+        if restore_is_unfinished(directory)? {
+            clear(directory, RESTORING_FILE)?;
+            self.identity.write_as(RESTORING_FILE, directory)?;
+        } else {
+            let _lock = lock_vacant(directory)?;
+            self.identity.write_as(RESTORING_FILE, directory)?;
+        }
+        let (mut store, frontier, _) = DiskStore::open_directory(directory, &store_config(&self.config))?;
+        store.sync().map_err(OpenError::Log)?;
+        let joined = self.chain.merge(&mut store, &frontier, may_continue)?;
+        let _restored = store.adopt(joined, &frontier)?;
+        store.publish_staged();
+        if let Some(Err(error)) = store.take_retired().map(polyarch_store::RetiredState::remove) {
+            tracing::warn!(%error, "cannot remove the empty state store; the first start removes it");
+        }
+        let system = store.keyspace_records(KeyspaceId::SYSTEM).map_err(JoinError::Storage)?;
+        Ok(Catalog::load(&system).directory().clone())
     }
-    // Backups and directories raise their formats together.
-    let identity = NodeIdentity { format: manifest.format, ..identity(cluster, cluster_id, server_id) };
-    if is_begun {
-        clear(directory, RESTORING_FILE)?;
-        identity.write_as(RESTORING_FILE, directory)?;
-    } else {
-        let _lock = lock_vacant(directory)?;
-        identity.write_as(RESTORING_FILE, directory)?;
+
+    /// The step after which the directory counts as restored.
+    fn commit(self) -> Result<Restored, RestoreError> {
+        let directory = &self.config.data_dir;
+        let io = |source| RestoreError::Io { path: directory.join(IDENTITY_FILE), source };
+        let files = Directory::existing(directory).map_err(io)?;
+        files.rename(RESTORING_FILE, IDENTITY_FILE).map_err(io)?;
+        files.sync_directory().map_err(io)?;
+        Ok(Restored { identity: self.identity, manifest: self.chain.full().manifest().clone() })
     }
-    build(config, &source.backup, may_continue)?;
-    commit(directory)?;
-    Ok(Restored { identity, manifest })
 }
 
 /// Checks the certificate and the data directory as [`restore`] does, so that a caller can fail before it fetches a
@@ -213,25 +348,6 @@ pub fn check_restore_target(config: &NodeConfig) -> Result<(), StartError> {
     }
     DirectoryLock::share_existing(&config.data_dir).map_err(OpenError::Locked)?;
     Ok(())
-}
-
-/// Verifies the backup, and that it belongs to the cluster.
-fn verified(backup: &Path, cluster: &str) -> Result<(BackupManifest, ClusterId), RestoreError> {
-    let BackupReport { manifest, survey, problems, .. } = verify_backup(backup)?;
-    match (manifest, survey) {
-        (Some(manifest), Some(_)) if problems.is_empty() && manifest.cluster != cluster => {
-            Err(RestoreError::OtherCluster {
-                backup: backup.to_owned(),
-                found: manifest.cluster,
-                wanted: cluster.to_owned(),
-            })
-        }
-        (Some(manifest), Some(survey)) if problems.is_empty() => Ok((manifest, survey.begin.cluster_id)),
-        _ => {
-            let problems = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-            Err(RestoreError::Backup { backup: backup.to_owned(), problems })
-        }
-    }
 }
 
 fn check_placement(
@@ -284,37 +400,4 @@ pub(super) fn clear(directory: &Path, marker: &str) -> Result<(), RestoreError> 
         removed.map_err(io(&path))?;
     }
     Ok(())
-}
-
-/// Loads the backup into an empty store, in the same way as a peer's snapshot.
-fn build(
-    config: &NodeConfig,
-    backup: &Path,
-    may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
-) -> Result<(), RestoreError> {
-    let io = |source| RestoreError::Io { path: backup.to_owned(), source };
-    let files = Directory::existing(backup).map_err(io)?;
-    let no_longer = || RestoreError::Backup {
-        backup: backup.to_owned(),
-        problems: "the backup changed during the restore".to_owned(),
-    };
-    let snapshot = SnapshotReceiver::read_backup(files)?.ok_or_else(no_longer)?;
-    let (mut store, frontier, _) = DiskStore::open_directory(&config.data_dir, &store_config(config))?;
-    store.sync().map_err(OpenError::Log)?;
-    let job = store.begin_join(snapshot, &frontier).map_err(|_| no_longer())?;
-    let joined = job.run(may_continue)?;
-    let _restored = store.adopt(joined, &frontier)?;
-    store.publish_staged();
-    if let Some(Err(error)) = store.take_retired().map(polyarch_store::RetiredState::remove) {
-        tracing::warn!(%error, "cannot remove the empty state store; the first start removes it");
-    }
-    Ok(())
-}
-
-/// The step after which the directory counts as restored.
-fn commit(directory: &Path) -> Result<(), RestoreError> {
-    let io = |source| RestoreError::Io { path: directory.join(IDENTITY_FILE), source };
-    let files = Directory::existing(directory).map_err(io)?;
-    files.rename(RESTORING_FILE, IDENTITY_FILE).map_err(io)?;
-    files.sync_directory().map_err(io)
 }

@@ -5,19 +5,23 @@
 //! | `backup.snapshot` | the parts as the donor sent them, in the file format of [`SnapshotReceiver`] |
 //! | `manifest.toml` | the backup's source and contents; written last, so it marks the backup as complete |
 //! | `LOCK` | locked by the process that creates the backup; meaningless afterwards |
+//! | `placements.toml`, `placements/` | the list and the backups of the cluster's placements, which the caller writes |
 //!
 //! The manifest's numbers come from reading the file back ([`BackupSurvey`]), both at the end of a backup and in
 //! [`verify_backup`]. The manifest therefore describes what was actually written.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use polyarch_crdt::{AppliedSet, Dot, FieldPath, Origin};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin};
 use polyarch_protocol::catalog::stored_level;
 use polyarch_protocol::schema::level_key;
 use polyarch_protocol::{
-    ChainHeads, KeyspaceId, Level, LogPosition, SnapshotBegin, SnapshotPart, WriteSet, WriteSetError, one_line,
+    ChainHead, ChainHeads, KeyspaceId, Level, LogPosition, SnapshotBegin, SnapshotId, SnapshotPart, WriteSet,
+    WriteSetError, one_line,
 };
 use serde::{Deserialize, Serialize};
 
@@ -71,6 +75,9 @@ pub struct BackupManifest {
     /// SHA-256 fingerprint of the CA certificate that the donor trusted, 64 hex digits. `None` if the program that
     /// created the backup did not record it.
     pub authority: Option<String>,
+    /// Whether the backup has only the write sets after V, and no records. Releases before 0.5 reject the key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incremental: bool,
 }
 
 /// The facts about a backup that only its creator knows.
@@ -104,6 +111,8 @@ pub struct BackupSurvey {
     pub bytes: u64,
     /// BLAKE3 of the file, 64 hex digits.
     pub blake3: String,
+    /// The greatest timestamp of V and of the write sets.
+    pub hlc: Hlc,
 }
 
 /// Why a backup's file is unusable. Nothing was changed.
@@ -173,6 +182,28 @@ impl BackupManifest {
         }
     }
 
+    /// Reads W with its hashes from the end of the backup's file, which is at the offset `end` of `file`. Nothing else
+    /// is read or verified.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if the file does not end with the applied-set of this manifest.
+    pub fn read_heads(&self, file: &fs::File, end: u64) -> io::Result<ChainHeads> {
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the backup's file does not match its manifest");
+        let mut heads = BTreeMap::new();
+        for gtid in &self.holds {
+            let dot: Dot = gtid.parse().map_err(|_| invalid())?;
+            heads.insert(dot.origin, ChainHead { seq: dot.seq, ..ChainHead::NONE });
+        }
+        // Hashes have a fixed length, so the GTIDs determine the length of the last part.
+        let mut part = SnapshotPart::End(heads.into()).encode();
+        let start = end.checked_sub(part.len() as u64).ok_or_else(invalid)?;
+        file.read_exact_at(&mut part, start)?;
+        match SnapshotPart::decode(&part) {
+            Ok(SnapshotPart::End(heads)) if gtids(heads.applied()) == self.holds => Ok(heads),
+            _ => Err(invalid()),
+        }
+    }
+
     /// Completes a backup whose file was fully received: reads the file once, then writes and returns the manifest.
     ///
     /// # Errors
@@ -197,6 +228,7 @@ impl BackupManifest {
             holds: gtids(survey.end.applied()),
             log_end: survey.log_end.map(|end| end.to_string()),
             authority: Some(authority),
+            incremental: survey.begin.id == SnapshotId::INCREMENT,
         };
         let failed = SnapshotError::io("write the manifest of");
         let text = toml::to_string(&manifest).map_err(io::Error::other);
@@ -226,6 +258,7 @@ impl BackupManifest {
         if let Some(log_end) = &self.log_end {
             compare("log_end", log_end.clone(), survey.log_end.map_or("none".to_owned(), |end| end.to_string()));
         }
+        compare("incremental", self.incremental.to_string(), (survey.begin.id == SnapshotId::INCREMENT).to_string());
         compare("bytes", self.bytes.to_string(), survey.bytes.to_string());
         compare("blake3", self.blake3.clone(), survey.blake3.clone());
         differences
@@ -261,7 +294,8 @@ impl BackupSurvey {
         let bytes = crate::files::LogFile::len(&file).map_err(SnapshotError::io("find the length of"))?;
         let mut frames = Frames::new(file, Some(bytes))?;
         let Some(SnapshotPart::Begin(begin)) = frames.next()? else { return Err(SurveyError::NotWhole) };
-        let mut walk = Walk { heads: begin.start.heads.clone(), write_sets: 0, level: Level::default() };
+        let mut walk =
+            Walk { heads: begin.start.heads.clone(), write_sets: 0, level: Level::default(), hlc: begin.start.hlc };
         let mut sequence = Sequence::new(begin);
         while let Some(part) = frames.next()? {
             sequence = sequence.followed_by(&part)?;
@@ -286,6 +320,7 @@ impl BackupSurvey {
             log_end: sequence.log_end(),
             bytes,
             blake3: hash(&directory.join(BACKUP)).map_err(SnapshotError::io("read"))?,
+            hlc: walk.hlc,
         };
         Ok((survey, walk.level.data_format()))
     }
@@ -296,6 +331,7 @@ struct Walk {
     heads: ChainHeads,
     write_sets: u64,
     level: Level,
+    hlc: Hlc,
 }
 
 /// Whether a key is that of the record which finishes an upgrade.
@@ -306,7 +342,8 @@ fn is_level(keyspace: KeyspaceId, key: &[u8]) -> bool {
 impl Walk {
     /// Adds the next write set unless it is a duplicate. A resumed transfer repeats some.
     fn extend(&mut self, bytes: &[u8]) -> Result<(), SurveyError> {
-        let WriteSet { dot, changes, .. } = WriteSet::decode(bytes)?;
+        let WriteSet { dot, hlc, changes, .. } = WriteSet::decode(bytes)?;
+        self.hlc = self.hlc.max(hlc);
         let levels = changes.iter().filter(|change| is_level(change.keyspace, &change.key));
         for value in levels.filter_map(|change| change.effect.value()) {
             self.level = self.level.max(stored_level(value));
@@ -445,10 +482,10 @@ impl BackupDirectory {
         if path.join(MANIFEST).exists() {
             return Err(BackupDirectoryError::Complete(path.to_owned()));
         }
-        let temporary = format!("{MANIFEST}.tmp");
+        let own = [BACKUP, "LOCK", "manifest.toml.tmp", "placements", "placements.toml", "placements.toml.tmp"];
         for entry in fs::read_dir(path).map_err(io)? {
             let entry = entry.map_err(io)?;
-            let is_own = [BACKUP, "LOCK", temporary.as_str()].iter().any(|own| entry.file_name() == **own);
+            let is_own = own.iter().any(|own| entry.file_name() == **own);
             if !is_own && !crate::files::is_lost_and_found(&entry) {
                 return Err(BackupDirectoryError::Foreign(path.to_owned()));
             }

@@ -1,6 +1,7 @@
 //! Maintenance of a data directory: backup, verification, repair and salvage.
 
 pub(crate) mod backup;
+pub(crate) mod backup_chain;
 pub(crate) mod convert;
 pub(crate) mod rebuild;
 pub(crate) mod repair;

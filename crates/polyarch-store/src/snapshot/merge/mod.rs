@@ -332,6 +332,11 @@ impl<F: Files, S: StateStore> Joined<F, S> {
         self.replay.checkpoint(end, Provenance::Joined(own.clone()))
     }
 
+    /// Applies write sets that continue the snapshot, and skips those that are applied.
+    pub(crate) fn apply(&mut self, write_sets: &[Bytes]) -> Result<(), JoinError> {
+        self.replay.apply_all(write_sets)
+    }
+
     /// W of the snapshot: the donor's chain heads at its end.
     pub fn snapshot_heads(&self) -> &ChainHeads {
         self.snapshot.heads().expect("only a whole snapshot is joined")
@@ -388,7 +393,7 @@ impl<S: StateStore> RetiredState<S> {
 }
 
 impl JoinProgress {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { phase: JoinPhase::Records, records: 0, write_sets: 0 }
     }
 }

@@ -1,0 +1,343 @@
+//! Chains of backups: a full backup and its increments, up to their end or to a stop point.
+//!
+//! The records of a full backup are of no single moment before its end, so a stop point can only be in the increments.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use polyarch_crdt::{AppliedSet, Dot, Hlc};
+use polyarch_protocol::peer::ClusterId;
+use polyarch_protocol::{ChainHeads, Frontier, SnapshotPart, WriteSet, WriteSetError};
+
+use super::backup::{BackupManifest, BackupReport, BackupSurvey, verify_backup};
+use super::verify::VerifyError;
+use crate::files::{Directory, Files, LogFile};
+use crate::snapshot::merge::{JoinError, JoinProgress, Joined};
+use crate::snapshot::{BACKUP, Frames, SnapshotError, SnapshotReceiver};
+use crate::state::DiskState;
+use crate::store::DiskStore;
+
+/// A verified backup, full or incremental.
+#[derive(Debug, Clone)]
+pub struct BackupLink {
+    directory: PathBuf,
+    name: PathBuf,
+    manifest: BackupManifest,
+    survey: BackupSurvey,
+}
+
+/// A verified full backup with its increments, of the root or of one placement.
+#[derive(Debug, Clone)]
+pub struct BackupChain {
+    full: BackupLink,
+    increments: Vec<BackupLink>,
+    /// The end of the last backup.
+    heads: ChainHeads,
+    /// The write sets before the stop point.
+    kept: AppliedSet,
+}
+
+/// Where a recovery stops. It also omits every write set that depends on an omitted one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopPoint {
+    /// Omits the write sets whose timestamp is after this time, in Unix milliseconds.
+    Until(u64),
+    /// Omits these write sets. Of those that follow the first of them in the chain, it keeps only older ones.
+    Before(Vec<Dot>),
+}
+
+/// Why backups cannot be used as a chain. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ChainError {
+    /// A directory cannot be read.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
+    /// A backup's file cannot be read any more.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// A backup has changed since its verification.
+    #[error("a backup contains an invalid write set: {0}")]
+    WriteSet(#[from] WriteSetError),
+    /// A backup is incomplete or corrupt.
+    #[error("{} is not an intact backup: {problems}", backup.display())]
+    Damaged {
+        /// Its name.
+        backup: PathBuf,
+        /// The problems that verification found.
+        problems: String,
+    },
+    /// The first backup is an increment.
+    #[error("{} is an increment; pass its full backup first, and then each increment in order", .0.display())]
+    NoFull(PathBuf),
+    /// A later backup is a full one.
+    #[error("{} is a full backup, but of several backups only the first can be; pass one chain", .0.display())]
+    SecondFull(PathBuf),
+    /// An increment has another cluster id.
+    #[error("{} belongs to another cluster or placement than the backups before it", .0.display())]
+    Foreign(PathBuf),
+    /// An increment begins after the end of the backups before it.
+    #[error(
+        "the chain has a gap: {} continues from {missing}, which the backups before it are missing; pass every \
+         increment, oldest first", backup.display()
+    )]
+    Gap {
+        /// Its name.
+        backup: PathBuf,
+        /// A missing write set.
+        missing: Dot,
+    },
+    /// An increment has other write sets with the same GTIDs.
+    #[error("{} has another history up to {dot} than the backups before it", backup.display())]
+    Fork {
+        /// Its name.
+        backup: PathBuf,
+        /// The end of both histories.
+        dot: Dot,
+    },
+    /// The full backup has write sets that the stop point omits.
+    #[error(
+        "the stop point is before the end of the full backup {}, which was completed at {time}; use the chain of an \
+         older full backup", backup.display()
+    )]
+    StopInFull {
+        /// Its name.
+        backup: PathBuf,
+        /// The time in its manifest.
+        time: String,
+    },
+}
+
+impl BackupLink {
+    /// Verifies the backup in `directory`. Errors call it `name`, which can be that of its archive.
+    ///
+    /// # Errors
+    /// [`ChainError::Verify`] and [`ChainError::Damaged`].
+    pub fn verify(directory: &Path, name: &Path) -> Result<Self, ChainError> {
+        Self::of(directory, name, verify_backup(directory)?)
+    }
+
+    /// Like [`BackupLink::verify`], with the result of [`verify_backup`].
+    ///
+    /// # Errors
+    /// [`ChainError::Damaged`].
+    pub fn of(directory: &Path, name: &Path, report: BackupReport) -> Result<Self, ChainError> {
+        let problems: Vec<String> = report.problems.iter().map(ToString::to_string).collect();
+        match (report.manifest, report.survey) {
+            (Some(manifest), Some(survey)) if problems.is_empty() => {
+                Ok(Self { directory: directory.to_owned(), name: name.to_owned(), manifest, survey })
+            }
+            _ => Err(ChainError::Damaged { backup: name.to_owned(), problems: problems.join("; ") }),
+        }
+    }
+
+    /// Its name in messages.
+    pub fn name(&self) -> &Path {
+        &self.name
+    }
+
+    /// Its manifest.
+    pub fn manifest(&self) -> &BackupManifest {
+        &self.manifest
+    }
+
+    /// Reads its write sets, a part at a time.
+    fn read<E: From<SnapshotError>>(&self, visit: &mut dyn FnMut(Vec<Bytes>) -> Result<(), E>) -> Result<(), E> {
+        let file = Directory::existing(&self.directory).and_then(|files| files.open_to_read(BACKUP));
+        let file = file.map_err(SnapshotError::io("open"))?;
+        let bytes = LogFile::len(&file).map_err(SnapshotError::io("find the length of"))?;
+        if bytes != self.survey.bytes {
+            return Err(changed().into());
+        }
+        let mut frames = Frames::new(file, Some(bytes))?;
+        while let Some(part) = frames.next()? {
+            if let SnapshotPart::Log(write_sets) = part {
+                visit(write_sets)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl BackupChain {
+    /// Begins a chain.
+    ///
+    /// # Errors
+    /// [`ChainError::NoFull`].
+    pub fn new(full: BackupLink) -> Result<Self, ChainError> {
+        if full.manifest.incremental {
+            return Err(ChainError::NoFull(full.name));
+        }
+        let heads = full.survey.end.clone();
+        Ok(Self { full, increments: Vec::new(), kept: heads.applied().clone(), heads })
+    }
+
+    /// Appends an increment, and removes any stop point. The increment may overlap the chain.
+    ///
+    /// # Errors
+    /// If it does not continue the chain, which is then unchanged.
+    pub fn push(&mut self, link: BackupLink) -> Result<(), ChainError> {
+        if link.survey.begin.cluster_id != self.cluster_id() {
+            return Err(ChainError::Foreign(link.name));
+        }
+        if !link.manifest.incremental {
+            return Err(ChainError::SecondFull(link.name));
+        }
+        let start = &link.survey.begin.start.heads;
+        let missing = start.applied().since(self.heads.applied()).iter().next();
+        if let Some(missing) = missing {
+            return Err(ChainError::Gap { backup: link.name, missing });
+        }
+        let mut heads = self.heads.clone();
+        link.read::<ChainError>(&mut |write_sets| {
+            for bytes in write_sets {
+                let dot = WriteSet::peek_dot(&bytes)?;
+                if dot.seq == heads.applied().seq(dot.origin) + 1 {
+                    heads.extend(dot, &bytes);
+                }
+            }
+            Ok(())
+        })?;
+        if let Some(dot) = heads.fork_from(&link.survey.end) {
+            return Err(ChainError::Fork { backup: link.name, dot });
+        }
+        self.kept = heads.applied().clone();
+        self.heads = heads;
+        self.increments.push(link);
+        Ok(())
+    }
+
+    /// The full backup.
+    pub fn full(&self) -> &BackupLink {
+        &self.full
+    }
+
+    /// All backups, oldest first.
+    pub fn links(&self) -> impl Iterator<Item = &BackupLink> {
+        [&self.full].into_iter().chain(&self.increments)
+    }
+
+    /// The id of the cluster or placement.
+    pub fn cluster_id(&self) -> ClusterId {
+        self.full.survey.begin.cluster_id
+    }
+
+    /// The chain heads at the end of the last backup.
+    pub fn heads(&self) -> &ChainHeads {
+        &self.heads
+    }
+
+    /// The write sets before the stop point, or all of them.
+    pub fn kept(&self) -> &AppliedSet {
+        &self.kept
+    }
+
+    /// The number of write sets after the stop point.
+    pub fn omitted(&self) -> u64 {
+        self.heads.applied().write_sets() - self.kept.write_sets()
+    }
+
+    /// Sets the stop point, and returns the timestamp of the first omitted write set, if there is one.
+    ///
+    /// Timestamps only select write sets. The dependencies decide what else is omitted, so the result is causally
+    /// complete with any clocks.
+    ///
+    /// # Errors
+    /// [`ChainError::StopInFull`], or if a file cannot be read.
+    pub fn stop_at(&mut self, stop: &StopPoint) -> Result<Option<Hlc>, ChainError> {
+        let (mut until, named) = match stop {
+            StopPoint::Until(unix_ms) => (Some(Hlc::new(*unix_ms, u16::MAX)), &[][..]),
+            StopPoint::Before(dots) => (None, &dots[..]),
+        };
+        let mut kept = self.full.survey.end.applied().clone();
+        if named.iter().any(|dot| kept.includes(*dot)) || until.is_some_and(|until| until < self.full.survey.hlc) {
+            let backup = self.full.name.clone();
+            return Err(ChainError::StopInFull { backup, time: self.full.manifest.time.clone() });
+        }
+        let mut first_omitted = None;
+        self.read_after(kept.clone(), &mut |WriteSet { dot, hlc, dependencies, .. }| {
+            let is_named = named.contains(&dot);
+            if is_named {
+                until = Some(until.map_or(hlc, |until| until.min(hlc)));
+            }
+            let is_ready = dot.seq == kept.seq(dot.origin) + 1 && kept.includes_all(dependencies.applied());
+            if is_ready && !is_named && until.is_none_or(|until| hlc <= until) {
+                kept.add(dot);
+            } else {
+                first_omitted.get_or_insert(hlc);
+            }
+        })?;
+        self.kept = kept;
+        Ok(first_omitted)
+    }
+
+    /// Declares that the full backup was complete at this time, in Unix milliseconds. A clock that was once far ahead
+    /// leaves timestamps in it that would otherwise reject every [`StopPoint::Until`].
+    pub fn set_full_time(&mut self, unix_ms: u64) {
+        self.full.survey.hlc = self.full.survey.hlc.min(Hlc::new(unix_ms, 0));
+    }
+
+    /// Passes the write sets after the stop point to `visit`, in causal order.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn read_omitted(&self, visit: &mut dyn FnMut(WriteSet)) -> Result<(), ChainError> {
+        self.read_after(self.kept.clone(), visit)
+    }
+
+    /// Visits each write set of the increments once, except those in `passed`.
+    fn read_after(&self, mut passed: AppliedSet, visit: &mut dyn FnMut(WriteSet)) -> Result<(), ChainError> {
+        for link in &self.increments {
+            link.read::<ChainError>(&mut |write_sets| {
+                for bytes in write_sets {
+                    let write_set = WriteSet::decode(&bytes)?;
+                    if !passed.includes(write_set.dot) {
+                        passed.reach(write_set.dot);
+                        visit(write_set);
+                    }
+                }
+                Ok(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Merges the chain up to its stop point for an empty, synced store, which must then [adopt](crate::Store::adopt) the
+    /// result. It needs the memory of a snapshot merge.
+    ///
+    /// # Errors
+    /// As [`JoinJob::run`](crate::JoinJob::run).
+    pub fn merge(
+        &self,
+        store: &mut DiskStore,
+        frontier: &Frontier,
+        may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
+    ) -> Result<Joined<Directory, DiskState>, JoinError> {
+        let files = Directory::existing(&self.full.directory).map_err(SnapshotError::io("open the directory of"))?;
+        let snapshot = SnapshotReceiver::read_backup(files)?.ok_or_else(changed)?;
+        let job = store.begin_join(snapshot, frontier).map_err(|_| changed())?;
+        let mut progress = JoinProgress::new();
+        let mut joined = job.run(|so_far| {
+            progress = *so_far;
+            may_continue(so_far)
+        })?;
+        for link in &self.increments {
+            link.read::<JoinError>(&mut |mut write_sets| {
+                write_sets.retain(|bytes| WriteSet::peek_dot(bytes).is_ok_and(|dot| self.kept.includes(dot)));
+                joined.apply(&write_sets)?;
+                progress.write_sets += write_sets.len() as u64;
+                if may_continue(&progress) { Ok(()) } else { Err(JoinError::Stopped) }
+            })?;
+        }
+        if joined.heads().applied() != &self.kept {
+            return Err(changed().into());
+        }
+        Ok(joined)
+    }
+}
+
+fn changed() -> SnapshotError {
+    SnapshotError::io("read")(io::Error::other("the backup has changed since it was verified"))
+}
