@@ -238,6 +238,13 @@ fn check_backup(version: &str, backend: &str) {
         cluster.stop();
     }
     check_node(&mut cluster, &fixture);
+
+    // The restored node has written since, and its log continues the released backup.
+    serve(&mut cluster, &fixture);
+    let increment = cluster.directory().join("increment");
+    cluster.polyarch([Path::new("backup"), &increment, Path::new("--since"), &backup]).ok();
+    let report = cluster.polyarch([Path::new("verify"), &backup, &increment, Path::new("--json")]).ok().json();
+    assert!(report["others"][0]["backup"]["write_sets"].as_u64() > Some(0), "{report}");
 }
 
 /// Starts the node, and waits until it serves all of the fixture's data.

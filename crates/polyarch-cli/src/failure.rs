@@ -438,6 +438,7 @@ impl From<RestoreError> for Failure {
             RestoreError::Start(error) => error.into(),
             RestoreError::Verify(error) => error.into(),
             RestoreError::Snapshot(error) => error.into(),
+            RestoreError::Chain(error) => error.into(),
             RestoreError::Open(error) => StartError::Open(error).into(),
             RestoreError::OtherCluster { .. } | RestoreError::Io { .. } => Self::usage(error),
             RestoreError::OtherPlacement { .. } => Self::usage(error).hint("--placement selects the target"),

@@ -57,20 +57,35 @@ fn the_backups_of_all_placements_restore_a_lost_node() {
     let mut cluster = with_two_placements(&["a,b"]);
     let path = |name: &str| cluster.directory().join(name).display().to_string();
     let (all, config) = (path("all"), path("node-1.toml"));
-    cluster.polyarch(["backup", &path("root-only")]).ok().says("omits these placements: a, b");
     cluster.polyarch(["backup", &all, "--all-placements"]).ok();
     cluster.node(1).kill();
     fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
 
     let restore = |line: &str| cluster.polyarch(format!("restore {all}/{line} --config {config}").split(' '));
-    restore("").exits(2).says("several backups");
     assert_ne!(restore("placements/a").says("placement").code, Some(0));
-    restore("root").ok();
+    restore("root").ok().says("omits placement `a`").says("omits placement `b`");
     assert_ne!(restore("placements/a --placement b").says("placement").code, Some(0));
     assert_ne!(restore("root --placement b").says("placement").code, Some(0));
     restore("placements/a --placement a").ok();
     restore("placements/b --placement b").ok();
     cluster.polyarch(["storage", "convert", "--to", "fjall", "--config", &config, "--placement", "b"]).ok();
+    cluster.node(1).serve();
+    assert_serves(&cluster, &["a", "b"]);
+
+    // The archive of the chart's job in release 0.4.0, which had no list of placements.
+    let archive_of = |parts: &[&str]| {
+        let mut archive = tar::Builder::new(Vec::new());
+        parts.iter().for_each(|part| archive.append_dir_all(part, format!("{all}/{part}")).unwrap());
+        archive.into_inner().unwrap()
+    };
+    let restore = ["restore", "-", "--config", &config];
+    cluster.node(1).kill();
+    fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
+    cluster.polyarch_with_input(restore, &archive_of(&["root", "placements/a"])).exits(6).says("placements: b");
+    fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
+    let archive = archive_of(&["root", "placements"]);
+    cluster.polyarch_with_input(["verify", "-"], &archive).ok();
+    cluster.polyarch_with_input(restore, &archive).ok();
     cluster.node(1).serve();
     assert_serves(&cluster, &["a", "b"]);
 }

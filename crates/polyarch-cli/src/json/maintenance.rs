@@ -1,12 +1,13 @@
 //! JSON objects for verification, backup, restore, repair, forks, log dumps, node identities and certificates.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use polyarch_client::{Dot, Origin};
 use polyarch_node::{NodeIdentity, Restored};
 use polyarch_protocol::catalog::SystemRecord;
 use polyarch_protocol::{ChainHead, ChainHeads, Change, Dependencies, Effect, KeyspaceId, WriteSet};
-use polyarch_store::{BackupManifest, BackupReport, LogEntry, Problem, RepairReport, VerifyReport};
+use polyarch_store::{BackupChain, BackupManifest, BackupReport, LogEntry, Problem, RepairReport, VerifyReport};
 use serde::Serialize;
 
 use super::gtids;
@@ -98,6 +99,7 @@ pub(crate) struct BackupObject<'a> {
     /// `SEGMENT:OFFSET` of the donor's log; null if the backup does not record it.
     log_end: Option<&'a str>,
     authority: Option<&'a str>,
+    incremental: bool,
 }
 
 impl<'a> BackupObject<'a> {
@@ -117,8 +119,18 @@ impl<'a> BackupObject<'a> {
             holds: &manifest.holds,
             log_end: manifest.log_end.as_deref(),
             authority: manifest.authority.as_deref(),
+            incremental: manifest.incremental,
         }
     }
+}
+
+/// `backup`: the object of the root, with those of the placements by name.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct BackupSetObject<'a> {
+    #[serde(flatten)]
+    pub(crate) top: Option<BackupObject<'a>>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) placements: BTreeMap<&'a str, BackupObject<'a>>,
 }
 
 /// `verify` of a backup: `{"clean", "backup", "chain_heads", "problems"}`. What cannot be read is null.
@@ -129,6 +141,11 @@ pub(crate) struct BackupReportObject<'a> {
     /// The hash chain of each origin, up to what the backup holds.
     chain_heads: Option<Vec<ChainHeadObject>>,
     problems: Vec<ProblemObject>,
+    /// The placements and the increments.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    others: Vec<Self>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_placements: Vec<String>,
 }
 
 impl<'a> BackupReportObject<'a> {
@@ -138,23 +155,44 @@ impl<'a> BackupReportObject<'a> {
             backup: report.manifest.as_ref().map(|manifest| BackupObject::of(directory, manifest)),
             chain_heads: report.survey.as_ref().map(|survey| chain_heads(&survey.end)),
             problems: report.problems.iter().map(ProblemObject::from).collect(),
+            others: Vec::new(),
+            missing_placements: Vec::new(),
         }
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
+        self.clean &= other.clean;
+        self.others.push(other);
+    }
+
+    pub(crate) fn add_problem(&mut self, place: &str, what: String) {
+        self.clean = false;
+        self.problems.push(ProblemObject::from(&Problem { place: place.to_owned(), what }));
     }
 }
 
-/// `restore`: `{"cluster", "cluster_id", "server_id", "backup"}`.
+/// `restore`: `{"cluster", "cluster_id", "server_id", "backup", "increments", "omitted", "placements", "left_out"}`.
 #[derive(Debug, Serialize)]
 pub(crate) struct RestoredObject<'a> {
     #[serde(flatten)]
     identity: IdentityObject<'a>,
     backup: BackupObject<'a>,
+    increments: usize,
+    /// The number of write sets after the stop point.
+    omitted: u64,
+    pub(crate) placements: Vec<&'a str>,
+    pub(crate) left_out: Vec<&'a str>,
 }
 
 impl<'a> RestoredObject<'a> {
-    pub(crate) fn of(directory: &Path, restored: &'a Restored) -> Self {
+    pub(crate) fn of(directory: &Path, restored: &'a Restored, chain: &BackupChain) -> Self {
         Self {
             identity: IdentityObject::from(&restored.identity),
             backup: BackupObject::of(directory, &restored.manifest),
+            increments: chain.links().count() - 1,
+            omitted: chain.omitted(),
+            placements: Vec::new(),
+            left_out: Vec::new(),
         }
     }
 }

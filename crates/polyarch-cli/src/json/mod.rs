@@ -30,8 +30,8 @@ pub(crate) use cluster::{
 };
 pub use input::{BatchChange, ImportRecord, ImportValue};
 pub(crate) use maintenance::{
-    AbandonedObject, BackupObject, BackupReportObject, CertificateObject, ForkObject, IdentityObject, KeptObject,
-    LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
+    AbandonedObject, BackupObject, BackupReportObject, BackupSetObject, CertificateObject, ForkObject, IdentityObject,
+    KeptObject, LogEntryObject, RepairedObject, RestoredObject, VerifyObject, WriteSetObject,
 };
 pub(crate) use polyarch_http::json::{ConflictObject, FieldRulesObject};
 pub(crate) use record::{

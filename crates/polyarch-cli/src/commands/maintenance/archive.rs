@@ -3,26 +3,30 @@
 //! Both directions use a temporary directory. A tar header needs the size of its file, and a restore reads the backup
 //! several times.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions};
-use std::io::{self, BufRead, BufWriter, IsTerminal, Read, Write};
+use std::io::{self, BufWriter, IsTerminal, Read, Seek, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use polyarch_client::PlacementName;
+use polyarch_store::BackupManifest;
+use polyarch_store::files::Directory;
 use tempfile::TempDir;
 use tokio::task::spawn_blocking;
 
+use super::backup::set::{BackupSet, LIST, PLACEMENTS};
 use crate::failure::Failure;
 use crate::signals::StopSignals;
-use crate::terminal::PathOrStdio;
+use crate::terminal::{PathOrStdio, read_bounded};
 
-/// The manifest is last, so that a truncated archive unpacks to an incomplete backup.
-const FILES: [&str; 2] = ["backup.snapshot", "manifest.toml"];
+pub(super) const SNAPSHOT: &str = "backup.snapshot";
+const MANIFEST: &str = "manifest.toml";
+const MANIFEST_BYTES_MAX: usize = 64 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
-const TAR_HEADER_BYTES: u64 = 512;
+const BLOCK_BYTES: u64 = 512;
 const TAR_MAGIC: &[u8] = b"ustar";
-/// How far after the end of an archive another one is detected.
-const PADDING_BYTES_MAX: u64 = 64 << 10;
 const SPACE_HINT: &str = "set TMPDIR to a writable directory with space for the backup";
 
 /// The archive that a command's argument names: `-` or a file. `None` means a directory.
@@ -39,89 +43,199 @@ pub(super) fn temporary_directory() -> Result<TempDir, Failure> {
     created.map_err(|error| Failure::system("create a temporary directory", &error).hint(SPACE_HINT))
 }
 
-/// Writes the archive of a complete backup.
-pub(super) fn pack(directory: &Path, output: impl Write) -> io::Result<()> {
+/// Writes the archive of the complete backups in `directory`. The root's manifest is last, so that a truncated archive
+/// unpacks to an incomplete backup.
+pub(super) fn pack(directory: &Path, set: &BackupSet, output: impl Write) -> io::Result<()> {
     let mut archive = tar::Builder::new(BufWriter::with_capacity(BUFFER_BYTES, output));
-    for name in FILES {
-        archive.append_file(name, &mut File::open(directory.join(name))?)?;
+    let mut paths: Vec<PathBuf> = set.list.iter().map(|_| directory.join(LIST)).collect();
+    for part in set.placements.values().chain([&set.top]) {
+        paths.extend([SNAPSHOT, MANIFEST].map(|name| part.directory.join(name)));
+    }
+    for path in paths {
+        archive.append_file(path.strip_prefix(directory).map_err(io::Error::other)?, &mut File::open(&path)?)?;
     }
     archive.into_inner()?.flush()
 }
 
-/// Unpacks an archive into a temporary directory, and runs `inspect` on it. A signal abandons both.
-pub(super) async fn unpack<T: Send + 'static>(
-    source: PathOrStdio,
-    inspect: impl FnOnce(&Path) -> Result<T, Failure> + Send + 'static,
-) -> Result<(TempDir, T), Failure> {
-    if source == PathOrStdio::Standard && io::stdin().is_terminal() {
+/// Lists the backups in directories and archives, and runs `inspect` on them. A signal abandons both. Archives are
+/// unpacked into the returned directory, and a placement that `wants` rejects is left empty there.
+pub(crate) async fn open<T: Send + 'static>(
+    arguments: Vec<PathBuf>,
+    wants: impl Fn(&PlacementName) -> bool + Send + 'static,
+    inspect: impl FnOnce(&[BackupSet]) -> Result<T, Failure> + Send + 'static,
+) -> Result<(Option<TempDir>, T), Failure> {
+    let archives: Vec<Option<PathOrStdio>> = arguments.iter().map(|argument| named_by(argument)).collect();
+    if archives.contains(&Some(PathOrStdio::Standard)) && io::stdin().is_terminal() {
         return Err(Failure::usage("standard input is a terminal").hint("pipe the output of `polyarch backup -` to it"));
     }
     let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
-    let directory = temporary_directory()?;
-    let path = directory.path().to_owned();
+    let temporary = archives.iter().any(Option::is_some).then(temporary_directory).transpose()?;
+    let parent = temporary.as_ref().map(|directory| directory.path().to_owned()).unwrap_or_default();
     let style = ProgressStyle::with_template("{spinner} reading the backup  {bytes}  {bytes_per_sec}  {elapsed}");
     let progress = ProgressBar::new_spinner().with_style(style.expect("the template is well formed"));
     let shown = progress.clone();
     let working = spawn_blocking(move || {
-        let (input, _) = source.open()?;
-        extract(shown.wrap_read(input), &source.name(), &path)?;
-        inspect(&path)
+        let mut unpacker = Unpacker { parent, wants: &wants, sets: Vec::new() };
+        for (argument, archive) in arguments.iter().zip(archives) {
+            match archive {
+                Some(archive) => unpacker.unpack_all(&mut shown.wrap_read(archive.open()?.0), &archive.name())?,
+                None => unpacker.sets.push(BackupSet::at(argument, argument)?),
+            }
+        }
+        shown.finish_and_clear();
+        inspect(&unpacker.sets)
     });
     let ended = tokio::select! {
         ended = working => ended.unwrap_or_else(|error| Err(Failure::refused(format_args!("cannot read the backup: {error}")))),
         signal = stop_signals.next() => Err(Failure::stopped(signal, format_args!("nothing was changed: {}", signal.name()))),
     };
     progress.finish_and_clear();
-    Ok((directory, ended?))
+    Ok((temporary, ended?))
 }
 
-/// Takes the files by their last path component and ignores all others, so `tar -c DIRECTORY` is an archive too.
-fn extract(mut input: impl BufRead, name: &str, directory: &Path) -> Result<(), Failure> {
-    let unreadable = |error: io::Error| match error.raw_os_error() {
+/// The manifests in an archive, each with the offset at which its backup's file ends. It skips over those files. Of
+/// concatenated archives, the last counts.
+pub(super) fn manifests(mut file: &File) -> io::Result<Vec<(BackupManifest, u64)>> {
+    file.rewind()?;
+    let mut archive = tar::Archive::new(file);
+    archive.set_ignore_zeros(true);
+    let mut manifests = BTreeMap::new();
+    let mut ends = BTreeMap::new();
+    for entry in archive.entries_with_seek()? {
+        let entry = entry?;
+        match place_of(&entry.path()?.into_owned()) {
+            Some((placement, SNAPSHOT)) => {
+                ends.insert(placement, entry.raw_file_position().saturating_add(entry.size()));
+            }
+            Some((placement, MANIFEST)) => {
+                let bytes = read_bounded(entry, MANIFEST_BYTES_MAX)?.unwrap_or_default();
+                let manifest = BackupManifest::parse(&String::from_utf8_lossy(&bytes)).map_err(io::Error::other)?;
+                manifests.insert(placement, manifest);
+            }
+            _ => {}
+        }
+    }
+    let with_end = |(placement, manifest)| Some((manifest, *ends.get(&placement)?));
+    Ok(manifests.into_iter().filter_map(with_end).collect())
+}
+
+/// The next block of an archive, which is shorter at the end of the input.
+pub(super) fn read_block(input: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut block = Vec::new();
+    input.take(BLOCK_BYTES).read_to_end(&mut block)?;
+    Ok(block)
+}
+
+pub(super) fn is_header(block: &[u8]) -> bool {
+    block.get(257..262) == Some(TAR_MAGIC)
+}
+
+/// Unpacks each archive into a directory of its own.
+struct Unpacker<'a> {
+    parent: PathBuf,
+    wants: &'a dyn Fn(&PlacementName) -> bool,
+    sets: Vec<BackupSet>,
+}
+
+impl Unpacker<'_> {
+    /// Unpacks one or more concatenated archives.
+    fn unpack_all(&mut self, input: &mut dyn Read, source: &str) -> Result<(), Failure> {
+        let mut block = read_block(input).map_err(|error| unreadable(source, &error))?;
+        if block.is_empty() {
+            return Err(
+                Failure::usage(format_args!("{source} is empty")).hint("check the command that supplies the backup")
+            );
+        }
+        let mut number = 1;
+        while !block.is_empty() {
+            let name = if number == 1 { source.to_owned() } else { format!("archive {number} of {source}") };
+            if !is_header(&block) {
+                return Err(Failure::usage(format_args!("{name} is not the tar archive of a backup"))
+                    .hint("if the output of `polyarch backup -` was compressed or encrypted, reverse that first"));
+            }
+            self.unpack(&mut block.as_slice().chain(&mut *input), &name)?;
+            block = skip_padding(input).map_err(|error| unreadable(source, &error))?;
+            number += 1;
+        }
+        Ok(())
+    }
+
+    fn unpack(&mut self, input: &mut dyn Read, name: &str) -> Result<(), Failure> {
+        let directory = self.parent.join(self.sets.len().to_string());
+        create(&directory)?;
+        let mut archive = tar::Archive::new(input);
+        for entry in archive.entries().map_err(|error| unreadable(name, &error))? {
+            let mut entry = entry.map_err(|error| unreadable(name, &error))?;
+            let path = entry.path().map_err(|error| unreadable(name, &error))?.into_owned();
+            let Some((placement, file)) = place_of(&path) else { continue };
+            let mut target = directory.clone();
+            if let Some(placement) = placement {
+                for component in [PLACEMENTS, placement.as_str()] {
+                    target.push(component);
+                    create(&target)?;
+                }
+                if !(self.wants)(&placement) {
+                    continue;
+                }
+            }
+            target.push(file);
+            if target.exists() {
+                return Err(Failure::usage(format_args!(
+                    "{name} contains several backups; pass each as an archive of its own"
+                )));
+            }
+            store(&mut entry, &target).map_err(|error| Failure::file(&target, &error).hint(SPACE_HINT))?;
+        }
+        self.sets.push(complete_set(&directory, name)?);
+        Ok(())
+    }
+}
+
+fn complete_set(directory: &Path, name: &str) -> Result<BackupSet, Failure> {
+    let mut set = BackupSet::at(directory, Path::new(name))?;
+    // The output of `tar -c monday/placements/eu` is the backup of one placement.
+    if !BackupSet::is_in(directory)
+        && set.placements.len() == 1
+        && let Some((_, only)) = set.placements.pop_first()
+    {
+        set.top = only;
+    }
+    match [SNAPSHOT, MANIFEST].into_iter().find(|file| !set.top.directory.join(file).exists()) {
+        Some(file) => Err(Failure::refused(format_args!("{name} contains no complete backup: {file} is missing"))),
+        None => Ok(set),
+    }
+}
+
+/// The placement and the name of a backup's file. Only the end of the path counts, so `tar -c DIRECTORY` is an archive
+/// too.
+fn place_of(path: &Path) -> Option<(Option<PlacementName>, &'static str)> {
+    let file = [SNAPSHOT, MANIFEST, LIST].into_iter().find(|file| path.ends_with(file))?;
+    let directory = path.parent()?;
+    if !directory.parent().is_some_and(|parent| parent.ends_with(PLACEMENTS)) {
+        return Some((None, file));
+    }
+    Some((Some(directory.file_name()?.to_str()?.parse().ok()?), file))
+}
+
+/// The first block after the zeros that end an archive; empty at the end of the input.
+fn skip_padding(input: &mut dyn Read) -> io::Result<Vec<u8>> {
+    loop {
+        let block = read_block(input)?;
+        if block.is_empty() || block.iter().any(|byte| *byte != 0) {
+            return Ok(block);
+        }
+    }
+}
+
+fn unreadable(name: &str, error: &io::Error) -> Failure {
+    match error.raw_os_error() {
         Some(_) => Failure::usage(format_args!("cannot read {name}: {error}")),
         None => Failure::refused(format_args!("the backup in {name} is truncated or damaged")),
-    };
-    let several_backups = || Failure::usage(format_args!("{name} contains several backups; pass one of them"));
-    let mut start = Vec::new();
-    input.by_ref().take(TAR_HEADER_BYTES).read_to_end(&mut start).map_err(unreadable)?;
-    check_start(&start, name)?;
-    let mut archive = tar::Archive::new(start.chain(input));
-    let mut missing = FILES.to_vec();
-    for entry in archive.entries().map_err(unreadable)? {
-        let mut entry = entry.map_err(unreadable)?;
-        let path = entry.path().map_err(unreadable)?.into_owned();
-        let Some(file) = FILES.into_iter().find(|file| path.ends_with(file)) else { continue };
-        if !missing.contains(&file) {
-            return Err(several_backups());
-        }
-        missing.retain(|other| *other != file);
-        let target = directory.join(file);
-        store(&mut entry, &target).map_err(|error| Failure::file(&target, &error).hint(SPACE_HINT))?;
-    }
-    let mut rest = archive.into_inner();
-    let mut padding = Vec::new();
-    rest.by_ref().take(PADDING_BYTES_MAX).read_to_end(&mut padding).map_err(unreadable)?;
-    // `backup - >> FILE` appends an archive, and the first one is the oldest.
-    if padding.windows(TAR_MAGIC.len()).any(|bytes| bytes == TAR_MAGIC) {
-        return Err(several_backups());
-    }
-    // A program that writes to a closed pipe would fail.
-    io::copy(&mut rest, &mut io::sink()).map_err(unreadable)?;
-    match missing.first() {
-        Some(file) => Err(Failure::refused(format_args!("{name} contains no complete backup: {file} is missing"))),
-        None => Ok(()),
     }
 }
 
-fn check_start(start: &[u8], name: &str) -> Result<(), Failure> {
-    if start.is_empty() {
-        return Err(Failure::usage(format_args!("{name} is empty")).hint("check the command that supplies the backup"));
-    }
-    if start.get(257..262) != Some(TAR_MAGIC) {
-        return Err(Failure::usage(format_args!("{name} is not the tar archive of a backup"))
-            .hint("if the output of `polyarch backup -` was compressed or encrypted, reverse that first"));
-    }
-    Ok(())
+fn create(directory: &Path) -> Result<(), Failure> {
+    Directory::open(directory).map(drop).map_err(|error| Failure::file(directory, &error).hint(SPACE_HINT))
 }
 
 fn store(content: &mut impl Read, path: &Path) -> io::Result<()> {

@@ -1,6 +1,6 @@
 //! Commands that back up, restore, verify, repair and convert a data directory.
 
-mod archive;
+pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod dropped_writes;
 pub(crate) mod fork;

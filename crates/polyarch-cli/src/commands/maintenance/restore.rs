@@ -1,54 +1,77 @@
-//! `polyarch restore`: create a node's data directory from a backup.
+//! `polyarch restore`: create a node's data directory from a backup and its increments.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_node::{
-    NodeSettings, PlacementName, RestoreError, RestoreSource, Restored, check_restore_target, restore,
-    restore_placement,
+    NodeIdentity, NodeSettings, PlacementName, RestoreError, Restored, check_restore_target, restore_node,
+    restore_placement_chain,
 };
 use polyarch_protocol::plural;
-use polyarch_store::JoinProgress;
+use polyarch_store::{BackupChain, JoinProgress};
+use polyarch_transport::{Credentials, PlacementPattern};
 use tokio::runtime::Builder;
 
 use super::archive;
+use super::backup::chains::{self, StopArguments};
+use super::backup::set::{self, BackupSet};
 use crate::failure::Failure;
 use crate::json::RestoredObject;
 use crate::node_config::ConfigArguments;
 use crate::signals::stoppable;
 use crate::terminal::{Output, note};
 
-/// Restore a backup into an empty data directory
+/// Restore a backup and its increments into an empty data directory
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The configured data directory must be empty or absent. It is restored for the server id in the node's certificate, \
-whichever node the backup was taken from. The backup is verified first and is never modified.
+whichever node the backup was taken from. The backups are verified first and are never modified.
+
+The root and the placements are restored together. If the backup has a placement that the node's certificate does not \
+permit, or omits one that it permits, the rest is restored and the exit status is 6. A placement that the data \
+directory already has is kept. --placement restores only that placement, into a node that has the root.
 
 If other members are running, the restored node fetches all missing write sets from them, including its own later \
 writes, so nothing is lost. If all nodes are restored, writes made after the backups are lost; \
 docs/operations/backup.md describes the effect on clients. Sequence ids of that time are then issued again, unless you \
 run `polyarch id skip`.
 
+--until and --before stop within the increments. They take effect only if every node is restored to the same point or \
+emptied. No write is kept without the writes that it depends on, and no batch or transaction is split. A placement \
+that does not have the GTID stops at its time.
+
 A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
 the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.
 
-A restore of the root leaves the placements as they are. After it, --placement restores one placement.
-
-An archive from `polyarch backup -` is first unpacked into a temporary directory under $TMPDIR.
+Archives are first unpacked into a temporary directory under $TMPDIR.
 
 If a restore is interrupted, run the same command again. Until then, the node does not start with the directory.
 
-With --json: {\"cluster\", \"cluster_id\", \"server_id\", \"backup\": {as `polyarch backup --json`}}
+With --json; \"omitted\" counts the write sets after the stop point:
+  {\"cluster\", \"cluster_id\", \"server_id\", \"backup\": {as `polyarch backup --json`}, \"increments\", \"omitted\",
+   \"placements\": [NAME..], \"left_out\": [NAME..]}
 
-Example:
-  polyarch restore monday --config certs/node-1.toml && polyarch serve --config certs/node-1.toml")]
+Examples:
+  polyarch restore monday --config certs/node-1.toml && polyarch serve --config certs/node-1.toml
+  cat monday.tar tuesday.tar | polyarch restore - --until '2026-03-03 14:03' --config certs/node-1.toml")]
 pub(crate) struct Restore {
-    /// The backup: a directory, a tar archive, or - for an archive on standard input
-    backup: PathBuf,
+    /// A full backup and then its increments: directories, tar archives, or - for archives on standard input
+    #[arg(required = true, value_name = "BACKUP")]
+    backups: Vec<PathBuf>,
     #[command(flatten)]
     config: ConfigArguments,
+    #[command(flatten)]
+    stop: StopArguments,
+    /// Leave out this placement, or all that match a pattern such as 'shop-*'; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    except_placement: Vec<PlacementPattern>,
+    /// Exit with status 0 even if a placement is left out
+    #[arg(long)]
+    allow_partial: bool,
     /// Accept a backup that was taken under a different CA from the configured `ca`
     #[arg(long)]
     other_ca: bool,
@@ -57,47 +80,75 @@ pub(crate) struct Restore {
     json: bool,
 }
 
+/// What is to be restored into which node.
+struct Selection {
+    settings: NodeSettings,
+    credentials: Credentials,
+    only: Option<PlacementName>,
+    excepted: Vec<PlacementPattern>,
+    stop: StopArguments,
+    of_any_authority: bool,
+}
+
+/// The verified chains.
+struct Plan {
+    /// The root, or the placement of `--placement`.
+    top: BackupChain,
+    placements: Vec<(PlacementName, BackupChain)>,
+    /// The placements that are not restored as requested, each with the reason.
+    left_out: BTreeMap<PlacementName, &'static str>,
+    last: BackupSet,
+}
+
 impl Restore {
     pub(crate) fn run(self, placement: Option<PlacementName>) -> Result<(), Failure> {
-        super::backup::reject_collection(&self.backup)?;
         let settings = self.config.load_with(|warning| note(&warning))?;
+        let target = placement.as_ref().map(|placement| settings.for_placement(placement));
+        let config = &target.as_ref().unwrap_or(&settings).config;
+        check_restore_target(config)?;
+        let selection = Selection {
+            credentials: Credentials::load(&config.ca, &config.cert, &config.key)?,
+            settings,
+            only: placement,
+            excepted: self.except_placement.clone(),
+            stop: self.stop.clone(),
+            of_any_authority: self.other_ca,
+        };
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
         let progress = progress_bar();
-        let restored = runtime.block_on(self.restore(settings, placement, &progress));
+        let ended = runtime.block_on(self.restore(Arc::new(selection), &progress));
         progress.finish_and_clear();
         // After a signal, a thread can still be waiting for standard input.
         runtime.shutdown_background();
-        self.print(&restored?)
+        let (plan, restored) = ended?;
+        let left_out: Vec<PlacementName> = plan.left_out.keys().cloned().collect();
+        let printed = self.print(&plan, &restored);
+        if left_out.is_empty() || self.allow_partial {
+            return printed;
+        }
+        Err(set::left_out("the restore", &left_out).hint(
+            "the rest is restored. Add a placement with --placement, or let the node fetch it from another holder. \
+             --except-placement and --allow-partial accept such a result",
+        ))
     }
 
     /// Runs the restore until it is done or a signal stops it. After a signal it waits for the restore, which leaves
     /// the directory consistent.
-    async fn restore(
-        &self,
-        settings: NodeSettings,
-        placement: Option<PlacementName>,
-        progress: &ProgressBar,
-    ) -> Result<Restored, Failure> {
-        let archive = archive::named_by(&self.backup);
-        let mut unpacked = None;
-        if let Some(archive) = &archive {
-            let target = placement.as_ref().map(|placement| settings.for_placement(placement));
-            check_restore_target(&target.as_ref().unwrap_or(&settings).config)?;
-            unpacked = Some(archive::unpack(archive.clone(), |_| Ok(())).await?.0);
-        }
-        let backup = unpacked.as_ref().map_or(self.backup.as_path(), |directory| directory.path()).to_owned();
-        let source = RestoreSource { backup, of_any_authority: self.other_ca };
+    async fn restore(&self, selection: Arc<Selection>, progress: &ProgressBar) -> Result<(Plan, Restored), Failure> {
+        let filter = Arc::clone(&selection);
+        let planner = Arc::clone(&selection);
+        let opening =
+            archive::open(self.backups.clone(), move |name| filter.wants(name), move |sets| planner.plan(sets));
+        let (_unpacked, mut plan) = opening.await?;
         let shown = progress.clone();
         let (ended, signal) = stoppable("restore", move |is_stopped| {
-            let may_continue = |so_far: &JoinProgress| {
+            let mut may_continue = |so_far: &JoinProgress| {
                 shown.set_position(so_far.records);
+                shown.set_message(plural(so_far.write_sets, "write set"));
                 !is_stopped.load(Ordering::Relaxed)
             };
-            match &placement {
-                Some(placement) => restore_placement(&settings, placement, &source, may_continue),
-                None => restore(&settings.config, &source, may_continue),
-            }
+            selection.restore(&mut plan, &mut may_continue).map(|restored| (plan, restored))
         })
         .await?;
         match (ended, signal) {
@@ -105,49 +156,135 @@ impl Restore {
                 Err(Failure::stopped(signal, format_args!("the restore is incomplete: {}", signal.name()))
                     .hint("run the same command again; until then, the node does not start with this data directory"))
             }
-            (Err(error), _) if let Some(archive) = archive => Err(with_backup_name(error, archive.name()).into()),
             (ended, _) => Ok(ended?),
         }
     }
 
-    fn print(&self, restored: &Restored) -> Result<(), Failure> {
-        let Restored { identity, manifest } = restored;
+    fn print(&self, plan: &Plan, restored: &Restored) -> Result<(), Failure> {
+        for (name, reason) in &plan.left_out {
+            note(&format!("placement `{name}` {reason}"));
+        }
         let mut output = Output::stdout();
         if self.json {
-            output.json(&RestoredObject::of(&self.backup, restored))?;
-        } else {
-            output.line(format_args!(
-                "restored server {} of cluster {} from a backup of server {} taken at {}: {}",
-                identity.server_id,
-                identity.cluster,
-                manifest.donor,
-                manifest.time,
-                plural(manifest.records, "record")
-            ))?;
-            if self.backup.ends_with("root") && self.backup.with_file_name("placements").is_dir() {
-                note("restore each placement with --placement before you start the node");
-            }
-            output.line(format_args!("now run `{}`", self.config.serve_command()))?;
-            note("if all members are restored, sequence ids can repeat; see `polyarch id skip --help`");
+            let mut object = RestoredObject::of(&self.backups[0], restored, &plan.top);
+            object.placements = plan.placements.iter().map(|(name, _)| name.as_str()).collect();
+            object.left_out = plan.left_out.keys().map(PlacementName::as_str).collect();
+            output.json(&object)?;
+            return output.flush();
         }
+        let NodeIdentity { server_id, cluster, .. } = &restored.identity;
+        output.line(format_args!("restored server {server_id} of cluster {cluster} {}", source(&plan.top)))?;
+        for (name, chain) in &plan.placements {
+            output.line(format_args!("restored placement `{name}` {}", source(chain)))?;
+        }
+        output.line(format_args!("now run `{}`", self.config.serve_command()))?;
+        if self.stop.is_given() {
+            note("first restore or empty every other node, or the omitted writes are replicated again");
+        }
+        note("if all members are restored, sequence ids can repeat; see `polyarch id skip --help`");
         output.flush()
     }
 }
 
-/// Names the archive instead of its temporary directory.
-fn with_backup_name(mut error: RestoreError, name: String) -> RestoreError {
-    if let RestoreError::Backup { backup, .. }
-    | RestoreError::OtherCluster { backup, .. }
-    | RestoreError::OtherPlacement { backup, .. }
-    | RestoreError::OtherAuthority { backup, .. } = &mut error
-    {
-        *backup = name.into();
+impl Selection {
+    /// An archive's other placements are not even unpacked on this machine.
+    fn wants(&self, name: &PlacementName) -> bool {
+        match &self.only {
+            Some(only) => only == name,
+            None => self.credentials.permits(name) && !self.is_excepted(name),
+        }
     }
-    error
+
+    fn is_excepted(&self, name: &PlacementName) -> bool {
+        self.excepted.iter().any(|pattern| pattern.matches(name))
+    }
+
+    fn plan(&self, sets: &[BackupSet]) -> Result<Plan, Failure> {
+        let top = chains::verified(&chains::selected(sets, self.only.as_ref())?).map_err(RestoreError::from)?;
+        let last = sets.last().expect("each argument has a backup").clone();
+        let mut plan = Plan { top, placements: Vec::new(), left_out: BTreeMap::new(), last };
+        if self.only.is_none() {
+            let names: BTreeSet<&PlacementName> = sets.iter().flat_map(|set| set.placements.keys()).collect();
+            for name in names {
+                self.plan_placement(sets, name, &mut plan)?;
+            }
+        }
+        let placements = plan.placements.iter_mut().map(|(_, chain)| chain);
+        self.stop.apply([&mut plan.top].into_iter().chain(placements).collect())?;
+        Ok(plan)
+    }
+
+    fn plan_placement(&self, sets: &[BackupSet], name: &PlacementName, plan: &mut Plan) -> Result<(), Failure> {
+        let is_in_last = plan.last.placements.contains_key(name);
+        let is_deleted =
+            !is_in_last && plan.last.list.as_ref().is_some_and(|list| list.all().all(|listed| listed != *name));
+        if self.is_excepted(name) {
+            note(&format!("left out placement `{name}` as requested"));
+        } else if is_deleted && !self.stop.is_given() {
+            note(&format!("left out placement `{name}`, which was deleted before the last backup"));
+        } else if !self.credentials.permits(name) {
+            plan.left_out.insert(name.clone(), "is not restored, because the node's certificate does not permit it");
+        } else {
+            let chain = chains::verified(&chains::parts_of(sets, Some(name))).map_err(RestoreError::from)?;
+            plan.placements.push((name.clone(), chain));
+            if !is_in_last && !is_deleted {
+                plan.left_out.insert(name.clone(), "is outdated, because the last backup omits it");
+            }
+        }
+        Ok(())
+    }
+
+    /// Also updates the plan to what was done.
+    fn restore(
+        &self,
+        plan: &mut Plan,
+        may_continue: &mut dyn FnMut(&JoinProgress) -> bool,
+    ) -> Result<Restored, RestoreError> {
+        if let Some(name) = &self.only {
+            return restore_placement_chain(&self.settings, name, &plan.top, self.of_any_authority, may_continue);
+        }
+        let restored = restore_node(&self.settings, &plan.top, &plan.placements, self.of_any_authority, may_continue)?;
+        plan.placements.retain(|(name, _)| !restored.kept.contains(name));
+        for name in restored.kept {
+            note(&format!("kept placement `{name}`, which the data directory already has"));
+            if self.stop.is_given() {
+                plan.left_out.insert(name, "still has the writes after the stop point");
+            }
+        }
+        let Plan { last, left_out, .. } = plan;
+        // Release 0.4 backed up only the root by default, and its placements were restored one by one.
+        let is_root_alone = last.list.is_none() && last.placements.is_empty();
+        let listed = last.list.iter().flat_map(|list| list.all());
+        let known: BTreeSet<PlacementName> = listed.chain(restored.advertised).collect();
+        for name in known.into_iter().filter(|name| self.wants(name) && !self.has(name)) {
+            if is_root_alone {
+                note(&format!(
+                    "this backup omits placement `{name}`; restore it with --placement before you start the node"
+                ));
+            } else {
+                left_out.insert(name, "is not restored, because the backup omits it");
+            }
+        }
+        Ok(restored.root)
+    }
+
+    fn has(&self, name: &PlacementName) -> bool {
+        NodeIdentity::read(&self.settings.for_placement(name).config.data_dir).is_ok_and(|identity| identity.is_some())
+    }
+}
+
+fn source(chain: &BackupChain) -> String {
+    let full = chain.full().manifest();
+    let records = plural(full.records, "record");
+    let text = format!("from a backup of server {} taken at {}: {records}", full.donor, full.time);
+    match chain.links().count() - 1 {
+        0 => text,
+        increments => format!("{text}, and {}", plural(increments, "increment")),
+    }
 }
 
 /// Shown on stderr, and only on a terminal.
 fn progress_bar() -> ProgressBar {
-    let style = ProgressStyle::with_template("{spinner} {human_pos} records  {elapsed}");
+    let style = ProgressStyle::with_template("{spinner} {human_pos} records  {msg}  {elapsed}");
     ProgressBar::new_spinner().with_style(style.expect("the template is well formed"))
 }

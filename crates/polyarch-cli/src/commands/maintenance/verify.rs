@@ -6,16 +6,14 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use polyarch_node::{NodeIdentity, StartError, restore_is_unfinished};
-use polyarch_protocol::{ChainHeads, plural};
-use polyarch_store::{
-    BackupManifest, BackupReport, BackupSurvey, Problem, VerifyConfig, VerifyReport, verify, verify_backup,
-};
-use tokio::runtime::Builder;
+use polyarch_protocol::plural;
+use polyarch_store::{Problem, VerifyConfig, VerifyReport, verify};
 
-use super::archive;
+use super::backup::set::BackupSet;
+use super::{archive, backup};
 use crate::failure::Failure;
-use crate::json::{BackupReportObject, VerifyObject};
-use crate::terminal::{Output, PathOrStdio, shell_word};
+use crate::json::VerifyObject;
+use crate::terminal::{Output, PathOrStdio};
 
 const IDENTITY: &str = "identity.toml";
 
@@ -29,20 +27,28 @@ the state store. The directory can be read-only. With --json:
    \"chain_heads\": [{\"gtid\", \"hash\"}], \"problems\": [{\"place\", \"what\"}],
    \"problems_unlisted\"}
 
-For a backup, checks the checksum, all records and write sets, and that manifest.toml matches them. A backup \
-without a manifest is reported as incomplete. An archive is first unpacked under $TMPDIR. With --json:
+For a backup, checks the checksum, all records and write sets, and that manifest.toml matches them, for the root and \
+each placement. A backup without a manifest is reported as incomplete. Several backups must be a chain: a full backup \
+and its increments, in order. If the last one is missing a placement that it was meant to cover, the exit status is 6. \
+Archives are first unpacked under $TMPDIR. With --json, where \"others\" has such an object for each further backup:
   {\"clean\", \"backup\": {as `polyarch backup --json`}, \"chain_heads\": [{\"gtid\", \"hash\"}],
-   \"problems\": [{\"place\", \"what\"}]}
+   \"problems\": [{\"place\", \"what\"}], \"others\": [{..}], \"missing_placements\": [NAME..]}
 
 Exit status: 0 if no problems are found, 3 if there are problems or a node is using the directory, 2 if the \
 directory is not a data directory or cannot be read.
 
 Examples:
   polyarch verify certs/data/node-1
-  polyarch verify monday")]
+  polyarch verify monday tuesday.tar")]
 pub(crate) struct Verify {
     /// A node's data directory, or a backup: a directory, a tar archive, or - for an archive on standard input
     dir: PathBuf,
+    /// The increments of that backup, oldest first
+    #[arg(value_name = "INCREMENT")]
+    increments: Vec<PathBuf>,
+    /// Exit with status 0 even if a placement is left out
+    #[arg(long)]
+    allow_partial: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -50,29 +56,11 @@ pub(crate) struct Verify {
 
 impl Verify {
     pub(crate) fn run(&self) -> Result<(), Failure> {
-        if let Some(archive) = archive::named_by(&self.dir) {
-            return self.report_backup(&verify_archive(archive)?);
+        if archive::named_by(&self.dir).is_some() || BackupSet::is_in(&self.dir) || !self.increments.is_empty() {
+            let backups: Vec<PathBuf> = [&self.dir].into_iter().chain(&self.increments).cloned().collect();
+            return backup::verify::run(&backups, self.allow_partial, self.json);
         }
-        super::backup::reject_collection(&self.dir)?;
-        match BackupManifest::is_in(&self.dir) {
-            true => self.report_backup(&verify_backup(&self.dir)?),
-            false => self.verify_data(),
-        }
-    }
-
-    fn report_backup(&self, report: &BackupReport) -> Result<(), Failure> {
-        let mut output = Output::stdout();
-        match self.json {
-            true => output.json(&BackupReportObject::of(&self.dir, report))?,
-            false => print_backup(report, &mut output)?,
-        }
-        output.flush()?;
-        if report.is_unfinished {
-            let word = shell_word(&self.dir);
-            return Err(Failure::refused(format_args!("{} is an incomplete backup", self.dir.display()))
-                .hint(format_args!("run `polyarch backup {word}` to resume it, or remove {word} to discard it")));
-        }
-        self.ended(report.problems.len() as u64)
+        self.verify_data()
     }
 
     fn verify_data(&self) -> Result<(), Failure> {
@@ -98,15 +86,6 @@ impl Verify {
     }
 }
 
-fn verify_archive(archive: PathOrStdio) -> Result<BackupReport, Failure> {
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::system("start a runtime", &error))?;
-    let verified = runtime.block_on(archive::unpack(archive, |directory| Ok(verify_backup(directory)?)));
-    // After a signal, a thread can still be waiting for standard input.
-    runtime.shutdown_background();
-    Ok(verified?.1)
-}
-
 /// Checks that a directory which contains data also has an identity.
 fn check_identity(directory: &Path, report: &mut VerifyReport) -> Result<(), Failure> {
     let path = directory.join(IDENTITY);
@@ -129,33 +108,6 @@ fn check_identity(directory: &Path, report: &mut VerifyReport) -> Result<(), Fai
         },
     };
     report.problems.insert(0, Problem { place: IDENTITY.to_owned(), what: problem });
-    Ok(())
-}
-
-fn print_backup(report: &BackupReport, output: &mut Output) -> Result<(), Failure> {
-    if let Some(manifest) = &report.manifest {
-        let BackupManifest { cluster, cluster_id, donor, version, time, .. } = manifest;
-        output.line(format_args!("backup  of server {donor} of cluster {cluster} ({cluster_id})"))?;
-        output.line(format_args!("        completed at {time}; the server ran polyarch {version}"))?;
-    }
-    if let Some(BackupSurvey { begin, end, records, write_sets, log_end, bytes, .. }) = &report.survey {
-        let gtids =
-            |heads: &ChainHeads| heads.applied().iter().map(|dot| dot.to_string()).collect::<Vec<_>>().join(", ");
-        output.line(format_args!(
-            "content {records}, {write_sets}, {bytes} bytes",
-            records = plural(records, "record"),
-            write_sets = plural(write_sets, "write set")
-        ))?;
-        output.line(format_args!("start   applied-set {}", gtids(&begin.start.heads)))?;
-        output.line(format_args!("end     applied-set {}", gtids(end)))?;
-        if let Some(log_end) = log_end {
-            output.line(format_args!("log     of the server, up to {log_end}"))?;
-        }
-    }
-    report.problems.iter().try_for_each(|problem| output.line(format_args!("problem {problem}")))?;
-    if report.is_clean() {
-        output.line("no problems found")?;
-    }
     Ok(())
 }
 
@@ -233,7 +185,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for dir in [dir.path().to_owned(), dir.path().join("none"), dir.path().join("file")] {
             fs::write(dir.with_file_name("file"), "").unwrap();
-            let failure = Verify { dir: dir.clone(), json: false }.run().unwrap_err();
+            let failure = Verify { dir: dir.clone(), increments: Vec::new(), allow_partial: false, json: false }
+                .run()
+                .unwrap_err();
             assert!(
                 matches!(failure, Failure::Reported { status: Status::Usage, .. }),
                 "{}: {failure:?}",

@@ -1,6 +1,8 @@
 //! `polyarch export`: write a keyspace as JSON Lines, from a node or from a backup.
 
+use std::collections::HashSet;
 use std::ffi::OsString;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +11,9 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Lifetime, Refusal};
+use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Lifetime, PlacementName, Refusal};
 use polyarch_node::{BackupReadError, BackupReader, NodeBuilder};
+use serde::Serialize;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -18,10 +21,14 @@ use tokio::time::timeout;
 use super::destination::Destination;
 use super::{database, deadlines};
 use crate::commands::data::text::view_of;
+use crate::commands::maintenance::archive;
+use crate::commands::maintenance::backup::chains::{self, StopArguments};
+use crate::commands::maintenance::backup::set::BackupSet;
 use crate::connection::{ConnectionArguments, ReadArguments};
 use crate::failure::Failure;
 use crate::json::RecordObject;
 use crate::json::redis::{RedisLine, RedisPage};
+use crate::json::scanner::quoted;
 use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::counted;
 use crate::terminal::{PathOrStdio, note};
@@ -49,21 +56,32 @@ A keyspace of kind redis has these lines, where \"more\" means that the next lin
 A regular file is replaced atomically, and symbolic links are followed. A pipe or a device is written to directly.
 
 An export from a node may or may not include concurrent writes. For a consistent snapshot, make a backup and use \
---from-backup, which unpacks the backup into $TMPDIR and does not change it.
+--from-backup, which unpacks the backup into $TMPDIR and does not change it. --placement selects a placement in it.
+
+--until and --before stop within the backup's increments. No write is kept without the writes that it depends on, and \
+no batch or transaction is split. With --set-aside, an import of the export brings back nothing that the increments \
+show was written and deleted again after that point.
 
 Examples:
   polyarch export notes notes.jsonl
   polyarch export notes | gzip > notes.jsonl.gz
-  polyarch export notes --from-backup monday | polyarch import notes -")]
+  polyarch export notes --from-backup monday | polyarch import notes -
+  polyarch export notes --from-backup monday.tar --from-backup tuesday.tar --until 14:03")]
 pub(crate) struct Export {
     /// The keyspace's name or id
     keyspace: String,
     /// The file to write, or `-` for standard output
     #[arg(default_value = "-")]
     file: OsString,
-    /// Read the backup in this directory, without contacting a node
-    #[arg(long, value_name = "DIR")]
-    from_backup: Option<PathBuf>,
+    /// Read this backup instead of a node: a directory, a tar archive, or - for standard input. Repeat it for each
+    /// increment
+    #[arg(long, value_name = "BACKUP")]
+    from_backup: Vec<PathBuf>,
+    #[command(flatten)]
+    stop: StopArguments,
+    /// Name the keys with a value that was written and deleted after --before, and export them to this file instead
+    #[arg(long, value_name = "FILE", requires = "before")]
+    set_aside: Option<PathBuf>,
     #[command(flatten)]
     read: ReadArguments,
 }
@@ -74,18 +92,25 @@ impl Export {
         if let Some(extension) = misleading_extension(&place) {
             note(&format!("the export is uncompressed JSON Lines, although the file's name ends with .{extension}"));
         }
-        match self.from_backup {
-            Some(backup) => {
-                check_outside(&place, &backup)?;
-                from_backup(node, backup, self.keyspace, Exporter::open(place)?)
+        if self.from_backup.is_empty() {
+            if self.stop.is_given() {
+                return Err(Failure::usage("--until and --before need --from-backup"));
             }
-            None => {
-                let exporter = Exporter::open(place)?;
-                connection.run(async |connection| {
-                    from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await
-                })
-            }
+            let exporter = Exporter::open(place)?;
+            return connection.run(async |connection| {
+                from_node(&self.read.client(&connection.client), &self.keyspace, exporter).await
+            });
         }
+        let aside = self.set_aside.clone().map(PathOrStdio::File);
+        if aside.as_ref() == Some(&place) {
+            return Err(Failure::usage("--set-aside needs another file than the export"));
+        }
+        for backup in &self.from_backup {
+            [&place].into_iter().chain(&aside).try_for_each(|place| check_outside(place, backup))?;
+        }
+        let mut exporter = Exporter::open(place)?;
+        exporter.aside = aside.map(Aside::open).transpose()?;
+        from_backup(node, self, connection.placement()?, exporter)
     }
 }
 
@@ -142,7 +167,7 @@ async fn export_records(
                 Lifetime::Unlimited => None,
                 Lifetime::Limited { deadline_ms, .. } => Some(deadline_ms),
             };
-            exporter.write(&RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms)))?;
+            exporter.write(key, &RecordObject::exported(key, record).with_deadlines(std::iter::repeat(deadline_ms)))?;
         }
     }
     Ok(())
@@ -164,6 +189,9 @@ fn export_backup(
     exporter: &mut Exporter,
     check_running: impl Fn() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    if let Some(aside) = &mut exporter.aside {
+        reader.deleted_later(keyspace, &mut |key| aside.add(key))?;
+    }
     if reader.is_redis(keyspace) {
         let run = async |commands| Ok(reader.redis_call(keyspace, commands)?);
         let write = |page: &RedisPage| check_running().and_then(|()| exporter.write_redis(page));
@@ -171,21 +199,35 @@ fn export_backup(
     }
     reader.scan_with_deadlines(keyspace, |key, record, deadlines_ms| {
         check_running()?;
-        exporter.write(&RecordObject::exported_view(key, record).with_deadlines(deadlines_ms.iter().copied()))
+        exporter.write(key, &RecordObject::exported_view(key, record).with_deadlines(deadlines_ms.iter().copied()))
     })
 }
 
-fn from_backup(node: NodeBuilder, backup: PathBuf, keyspace: String, mut exporter: Exporter) -> Result<(), Failure> {
+fn from_backup(
+    node: NodeBuilder,
+    export: Export,
+    placement: Option<PlacementName>,
+    mut exporter: Exporter,
+) -> Result<(), Failure> {
+    let Export { keyspace, from_backup: backups, stop: point, .. } = export;
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
     let ended = runtime.block_on(async {
+        let wanted = placement.clone();
+        let select = move |sets: &[BackupSet]| -> Result<_, Failure> {
+            let parts = chains::selected(sets, placement.as_ref())?;
+            let mut chain = chains::verified(&parts).map_err(BackupReadError::from)?;
+            point.apply(vec![&mut chain])?;
+            Ok(chain)
+        };
+        let (_unpacked, chain) = archive::open(backups, move |name| Some(name) == wanted.as_ref(), select).await?;
         let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
         let (scratch, is_stopped) = (private_directory()?, Arc::new(AtomicBool::new(false)));
         let (directory, stop) = (scratch.path().to_owned(), Arc::clone(&is_stopped));
         let can_stall = !exporter.destination.is_temporary();
         let mut working = spawn_blocking(move || {
             let proceeds = || !stop.load(Ordering::Relaxed);
-            let reader = node.read_backup(&backup, &directory, |_| proceeds())?;
+            let reader = node.read_backup_chain(chain, &directory, &mut |_| proceeds())?;
             let check_running = || if proceeds() { Ok(()) } else { Err(stopped(StopSignal::Interrupt)) };
             export_backup(&reader, &keyspace, &mut exporter, check_running)?;
             exporter.finish()
@@ -241,9 +283,10 @@ impl From<BackupReadError> for Failure {
     fn from(error: BackupReadError) -> Self {
         match error {
             BackupReadError::Verify(_) => {
-                Self::usage(error).hint("--from-backup needs a directory from `polyarch backup`")
+                Self::usage(error).hint("--from-backup needs a directory or an archive from `polyarch backup`")
             }
             BackupReadError::Snapshot(error) => error.into(),
+            BackupReadError::Chain(error) => error.into(),
             BackupReadError::Damaged { .. } | BackupReadError::UnknownKeyspace { .. } => Self::refused(error),
             _ => Self::usage(error).hint("the backup is unpacked into $TMPDIR, which needs enough free space"),
         }
@@ -254,6 +297,31 @@ impl From<BackupReadError> for Failure {
 struct Exporter {
     destination: Destination,
     progress: ProgressBar,
+    aside: Option<Aside>,
+}
+
+/// The file of `--set-aside`, and the hashes of the keys that belong there.
+struct Aside {
+    destination: Destination,
+    hasher: RandomState,
+    keys: HashSet<u64>,
+    /// The key of the last line, because a key can have several.
+    last_key: Option<Vec<u8>>,
+}
+
+impl Aside {
+    fn open(place: PathOrStdio) -> Result<Self, Failure> {
+        let destination = Destination::open(place)?;
+        Ok(Self { destination, hasher: RandomState::new(), keys: HashSet::new(), last_key: None })
+    }
+
+    fn add(&mut self, key: &[u8]) {
+        self.keys.insert(self.hasher.hash_one(key));
+    }
+
+    fn has(&self, key: &[u8]) -> bool {
+        self.keys.contains(&self.hasher.hash_one(key))
+    }
 }
 
 impl Exporter {
@@ -266,21 +334,32 @@ impl Exporter {
         if !progress.is_hidden() {
             progress.enable_steady_tick(Duration::from_millis(100));
         }
-        Ok(Self { destination, progress })
+        Ok(Self { destination, progress, aside: None })
     }
 
-    fn write(&mut self, record: &RecordObject) -> Result<(), Failure> {
-        self.progress.inc(1);
-        self.destination.write(record)
+    fn write(&mut self, key: &[u8], record: &RecordObject) -> Result<(), Failure> {
+        self.write_line(key, record, 1)
     }
 
     fn write_redis(&mut self, page: &RedisPage) -> Result<(), Failure> {
-        self.progress.inc(u64::from(!page.has_more));
-        self.destination.write(&RedisLine::of(page))
+        self.write_line(&page.key, &RedisLine::of(page), u64::from(!page.has_more))
+    }
+
+    fn write_line(&mut self, key: &[u8], line: &impl Serialize, records: u64) -> Result<(), Failure> {
+        let Some(aside) = self.aside.as_mut().filter(|aside| aside.has(key)) else {
+            self.progress.inc(records);
+            return self.destination.write(line);
+        };
+        if aside.last_key.as_deref() != Some(key) {
+            aside.last_key = Some(key.to_vec());
+            self.progress.suspend(|| note(&format!("set key {} aside, because it has a later delete", quoted(key))));
+        }
+        aside.destination.write(line)
     }
 
     fn finish(self) -> Result<(), Failure> {
         let (records, is_stdout) = (self.progress.position(), self.destination.is_stdout());
+        self.aside.map(|aside| aside.destination.finish()).transpose()?;
         self.destination.finish()?;
         self.progress.finish_and_clear();
         if !is_stdout {

@@ -22,7 +22,8 @@ use crate::failure::{Failure, Status};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, PathOrStdio, note};
 
-const FILE_ARGUMENTS: [&str; 10] = [
+const FILE_ARGUMENTS: [&str; 11] = [
+    "merge",
     "keyspace",
     "file",
     "format",
@@ -60,8 +61,11 @@ unless you use --replace. This includes counters: an import sets a counter and n
 added to a set. A record from `polyarch export` has a context, and never replaces a value written after the export. \
 It keeps its deadline, and is omitted if the deadline has passed.
 
+--merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \
+value. It names every key that keeps another value than the file has, and counts it as skipped and left out.
+
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
-leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace, a skipped record of a file \
+leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace or --merge, a skipped record of a file \
 does not count as left out.
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
@@ -134,6 +138,9 @@ pub(crate) struct Import {
     /// Overwrite keys that have another value
     #[arg(long)]
     replace: bool,
+    /// Add the missing fields and members to existing keys, and name every key that keeps another value
+    #[arg(long, conflicts_with = "replace")]
+    merge: bool,
     /// Exit with status 0 even if keys are left out
     #[arg(long)]
     allow_partial: bool,
@@ -207,6 +214,7 @@ impl Import {
             kind,
             database,
             replaces: self.replace,
+            merges: self.merge,
             is_dry_run: self.dry_run,
         })
     }

@@ -6,7 +6,7 @@
 //!   (with `header` and `rows`).
 //! - `shape`: converts each record for the kind of the keyspace.
 //! - `pipeline`: keeps a bounded number of records in flight, in file order for each key.
-//! - `target`: the rules for keys that already exist.
+//! - `target`: the rules for keys that already exist, and `merge` those of `--merge`.
 //! - `summary`: counts and reports the outcomes.
 //!
 //! `from_redis` imports from a Redis server instead. Redis keys from both sources are written by `database`.
@@ -23,6 +23,7 @@ mod from_redis;
 mod header;
 mod import;
 mod json_records;
+mod merge;
 mod mongodb;
 mod pipeline;
 mod rows;

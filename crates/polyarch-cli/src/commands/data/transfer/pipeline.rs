@@ -327,6 +327,10 @@ impl Pipeline {
         self.keys_in_flight.remove(&key);
         match outcome {
             Ok((outcome, is_foreign)) => {
+                if self.target.merges && outcome == Outcome::Skipped {
+                    let message = format!("key {} (line {}) keeps another value", quoted(&key), lines.0);
+                    self.progress.suspend(|| note(&message));
+                }
                 self.summary.count(outcome, records, lines.0, &key);
                 self.summary.invalid_contexts.add(u64::from(is_foreign), lines.0, &key);
             }

@@ -63,12 +63,15 @@ pub(super) struct Summary {
     dry_run: bool,
     #[serde(skip)]
     is_set: bool,
+    #[serde(skip)]
+    merges: bool,
 }
 
 impl Summary {
     pub(super) fn new(target: &Target) -> Self {
         let (dry_run, is_set) = (target.is_dry_run, target.kind == KeyspaceKind::Set);
-        Self { dry_run, is_set, replaced: (dry_run || !target.replaces).then(Cases::default), ..Self::default() }
+        let replaced = (dry_run || !target.replaces).then(Cases::default);
+        Self { dry_run, is_set, merges: target.merges, replaced, ..Self::default() }
     }
 
     pub(super) fn counted_records(&self) -> String {
@@ -117,7 +120,8 @@ impl Summary {
                 format!("ignored the context of {n} from another keyspace or cluster, and wrote only absent keys")
             }),
             self.skipped
-                .note("record", |n| format!("{n} skipped because the key has another value (--replace overwrites it)")),
+                .note("record", |n| format!("{n} skipped because the key has another value (--replace overwrites it)"))
+                .filter(|_| !self.merges),
             self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),
@@ -128,6 +132,11 @@ impl Summary {
 
     /// Without `--replace`, a file is meant to leave existing keys alone.
     pub(super) fn check_is_complete(&self, replaces: bool, allows_partial: bool) -> Result<(), Failure> {
+        if self.merges && self.skipped.count > 0 && !allows_partial {
+            let keys = counted(self.skipped.count, "key");
+            return Err(Failure::incomplete(format_args!("the file and the cluster have different values for {keys}"))
+                .hint("decide for each key named above; its missing fields and members are merged"));
+        }
         if replaces && !allows_partial { check_none_left_out(self.skipped.count, self.dry_run) } else { Ok(()) }
     }
 

@@ -22,6 +22,7 @@ pub(super) struct Target {
     /// The Redis database that the keyspace stores, if any.
     pub(super) database: Option<DatabaseId>,
     pub(super) replaces: bool,
+    pub(super) merges: bool,
     pub(super) is_dry_run: bool,
 }
 
@@ -44,6 +45,9 @@ impl Target {
     pub(super) async fn import(&self, record: &InputRecord) -> Result<(Outcome, bool), Error> {
         if self.kind == KeyspaceKind::Set {
             return Ok((self.add(record).await?, false));
+        }
+        if self.merges {
+            return Ok((self.add_missing(record).await?, false));
         }
         if self.replaces && !self.is_dry_run {
             return Ok((self.put(record, record.values.iter(), Supersede::Held).await?, false));
@@ -80,8 +84,8 @@ impl Target {
     pub(super) async fn import_redis(&self, joined: JoinedKey) -> Result<Outcome, Failure> {
         use database::target::Outcome as Redis;
         let JoinedKey { key, of, elements, .. } = joined;
-        let Self { replaces, is_dry_run, .. } = *self;
-        let target = database::target::Target { client: self.client.clone(), replaces, is_dry_run };
+        let Self { replaces, merges, is_dry_run, .. } = *self;
+        let target = database::target::Target { client: self.client.clone(), replaces, merges, is_dry_run };
         match target.import(&key, of, elements).await? {
             Redis::Put if replaces && is_dry_run && target.exists(&key).await? => Ok(Outcome::Replaced),
             Redis::Put => Ok(Outcome::Put),
@@ -142,7 +146,7 @@ impl Target {
     }
 
     /// The first value replaces what `supersede` selects, and the others become its siblings.
-    async fn put<'a>(
+    pub(super) async fn put<'a>(
         &self,
         record: &InputRecord,
         values: impl Iterator<Item = &'a InputValue>,
@@ -165,7 +169,7 @@ impl Target {
     }
 
     /// A deadline that has passed since the record was read becomes a time to live of zero.
-    fn with_deadline(&self, batch: Batch, record: &InputRecord, value: &InputValue) -> Batch {
+    pub(super) fn with_deadline(&self, batch: Batch, record: &InputRecord, value: &InputValue) -> Batch {
         let Some(deadline_ms) = value.deadline_ms else { return batch };
         batch.expire(&self.keyspace, &record.key, deadlines::remaining(deadline_ms).unwrap_or_default())
     }

@@ -25,6 +25,8 @@ pub(crate) struct Target {
     /// A session.
     pub(crate) client: Client,
     pub(crate) replaces: bool,
+    /// Whether an element that a client writes during the import must stay. That takes a command for each field.
+    pub(crate) merges: bool,
     pub(crate) is_dry_run: bool,
 }
 
@@ -167,7 +169,7 @@ impl KeyWriter<'_> {
         match self.write([self.delete()].into_iter().chain(self.put_with_deadline(chunk)).collect()).await {
             Err(Error::Refused(Refusal::DeleteTooLarge)) => {
                 // The node has not checked the fields that it would have deleted first. This write does.
-                self.write(vec![self.put(chunk)]).await?;
+                self.write(self.put(chunk)).await?;
                 self.write(vec![self.delete()]).await?;
                 self.write(self.put_with_deadline(chunk)).await
             }
@@ -192,7 +194,7 @@ impl KeyWriter<'_> {
         let compared = || chunk.iter().zip(&held);
         let differs = compared().any(|((_, value), held)| held.as_ref().is_some_and(|held| held != value));
         let missing: Vec<Element> = compared().filter(|(_, held)| held.is_none()).map(|(one, _)| one.clone()).collect();
-        let is_complete = missing.is_empty() || self.write(vec![self.put(&missing)]).await?;
+        let is_complete = missing.is_empty() || self.write(self.put(&missing)).await?;
         Ok(Some(match missing.is_empty() {
             _ if differs || !is_complete => Outcome::Skipped,
             true => Outcome::Unchanged,
@@ -202,22 +204,29 @@ impl KeyWriter<'_> {
 
     /// Every chunk repeats the deadline, or else the next chunk would recreate an expired key without one.
     fn put_with_deadline(&self, chunk: &[Element]) -> Vec<Invocation> {
-        [self.put(chunk)].into_iter().chain(self.key.expire().filter(|_| self.of != Type::String)).collect()
+        self.put(chunk).into_iter().chain(self.key.expire().filter(|_| self.of != Type::String)).collect()
     }
 
-    fn put(&self, chunk: &[Element]) -> Invocation {
+    fn put(&self, chunk: &[Element]) -> Vec<Invocation> {
         let elements = chunk.iter().cloned();
-        match self.of {
+        let command = match self.of {
+            Type::Hash if self.target.merges => {
+                return elements.map(|(name, value)| self.key.command("hsetnx", [name, value])).collect();
+            }
             Type::Hash => self.key.command("hset", elements.flat_map(|(name, value)| [name, value])),
             Type::Set => self.key.command("sadd", names(chunk)),
-            Type::SortedSet => self.key.command("zadd", elements.flat_map(|(name, score)| [score, name])),
+            Type::SortedSet => {
+                let option = self.target.merges.then(|| Bytes::from("nx"));
+                self.key.command("zadd", option.into_iter().chain(elements.flat_map(|(name, score)| [score, name])))
+            }
             _ => {
                 let mut arguments = vec![chunk[0].1.clone()];
                 arguments.extend((!self.target.replaces).then(|| Bytes::from("nx")));
                 arguments.extend(self.key.expiry().into_iter().flat_map(|(_, option, time)| [option.into(), time]));
                 self.key.command("set", arguments)
             }
-        }
+        };
+        vec![command]
     }
 
     fn delete(&self) -> Invocation {

@@ -41,7 +41,7 @@ pub(super) fn run(url: &str, options: Options, mut connection: ConnectionArgumen
     connection.run(async |connection| {
         let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
         let client = Client::clone(&connection.bulk_client().session());
-        let target = Target { client, replaces: options.replaces, is_dry_run: options.is_dry_run };
+        let target = Target { client, replaces: options.replaces, merges: false, is_dry_run: options.is_dry_run };
         let mut transfer = Transfer { target, summary: Summary::new(options), progress: ProgressBar::hidden() };
         let ended = tokio::select! {
             ended = transfer.run(reader::spawn(address), concern) => ended,

@@ -1,0 +1,132 @@
+//! The chains of the root and of each placement in a sequence of backups, and the options that stop them early.
+
+use clap::Args;
+use polyarch_client::PlacementName;
+use polyarch_crdt::Dot;
+use polyarch_protocol::peer::ClusterId;
+use polyarch_store::{BackupChain, BackupLink, BackupManifest, ChainError, StopPoint};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use super::set::{BackupSet, Part};
+use crate::failure::Failure;
+use crate::terminal::{counted, moment, note};
+use crate::times::parse_time;
+
+/// The point at which a recovery stops.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct StopArguments {
+    /// Omit the writes after this time, and all that depend on them: 14:03, '2026-03-02 14:03:20', or an age such as
+    /// 15m. UTC, unless it ends in a zone such as +01:00
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "before")]
+    until: Option<u64>,
+    /// Omit this write, the later ones, and all that depend on them; can be repeated
+    #[arg(long, value_name = "GTID")]
+    before: Vec<Dot>,
+}
+
+impl StopArguments {
+    pub(crate) fn is_given(&self) -> bool {
+        self.until.is_some() || !self.before.is_empty()
+    }
+
+    /// Stops the chains. No causal order spans two of them, so those without any of the GTIDs stop at its time.
+    pub(crate) fn apply(&self, chains: Vec<&mut BackupChain>) -> Result<(), Failure> {
+        let holds = |chain: &BackupChain, dot: Dot| chain.heads().applied().includes(dot);
+        if let Some(dot) = self.before.iter().find(|dot| !chains.iter().any(|chain| holds(chain, **dot))) {
+            return Err(Failure::usage(format_args!("the backups do not contain {dot}"))
+                .hint("check the GTID and its placement, or take an increment with `polyarch backup --since`"));
+        }
+        let mut until = self.until;
+        let mut others = Vec::new();
+        for chain in chains {
+            if !self.before.iter().any(|dot| holds(chain, *dot)) {
+                others.push(chain);
+            } else if let Some(unix_ms) = stop(chain, &StopPoint::Before(self.before.clone()))? {
+                until = Some(unix_ms.saturating_sub(1).min(until.unwrap_or(u64::MAX)));
+            }
+        }
+        let Some(until) = until else { return Ok(()) };
+        for chain in others {
+            if let Ok(completed) = OffsetDateTime::parse(&chain.full().manifest().time, &Rfc3339) {
+                // The manifest's time is rounded down to a second.
+                chain.set_full_time(u64::try_from(completed.unix_timestamp() + 1).unwrap_or(0) * 1_000);
+            }
+            stop(chain, &StopPoint::Until(until))?;
+        }
+        Ok(())
+    }
+}
+
+/// The backups of a placement, or with `None` those on top.
+pub(crate) fn parts_of<'a>(sets: &'a [BackupSet], placement: Option<&PlacementName>) -> Vec<&'a Part> {
+    let part_of = |set: &'a BackupSet| match placement {
+        Some(name) => set.placements.get(name),
+        None => Some(&set.top),
+    };
+    sets.iter().filter_map(part_of).collect()
+}
+
+/// The backups that `--placement` selects. They can also be backups of only that placement, which do not name it.
+pub(crate) fn selected<'a>(sets: &'a [BackupSet], placement: Option<&PlacementName>) -> Result<Vec<&'a Part>, Failure> {
+    let Some(name) = placement else { return Ok(parts_of(sets, None)) };
+    let part_of = |set: &'a BackupSet| set.placements.get(name).or_else(|| Some(&set.top).filter(|top| !is_root(top)));
+    let parts: Vec<&Part> = sets.iter().filter_map(part_of).collect();
+    if parts.is_empty() {
+        return Err(Failure::usage(format_args!("the backups do not contain placement `{name}`")));
+    }
+    Ok(parts)
+}
+
+/// Verifies the backups of the root or of one placement, of which there must be at least one.
+pub(crate) fn verified(parts: &[&Part]) -> Result<BackupChain, ChainError> {
+    let links: Result<Vec<_>, _> = parts.iter().map(|part| BackupLink::verify(&part.directory, &part.name)).collect();
+    linked(links?)
+}
+
+/// The chain of at least one backup. An increment has a full backup of each placement that the earlier backup omits, so
+/// the chain of a placement can begin again.
+pub(crate) fn linked(links: Vec<BackupLink>) -> Result<BackupChain, ChainError> {
+    let mut links = links.into_iter();
+    let mut chain = BackupChain::new(links.next().expect("the caller passes a backup"))?;
+    for link in links {
+        let is_same = link.manifest().cluster_id == chain.full().manifest().cluster_id;
+        if is_same && chain.cluster_id().is_of_placement() && !link.manifest().incremental {
+            chain = BackupChain::new(link)?;
+        } else {
+            chain.push(link)?;
+        }
+    }
+    Ok(chain)
+}
+
+/// Returns the time of the first omitted write set.
+fn stop(chain: &mut BackupChain, point: &StopPoint) -> Result<Option<u64>, Failure> {
+    let first_ms = chain.stop_at(point)?.map(|hlc| hlc.millis());
+    let name = chain.full().name().display();
+    note(&match first_ms {
+        Some(unix_ms) => {
+            let omitted = counted(chain.omitted(), "write set");
+            format!("omitting {omitted} of the chain of {name}; the first is of {}", moment(unix_ms))
+        }
+        None => format!("the chain of {name} has no write after the stop point"),
+    });
+    Ok(first_ms)
+}
+
+fn is_root(part: &Part) -> bool {
+    let manifest = BackupManifest::read(&part.directory).ok().flatten();
+    let id = manifest.and_then(|manifest| u128::from_str_radix(&manifest.cluster_id, 16).ok());
+    id.is_some_and(|id| !ClusterId(id).is_of_placement())
+}
+
+impl From<ChainError> for Failure {
+    fn from(error: ChainError) -> Self {
+        match error {
+            ChainError::Verify(error) => error.into(),
+            ChainError::Snapshot(error) => error.into(),
+            ChainError::SecondFull(_) => Self::usage(error),
+            _ => Self::refused(error),
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! The transfer of one backup, full or incremental, from a node into a directory.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use indicatif::ProgressBar;
+use polyarch_client::{Error, MemberStatus, NodeAddress, SnapshotStream, StatusView};
+use polyarch_protocol::{ChainHeads, SnapshotId, SnapshotPart, plural};
+use polyarch_store::files::Directory;
+use polyarch_store::{BackupDirectory, BackupManifest, BackupOrigin, SnapshotReceiver};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, spawn_blocking};
+
+use crate::connection::Connection;
+use crate::failure::Failure;
+
+/// The number of received frames that can wait for the disk.
+const FRAMES_AHEAD: usize = 8;
+
+/// The receiver of the backup's file.
+type Incoming = SnapshotReceiver<Directory>;
+
+struct Transfer<'a> {
+    connection: &'a Connection,
+    directory: Arc<BackupDirectory>,
+    progress: &'a ProgressBar,
+}
+
+/// Takes an increment that continues from `since`, or else a full backup.
+pub(super) async fn back_up(
+    connection: &Connection,
+    directory: BackupDirectory,
+    since: Option<&ChainHeads>,
+    progress: &ProgressBar,
+) -> Result<BackupManifest, Failure> {
+    let transfer = Transfer { connection, directory: Arc::new(directory), progress };
+    let status = match since {
+        Some(since) => transfer.fetch_increment(since).await?,
+        None => transfer.fetch_full().await?,
+    };
+    let directory = Arc::into_inner(transfer.directory).expect("the writing thread has ended");
+    let origin = BackupOrigin {
+        cluster: connection.client.cluster().to_owned(),
+        authority: connection.client.authority_sha256().to_owned(),
+        version: status.version,
+        time: now()?,
+    };
+    progress.set_message("verifying the backup");
+    let completed = spawn_blocking(move || directory.complete(origin)).await;
+    Ok(completed.map_err(|error| interrupted(&error))??)
+}
+
+/// The responding member, or the node of `--node`.
+pub(super) async fn responding(connection: &Connection) -> Result<(NodeAddress, StatusView), Failure> {
+    let (node, status) = connection.member_status().await?;
+    if status.status == Some(MemberStatus::Removed) && !connection.is_picked {
+        return Err(Failure::refused(format_args!("only {node} responds, which is removed and has outdated data"))
+            .hint("start a member, or choose the removed node with --node"));
+    }
+    Ok((node, status))
+}
+
+pub(super) fn is_member(status: &StatusView) -> bool {
+    status.status.is_some_and(|own| own != MemberStatus::Removed)
+}
+
+impl Transfer<'_> {
+    /// Fetches the missing parts, and returns the donor's status.
+    async fn fetch_full(&self) -> Result<StatusView, Failure> {
+        let begun = self.directory.begun()?.filter(|begun| begun.id() != SnapshotId::INCREMENT);
+        let (node, status) = self.donor(begun.as_ref()).await?;
+        let client = &self.connection.client;
+        let stream = match &begun {
+            Some(begun) if begun.is_whole() => return Ok(status),
+            Some(begun) => client.resume_snapshot(&node, begun.resume(), begun.fetch_rest().log_held).await?,
+            None => client.snapshot_of(&node, None).await?,
+        };
+        match self.receive(stream, begun).await? {
+            Some(error) => Err(error.into()),
+            None => Ok(status),
+        }
+    }
+
+    /// Tries one member after another, because their logs reach back differently far. It always starts over.
+    async fn fetch_increment(&self, since: &ChainHeads) -> Result<StatusView, Failure> {
+        let Connection { client, nodes, .. } = self.connection;
+        let (first, first_status) = responding(self.connection).await?;
+        let mut reasons = Vec::new();
+        for node in [&first].into_iter().chain(nodes.iter().filter(|node| **node != first)) {
+            let status = match client.status_of(node).await {
+                Ok(status) if *node == first || is_member(&status) && status.cluster_id == first_status.cluster_id => {
+                    status
+                }
+                Ok(_) => continue,
+                Err(error) => {
+                    reasons.push(error.to_string());
+                    continue;
+                }
+            };
+            let error = match client.increment_of(node, since.clone()).await {
+                Ok(stream) => self.receive(stream, None).await?,
+                Err(error) => Some(error),
+            };
+            match error {
+                None => return Ok(status),
+                Some(Error::SnapshotGivenUp { node, reason }) => reasons.push(format!("{node}: {reason}")),
+                Some(error) => return Err(error.into()),
+            }
+        }
+        Err(Failure::refused(format_args!("no node can continue the earlier backup: {}", reasons.join("; "))).hint(
+            "take a full backup without --since, and continue from that. If the logs were too short, take increments \
+             more often or raise `log_hours_min` and `log_mib_max`",
+        ))
+    }
+
+    /// The node to back up: the responding node or, for an incomplete backup, its donor.
+    async fn donor(&self, begun: Option<&Incoming>) -> Result<(NodeAddress, StatusView), Failure> {
+        let (node, status) = responding(self.connection).await?;
+        let Some(begun) = begun.map(Incoming::begun) else { return Ok((node, status)) };
+        let is_it =
+            |status: &StatusView| status.server_id == begun.donor && status.cluster_id == begun.cluster_id.to_string();
+        if is_it(&status) {
+            return Ok((node, status));
+        }
+        for other in self.connection.nodes.iter().filter(|other| **other != node) {
+            if let Ok(status) = self.connection.client.status_of(other).await
+                && is_it(&status)
+            {
+                return Ok((other.clone(), status));
+            }
+        }
+        let donor = begun.donor;
+        Err(Failure::refused(format_args!(
+            "the directory contains an incomplete backup of server {donor}, which is not the responding node"
+        ))
+        .hint("choose that node with --node, or use a new directory"))
+    }
+
+    /// Stores a stream, and returns the node's error if it has one. A disk error takes precedence, because it also
+    /// interrupts the transfer.
+    async fn receive(&self, mut stream: SnapshotStream, begun: Option<Incoming>) -> Result<Option<Error>, Failure> {
+        let (frames, incoming) = mpsc::channel(FRAMES_AHEAD);
+        let directory = Arc::clone(&self.directory);
+        let progress = self.progress.clone();
+        let storing = spawn_blocking(move || store(&directory, begun, incoming, &progress));
+        let forwarded = forward(&mut stream, frames).await;
+        storing.await.map_err(|error| interrupted(&error))??;
+        Ok(forwarded.err())
+    }
+}
+
+/// Forwards frames to the writer. It ends early if the writer has stopped, which then reports the error.
+async fn forward(stream: &mut SnapshotStream, frames: mpsc::Sender<Bytes>) -> Result<(), Error> {
+    while let Some(frame) = stream.next().await? {
+        if frames.send(frame).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Writes frames to the disk, on its own thread.
+fn store(
+    directory: &BackupDirectory,
+    mut begun: Option<Incoming>,
+    mut incoming: mpsc::Receiver<Bytes>,
+    progress: &ProgressBar,
+) -> Result<(), Failure> {
+    let Some(first) = incoming.blocking_recv() else { return Ok(()) };
+    let resumes = matches!(SnapshotPart::decode(&first), Ok(SnapshotPart::Resumed(_)));
+    let mut receiver = match begun.take().filter(|_| resumes) {
+        Some(mut begun) => {
+            begun.push(&first)?;
+            begun
+        }
+        None => directory.begin(&first)?,
+    };
+    while let Some(frame) = incoming.blocking_recv() {
+        receiver.push(&frame)?;
+        let so_far = receiver.progress();
+        progress.set_message(format!(
+            "{}, {}",
+            plural(so_far.records, "record"),
+            plural(so_far.write_sets, "write set")
+        ));
+        progress.set_position(so_far.bytes);
+    }
+    Ok(())
+}
+
+fn interrupted(error: &JoinError) -> Failure {
+    Failure::refused(format_args!("the backup was interrupted: {error}"))
+}
+
+fn now() -> Result<String, Failure> {
+    let now = OffsetDateTime::now_utc();
+    let now = now.replace_nanosecond(0).unwrap_or(now);
+    now.format(&Rfc3339).map_err(|error| Failure::usage(format_args!("cannot format the current time: {error}")))
+}
