@@ -6,6 +6,7 @@ mod support;
 
 mod availability;
 mod backup;
+mod backup_chains;
 mod backup_stream;
 mod certified;
 mod cli;

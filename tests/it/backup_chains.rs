@@ -1,0 +1,210 @@
+//! Incremental backups of a cluster with placements, and the manual's recovery from a flush.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use polyarch_client::Dot;
+use serde_json::json;
+
+use crate::support::redis::open_gateway;
+use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually, finish};
+
+const MANUAL: &str = include_str!("../../docs/operations/backup.md");
+const ALL: [u32; 3] = [1, 2, 3];
+
+/// Runs a command in the cluster's directory.
+fn run(cluster: &Cluster, line: &str, input: &[u8]) -> Finished {
+    let mut command = command();
+    command.env("POLYARCH_PROFILE", cluster.profile()).current_dir(cluster.directory()).args(line.split(' '));
+    finish(command, input)
+}
+
+/// Waits until node 2 knows that node 1 holds a placement.
+fn await_listing(cluster: &Cluster, placement: &str) {
+    let has_node_1 = |listed: &serde_json::Value| listed["holders"][0]["server_id"] == 1;
+    eventually("the placement's advertisement", EQUAL_MAX, || cluster.listed(placement, 2).filter(has_node_1));
+}
+
+#[test]
+fn one_chain_restores_the_root_and_the_permitted_placements_up_to_a_gtid() {
+    let mut cluster = Cluster::start_holding(&["a,b", "a"], "");
+    cluster.at(1, "keyspace create k --kind mv").ok();
+    cluster.create_placement("a", &[1, 2]);
+    let put = |key: &str, place: &str| {
+        cluster.at(1, &format!("put k {key} v --write-concern all --json{place}")).ok().json()["gtid"].clone()
+    };
+    let inside = put("old", "");
+    put("old", " --placement a");
+    await_listing(&cluster, "a");
+    let full = run(&cluster, "backup - --write-position position", b"").ok().says("placement `a`").stdout;
+
+    cluster.create_placement("b", &[1]);
+    for place in ["", " --placement a", " --placement b"] {
+        put("new", place);
+    }
+    await_listing(&cluster, "b");
+    let second = format!("--since position --node {}", cluster.address(2));
+    let partial = run(&cluster, &format!("backup - {second} --write-position none"), b"");
+    let partial = partial.exits(6).says("left out these placements: b").stdout;
+    assert!(!cluster.directory().join("none").exists());
+    run(&cluster, "verify -", &partial).exits(6).says("placements: b");
+    let made = run(&cluster, &format!("backup excepted {second} --except-placement b --json"), b"").ok().json();
+    assert_eq!([&made["donor"], &made["records"], &made["incremental"]], [&json!(2), &json!(0), &json!(true)]);
+    assert_eq!(made["placements"]["a"]["incremental"], true);
+
+    let first = run(&cluster, "backup - --since position", b"").ok().stdout;
+    fs::write(cluster.directory().join("full.tar"), &full).unwrap();
+    fs::write(cluster.directory().join("first.tar"), &first).unwrap();
+    put("kept", "");
+    let mistake = put("mistake", "");
+    put("late", " --placement a");
+    let last = run(&cluster, "backup - --since first.tar", b"").ok().stdout;
+    let chain = [&full[..], &first, &last].concat();
+
+    assert_eq!(run(&cluster, "verify - --json", &chain).ok().json()["clean"], true);
+    run(&cluster, "verify full.tar first.tar excepted", b"").ok();
+    run(&cluster, "verify full.tar -", &last).exits(3).says("the chain has a gap");
+    run(&cluster, "backup other --since excepted/placements/a", b"")
+        .exits(2)
+        .says("no complete backup of this cluster");
+    let exported = run(&cluster, "export k --placement a --from-backup -", &chain).ok().json_lines();
+    assert_eq!(exported.iter().map(|line| line["key"].as_str().unwrap()).collect::<Vec<_>>(), ["late", "new", "old"]);
+
+    cluster.stop();
+    for server_id in [1, 2] {
+        fs::remove_dir_all(cluster.node(server_id).data_dir()).unwrap();
+    }
+    let restore = |server_id: u32, gtid: &serde_json::Value| {
+        run(&cluster, &format!("restore - --config node-{server_id}.toml --before {}", gtid.as_str().unwrap()), &chain)
+    };
+    run(&cluster, "restore first.tar --config node-1.toml", b"").exits(3).says("is an increment");
+    restore(1, &inside).exits(3).says("before the end of the full backup");
+    restore(1, &json!("9-00000009:9")).exits(2).says("do not contain");
+    restore(1, &mistake).ok();
+    restore(2, &mistake).exits(6).says("`b` is not restored, because the node's certificate does not permit it");
+    assert!(cluster.directory_of("a", 2).exists() && !cluster.directory_of("b", 2).exists());
+
+    // The state after a restore that was interrupted between the renames of two placements.
+    for directory in [cluster.node(1).data_dir(), cluster.directory_of("b", 1)] {
+        fs::rename(directory.join("identity.toml"), directory.join("restoring.toml")).unwrap();
+    }
+    let again = format!("restore - --config node-1.toml --before {} --allow-partial", mistake.as_str().unwrap());
+    run(&cluster, &again, &chain).ok().says("kept placement `a`");
+
+    for server_id in [1, 2] {
+        cluster.node(server_id).serve();
+    }
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.wait_until_equal_in("a", &[1, 2]);
+    cluster.wait_until_equal_in("b", &[1]);
+    for (place, expected) in [("", "kept new old"), (" --placement a", "new old"), (" --placement b", "new")] {
+        let lines = cluster.at(1, &format!("export k{place}")).ok().json_lines();
+        assert_eq!(lines.iter().map(|line| line["key"].as_str().unwrap()).collect::<Vec<_>>().join(" "), expected);
+    }
+    fs::write(cluster.directory().join("last.tar"), &last).unwrap();
+    let continued = format!("backup - --since last.tar --except-placement * --node {}", cluster.address(1));
+    run(&cluster, &continued, b"").exits(3).says("discarded in a restore").says("take a full backup");
+}
+
+#[test]
+fn the_flush_of_the_manual_is_undone_without_losing_later_writes() {
+    let cluster = Cluster::start_with(3, &open_gateway());
+    cluster.decided(1, "certify voters 1,2,3").ok();
+    cluster.decided(1, "keyspace certify redis-1").ok();
+    cluster.at(1, "keyspace create orders --kind doc").ok();
+    cluster.wait_until_equal(&ALL, EQUAL_MAX);
+    // Each write to Redis goes to the active-active and to the certified database.
+    let write = |server_id: u32, commands: &str, replies: &str, order: &str| {
+        for database in [0, 1] {
+            cluster.redis(server_id).expect(&format!("SELECT {database}; {commands}"), &format!("OK; {replies}"));
+        }
+        cluster.at(server_id, order).ok();
+        cluster.wait_until_equal(&ALL, EQUAL_MAX);
+    };
+    write(1, "HSET cart:7 apples 3; SADD tags new", "1; 1", r#"put orders 1001 {"item":"bike","state":"paid"}"#);
+    run(&cluster, "backup monday", b"").ok();
+    write(2, "RPUSH jobs a b", "2", r#"put orders 1002 {"item":"lamp","state":"paid"}"#);
+    write(3, "SET motd hello", "OK", r#"put orders 1003 {"item":"desk"}"#);
+    write(1, "SET token old", "OK", r#"put orders 1004 {"item":"sofa"}"#);
+
+    cluster.redis(2).expect("FLUSHALL", "OK");
+    cluster.at(2, "keyspace truncate orders --yes").ok();
+    cluster.wait_until_equal(&ALL, EQUAL_MAX);
+    write(1, "HSET cart:7 pears 1", "1", r#"patch orders 1001 {"note":"fragile"}"#);
+    write(2, "RPUSH jobs c; SET token new", "1; OK", r#"patch orders 1002 {"state":"shipped"}"#);
+    write(3, "SET fresh 1", "OK", r#"put orders 1003 {"item":"chair"}"#);
+    write(1, "DEL token", "1", "delete orders 1003");
+
+    let last_good = cluster.at(1, "log find redis-0 token").ok().text();
+    let mut replacements = BTreeMap::from([("14:00".to_owned(), column(last_good.lines().nth(1).unwrap(), 0))]);
+    let story = story();
+    assert_eq!(story.len(), 8);
+    for (line, expected) in story {
+        let words: Vec<&str> =
+            line.split(' ').map(|word| replacements.get(word).map_or(word, String::as_str)).collect();
+        let finished = run(&cluster, &words.join(" "), b"");
+        let finished = finished.exits(if expected.contains("error: ") { 6 } else { 0 });
+        let is_exact = line.starts_with("import");
+        assert_eq!(outline(&(finished.text() + &finished.stderr), is_exact), outline(&expected, is_exact), "{line}");
+        if line.starts_with("log find") {
+            let found = gtids_by_keyspace(&finished.text());
+            replacements
+                .extend(gtids_by_keyspace(&expected).into_iter().map(|(name, gtid)| (gtid, found[&name].clone())));
+        }
+    }
+
+    cluster.wait_until_equal(&ALL, EQUAL_MAX);
+    for server_id in ALL {
+        for database in [0, 1] {
+            let mut redis = cluster.redis(server_id);
+            redis.expect(&format!("SELECT {database}; HMGET cart:7 apples pears; SISMEMBER tags new"), "OK; [3 1]; 1");
+            redis.expect("MGET motd fresh token; LRANGE jobs 0 -1", "[hello 1 nil]; [c]");
+        }
+        let order = |key: u32| cluster.at(server_id, &format!("get orders {key}"));
+        assert_eq!(order(1001).ok().json(), json!({"item": "bike", "state": "paid", "note": "fragile"}));
+        assert_eq!(order(1002).ok().json(), json!({"item": "lamp", "state": "shipped"}));
+        order(1003).exits(1);
+        assert_eq!(order(1004).ok().json(), json!({"item": "sofa"}));
+    }
+    let aside = fs::read_to_string(cluster.directory().join("orders.aside")).unwrap();
+    assert!(aside.lines().count() == 1 && aside.contains("desk"), "{aside}");
+}
+
+/// The commands of the manual's story, without the program's name, each with its output.
+fn story() -> Vec<(String, String)> {
+    let section = MANUAL.split("\n## ").find(|section| section.starts_with("Undo a mistake")).unwrap();
+    let mut commands = Vec::new();
+    for block in section.split("```console\n").skip(1) {
+        let block = block.split("```").next().unwrap().replace("\\\n    ", "");
+        for command in block.split("$ polyarch ").skip(1) {
+            let (line, output) = command.split_once('\n').unwrap();
+            commands.push((line.to_owned(), output.to_owned()));
+        }
+    }
+    commands
+}
+
+/// The sorted lines of an output. Unless it is to be exact, it omits numbers, times, GTIDs and the cluster's name.
+fn outline(output: &str, is_exact: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    for line in output.lines() {
+        let mut words: Vec<&str> = Vec::new();
+        for word in line.split_whitespace() {
+            let varies = word.starts_with(|first: char| first.is_ascii_digit()) || words.last() == Some(&"cluster");
+            words.push(if varies && !is_exact { "#" } else { word });
+        }
+        lines.push(words.join(" "));
+    }
+    lines.sort();
+    lines
+}
+
+/// The GTIDs in the output of `log find`.
+fn gtids_by_keyspace(output: &str) -> BTreeMap<String, String> {
+    let rows = output.lines().filter(|line| column(line, 2).parse::<Dot>().is_ok());
+    rows.map(|line| (column(line, 4), column(line, 2))).collect()
+}
+
+fn column(line: &str, index: usize) -> String {
+    line.split_whitespace().nth(index).unwrap_or_default().to_owned()
+}
