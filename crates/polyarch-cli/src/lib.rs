@@ -63,6 +63,7 @@ mod permission;
 mod signals;
 mod systemd;
 mod terminal;
+mod times;
 mod version;
 mod waiting;
 
