@@ -189,7 +189,7 @@ Example:
     /// Change the storage backend of a stopped node
     #[command(subcommand)]
     Storage(Storage),
-    /// Inspect the write-ahead log of a stopped node
+    /// Search or print a node's write-ahead log
     #[command(subcommand)]
     Log(Log),
     Completions(Completions),
@@ -205,7 +205,7 @@ impl Command {
             }
             Self::Node(node) => !matches!(node, NodeCommand::Join(_)),
             Self::Dev(_) | Self::Demo(_) | Self::Config(_) | Self::Init(_) | Self::Join(_) | Self::Serve(_) => false,
-            Self::Start(_) | Self::Probe(_) | Self::Verify(_) | Self::Log(_) | Self::Placement(_) => false,
+            Self::Start(_) | Self::Probe(_) | Self::Verify(_) | Self::Log(Log::Dump(_)) | Self::Placement(_) => false,
             _ => true,
         }
     }
@@ -281,7 +281,7 @@ impl Arguments {
             Command::Verify(verify) => verify.run(),
             Command::Repair(repair) => repair.run(connection.placement()?.as_ref()),
             Command::Storage(storage) => storage.run(connection.placement()?.as_ref()),
-            Command::Log(log) => log.run(),
+            Command::Log(log) => log.run(connection),
             Command::Completions(completions) => completions.run(Self::command()),
             Command::Man(man) => man.run(Self::command()),
         }

@@ -60,6 +60,7 @@ mod permission;
 mod signals;
 mod systemd;
 mod terminal;
+mod times;
 mod version;
 mod waiting;
 

@@ -83,6 +83,7 @@ mod delete_prefix;
 mod disk;
 mod document;
 mod error;
+mod history;
 mod idempotency;
 mod ids;
 mod keyspace;
@@ -166,6 +167,7 @@ pub use polyarch_protocol::conflict::{
 pub use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
 pub use polyarch_protocol::disk::DiskView;
 pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
+pub use polyarch_protocol::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
 pub use polyarch_protocol::placements::{HolderView, PlacementView};
 pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};

@@ -8,6 +8,7 @@ pub(crate) mod authorize;
 mod conflicts;
 mod live;
 pub(crate) mod local;
+mod log_search;
 pub(crate) mod lua_rules;
 pub(crate) mod merge;
 mod pipeline;

@@ -238,6 +238,8 @@ impl RequestV3 {
             Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
             Self::Rules(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred),
             Self::State(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
+            Self::FindWrites(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
+            Self::Audit(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred).bulk().operation(),
         }
     }
 

@@ -16,6 +16,7 @@ pub(crate) mod event;
 mod event_text;
 pub(crate) mod forward;
 pub mod health;
+pub mod history;
 pub mod placements;
 pub mod ranges;
 pub mod redis;

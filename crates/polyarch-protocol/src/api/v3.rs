@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::api::admin::{CoordinationView, EvictionView};
 use crate::api::documents::{OpenConflict, PageRead, RecordRead};
+use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
@@ -35,6 +36,10 @@ pub enum RequestV3 {
     Rules(RuleQuery),
     /// Waits for the next page of live state.
     State(Box<StateRequest>),
+    /// Searches the next part of the node's log.
+    FindWrites(Box<LogQuery>),
+    /// Reads the node's audit trail.
+    Audit(Box<AuditQuery>),
 }
 
 /// A response of client protocol 3.
@@ -54,6 +59,10 @@ pub enum ResponseV3 {
     Rules(RuleReport),
     /// To [`RequestV3::State`].
     State(Box<StatePage>),
+    /// To [`RequestV3::FindWrites`].
+    FoundWrites(Box<LogPage>),
+    /// To [`RequestV3::Audit`].
+    Audit(AuditPage),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -64,6 +73,8 @@ enum EncodedRequest<'a> {
     Invocations(Mode, #[serde(deserialize_with = "invocations")] Cow<'a, [(DatabaseId, Invocation)]>),
     Rules(Cow<'a, RuleQuery>),
     State(Box<StateRequest>),
+    FindWrites(Box<LogQuery>),
+    Audit(Box<AuditQuery>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -81,6 +92,8 @@ enum EncodedResponse {
     Documents(Response, #[serde(deserialize_with = "codec::changes")] Vec<Vec<OpenConflict>>),
     Rules(RuleReport),
     State(Box<StatePage>),
+    FoundWrites(Box<LogPage>),
+    Audit(AuditPage),
 }
 
 impl RequestV3 {
@@ -147,6 +160,8 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
         RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
         RequestV3::State(state) => frame(Kind::RequestV3, request, &EncodedRequest::State(state.clone())),
+        RequestV3::FindWrites(query) => frame(Kind::RequestV3, request, &EncodedRequest::FindWrites(query.clone())),
+        RequestV3::Audit(query) => frame(Kind::RequestV3, request, &EncodedRequest::Audit(query.clone())),
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -173,6 +188,8 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::SizeLimit(keyspace) => RequestV3::SizeLimit { keyspace: keyspace.into_owned() },
         EncodedRequest::Rules(query) => RequestV3::Rules(query.into_owned()),
         EncodedRequest::State(state) => RequestV3::State(state),
+        EncodedRequest::FindWrites(query) => RequestV3::FindWrites(query),
+        EncodedRequest::Audit(query) => RequestV3::Audit(query),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -185,6 +202,8 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::SizeLimit(bytes) => EncodedResponse::SizeLimit(bytes),
         ResponseV3::Rules(report) => EncodedResponse::Rules(report),
         ResponseV3::State(page) => EncodedResponse::State(page),
+        ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
+        ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(forward::encode).collect(), is_aborted, written }
         }
@@ -212,6 +231,8 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::SizeLimit(bytes) => ResponseV3::SizeLimit(bytes),
         EncodedResponse::Rules(report) => ResponseV3::Rules(report),
         EncodedResponse::State(page) => ResponseV3::State(page),
+        EncodedResponse::FoundWrites(page) => ResponseV3::FoundWrites(page),
+        EncodedResponse::Audit(page) => ResponseV3::Audit(page),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))

@@ -165,6 +165,12 @@ impl WriteSet {
         Ok(dot)
     }
 
+    /// Reads only the dot and the timestamp, without checking the rest.
+    pub(crate) fn peek_stamp(bytes: &[u8]) -> Result<(Dot, Hlc), WriteSetError> {
+        let (stamp, _) = postcard::take_from_bytes(body(bytes)?).map_err(|_| WriteSetError::Malformed("no dot"))?;
+        Ok(stamp)
+    }
+
     pub(crate) fn check(&self) -> Result<(), WriteSetError> {
         let malformed = |what| Err(WriteSetError::Malformed(what));
         if self.dot.seq == 0 || self.dot.origin == Origin::RESERVED {

@@ -243,6 +243,11 @@ impl<F: Files> LogReader<F> {
         Self { files, published }
     }
 
+    /// The position of the oldest frame that the log retains.
+    pub fn first_position(&self) -> LogPosition {
+        self.published.lock().segments.front().expect("a log has a current segment").start()
+    }
+
     /// The end of the readable log.
     pub fn durable_end(&self) -> LogPosition {
         self.published.lock().end

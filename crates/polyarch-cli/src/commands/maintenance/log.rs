@@ -1,4 +1,4 @@
-//! `polyarch log`: inspect the log of a stopped node.
+//! `polyarch log`: inspect a node's log.
 
 use std::path::PathBuf;
 
@@ -6,14 +6,17 @@ use clap::{Args, Subcommand};
 use polyarch_protocol::{Effect, LogPosition, WriteSet, plural};
 use polyarch_store::{LogEntry, dump};
 
+use super::log_find::Find;
+use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::LogEntryObject;
 use crate::terminal::{Output, escaped};
 
-/// Inspect the write-ahead log of a stopped node.
+/// Search or print a node's write-ahead log.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Log {
-    /// Print the write sets of a log in the order in which they were applied
+    Find(Find),
+    /// Print the write sets of a stopped node's log in the order in which they were applied
     Dump(Dump),
 }
 
@@ -45,8 +48,9 @@ pub(crate) struct Dump {
 }
 
 impl Log {
-    pub(crate) fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
+            Self::Find(find) => find.run(connection),
             Self::Dump(dump) => dump.run(),
         }
     }

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod dropped_writes;
 pub(crate) mod fork;
 pub(crate) mod log;
+mod log_find;
 pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod storage;

@@ -130,6 +130,10 @@ impl Permissions {
             RequestV3::Placements => Ok(()),
             // The service checks the grants for each page, because the keyspace may have been renamed.
             RequestV3::State(_) => Ok(()),
+            // The result is filtered by the grants.
+            RequestV3::FindWrites(query) => {
+                query.keyspace.as_ref().map_or(Ok(()), |keyspace| self.require_some(keyspace, Access::Read))
+            }
             _ if is_operation => self.require_operator(),
             _ => self.require_role(verb),
         }

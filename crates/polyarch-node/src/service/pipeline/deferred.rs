@@ -85,6 +85,13 @@ impl<T: Transport> Pipeline<T> {
                 let service = self.service.clone();
                 blocking(move || service.query_rules(query)).await.map(ResponseV3::Rules)
             }
+            RequestV3::FindWrites(query) => {
+                let service = self.service.clone();
+                let permissions = self.permissions.current().clone();
+                let _permit = self.service.view.scan_permit().await;
+                let page = blocking(move || service.find_writes(&query, &permissions)).await?;
+                Ok(ResponseV3::FoundWrites(Box::new(page)))
+            }
             _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
     }

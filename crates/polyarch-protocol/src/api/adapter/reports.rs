@@ -27,6 +27,7 @@ impl RequestV3 {
             Self::Placements => Command::ListPlacements,
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
             Self::Rules(_) | Self::State(_) => return None,
+            Self::FindWrites(_) | Self::Audit(_) => return None,
         };
         // Neither command waits for other members.
         Some(Request::Administer { command, timeout_ms: 0 })
@@ -46,6 +47,7 @@ impl ResponseV3 {
             }
             // No request of protocol 2 has this response.
             Self::Rules(_) | Self::State(_) => Response::Done,
+            Self::FoundWrites(_) | Self::Audit(_) => Response::Done,
         }
     }
 
@@ -58,6 +60,7 @@ impl ResponseV3 {
                 Some(Self::SizeLimit(Some(stats.bytes).filter(|bytes| *bytes > 0)))
             }
             (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
+            (RequestV3::FindWrites(_) | RequestV3::Audit(_), _) => None,
         }
     }
 }

@@ -1,0 +1,35 @@
+//! Searches of a node's log and of its audit trail.
+
+use polyarch_protocol::client::{RequestV3, ResponseV3};
+use polyarch_protocol::history::{AuditPage, AuditQuery, LogPage, LogQuery};
+
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    /// Searches the next part of one node's log for writes to the keys that the client may read. Set
+    /// [`LogQuery::after`] to [`LogPage::next`] until that is `None`.
+    ///
+    /// # Errors
+    /// As for [`Client::get`]. A search cannot continue on another node or after a restart.
+    pub async fn find_writes(&self, query: &LogQuery) -> Result<LogPage, Error> {
+        let page = |response| match response {
+            ResponseV3::FoundWrites(page) => Some(*page),
+            _ => None,
+        };
+        self.read_v3(RequestV3::FindWrites(Box::new(query.clone())), page).await
+    }
+
+    /// Reads one node's audit trail, which has the requests that this node received. It needs the role `operate` or
+    /// `admin`. [`Client::only`] selects the node.
+    ///
+    /// # Errors
+    /// As for [`Client::get`].
+    pub async fn audit_trail(&self, query: &AuditQuery) -> Result<AuditPage, Error> {
+        let page = |response| match response {
+            ResponseV3::Audit(page) => Some(page),
+            _ => None,
+        };
+        self.read_v3(RequestV3::Audit(Box::new(query.clone())), page).await
+    }
+}
