@@ -19,7 +19,7 @@ use support::disk::Disk;
 use support::history::WriteHistory;
 use support::writers::{Rng, Writers, size};
 
-const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 4\ncheckpoint_log_mib = 2\n";
+const SETTINGS: &str = "[storage]\nlog_hours_min = 0\nmemtable_mib = 1\nsegment_mib = 4\ncheckpoint_log_mib = 2\n";
 
 /// A cluster with each node's data on its own disk. The nodes are dropped before the disks.
 struct CutCluster {

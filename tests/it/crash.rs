@@ -8,7 +8,7 @@ use crate::support::writers::{Rng, Writers, size};
 use polyarch_client::KeyspaceKind;
 
 /// Small sizes, so that kills also coincide with checkpoints and new segments.
-const SETTINGS: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+const SETTINGS: &str = "[storage]\nlog_hours_min = 0\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_when_nodes_are_killed() {

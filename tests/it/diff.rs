@@ -9,7 +9,7 @@ use polyarch_store::state::{StateConfig, StateDirectory, StateOpener, StateStore
 use serde_json::Value;
 
 /// A checkpoint after each MiB, so that the state store has the records to alter. No rebuild undoes that.
-const SMALL: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n\
+const SMALL: &str = "[storage]\nlog_hours_min = 0\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n\
                      [cluster]\nauto_rebuild = false\n";
 const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 

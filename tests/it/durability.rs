@@ -20,7 +20,7 @@ const INTERVAL: &str = "[storage]\ndurability = \"interval\"\nsync_interval_ms =
 const SYNCED_WITHIN: Duration = Duration::from_millis(200 + 1_000);
 const KILLS: u64 = 3;
 
-const MEMBERS: &str = "[storage]\nlog_retention = \"members\"\n\
+const MEMBERS: &str = "[storage]\nlog_hours_min = 0\nlog_retention = \"members\"\n\
                        memtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 /// How long the load may take to fill enough segments that the first one can be deleted.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);

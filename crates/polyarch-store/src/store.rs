@@ -254,6 +254,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.durable_end()
     }
 
+    /// The space that is free on the log's disk, if the file system reports it.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.log.reader().free_bytes()
+    }
+
     /// The retained segments of the log, oldest first.
     pub fn segments(&self) -> Vec<SegmentSummary> {
         self.log.segments()

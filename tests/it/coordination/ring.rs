@@ -8,7 +8,8 @@ use crate::support::{Cluster, eventually};
 pub(crate) const ALL: [u32; 4] = [1, 2, 3, 4];
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
 /// A log that a few MiB of writes truncate, also if a member has not received them.
-pub(crate) const SHORT_LOG: &str = "[storage]\nlog_mib_max = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+pub(crate) const SHORT_LOG: &str =
+    "[storage]\nlog_hours_min = 0\nlog_mib_max = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 /// The links between the halves of the ring, including those that a bypass would use.
 const ACROSS: [(u32, u32); 4] = [(1, 3), (1, 4), (2, 3), (2, 4)];
 

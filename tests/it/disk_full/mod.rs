@@ -234,8 +234,7 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
         async || {
             let (seed, mut rng) = Rng::from_environment();
             let mut history = WriteHistory::default();
-            let mut fixture =
-                SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
+            let mut fixture = SmallDiskCluster::start(DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
             let clients = [fixture.cluster.client_of(1), fixture.cluster.client_of(2)];
             let mut served = 0;
             let rounds = size("POLYARCH_FULL_ROUNDS", 1);
@@ -288,8 +287,7 @@ fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
         let (seed, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
         // Without the ballast, the disk must hold the log and two copies of all leaves, which have 48 MiB each.
-        let mut fixture =
-            SmallDiskCluster::start(3 * DISK_MIB, "disk_reserve_mib = 0\nlog_retention = \"members\"\n").await;
+        let mut fixture = SmallDiskCluster::start(3 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
         let client = fixture.cluster.client_of(1);
         for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
             spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;

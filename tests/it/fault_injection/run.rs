@@ -249,7 +249,7 @@ fn settings(rng: &mut Rng) -> String {
     let log_mib_max = [0, 1, 2, 4_096][rng.below(4) as usize];
     let checkpoint = 1 + rng.below(3);
     format!(
-        "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = {checkpoint}\n\
+        "[storage]\nlog_hours_min = 0\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = {checkpoint}\n\
          disk_reserve_mib = 16\nlog_mib_max = {log_mib_max}\n"
     )
 }

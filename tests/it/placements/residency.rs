@@ -22,7 +22,7 @@ const VALUE_BYTES: usize = 250_000;
 /// The least time over which traffic is averaged.
 const WINDOW: Duration = Duration::from_secs(15);
 /// Node 3 joins after the start of the log is gone, and so needs a snapshot.
-const SHORT_LOG: &str = "[placement_storage]\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+const SHORT_LOG: &str = "[placement_storage]\nlog_hours_min = 0\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 
 /// Node 4 is the hub of the root, and the US nodes are across the relay.
 fn start(relay: &Relay) -> Cluster {

@@ -23,7 +23,7 @@ fn load(file: Option<&Path>, variables: &str, hostname: &str) -> Result<NodeSett
 fn variables_of_every_type_give_the_same_settings_as_a_file() {
     let file = "name = '007'\ndata_dir = 'd'\nlisten = '[::]:7400'\nadvertise = ['[::1]:7400']\npeers = ['a:1', 'b:2']\n\
         ca = 'ca'\ncert = 'c'\nkey = 'k'\n\
-        [storage]\ndurability = 'interval'\nlog_mib_max = 0\nstate_backend = 'sled'\nlog_retention = 'all'\n\
+        [storage]\ndurability = 'interval'\nlog_mib_max = 0\nlog_hours_min = 7\nstate_backend = 'sled'\nlog_retention = 'all'\n\
         [roles]\nadmin = []\nwrite = ['1']\nread = ['*']\n\
         [redis]\nlisten = '0.0.0.0:1'\nplaintext = true\ncache_databases = [0, 15]\nscript_ms_max = 9\nanonymous_role = 'read'\n\
         [http]\nallowed_hosts = ['h']\n[metrics]\nlisten = '127.0.0.1:2'\n[conflicts]\nrate_percent_max = 0.0001\n\

@@ -14,7 +14,7 @@ use crate::support::{Cluster, eventually, redis};
 
 /// The check pauses 64 times as long as it works, which is long in an unoptimized build.
 const WITHIN: Duration = Duration::from_secs(240);
-const SMALL: &str = "[storage]\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
+const SMALL: &str = "[storage]\nlog_hours_min = 0\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
 const MIB: u64 = 6;
 
 /// Fills the keyspace `k`, and waits until the log in each directory can no longer rebuild it.
@@ -238,7 +238,7 @@ async fn a_single_node_with_a_pruned_log_keeps_its_state_store_and_promises_no_r
 #[ignore = "writes 100 MB; .ci/long runs it"]
 async fn values_of_500_bytes_survive_a_clean_restart() {
     const KEYS: usize = 200_000;
-    let mut cluster = Cluster::start_with(1, "[storage]\nmemtable_mib = 16\nsegment_mib = 8\n");
+    let mut cluster = Cluster::start_with(1, "[storage]\nlog_hours_min = 0\nmemtable_mib = 16\nsegment_mib = 8\n");
     let client = cluster.client_of(1);
     client.create_keyspace("k", KeyspaceKind::Lww).await.unwrap();
     let mut rng = Rng(62);

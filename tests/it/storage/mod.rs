@@ -23,7 +23,7 @@ const KEYS_PER_MIB: u64 = 64;
 
 /// One node with small files and the keyspace `k`.
 async fn node_with(settings: &str) -> Cluster {
-    let small = "[storage]\nsegment_mib = 1\nmemtable_mib = 2\ncheckpoint_log_mib = 2\n";
+    let small = "[storage]\nlog_hours_min = 0\nsegment_mib = 1\nmemtable_mib = 2\ncheckpoint_log_mib = 2\n";
     let cluster = Cluster::start_with(1, &format!("{small}{settings}"));
     cluster.client_of(1).create_keyspace("k", KeyspaceKind::Mv).await.unwrap();
     cluster

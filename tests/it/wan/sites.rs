@@ -13,7 +13,7 @@ use crate::wan::relay::{Relay, Site};
 /// The deadline of every wait. Only a transfer that never ends should reach it.
 pub(crate) const ARRIVES_WITHIN: Duration = Duration::from_secs(600);
 /// Lets a few MiB of writes remove the start of the log, so that a new node needs a snapshot.
-pub(crate) const SMALL_SEGMENTS: &str = "[storage]\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+pub(crate) const SMALL_SEGMENTS: &str = "[storage]\nlog_hours_min = 0\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 
 /// Nodes at two sites. Commands of `cluster` reach each node directly; those of [`Sites::remote`] cross the link.
 pub(crate) struct Sites {

@@ -16,7 +16,7 @@ const KEYS: u64 = 2_000;
 const PAGE: usize = 4_096;
 /// Frequent segments and checkpoints, log truncation, and a short timeout to detect a state store whose pages form a
 /// cycle.
-const SMALL: &str = "[storage]\nlog_retention = \"members\"\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n\
+const SMALL: &str = "[storage]\nlog_hours_min = 0\nlog_retention = \"members\"\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n\
                      open_timeout_ms = 2000\n";
 
 /// The outcome of a corruption.

@@ -14,7 +14,7 @@ const BATCH: u64 = 100;
 const IN_FLIGHT: u64 = 8;
 
 /// Settings that retain little log, so that a member which is offline for a few seconds needs a snapshot.
-pub(crate) const SHORT_LOG: &str = "[storage]\nlog_retention = \"members\"\nlog_mib_max = 1\nsegment_mib = 1\n\
+pub(crate) const SHORT_LOG: &str = "[storage]\nlog_hours_min = 0\nlog_retention = \"members\"\nlog_mib_max = 1\nsegment_mib = 1\n\
                                     memtable_mib = 1\ncheckpoint_log_mib = 1\n";
 
 /// A cluster of three with the `mv` keyspace `k` on all nodes.

@@ -12,7 +12,7 @@ const KEYS: u64 = 2_000;
 const ALONE: u64 = 300;
 const GROUP: u64 = 10;
 /// Settings for frequent segments and checkpoints.
-const SMALL: &str = "[storage]\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
+const SMALL: &str = "[storage]\nlog_hours_min = 0\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
 
 /// A corruption of a data directory.
 type Damage = fn(&Path);

@@ -12,7 +12,7 @@ use crate::topology::watch::{Statuses, Watch};
 use crate::topology::{EQUAL_WITHIN, cluster_with_keyspace, turn_alone, window};
 
 /// Small sizes, so that the allowed growth is far below that of an unbounded backlog.
-const SETTINGS: &str = "[storage]\nmemtable_mib = 4\nsegment_mib = 4\ncheckpoint_log_mib = 16\n";
+const SETTINGS: &str = "[storage]\nlog_hours_min = 0\nmemtable_mib = 4\nsegment_mib = 4\ncheckpoint_log_mib = 16\n";
 /// The node's maximum of four memtables, plus the overhead of connections, sled and the allocator.
 const GROWTH_KIB_MAX: u64 = (4 * 4 + 48) << 10;
 const BYTES_MIN: u64 = 2 * (GROWTH_KIB_MAX << 10);

@@ -116,6 +116,7 @@ const STORAGE_KEYS: &[&str] = &[
     "disk_reserve_mib",
     "log_retention",
     "log_mib_max",
+    "log_hours_min",
     "log_hours_max",
     "state_backend",
     "open_timeout_ms",

@@ -32,6 +32,8 @@ pub struct PlacementStorageConfig {
     pub log_retention: Option<LogRetention>,
     /// As [`StorageConfig::log_mib_max`]. Default 512.
     pub log_mib_max: Option<u64>,
+    /// As [`NodeSettings::log_hours_min`].
+    pub log_hours_min: Option<u32>,
     /// As [`StorageConfig::log_hours_max`].
     pub log_hours_max: Option<u64>,
     /// As [`StorageConfig::state_backend`]. Default: the backend that the placement has, and otherwise the root's.
@@ -67,6 +69,7 @@ impl NodeSettings {
     #[must_use]
     pub fn for_placement(&self, placement: &PlacementName) -> Self {
         let mut settings = self.clone();
+        settings.log_hours_min = self.placement_storage.log_hours_min.unwrap_or(self.log_hours_min);
         let config = &mut settings.config;
         config.data_dir = self.config.data_dir.join(PLACEMENTS_DIRECTORY).join(placement.as_str());
         config.peers.clear();

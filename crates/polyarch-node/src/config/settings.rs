@@ -10,7 +10,7 @@ use polyarch_protocol::limits::RedisLimits;
 use polyarch_store::state::StateBackend;
 use polyarch_transport::CongestionControl;
 use serde::Deserialize;
-use toml::de::{DeTable, Deserializer, ValueDeserializer};
+use toml::de::{DeTable, DeValue, Deserializer, ValueDeserializer};
 
 use crate::config::bootstrap::BootstrapConfig;
 use crate::config::gateway::{self, GatewayConfig};
@@ -20,6 +20,9 @@ use crate::config::{ConfigError, NodeConfig};
 
 /// The maximum size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The key of `[storage]` that [`NodeConfig`] has no field for, and its default.
+pub(super) const LOG_HOURS_MIN_KEY: &str = "log_hours_min";
+pub(super) const LOG_HOURS_MIN_DEFAULT: u32 = 24;
 /// The tables that [`NodeConfig`] has no field for.
 pub(super) const OWN_TABLES: &[&str] =
     &["network", "cluster", "watch", "certificates", "redis", "http", "bootstrap", "replica", "placement_storage"];
@@ -54,6 +57,9 @@ pub struct NodeSettings {
     pub bootstrap: BootstrapConfig,
     /// `[placement_storage]`
     pub placement_storage: PlacementStorageConfig,
+    /// `[storage] log_hours_min`: for how many hours of running time the log is kept although every member has it,
+    /// within `log_mib_max` and the free disk space. Default 24.
+    pub log_hours_min: u32,
 }
 
 /// `[certificates]`
@@ -185,9 +191,20 @@ impl NodeSettings {
         let bootstrap = take_table(table.get_mut(), "bootstrap").map_err(malformed)?;
         let placement_storage = take_table(table.get_mut(), "placement_storage").map_err(malformed)?;
         take_table::<ReplicaConfig>(table.get_mut(), "replica").map_err(malformed)?;
+        let log_hours_min = take_log_hours_min(table.get_mut()).map_err(malformed)?;
         let config = NodeConfig::deserialize(Deserializer::from(table)).map_err(malformed)?;
-        let settings =
-            Self { config, network, cluster, watch, certificates, redis, http, bootstrap, placement_storage };
+        let settings = Self {
+            config,
+            network,
+            cluster,
+            watch,
+            certificates,
+            redis,
+            http,
+            bootstrap,
+            placement_storage,
+            log_hours_min,
+        };
         settings.validate().map_err(|(key, problem)| ConfigError::OutOfRange {
             path: path.to_owned(),
             key,
@@ -245,6 +262,7 @@ impl From<NodeConfig> for NodeSettings {
             http: Default::default(),
             bootstrap: Default::default(),
             placement_storage: Default::default(),
+            log_hours_min: LOG_HOURS_MIN_DEFAULT,
         }
     }
 }
@@ -274,6 +292,14 @@ fn take_table<'de, T: Deserialize<'de> + Default>(file: &mut DeTable<'de>, name:
     file.remove(name).map_or_else(|| Ok(T::default()), |table| T::deserialize(ValueDeserializer::from(table)))
 }
 
+fn take_log_hours_min(file: &mut DeTable<'_>) -> Result<u32, toml::de::Error> {
+    let value = match file.get_mut("storage").map(toml::Spanned::get_mut) {
+        Some(DeValue::Table(storage)) => storage.remove(LOG_HOURS_MIN_KEY),
+        _ => None,
+    };
+    value.map_or(Ok(LOG_HOURS_MIN_DEFAULT), |value| u32::deserialize(ValueDeserializer::from(value)))
+}
+
 fn congestion_control<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<CongestionControl, D::Error> {
     match String::deserialize(deserializer)?.as_str() {
         "bbr" => Ok(CongestionControl::Bbr),
@@ -298,6 +324,19 @@ mod tests {
         let settings = NodeSettings::parse(&text, Path::new("node.toml"))?;
         assert_eq!(NodeConfig::parse(&text, Path::new("node.toml"))?, settings.config);
         Ok(settings)
+    }
+
+    #[test]
+    fn the_log_is_kept_for_a_day_and_a_placement_follows_the_root_unless_it_has_its_own_time() {
+        let hours = |tables: &str| {
+            let settings = parse(tables).unwrap();
+            (settings.log_hours_min, settings.for_placement(&"eu".parse().unwrap()).log_hours_min)
+        };
+        assert_eq!(hours(""), (24, 24));
+        assert_eq!(hours("[storage]\nlog_hours_min = 0"), (0, 0));
+        assert_eq!(hours("[placement_storage]\nlog_hours_min = 2"), (24, 2));
+        let error = parse("[storage]\nlog_hours_min = -1").unwrap_err().to_string();
+        assert!(error.starts_with("node.toml: line 7: "), "{error}");
     }
 
     #[test]

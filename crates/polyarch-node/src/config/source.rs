@@ -118,6 +118,14 @@ impl Merged<'_> {
     fn settings(&self) -> Result<NodeSettings, ConfigError> {
         let mut rest = self.table.clone();
         rest.retain(|name, _| !settings::OWN_TABLES.contains(&name));
+        let storage = rest.get_mut("storage").and_then(Value::as_table_mut);
+        let log_hours_min = match storage.and_then(|storage| storage.remove(settings::LOG_HOURS_MIN_KEY)) {
+            Some(value) => {
+                let alone = Table::from_iter([(settings::LOG_HOURS_MIN_KEY.to_owned(), value)]);
+                self.read::<StorageRest>(Some("storage"), &Value::Table(alone))?.log_hours_min
+            }
+            None => settings::LOG_HOURS_MIN_DEFAULT,
+        };
         let mut settings = NodeSettings {
             config: self.read(None, &Value::Table(rest))?,
             network: self.section("network")?,
@@ -128,6 +136,7 @@ impl Merged<'_> {
             http: self.section("http")?,
             bootstrap: self.section("bootstrap")?,
             placement_storage: self.section("placement_storage")?,
+            log_hours_min,
         };
         let directory = self.file.and_then(Path::parent).unwrap_or(Path::new(""));
         let base = |key: &str| if self.in_variables.contains(key) { Path::new("") } else { directory };
@@ -172,6 +181,12 @@ impl Merged<'_> {
             _ => ConfigError::Unset { key: key.to_owned(), variable: variable_of(key), problem: problem.to_owned() },
         }
     }
+}
+
+/// The keys of `[storage]` that `StorageConfig` has no field for.
+#[derive(serde::Deserialize)]
+struct StorageRest {
+    log_hours_min: u32,
 }
 
 fn has_key(file: &Table, key: &str) -> bool {

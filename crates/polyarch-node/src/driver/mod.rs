@@ -13,6 +13,7 @@ mod checkpoints;
 mod committer;
 mod digest_scan;
 mod links;
+mod log_history;
 mod memory_alarm;
 mod reclamation;
 mod recovery;
@@ -45,6 +46,7 @@ use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
 use digest_scan::DigestScan;
 pub(crate) use links::LinkTable;
+use log_history::LogHistory;
 use memory_alarm::MemoryAlarm;
 use reclamation::Reclamation;
 pub(crate) use recovery::RestartVotes;
@@ -105,6 +107,8 @@ impl Driver {
         let watch_bytes = settings.watch.log_mib_min.map_or(storage.segment_mib, u64::from) << 20;
         // The log stops at the reserve, and is to find room after a snapshot has stopped.
         let floor_bytes = storage.disk_reserve_mib << 21;
+        let age_min = Duration::from_secs(3_600 * u64::from(settings.log_hours_min));
+        let history = LogHistory::open(&settings.config.data_dir, age_min, floor_bytes, std::time::Instant::now());
         Self {
             salvage: SalvageReplay::new(&mut committer, repairs.salvage),
             voter: Voter::new(settings, &committer, links.router.clone()),
@@ -122,7 +126,7 @@ impl Driver {
             sync_interval: Duration::from_millis(storage.sync_interval_ms),
             links,
             checkpoints: Checkpoints::new(retention != Retention::All),
-            retention: LogPruner::new(retention, watch_bytes),
+            retention: LogPruner::new(retention, watch_bytes, history),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             digest_scan: DigestScan::default(),
             background_scans: BackgroundScans::default(),
@@ -398,6 +402,7 @@ impl Driver {
         self.digest_scan.stop();
         self.background_scans.stop();
         self.snapshots.stop();
+        self.retention.stop();
         self.reclamation.stop();
         self.checkpoints.stop();
         self.recovery.stop(&self.committer);

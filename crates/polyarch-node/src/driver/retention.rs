@@ -1,4 +1,4 @@
-//! Log retention: segments are kept while a member is missing them, within limits of size and age.
+//! Log retention: segments are kept while a member is missing them and [for a time](LogHistory), within limits of size and age.
 //!
 //! **Architecture Invariant:** this module decides only how much of the log the policy releases. Regardless of that
 //! decision, the store removes only segments that two checkpoints cover.
@@ -11,6 +11,7 @@ use polyarch_store::log::LogError;
 use tracing::info;
 
 use super::committer::Committer;
+use super::log_history::LogHistory;
 use crate::config::{LogRetention, StorageConfig};
 
 /// The interval at which the log is checked for removable segments.
@@ -21,6 +22,7 @@ pub(super) struct LogPruner {
     policy: Retention,
     /// Bytes of the newest log that are kept for watchers, within the policy's bounds.
     watch_bytes: u64,
+    history: LogHistory,
     /// When the log was last checked.
     reviewed: Instant,
     /// Members that the log no longer reaches back to: reported once, until they have caught up.
@@ -28,8 +30,8 @@ pub(super) struct LogPruner {
 }
 
 impl LogPruner {
-    pub(super) fn new(policy: Retention, watch_bytes: u64) -> Self {
-        Self { policy, watch_bytes, reviewed: Instant::now(), left_behind: BTreeSet::new() }
+    pub(super) fn new(policy: Retention, watch_bytes: u64, history: LogHistory) -> Self {
+        Self { policy, watch_bytes, history, reviewed: Instant::now(), left_behind: BTreeSet::new() }
     }
 
     pub(super) fn tick(&mut self, committer: &mut Committer) {
@@ -37,6 +39,10 @@ impl LogPruner {
             self.reviewed = Instant::now();
             self.remove_log(committer);
         }
+    }
+
+    pub(super) fn stop(&self) {
+        self.history.save();
     }
 
     /// The alarms of reported members that have not caught up since.
@@ -63,7 +69,7 @@ impl LogPruner {
     }
 
     /// The position before which the log can be removed, if any.
-    fn log_floor(&self, committer: &Committer) -> Option<LogPosition> {
+    fn log_floor(&mut self, committer: &Committer) -> Option<LogPosition> {
         if self.policy == Retention::All || committer.failed {
             return None;
         }
@@ -82,7 +88,11 @@ impl LogPruner {
                 age: self.policy.needs_age().then(|| age(segment.number)).flatten(),
             })
             .collect();
-        self.policy.floor(members_have.min(before_newest(self.watch_bytes, &segments)), &segments)
+        let closed: Vec<LogPosition> = segments.split_last()?.1.iter().map(|segment| segment.end).collect();
+        self.history.advance(&closed, Instant::now());
+        let history = self.history.floor(store.free_bytes()).filter(|_| !committer.replica.is_full());
+        let unneeded = members_have.min(before_newest(self.watch_bytes, &segments));
+        self.policy.floor(history.map_or(unneeded, |floor| floor.min(unneeded)), &segments)
     }
 
     /// Logs an alarm once for each member that the log no longer reaches back to.

@@ -248,6 +248,10 @@ impl<F: Files> LogReader<F> {
         self.published.lock().segments.front().expect("a log has a current segment").start()
     }
 
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.files.free_bytes()
+    }
+
     /// The end of the readable log.
     pub fn durable_end(&self) -> LogPosition {
         self.published.lock().end

@@ -17,7 +17,7 @@ use crate::support::writers::Rng;
 use crate::support::{Cluster, eventually};
 
 /// Checkpoints and new segments occur within a long run.
-const STORAGE: &str = "[storage]\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
+const STORAGE: &str = "[storage]\nlog_hours_min = 0\nmemtable_mib = 1\nsegment_mib = 1\ncheckpoint_log_mib = 1\n";
 
 pub(crate) struct Trial {
     pub(crate) cluster: Cluster,
