@@ -22,6 +22,7 @@ mod disk_full;
 mod durability;
 mod fault_injection;
 mod half_close;
+mod history;
 mod http;
 mod import;
 mod kinds;

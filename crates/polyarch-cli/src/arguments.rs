@@ -8,6 +8,7 @@ use polyarch_node::NodeBuilder;
 use crate::bench::Bench;
 use crate::commands::certs::Certs;
 use crate::commands::cluster::alarms::Alarms;
+use crate::commands::cluster::audit::Audit;
 use crate::commands::cluster::certify::Certify;
 use crate::commands::cluster::confirm::Confirm;
 use crate::commands::cluster::diff::Diff;
@@ -167,6 +168,7 @@ Example:
     #[command(subcommand)]
     Placement(Placement),
     Events(Events),
+    Audit(Audit),
     Quiesce(Quiesce),
     Confirm(Confirm),
     /// Show and finish a rolling upgrade
@@ -269,6 +271,7 @@ impl Arguments {
             Command::Topology(topology) => topology.run(connection),
             Command::Node(node) => node.run(connection),
             Command::Placement(placement) => placement.run(connection),
+            Command::Audit(audit) => audit.run(connection),
             Command::Events(events) => events.run(connection),
             Command::Quiesce(quiesce) => quiesce.run(connection),
             Command::Confirm(confirm) => confirm.run(connection),
@@ -337,6 +340,8 @@ mod tests {
             "polyarch keyspace create k --kind lww --certified",
             "polyarch certify voters 1,2,3 --new-group --json",
             "polyarch certify status",
+            "polyarch audit --action flush --since 14:00 --until now --limit 5 --json",
+            "polyarch log find k -5 --since 2h --min-deletes 100 --limit 1 --json",
             "polyarch get k a --stale",
             "polyarch ranges set k ..m=1 n-=2 --bytes --json",
             "polyarch ranges move k -m --to 2 --force",

@@ -137,7 +137,11 @@ impl Client {
     fn connection(&self, caller: &Principal) -> LocalConnection {
         match &mut *self.connection.lock() {
             Some((last, connection)) if last == caller => connection.clone(),
-            slot => slot.insert((caller.clone(), self.gateway.connector.connect(caller))).1.clone(),
+            slot => {
+                let connection =
+                    self.gateway.connector.connect_from(caller, polyarch_node::Gateway::Http, self.address);
+                slot.insert((caller.clone(), connection)).1.clone()
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use polyarch_transport::{PlacementName, ReloadableCredentials};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::audit::{Category, Source};
 use crate::availability::Availability;
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
@@ -123,8 +124,40 @@ impl Connector {
     /// # Errors
     /// If the credential is invalid, or the limit is reached. A node that serves no data accepts only certificates.
     pub async fn authenticate(&self, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {
+        self.authenticate_at(None, login, from).await
+    }
+
+    async fn authenticate_at(
+        &self,
+        gateway: Option<Gateway>,
+        login: Login<'_>,
+        from: IpAddr,
+    ) -> Result<Principal, AuthError> {
+        let source = Source::remote(gateway.map(Gateway::as_str), from);
         let (connector, login) = self.select(login).map_err(AuthError::Unavailable)?;
-        connector.verify(login, from).await
+        let principal =
+            connector.verify(login, from).await.inspect_err(|error| connector.audit_login(login, source, error))?;
+        Ok(Principal { source, ..principal })
+    }
+
+    /// The entry has the name only if a user has it. Any other name could be a password in the wrong field.
+    fn audit_login(&self, login: Login<'_>, source: Source, error: &AuthError) {
+        let outcome = match error {
+            AuthError::Rejected => "unauthenticated",
+            AuthError::RateLimited { .. } => "rate-limited",
+            AuthError::Unavailable(_) => return,
+        };
+        let exists = |name: &&str| self.scope.catalog.borrow().users().get(name).is_some();
+        let (user, credential) = match login {
+            Login::Token { user, .. } => (user.filter(exists), "token"),
+            Login::Secret { user, .. } => (Some(user).filter(exists), "password or token"),
+            Login::Certificate(client) => (Some(client.name.as_str()), "certificate"),
+        };
+        let mut entry = source.entry(user, "login", format!("with a {credential}"));
+        outcome.clone_into(&mut entry.outcome);
+        if let Some(service) = self.scope.service.upgrade() {
+            service.audit.record(Category::Rejections, entry);
+        }
     }
 
     /// The connector that a login is for, and the login without the name of a placement.
@@ -185,7 +218,7 @@ impl Connector {
     /// # Errors
     /// As for that method.
     pub async fn log_in(&self, gateway: Gateway, login: Login<'_>, from: IpAddr) -> Result<Principal, AuthError> {
-        let result = self.authenticate(login, from).await;
+        let result = self.authenticate_at(Some(gateway), login, from).await;
         if matches!(result, Err(AuthError::Rejected | AuthError::RateLimited { .. })) {
             self.stats(gateway).failed_logins.add(1);
         }
@@ -223,6 +256,11 @@ impl Connector {
             Some(service) => LocalConnection::open(service, principal.clone(), &self.shared.runtime),
             None => LocalConnection::closed(principal.client.clone()),
         }
+    }
+
+    /// [`connect`](Self::connect) for a client of a gateway, whose address the audit trail records.
+    pub fn connect_from(&self, principal: &Principal, gateway: Gateway, from: IpAddr) -> LocalConnection {
+        self.connect(&Principal { source: Source::remote(Some(gateway.as_str()), from), ..principal.clone() })
     }
 
     /// Whether this connector's placement has been closed. Its clients must then connect again.
@@ -321,7 +359,7 @@ impl Connector {
             Credential::Token(_) | Credential::Password(_) => self.scope.clients.unlisted(name, None),
             Credential::Anonymous(role) => self.scope.clients.unlisted(name, Some(role)),
         };
-        Principal { client, credential, scope: self.scope.clone() }
+        Principal { client, credential, scope: self.scope.clone(), source: Source::LOCAL }
     }
 }
 

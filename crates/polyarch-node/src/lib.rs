@@ -28,6 +28,7 @@
 //! # }
 //! ```
 
+mod audit;
 mod availability;
 mod backup_reader;
 mod blocking;

@@ -88,6 +88,11 @@ impl Invocation {
         self.has(Flag::Write)
     }
 
+    /// Whether the command deletes all keys of its database.
+    pub fn is_flush(&self) -> bool {
+        self.spec.keys == KeySpec::Database && self.writes()
+    }
+
     /// The keys that the command names. A listing and a flush name none.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (first, end, step) = match self.spec.keys {

@@ -65,6 +65,13 @@ pub enum Value {
         /// The messages that the command published.
         messages: Vec<ChannelMessage>,
     },
+    /// The reply of a script that flushed its database, on its way to the client's node, which audits the flush.
+    Flushed {
+        /// The reply without this report.
+        reply: Box<Value>,
+        /// The number of the database.
+        database: u8,
+    },
 }
 
 impl Value {
@@ -84,6 +91,14 @@ impl Value {
     /// A [`Value::Map`] with these entries.
     pub fn map(entries: impl IntoIterator<Item = (&'static str, Self)>) -> Self {
         Self::Map(entries.into_iter().flat_map(|(key, value)| [Self::Bulk(key.into()), value]).collect())
+    }
+
+    /// Reduces a [`Value::Flushed`] to its reply, and returns its database.
+    pub fn take_flush(&mut self) -> Option<u8> {
+        let Self::Flushed { reply, database } = self else { return None };
+        let database = *database;
+        *self = std::mem::replace(&mut **reply, Self::Null);
+        Some(database)
     }
 
     pub(crate) fn count(count: impl Into<usize>) -> Self {
@@ -127,6 +142,7 @@ fn take_value(input: &mut &[u8], depth_max: usize) -> Option<Value> {
         15 => {
             Value::Published { reply: Box::new(take_value(input, depth_max.checked_sub(1)?)?), messages: take(input)? }
         }
+        16 => Value::Flushed { reply: Box::new(take_value(input, depth_max.checked_sub(1)?)?), database: take(input)? },
         _ => return None,
     })
 }
@@ -166,7 +182,9 @@ pub fn encode_resp(value: &Value, is_resp3: bool, cursor_of: &dyn Fn(Bytes) -> u
             }
             items.iter().for_each(|item| encode_resp(item, is_resp3, cursor_of, output));
         }
-        Value::Published { reply, .. } => encode_resp(reply, is_resp3, cursor_of, output),
+        Value::Published { reply, .. } | Value::Flushed { reply, .. } => {
+            encode_resp(reply, is_resp3, cursor_of, output)
+        }
         Value::Page { items, next } => {
             header(output, '*', 2);
             string(output, '$', "", next.clone().map_or(0, cursor_of).to_string().as_bytes());

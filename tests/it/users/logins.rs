@@ -66,3 +66,14 @@ async fn only_failures_are_limited_and_only_for_their_user_and_address() {
     let login = Login::Secret { user: "one", secret: PASSWORD.as_bytes() };
     node.node.connector().authenticate(login, [127, 0, 0, 2].into()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_forbidden_request_within_the_process_is_audited() {
+    let mut node = Embedded::start("").await;
+    let create = Request::CreateKeyspace { name: "new\nline".into(), kind: polyarch_node::api::KeyspaceKind::Mv };
+    assert!(node.node.connect("guest").call(create).await.is_err());
+    let line = std::fs::read_to_string(node.cluster.node(1).data_dir().join("audit-rejections.jsonl")).unwrap();
+    let entry: serde_json::Value = serde_json::from_str(&line).unwrap();
+    let fields = ["user", "via", "detail", "outcome"].map(|field| entry[field].as_str().unwrap());
+    assert_eq!(fields, ["guest", "local", r#""new\nline" kind mv"#, "forbidden"]);
+}

@@ -79,6 +79,8 @@ impl Instance {
         }
         let mut streams = self.service.open_streams.subscribe();
         let _ = tokio::time::timeout(STREAMS_END_MAX, streams.wait_for(|open| *open == 0)).await;
+        let audit = self.service.audit.clone();
+        let _ = tokio::task::spawn_blocking(move || audit.finish()).await;
     }
 
     fn begin_stop(&mut self) {

@@ -15,6 +15,7 @@ use tracing::{Instrument, Span};
 
 use super::data::Data;
 use super::{Instance, Process};
+use crate::audit::AuditTrail;
 use crate::channels::call_router::CallRouter;
 use crate::channels::link::Targets;
 use crate::channels::{ToDriver, ToDriverSender};
@@ -101,6 +102,7 @@ impl Instance {
                 backend: config.storage.state_backend,
                 dropped_log_lines: process.dropped_log_lines.clone(),
             },
+            audit: Arc::new(AuditTrail::new(&config.data_dir)),
             scope: Arc::new(Scope {
                 placement,
                 service: service.clone(),
@@ -140,6 +142,7 @@ impl Instance {
             tokio::spawn(accept(connections, links, service.clone(), open.subscribe()).in_current_span()),
             tokio::spawn(broker.deliver_held()),
             tokio::spawn(watchdog.in_current_span()),
+            tokio::spawn(service.audit.clone().maintain()),
         ];
         Ok(Self {
             service,

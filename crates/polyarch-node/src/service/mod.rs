@@ -32,6 +32,7 @@ use polyarch_protocol::client::Refusal;
 use polyarch_protocol::peer::ClusterId;
 use tokio::task::spawn_blocking;
 
+use crate::audit::AuditTrail;
 use crate::certificates::Certificates;
 use crate::channels::ToDriverSender;
 use crate::gateway_stats::AllGatewayStats;
@@ -47,6 +48,7 @@ use merge::Merging;
 pub(crate) struct Service {
     pub(crate) merging: Merging,
     pub(crate) host: Host,
+    pub(crate) audit: Arc<AuditTrail>,
     pub(crate) scripts: Arc<polyarch_lua::ScriptCache>,
     pub(crate) view: Arc<View>,
     pub(crate) driver: ToDriverSender,

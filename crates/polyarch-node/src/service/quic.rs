@@ -14,6 +14,7 @@ use super::Service;
 use super::access::principal::Principal;
 use super::admission::{Client, RequestPermit};
 use super::pipeline::{End, Pipeline, Received, Transport};
+use crate::audit::Source;
 use crate::peers::snapshots::give_up;
 
 /// Bytes of responses that are queued before they are sent.
@@ -48,7 +49,8 @@ impl Service {
         writer: FrameWriter,
         mut requests: RequestReader,
     ) -> Result<(), End> {
-        let client = Principal::trusted(client, &self);
+        let source = Source::remote(Some("quic"), writer.connection().remote_address().ip());
+        let client = Principal { source, ..Principal::trusted(client, &self) };
         match requests.next().await? {
             None => Ok(()),
             Some((frame, _)) if SnapshotRequest::is_kind(&frame) => {

@@ -75,6 +75,8 @@ pub enum WriteKind {
     Drop,
     /// It replaced the keyspace with an empty one.
     Truncate,
+    /// It replaced the Redis database with its certified copy.
+    Certify,
 }
 
 impl WriteKind {
@@ -84,6 +86,7 @@ impl WriteKind {
             Self::Write => "write",
             Self::Drop => "drop",
             Self::Truncate => "truncate",
+            Self::Certify => "certify",
         }
     }
 }

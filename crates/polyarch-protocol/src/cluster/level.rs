@@ -112,6 +112,8 @@ pub enum Feature {
     NumbersByValue,
     /// Merge rules in Lua, which an older member would not apply.
     StoredRules,
+    /// The report of a flush in the reply of a script, which an older member could not decode.
+    FlushReports,
 }
 
 impl Feature {
@@ -157,6 +159,7 @@ impl Feature {
             Self::LongNames => (Level::V5, "a Redis field or member that has more than 32,766 bytes with its key"),
             Self::NumbersByValue => (Level::V5, "comparing the numbers of a document by value"),
             Self::StoredRules => (Level::V5, "a stored merge rule"),
+            Self::FlushReports => (Level::V5, "the report of a flush in a script"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

@@ -75,9 +75,10 @@ impl<'a> Summarizer<'a> {
             }));
         }
         for keyspace in write_set.changes.iter().filter_map(dropped_keyspace) {
-            if !self.prefixes(keyspace).is_empty() {
-                let is_replaced = write_set.changes.iter().any(is_creation);
-                found.push(entry(keyspace, if is_replaced { WriteKind::Truncate } else { WriteKind::Drop }));
+            let kind = kind_of_drop(&write_set.changes);
+            let is_wanted = kind != WriteKind::Certify || self.query.deletes_min == 0;
+            if is_wanted && !self.prefixes(keyspace).is_empty() {
+                found.push(entry(keyspace, kind));
             }
         }
         found
@@ -152,9 +153,14 @@ fn dropped_keyspace(change: &Change) -> Option<KeyspaceId> {
     std::str::from_utf8(change.key.strip_prefix(b"dropped/")?).ok()?.parse().ok()
 }
 
-fn is_creation(change: &Change) -> bool {
-    change.keyspace == KeyspaceId::SYSTEM
-        && change.key.starts_with(b"keyspace/")
-        && change.effect != Effect::Delete
-        && change.supersedes.is_empty()
+/// A truncation also defines a new keyspace, and a conversion renames the copy.
+fn kind_of_drop(changes: &[Change]) -> WriteKind {
+    let is_definition = |change: &&Change| {
+        change.keyspace == KeyspaceId::SYSTEM && change.key.starts_with(b"keyspace/") && change.effect != Effect::Delete
+    };
+    match changes.iter().find(is_definition) {
+        None => WriteKind::Drop,
+        Some(definition) if definition.supersedes.is_empty() => WriteKind::Truncate,
+        Some(_) => WriteKind::Certify,
+    }
 }

@@ -53,6 +53,8 @@ pub struct Transaction {
     held_bytes: usize,
     /// The messages that the running command has published.
     pub(crate) messages: Vec<ChannelMessage>,
+    /// Whether the running script has flushed the database.
+    pub(crate) has_script_flushed: bool,
     pub(crate) audience: Option<Arc<dyn Audience>>,
     /// Bytes of write set that remain for deleting collections and databases.
     pub(crate) delete_bytes: usize,
@@ -84,6 +86,7 @@ impl Transaction {
             modified: Vec::new(),
             held_bytes: 0,
             messages: Vec::new(),
+            has_script_flushed: false,
             audience: None,
             delete_bytes: delete_bytes_max,
             is_incomplete: false,
@@ -124,6 +127,11 @@ impl Transaction {
     /// If the source fails. The transaction must then be discarded.
     pub fn run<S: Source>(&mut self, source: S, invocation: &mut Invocation) -> Result<Value, S::Error> {
         self.with(source, |database| database.run(invocation)).map(|reply| self.attach_messages(reply))
+    }
+
+    /// Whether a script has flushed the database since the last call.
+    pub fn take_script_flush(&mut self) -> bool {
+        std::mem::take(&mut self.has_script_flushed)
     }
 
     /// Calls `use_database` with the keyspace as this transaction sees it.
@@ -322,6 +330,7 @@ impl Database<'_> {
     pub(crate) fn run_for_script(&mut self, invocation: &mut Invocation) -> Result<Value, Aborted> {
         let before = self.source.reserved_total().map_or(0, |total| *total);
         let reply = self.run(invocation)?;
+        self.transaction.has_script_flushed |= invocation.is_flush() && !matches!(reply, Value::Error(_));
         if let Some(total) = self.source.reserved_total().filter(|_| !invocation.has(Flag::Publishes)) {
             *total = before;
         }

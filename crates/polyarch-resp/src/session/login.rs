@@ -43,7 +43,9 @@ impl Session<'_> {
         self.client.connector = principal.as_ref().map_or_else(|| root.clone(), |principal| root.of(principal));
         self.client.principal = principal.clone();
         self.client.generation = principal.as_ref().map_or(0, |principal| principal.permissions().generation());
-        self.login = principal.map(|principal| (principal.clone(), root.connect(&principal)));
+        let from = self.client.peer.ip();
+        self.login =
+            principal.map(|principal| (principal.clone(), root.connect_from(&principal, Gateway::Redis, from)));
         self.retries = self.login.as_ref().map(|(_, node)| Arc::new((self.client.connector.clone(), node.number())));
     }
 

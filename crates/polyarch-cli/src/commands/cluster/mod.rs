@@ -1,6 +1,7 @@
 //! Commands that inspect and change a running cluster.
 
 pub(crate) mod alarms;
+pub(crate) mod audit;
 pub(crate) mod certify;
 pub(crate) mod confirm;
 pub(crate) mod diff;

@@ -31,7 +31,7 @@ collection. A large flush or prefix delete is several writes, and the first one 
 delete keys too. Only keys that you may read are listed and counted. A note on standard error shows how far back the \
 log reaches, and `polyarch audit` shows who flushed, dropped or truncated.
 
-With --json, one line each; \"op\" is write, drop or truncate, and \"key\" is the first key:
+With --json, one line each; \"op\" is write, drop, truncate or certify, and \"key\" is the first key:
   {\"time_ms\", \"hlc\", \"server_id\", \"gtid\", \"keyspace\", \"op\", \"keys\", \"deletes\", \"key\"}
 
 Examples:

@@ -10,6 +10,7 @@ use polyarch_transport::PlacementName;
 use tokio::sync::watch;
 
 use super::permissions::Permissions;
+use crate::audit::Source;
 use crate::service::Service;
 use crate::service::admission::Client;
 use crate::service::scope::Scope;
@@ -22,6 +23,7 @@ pub struct Principal {
     pub(crate) client: Arc<Client>,
     pub(crate) credential: Credential,
     pub(crate) scope: Arc<Scope>,
+    pub(crate) source: Source,
 }
 
 /// The proof of a principal's name.
@@ -39,7 +41,7 @@ pub(crate) enum Credential {
 
 impl Principal {
     pub(crate) fn trusted(client: Arc<Client>, service: &Service) -> Self {
-        Self { client, credential: Credential::Trusted, scope: service.scope.clone() }
+        Self { client, credential: Credential::Trusted, scope: service.scope.clone(), source: Source::LOCAL }
     }
 
     /// The name of the user or client, or `anonymous`.

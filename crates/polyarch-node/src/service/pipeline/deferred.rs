@@ -46,11 +46,17 @@ impl<T: Transport> Pipeline<T> {
         }
         // Access may have been revoked while the request waited.
         if let Err(refusal) = self.service.authorize(self.permissions.current(), &request) {
+            self.audits.reject(&request, &refusal);
             return Ok(Err(refusal));
         }
         if class.execution != Execution::Published {
             self.transport.flush().await?;
-            return Ok(self.report(request).await.map(ResponseV3::Frozen));
+            let audited = self.audits.begin(&request);
+            let result = self.report(request).await;
+            if let Some(audited) = audited {
+                audited.finish(&result);
+            }
+            return Ok(result.map(ResponseV3::Frozen));
         }
         if let Request::Commands(commands) = request {
             let result = self.read_commands(commands).await.map(ResponseV3::Frozen);
@@ -84,6 +90,11 @@ impl<T: Transport> Pipeline<T> {
             RequestV3::Rules(query) => {
                 let service = self.service.clone();
                 blocking(move || service.query_rules(query)).await.map(ResponseV3::Rules)
+            }
+            RequestV3::Audit(query) => {
+                let trail = self.service.audit.clone();
+                let unreadable = |error: std::io::Error| Refusal::Unreadable(format!("the audit trail: {error}"));
+                blocking(move || trail.read(&query).map_err(unreadable)).await.map(ResponseV3::Audit)
             }
             RequestV3::FindWrites(query) => {
                 let service = self.service.clone();

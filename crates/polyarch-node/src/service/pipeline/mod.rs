@@ -1,5 +1,6 @@
 //! The path of all client requests: authorization, the wait for a session token, ordering and group commit.
 
+mod audits;
 mod commands;
 mod deferred;
 mod order;
@@ -27,6 +28,7 @@ use super::live::Follower;
 use crate::channels::ToDriver;
 use crate::channels::answers::Answer;
 use crate::long_work::work_on;
+use audits::Audits;
 use order::{Deferred, Due, Order, Sent, Start};
 use submission::named_write_sets;
 pub(super) use transport::{End, Received, Transport};
@@ -41,6 +43,7 @@ pub(super) struct Pipeline<T> {
     service: Arc<Service>,
     client: Arc<Client>,
     permissions: CachedPermissions,
+    audits: Audits,
     transport: T,
     /// The connection number by which the driver knows this pipeline.
     pub(super) number: u64,
@@ -76,6 +79,7 @@ impl<T: Transport> Pipeline<T> {
         let _ = service.driver.send(ToDriver::OpenClient(number, sender));
         let advanced = service.view.advanced();
         Self {
+            audits: Audits::new(service.audit.clone(), &principal),
             service,
             client: principal.client.clone(),
             permissions: CachedPermissions::new(principal),
@@ -169,6 +173,9 @@ impl<T: Transport> Pipeline<T> {
         let class = request.request.class();
         let request = request.map(RequestV3::normalized);
         if let Err(refusal) = self.service.authorize_v3(self.permissions.current(), &request.request) {
+            if let Some(request) = request.request.frozen() {
+                self.audits.reject(request, &refusal);
+            }
             return self.reject(request.id, refusal);
         }
         match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
@@ -212,6 +219,9 @@ impl<T: Transport> Pipeline<T> {
                 let tag = self.take_tag();
                 let written_since = (class.execution == Execution::Routed).then(Instant::now);
                 self.order.push_sent(Sent { tag: tag.request, id, written_since, _permit: permit });
+                if let Some(request) = request.request.frozen() {
+                    self.audits.send(tag.request, request);
+                }
                 self.unsent.push(submission::input(tag, request, &self.client.name, routes_writes));
             }
         }
@@ -236,7 +246,8 @@ impl<T: Transport> Pipeline<T> {
 
     fn answered(&mut self, answers: impl IntoIterator<Item = Answer>) {
         let now = Instant::now();
-        for (tag, result) in answers {
+        for (tag, mut result) in answers {
+            self.audits.complete(tag, &mut result);
             if matches!(result, Err(Refusal::NoQuorum { .. })) {
                 self.rejected_at = Some(now);
             }

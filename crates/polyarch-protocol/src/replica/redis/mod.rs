@@ -206,7 +206,12 @@ impl<S: Storage> Replica<S> {
                     call,
                 )
             });
-            result.inspect_err(|_| *failed_key = invocation.keys().next().cloned())
+            let reply = result.inspect_err(|_| *failed_key = invocation.keys().next().cloned())?;
+            let may_report = || self.catalog.schema().supports(Feature::FlushReports) || !self.catalog.routes_writes();
+            if transaction.take_script_flush() && may_report() {
+                return Ok(Value::Flushed { reply: Box::new(reply), database: database.index() });
+            }
+            Ok(reply)
         });
         // Building an index, as after a failover, must not use up a script's time. The index keeps its progress.
         let was_delayed = matches!(values, Err(Refusal::ScriptStopped(_))) && usage.has_built_index();

@@ -1,0 +1,119 @@
+//! `polyarch audit`: show the audit trails of nodes.
+
+use clap::Args;
+use polyarch_client::{AuditEntry, AuditQuery};
+use serde::Serialize;
+
+use crate::connection::{Connection, ConnectionArguments};
+use crate::failure::Failure;
+use crate::fan_out::FanOut;
+use crate::terminal::{Output, moment, note, printable_line};
+use crate::times::Period;
+
+/// Show who flushed, dropped or changed what, and which logins failed
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Each node records the requests that it receives. The command merges the entries of all members by their times, newest \
+last; --node selects one. A placement has its own audit trail. It needs the role `operate` or `admin`.
+
+Actions are flush, login, keyspace-*, user-*, member-*, rule-*, ranges-* and others. The outcome is ok, unknown, or the \
+code of an error. In a flood, one entry stands for several requests, and has their number.
+
+With --json, one line each:
+  {\"server_id\", \"time_ms\", \"action\", \"detail\", \"outcome\", \"user\", \"address\", \"via\", \"gtid\", \"count\"}
+
+Examples:
+  polyarch audit --since 14:00 --action flush
+  polyarch audit --action user --json")]
+pub(crate) struct Audit {
+    /// Only actions that begin with this, such as flush, login, keyspace or user
+    #[arg(long, value_name = "NAME")]
+    action: Option<String>,
+    #[command(flatten)]
+    period: Period,
+    /// The most changes, the most flushes and the most rejections of each node; the newest are shown
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(AuditQuery::LIMIT_MAX)))]
+    limit: u32,
+    /// Print JSON lines
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct EntryObject {
+    server_id: u32,
+    #[serde(flatten)]
+    entry: AuditEntry,
+}
+
+impl Audit {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        let mut query = AuditQuery::default();
+        query.action = self.action.clone().unwrap_or_default();
+        (query.since_ms, query.until_ms) = self.period.bounds()?;
+        query.limit = self.limit;
+        connection.run(async |connection| self.show(connection, &query).await)
+    }
+
+    /// Prints what the members return, also if some fail.
+    async fn show(&self, connection: &Connection, query: &AuditQuery) -> Result<(), Failure> {
+        let fan_out = FanOut::of(connection).await?;
+        let mut failure = fan_out.silent.first().map(|silent| {
+            let server_id = silent.server_id;
+            Failure::unreachable(format!("the audit trail of member {server_id} is not included: {}", silent.why))
+        });
+        let mut entries = Vec::new();
+        let mut has_more = false;
+        for (&server_id, answered) in &fan_out.answered {
+            match answered.client.audit_trail(query).await {
+                Ok(page) => {
+                    has_more |= page.has_more;
+                    entries.extend(page.entries.into_iter().map(|entry| EntryObject { server_id, entry }));
+                }
+                Err(error) => failure = Some(error.into()),
+            }
+        }
+        entries.sort_by_key(|object| object.entry.time_ms);
+        self.print(&entries)?;
+        if has_more {
+            note("older entries are left out; raise --limit, or select with --until or --action");
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    fn print(&self, entries: &[EntryObject]) -> Result<(), Failure> {
+        let mut output = Output::stdout();
+        if !self.json && !entries.is_empty() {
+            output.line(row(["TIME", "NODE", "USER", "FROM", "GTID", "ACTION"]))?;
+        }
+        for object in entries {
+            if self.json {
+                output.json(object)?;
+            } else {
+                output.line(printable_line(&described(object)))?;
+            }
+        }
+        output.flush()
+    }
+}
+
+fn described(EntryObject { server_id, entry }: &EntryObject) -> String {
+    let address = entry.address.map(|address| address.to_string());
+    let from: Vec<&str> = [entry.via.as_deref(), address.as_deref()].into_iter().flatten().collect();
+    let outcome = if entry.outcome == "ok" { String::new() } else { format!(": {}", entry.outcome) };
+    let count = if entry.count > 1 { format!(" ({} times)", entry.count) } else { String::new() };
+    let request = format!("{} {}", entry.action, entry.detail);
+    row([
+        &moment(entry.time_ms),
+        &server_id.to_string(),
+        entry.user.as_deref().unwrap_or("-"),
+        &from.join(" "),
+        entry.gtid.as_deref().unwrap_or("-"),
+        &format!("{}{outcome}{count}", request.trim_end()),
+    ])
+}
+
+fn row([time, node, user, from, gtid, action]: [&str; 6]) -> String {
+    format!("{time:24}  {node:>4}  {user:10}  {from:18}  {gtid:18}  {action}")
+}

@@ -1,0 +1,215 @@
+//! The requests that are audited, and their description.
+//!
+//! **Architecture Invariant:** a description names its arguments one by one, so that no secret, value or source of a rule
+//! gets into it. Users' text is formatted with `{:?}`, which quotes and escapes it.
+
+use std::collections::BTreeSet;
+use std::fmt::{self, Display, Write};
+
+use polyarch_protocol::admin::Command;
+use polyarch_protocol::catalog::{FieldRule, MemberChange};
+use polyarch_protocol::client::Request;
+use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_protocol::users::{Grant, Role, UserChange};
+
+use super::Category;
+
+/// A longer description is truncated.
+const DETAIL_BYTES_MAX: usize = 1_000;
+const TOKEN_ID_CHARS: usize = 12;
+
+/// An audited request.
+pub(crate) struct Action {
+    pub(crate) name: &'static str,
+    pub(crate) detail: String,
+    pub(crate) category: Category,
+}
+
+macro_rules! action {
+    ($name:expr, $($detail:tt)+) => {
+        Action { name: $name, detail: bounded(format_args!($($detail)+)), category: Category::Changes }
+    };
+}
+
+impl Action {
+    /// `None` for a request that is not audited.
+    #[inline]
+    pub(crate) fn of(request: &Request) -> Option<Self> {
+        match request {
+            Request::Edit(_) | Request::Commit(_) => None,
+            Request::Commands(commands) => of_commands(commands),
+            Request::Administer { command, .. } => of_command(command),
+            Request::ChangeUser { name, change } => Some(of_user(name, change)),
+            request => of_other(request),
+        }
+    }
+
+    /// A flush by a script, which only its reply shows.
+    pub(crate) fn script_flush(database: u8) -> Self {
+        action!("flush", "redis-{database} in a script").operation()
+    }
+
+    fn operation(self) -> Self {
+        Self { category: Category::Operations, ..self }
+    }
+}
+
+fn of_commands(commands: &Commands) -> Option<Action> {
+    let mut flushes = commands.invocations().iter().filter(|(_, invocation)| invocation.is_flush()).peekable();
+    flushes.peek()?;
+    let place = match commands.mode {
+        Mode::Single => "",
+        Mode::Transaction | Mode::Watched => " in a transaction",
+        _ => return None,
+    };
+    let databases: BTreeSet<DatabaseId> = flushes.map(|(database, _)| *database).collect();
+    if databases.len() == DatabaseId::all().count() {
+        return Some(action!("flush", "all databases{place}").operation());
+    }
+    let names: Vec<&str> = databases.into_iter().map(DatabaseId::keyspace).collect();
+    Some(action!("flush", "{}{place}", names.join(", ")).operation())
+}
+
+fn of_other(request: &Request) -> Option<Action> {
+    Some(match request {
+        Request::CreateKeyspace { name, kind } => action!("keyspace-create", "{name:?} kind {}", kind.as_str()),
+        Request::SetFieldRules { keyspace, rules } => {
+            action!("rule-set", "{keyspace:?}{}", each(&rules.rules, assignment))
+        }
+        Request::ChangeMember { server_id, change } => match change {
+            MemberChange::Drain => action!("member-drain", "{server_id}"),
+            MemberChange::Remove { force } => action!("member-remove", "{server_id}{}", forced(*force)),
+            MemberChange::Rejoin => action!("member-rejoin", "{server_id}"),
+        },
+        Request::SetTopology(topology) => action!("topology-set", "{topology}").operation(),
+        Request::CutLink { server_id } => action!("link-cut", "{server_id}").operation(),
+        Request::HealLink { server_id } => action!("link-heal", "{server_id}").operation(),
+        Request::RetryOrigin { origin } => action!("quarantine-retry", "{}", or(origin.as_ref(), "all")).operation(),
+        _ => return None,
+    })
+}
+
+fn of_command(command: &Command) -> Option<Action> {
+    of_schema_command(command).or_else(|| of_rule_command(command)).or_else(|| of_cluster_command(command))
+}
+
+fn of_schema_command(command: &Command) -> Option<Action> {
+    Some(match command {
+        Command::Drop { keyspace } => action!("keyspace-drop", "{keyspace:?}"),
+        Command::Truncate { keyspace } => action!("keyspace-truncate", "{keyspace:?}"),
+        Command::Rename { keyspace, name } => action!("keyspace-rename", "{keyspace:?} to {name:?}"),
+        Command::Alter { keyspace, kind, is_dry_run: false } => {
+            action!("keyspace-alter", "{keyspace:?} kind {}", kind.as_str())
+        }
+        Command::Create { name, kind, .. } => action!("keyspace-create", "{name:?} kind {}", kind.as_str()),
+        Command::CreateCertified { name, kind, .. } => {
+            action!("keyspace-create", "{name:?} kind {} certified", kind.as_str())
+        }
+        Command::CreateDatabase(database) => action!("keyspace-create", "{:?} kind redis", database.keyspace()),
+        Command::CertifyDatabase(database) => action!("keyspace-certify", "{:?}", database.keyspace()),
+        Command::CancelConversion(database) => action!("keyspace-certify-cancel", "{:?}", database.keyspace()),
+        Command::SetSizeLimit { keyspace, bytes } => {
+            action!("keyspace-limit", "{keyspace:?} bytes {}", or(bytes.as_ref(), "unlimited"))
+        }
+        Command::SkipIds { keyspace, count } => action!("keyspace-skip-ids", "{keyspace:?} {count}"),
+        _ => return None,
+    })
+}
+
+fn of_rule_command(command: &Command) -> Option<Action> {
+    Some(match command {
+        Command::DefineRule { rule, .. } => action!("rule-define", "{rule:?}"),
+        Command::UndefineRule { rule } => action!("rule-undefine", "{rule:?}"),
+        Command::AssignRule { keyspace, assignment: rule } => {
+            action!("rule-add", "{keyspace:?}{}", each(std::slice::from_ref(rule), assignment))
+        }
+        Command::UnassignRule { keyspace, pattern } => action!("rule-remove", "{keyspace:?} {pattern:?}"),
+        Command::SetRanges { keyspace, ranges } => {
+            let owners = each(ranges, |(range, owner), f| write!(f, " {:?}={owner}", range.to_string()));
+            action!("ranges-set", "{keyspace:?}{owners}")
+        }
+        Command::MoveRange { keyspace, range, to, force } => {
+            action!("ranges-move", "{keyspace:?} {:?} to {to}{}", range.to_string(), forced(*force))
+        }
+        Command::SetPolicy { keyspace, policy } => action!("ranges-policy", "{keyspace:?} {policy:?}"),
+        Command::Pin { keyspace, to } => action!("ranges-pin", "{keyspace:?} to {}", or(to.as_ref(), "none")),
+        _ => return None,
+    })
+}
+
+/// Barriers and listings change nothing, and a node advertises its placements by itself.
+fn of_cluster_command(command: &Command) -> Option<Action> {
+    Some(match command {
+        Command::FinishUpgrade => action!("upgrade-finish", ""),
+        Command::Confirm { without } if !without.is_empty() => action!("member-confirm", "without {without:?}"),
+        Command::Quiesce { keyspace: Some(keyspace), for_ms } => action!("quiesce", "{keyspace:?} for {for_ms} ms"),
+        Command::Quiesce { keyspace: None, for_ms } => action!("quiesce", "all keyspaces for {for_ms} ms"),
+        Command::Release(release) => action!("quiesce-release", "{release:?}"),
+        Command::SetVoters { voters, is_new_group } => {
+            action!("member-voters", "{voters:?}{}", if *is_new_group { " as a new group" } else { "" })
+        }
+        Command::Revoke(revocation) => {
+            action!("certificate-revoke", "{:?} fingerprint {}", revocation.holder, revocation.key_hex())
+        }
+        Command::CreatePlacement(placement) => action!("placement-create", "{placement:?}"),
+        Command::ErasePlacement { placement, force } => action!("placement-erase", "{placement:?}{}", forced(*force)),
+        _ => return None,
+    })
+}
+
+fn of_user(name: &str, change: &UserChange) -> Action {
+    let permissions = |action, role: &Option<Role>, grants: &[Grant]| {
+        let grants = each(grants, |grant, f| write!(f, " {:?}", grant.to_string()));
+        let role = role.map(|role| format!(" role {}", role.as_str())).unwrap_or_default();
+        action!(action, "{name:?}{role}{grants}")
+    };
+    match change {
+        UserChange::Add { role, grants } => permissions("user-add", role, grants),
+        UserChange::Set { role, grants } => permissions("user-set", role, grants),
+        UserChange::Grant { role, grants } => permissions("user-grant", role, grants),
+        UserChange::Revoke { role, grants } => permissions("user-revoke", role, grants),
+        UserChange::CreateToken { .. } => action!("user-token-create", "{name:?}"),
+        UserChange::RevokeToken { id } => {
+            // A longer text may be the token itself.
+            let id: String = id.chars().take(TOKEN_ID_CHARS).collect();
+            action!("user-token-revoke", "{name:?} token {id:?}")
+        }
+        UserChange::SetPassword(Some(_)) => action!("user-password-set", "{name:?}"),
+        UserChange::SetPassword(None) => action!("user-password-remove", "{name:?}"),
+        UserChange::Remove => action!("user-remove", "{name:?}"),
+        _ => action!("user-change", "{name:?}"),
+    }
+}
+
+fn assignment(rule: &FieldRule, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    write!(f, " {:?}={:?}", rule.pattern, rule.rule)
+}
+
+fn each<T>(items: &[T], write: fn(&T, &mut fmt::Formatter<'_>) -> fmt::Result) -> impl Display {
+    fmt::from_fn(move |f| items.iter().try_for_each(|item| write(item, f)))
+}
+
+fn or(value: Option<&impl Display>, otherwise: &str) -> String {
+    value.map_or_else(|| otherwise.to_owned(), ToString::to_string)
+}
+
+fn forced(is_forced: bool) -> &'static str {
+    if is_forced { " by force" } else { "" }
+}
+
+/// Formats no more than the limit, however long the arguments are.
+fn bounded(arguments: fmt::Arguments<'_>) -> String {
+    struct Bounded(String);
+    impl Write for Bounded {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            let fits = text.floor_char_boundary(DETAIL_BYTES_MAX - self.0.len());
+            self.0.push_str(&text[..fits]);
+            if fits == text.len() { Ok(()) } else { Err(fmt::Error) }
+        }
+    }
+    let mut detail = Bounded(String::new());
+    if detail.write_fmt(arguments).is_err() {
+        detail.0.push('…');
+    }
+    detail.0
+}
