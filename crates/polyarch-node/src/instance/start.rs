@@ -27,6 +27,7 @@ use crate::host::Host;
 use crate::latency::Latencies;
 use crate::metrics::Collector;
 use crate::peers::dialling::{Seed, Seeds};
+use crate::peers::last_addresses::LastAddresses;
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
 use crate::pubsub::Broker;
@@ -169,6 +170,7 @@ fn spawn_driver(driver: Driver) -> Result<(JoinHandle<()>, watch::Receiver<()>),
 fn dial_config(config: &NodeConfig, seeds: Seeds) -> DialConfig {
     DialConfig {
         seeds,
+        last_addresses: LastAddresses::open(&config.data_dir, &config.advertised()),
         backoff_min: Duration::from_millis(config.gossip.dial_backoff_ms_min),
         backoff_max: Duration::from_millis(config.gossip.dial_backoff_ms_max),
         feed_group_bytes: config.replica_limits().feed_group_bytes,

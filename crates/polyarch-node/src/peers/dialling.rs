@@ -77,7 +77,7 @@ impl Links {
             if server_id < self.server_id {
                 sleep(self.config.backoff_min * 2).await;
             }
-            let addresses = addresses_of(&targets.borrow(), server_id);
+            let addresses = self.addresses_of(&targets.borrow(), server_id);
             if self.is_linked(server_id) {
                 self.until(|linked| !linked.contains_key(&server_id)).await;
                 continue;
@@ -95,6 +95,16 @@ impl Links {
             backoff.wait().await;
             self.pause_if_removed().await;
         }
+    }
+
+    /// The addresses of a member that is to be dialled: those that it advertises, and then that of its last link.
+    fn addresses_of(&self, targets: &Targets, server_id: u32) -> Vec<String> {
+        let Some(member) = targets.dial.iter().find(|member| member.server_id == server_id) else { return Vec::new() };
+        let mut addresses: Vec<String> = member.addresses.iter().take(wire::ADDRESSES_MAX).cloned().collect();
+        let last = self.config.last_addresses.as_ref().and_then(|last| last.of(server_id));
+        let last = last.map(|address| address.to_string()).filter(|address| !addresses.contains(address));
+        addresses.extend(last);
+        addresses
     }
 
     /// A removed node dials rarely, and only to learn whether it was readmitted.
@@ -214,7 +224,7 @@ impl Links {
             let (endpoint, address, dial_log) = (self.endpoint.clone(), address.clone(), self.dial_log.clone());
             async move { connect(endpoint, &address, expect, &dial_log).await }
         };
-        first_success(addresses.iter().take(wire::ADDRESSES_MAX).map(dial)).await.ok()
+        first_success(addresses.iter().map(dial)).await.ok()
     }
 
     /// Runs a dialled link, unless the member has dialled meanwhile: replacing a link that is in use loses the data in
@@ -246,11 +256,6 @@ impl Links {
 
 async fn connect(endpoint: Endpoint, address: &str, expect: Expect, log: &DialLog) -> Result<Connection, ()> {
     endpoint.connect_host(address, expect, Alpn::Peer).await.map_err(|error| log.failed(address, &error))
-}
-
-fn addresses_of(targets: &Targets, server_id: u32) -> Vec<String> {
-    let member = targets.dial.iter().find(|member| member.server_id == server_id);
-    member.map(|member| member.addresses.clone()).unwrap_or_default()
 }
 
 /// Exponential backoff with jitter, between two bounds.

@@ -33,6 +33,7 @@ use crate::peers::call_stream::{read_calls, write_calls};
 use crate::peers::dial_log::DialLog;
 use crate::peers::dialling::Seeds;
 use crate::peers::feed_reader::FeedReader;
+use crate::peers::last_addresses::LastAddresses;
 use crate::peers::snapshots::{Donor, give_up};
 use crate::pubsub::Broker;
 use crate::{CompressionConfig, LogReader};
@@ -63,6 +64,7 @@ const CONTROL_OPEN_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct DialConfig {
     /// The addresses that are dialled while there is no link or a member is unreachable.
     pub(crate) seeds: Seeds,
+    pub(crate) last_addresses: Option<Arc<LastAddresses>>,
     pub(crate) backoff_min: Duration,
     pub(crate) backoff_max: Duration,
     /// Bytes of write sets a feed reads and sends at a time.
@@ -163,6 +165,9 @@ impl Links {
         }
         *self.linked.lock().entry(server_id).or_default() += 1;
         self.changed.send_replace(());
+        if let Some(last_addresses) = &self.config.last_addresses {
+            last_addresses.note(server_id, connection.remote_address());
+        }
 
         let compresses = self.config.compression.applies_to(connection.remote_address());
         let mut tasks = JoinSet::new();
