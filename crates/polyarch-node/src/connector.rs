@@ -235,6 +235,17 @@ impl Connector {
         self.scope.availability.get()
     }
 
+    /// Whether the node reaches a majority of the voters, and their leader. It stays true during an ordinary election.
+    pub fn has_quorum(&self) -> bool {
+        self.scope.service.upgrade().is_some_and(|service| service.view.has_quorum())
+    }
+
+    /// The number of members that the node reaches, including itself.
+    #[doc(hidden)]
+    pub fn reachable_members(&self) -> usize {
+        self.scope.service.upgrade().map_or(0, |service| service.view.reachable_members.load(Ordering::Relaxed))
+    }
+
     /// Whether the keyspace of this name is certified.
     pub fn is_certified(&self, keyspace: &str) -> bool {
         let catalog = self.scope.catalog.borrow();

@@ -1,7 +1,7 @@
 //! The state that reads see: the durable records and their applied-set.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::available_parallelism;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -49,6 +49,10 @@ pub(crate) struct View {
     pub(crate) rejections: Rejections,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
     pub(crate) is_voter_ready: AtomicBool,
+    /// What the driver last knew. Read it with [`View::has_quorum()`].
+    pub(crate) has_quorum: AtomicBool,
+    /// The number of reachable members, including this node.
+    pub(crate) reachable_members: AtomicUsize,
     /// Whether the driver has stopped in order, and has responded to every request that it ran.
     pub(crate) has_answered_all: AtomicBool,
     published: RwLock<Published>,
@@ -87,6 +91,8 @@ impl View {
             stalls: Arc::new(Stalls::new()),
             rejections: Rejections::default(),
             is_voter_ready: AtomicBool::new(false),
+            has_quorum: AtomicBool::new(false),
+            reachable_members: AtomicUsize::new(1),
             has_answered_all: AtomicBool::new(false),
             published: RwLock::new(published),
             advanced: watch::Sender::new(0),
@@ -99,6 +105,11 @@ impl View {
     /// however many clients there are.
     pub(crate) async fn scan_permit(&self) -> OwnedSemaphorePermit {
         self.scans.clone().acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Whether certified requests can succeed, at the latest after an election.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.has_quorum.load(Ordering::Relaxed) && !self.stalls.is_stuck()
     }
 
     pub(crate) fn published(&self) -> Published {

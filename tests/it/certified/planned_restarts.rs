@@ -1,5 +1,6 @@
 //! Stops by SIGTERM, and readiness.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::availability::probes::http;
@@ -66,9 +67,74 @@ async fn measure_the_pauses_of_a_rolling_restart() {
     println!("longest pause: {:.2?}", restart_in_turn(SLOW_ELECTIONS, Duration::from_secs(10)).await);
 }
 
+/// Three voters that advertise the name `localhost`, which is outdated once they have [moved](move_to_new_address).
+fn named_voters(heartbeat: &str) -> Cluster {
+    let mut cluster = Cluster::prepare(3);
+    for id in VOTERS {
+        let metrics = cluster.metrics_address(id);
+        let address = cluster.address(id);
+        let node = cluster.node(id);
+        node.configure(&format!("[metrics]\nlisten = '{metrics}'"));
+        node.set_environment("POLYARCH_ADVERTISE", &address.replace("127.0.0.1", "localhost"));
+    }
+    cluster.begin(&format!("{heartbeat}ready_wait_ms = 600000"));
+    cluster.start_group();
+    cluster.wait_for_voters(&VOTERS);
+    cluster
+}
+
+/// Starts a stopped node at another IP address, as a new pod has.
+fn move_to_new_address(cluster: &mut Cluster, server_id: u32) {
+    let old: SocketAddr = cluster.address(server_id).parse().unwrap();
+    let new = SocketAddr::from(([127, 0, 0, 20 + server_id as u8], old.port()));
+    // The variable overrides the advertised address.
+    cluster.node(server_id).place(new, new, &[]);
+    cluster.node(server_id).serve();
+}
+
+#[test]
+fn a_rolling_restart_needs_only_handovers_although_the_names_keep_their_old_addresses() {
+    let mut cluster = named_voters(SLOW_ELECTIONS);
+    let term = cluster.term(1);
+    for id in VOTERS {
+        cluster.node(id).stop();
+        for other in other_voters(id) {
+            cluster.commit(other, &format!("without-{id}-at-{other}"), "v");
+        }
+        move_to_new_address(&mut cluster, id);
+        await_ready(&cluster, id);
+        let status = cluster.status(id).unwrap();
+        assert!(status["peers"].as_array().unwrap().iter().all(|peer| peer["linked"] == true), "{status}");
+    }
+    cluster.commit(3, "last", "v");
+    assert!(!cluster.has_logged(3, &format!("is the leader of term {}", term + 4)));
+    cluster.assert_one_history(&VOTERS);
+}
+
+#[test]
+fn a_starting_voter_is_not_ready_while_it_has_no_link_to_a_running_voter() {
+    let mut cluster = named_voters(FAST_ELECTIONS);
+    let readiness = |cluster: &Cluster| http(cluster.metrics_address(1), "GET /readyz", "", "");
+    cluster.node(1).stop();
+    cluster.on_end(2, 1, &["cut"]);
+    cluster.on_end(3, 1, &["cut"]);
+    cluster.node(1).serve();
+    // The alarm takes longer than a voter waits for a leader.
+    eventually("the alarm", WITHIN, || cluster.has_alarm(1, "no-quorum").then_some(()));
+    assert_eq!(readiness(&cluster), Some(503));
+
+    // If node 2 stopped now, the other two would have no quorum.
+    cluster.on_end(2, 1, &["heal", "--no-wait"]);
+    cluster.commit(1, "a", "v");
+    cluster.wait_for_voters(&VOTERS);
+    assert_eq!(readiness(&cluster), Some(503));
+    cluster.on_end(3, 1, &["heal", "--no-wait"]);
+    await_ready(&cluster, 1);
+}
+
 #[test]
 fn a_stopped_cluster_starts_one_ready_node_after_another() {
-    let mut cluster = monitored(FAST_ELECTIONS);
+    let mut cluster = monitored(&format!("{FAST_ELECTIONS}ready_wait_ms = 3000"));
     cluster.commit(1, "a", "one");
     cluster.stop();
     for id in VOTERS {

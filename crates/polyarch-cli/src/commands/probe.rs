@@ -21,12 +21,16 @@ Requests /readyz or /healthz at `metrics.listen`, so it needs the node's setting
 status is 0 if the check passes, 1 if it fails or the node does not respond, and 2 if the settings are invalid or have no \
 `metrics.listen`.
 
-Example:
-  polyarch probe ready --config /etc/polyarch/node.toml")]
+Examples:
+  polyarch probe ready --config /etc/polyarch/node.toml
+  polyarch probe --quorum --config /etc/polyarch/node.toml")]
 pub(crate) struct Probe {
     /// The check
-    #[arg(value_enum)]
-    check: Check,
+    #[arg(value_enum, required_unless_present = "quorum")]
+    check: Option<Check>,
+    /// Check that the node is ready, and reaches a majority of the voters and their leader
+    #[arg(long)]
+    quorum: bool,
     #[command(flatten)]
     config: ConfigArguments,
 }
@@ -47,11 +51,7 @@ impl Probe {
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
-        let path = match self.check {
-            Check::Ready => "/readyz",
-            Check::Live => "/healthz",
-        };
-        let response = get(address, path);
+        let response = get(address, self.path()?);
         let response =
             response.map_err(|error| Failure::alarming(format_args!("no response from {address}: {error}")))?;
         match response.split_once("\r\n\r\n") {
@@ -62,6 +62,17 @@ impl Probe {
             }
             Some((_, reason)) => Err(Failure::alarming(reason.trim())),
             None => Err(Failure::alarming(format_args!("no complete response from {address}"))),
+        }
+    }
+
+    fn path(&self) -> Result<&'static str, Failure> {
+        match self.check {
+            Some(Check::Live) if self.quorum => {
+                Err(Failure::usage("a node without a quorum is still alive").hint("use `--quorum` with `ready`"))
+            }
+            Some(Check::Live) => Ok("/healthz"),
+            _ if self.quorum => Ok("/readyz?quorum"),
+            _ => Ok("/readyz"),
         }
     }
 }

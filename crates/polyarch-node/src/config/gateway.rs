@@ -82,6 +82,8 @@ pub struct GatewayConfig {
     pub changes_max: Option<usize>,
     /// `[redis]` only: the maximum size of the changes of one request, in bytes, up to 320 MiB.
     pub write_set_bytes_max: Option<usize>,
+    /// `[redis]` only: the `HOST:PORT` that Sentinel clients are sent to. Default: the address that the client used.
+    pub announce: Option<String>,
 }
 
 impl Default for GatewayConfig {
@@ -103,6 +105,7 @@ impl Default for GatewayConfig {
             value_bytes_max: None,
             changes_max: None,
             write_set_bytes_max: None,
+            announce: None,
         }
     }
 }
@@ -122,6 +125,18 @@ impl GatewayConfig {
         self.listen.is_some_and(|address| !address.ip().to_canonical().is_loopback())
     }
 
+    /// The host and the port of `announce`, if that is set and valid. An IPv6 address has no brackets.
+    pub fn announced(&self) -> Option<(&str, u16)> {
+        let announce = self.announce.as_deref()?;
+        let (host, port) = announce.rsplit_once(':')?;
+        let is_valid = match announce.parse::<SocketAddr>() {
+            Ok(address) => !address.ip().is_unspecified(),
+            Err(_) => is_host(host) && !host.contains([':', '[', ']']),
+        };
+        let port: NonZeroU16 = port.parse().ok()?;
+        is_valid.then(|| (host.trim_matches(['[', ']']), port.get()))
+    }
+
     /// Why the settings are invalid, if they are. The text follows the name of the table.
     pub fn problem(&self) -> Option<String> {
         if let Some(host) = self.allowed_hosts.iter().find(|host| !is_host(host)) {
@@ -134,6 +149,12 @@ impl GatewayConfig {
                 "has {origin:?} in `allowed_origins`; write an origin as browsers send it, such as \
                  \"https://app.example.com\": without a path, a final slash or the scheme's default port. The only \
                  wildcard is the port of a loopback host, as in \"http://localhost:*\""
+            ));
+        }
+        if let Some(announce) = self.announce.as_ref().filter(|_| self.announced().is_none()) {
+            return Some(format!(
+                "has {announce:?} as `announce`; write the HOST:PORT at which clients reach this node, such as \
+                 \"db-1.example.com:6379\""
             ));
         }
         let max = RedisLimits::MAX;
@@ -192,4 +213,19 @@ fn is_origin(text: &str) -> bool {
 fn is_host(text: &str) -> bool {
     let is_name = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
     is_name || text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_announced_address_has_a_host_and_a_port() {
+        let config = |announce: &str| GatewayConfig { announce: Some(announce.to_owned()), ..GatewayConfig::default() };
+        assert_eq!(config("db-1.example.com:6380").announced(), Some(("db-1.example.com", 6380)));
+        assert_eq!(config("[fd00::1]:6379").announced(), Some(("fd00::1", 6379)));
+        for invalid in ["db", "db:0", ":6379", "0.0.0.0:6379", "fd00::1:6379", "redis://db:6379", "a b:6379"] {
+            assert!(config(invalid).problem().is_some_and(|problem| problem.contains("`announce`")), "{invalid}");
+        }
+    }
 }

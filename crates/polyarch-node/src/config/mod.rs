@@ -126,7 +126,17 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("placement_storage", STORAGE_KEYS),
     ("certificates", &["expiry_warning_days"]),
     ("roles", &["admin", "write", "read"]),
-    ("cluster", &["restart_check", "expiry_grace_hours", "voter_heartbeat_ms", "auto_rebuild", "stall_timeout_ms"]),
+    (
+        "cluster",
+        &[
+            "restart_check",
+            "expiry_grace_hours",
+            "voter_heartbeat_ms",
+            "auto_rebuild",
+            "stall_timeout_ms",
+            "ready_wait_ms",
+        ],
+    ),
     ("watch", &["log_mib_min"]),
     (
         "redis",
@@ -138,6 +148,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "key",
             "plaintext",
             "connections_max",
+            "announce",
             "cache_databases",
             "index_mib",
             "script_ms_max",

@@ -90,6 +90,9 @@ pub struct ClusterConfig {
     /// How long the thread that commits writes may be blocked before the node counts as failed, in milliseconds. It may
     /// work on one command for 10 times as long. Default 30,000.
     pub stall_timeout_ms: NonZeroU32,
+    /// How long a starting voter stays unready while it cannot link to the other voters, in milliseconds. Default 40,000,
+    /// because names are commonly cached for 30 s.
+    pub ready_wait_ms: u32,
 }
 
 impl Default for ClusterConfig {
@@ -100,6 +103,7 @@ impl Default for ClusterConfig {
             voter_heartbeat_ms: VoterConfig::DEFAULT_HEARTBEAT_MS,
             auto_rebuild: true,
             stall_timeout_ms: NonZeroU32::new(30_000).expect("it is not zero"),
+            ready_wait_ms: 40_000,
         }
     }
 }

@@ -14,6 +14,7 @@ mod committer;
 mod digest_scan;
 mod links;
 mod memory_alarm;
+mod quorum;
 mod reclamation;
 mod recovery;
 mod retention;
@@ -22,6 +23,7 @@ mod snapshots;
 mod voter;
 mod watchdog;
 
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
@@ -179,6 +181,8 @@ impl Driver {
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer);
         }
+        let reachable = self.committer.replica.reachable_servers().len();
+        self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
         self.recovery.tick(&mut self.committer, &self.links);
         if let Some(memory) = &mut self.memory {
@@ -393,7 +397,7 @@ impl Driver {
         }
         self.committer.handle(Input::Stop);
         self.perform();
-        self.committer.view.has_answered_all.store(true, std::sync::atomic::Ordering::Release);
+        self.committer.view.has_answered_all.store(true, Ordering::Release);
         self.voter.stop();
         self.digest_scan.stop();
         self.background_scans.stop();

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use polyarch_certify::{Host, RestartRule, VoterConfig};
 use polyarch_crdt::Dot;
@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::Committer;
+use super::quorum::{QuorumTracker, Rejoin};
 use crate::channels::call_router::CallRouter;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::settings::{NodeSettings, RestartCheck};
@@ -40,6 +41,8 @@ pub(super) struct Voter {
     running: Option<(UnboundedSender<ToVoter>, mpsc::Receiver<()>)>,
     /// Signalled when a handover has ended.
     handover: Option<oneshot::Sender<()>>,
+    quorum: QuorumTracker,
+    rejoin: Rejoin,
 }
 
 /// Transfers any Raft leadership of a node that is about to stop, and waits a limited time for the successor.
@@ -68,7 +71,10 @@ impl Voter {
             router,
             stalls: committer.view.stalls.clone(),
         };
-        Self { config, host, runtime: Handle::current(), running: None, handover: None }
+        let quorum = QuorumTracker::new(config.heartbeat);
+        let ready_wait = Duration::from_millis(settings.cluster.ready_wait_ms.into());
+        let rejoin = Rejoin::new(config.heartbeat, Instant::now() + ready_wait);
+        Self { config, host, runtime: Handle::current(), running: None, handover: None, quorum, rejoin }
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -98,9 +104,14 @@ impl Voter {
         self.handover = Some(ended).filter(|_| committer.replica.is_handing_over());
     }
 
-    /// Publishes the voter's readiness, and the end of a handover.
+    /// Publishes the voter's readiness, the quorum, and the end of a handover.
     pub(super) fn publish(&mut self, committer: &Committer) {
-        committer.view.is_voter_ready.store(committer.replica.is_voter_ready(), Ordering::Relaxed);
+        let replica = &committer.replica;
+        let quorum = replica.quorum();
+        let now = Instant::now();
+        let has_rejoined = !replica.votes() || self.rejoin.update(quorum, replica.is_missing_a_voter_link(), now);
+        committer.view.has_quorum.store(self.quorum.update(quorum, now), Ordering::Relaxed);
+        committer.view.is_voter_ready.store(has_rejoined && replica.is_voter_ready(), Ordering::Relaxed);
         if let Some(ended) = self.handover.take_if(|_| !committer.replica.is_handing_over()) {
             // The node may have stopped waiting.
             let _ = ended.send(());

@@ -92,6 +92,10 @@ impl Collector {
         Self { service, connections, cluster, alarms, latest: Mutex::default() }
     }
 
+    pub(super) fn service(&self) -> &Service {
+        &self.service
+    }
+
     /// How the node is, or was a moment ago, or before a long command; `None` when the driver does not answer.
     pub(super) async fn collect(&self) -> Option<Arc<Collected>> {
         // Whoever comes while the driver is asked waits here, and takes that answer.

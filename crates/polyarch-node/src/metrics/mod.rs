@@ -3,6 +3,7 @@
 //! - `collector`: asks the driver, once a second at most.
 //! - `families`, `gateways`: which metrics there are.
 //! - `latency`: how long clients' requests took.
+//! - `quorum`: the readiness for certified data.
 //! - `text`: encoding with `prometheus-client`.
 //!
 //! It speaks HTTP without TLS and answers whoever reaches it. So whatever a stranger can take up has a bound:
@@ -12,6 +13,7 @@
 mod collector;
 mod families;
 mod gateways;
+mod quorum;
 mod text;
 
 use std::collections::VecDeque;
@@ -39,6 +41,7 @@ use crate::error::StartError;
 use crate::host::descriptors;
 
 pub(crate) use collector::{Collector, Monitor};
+use quorum::QuorumCheck;
 
 /// Bytes of a request up to its body, of which nothing is read.
 const HEAD_BYTES_MAX: usize = 16 << 10;
@@ -113,7 +116,15 @@ async fn exchange(stream: TcpStream, monitor: Option<Arc<Monitor>>, has_asked: A
     let service = service_fn(move |request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         let (page, monitor) = (Page::of(request.method(), request.uri().path()), monitor.clone());
-        async move { Ok::<_, Infallible>(answer(page, monitor.as_deref()).await) }
+        let quorum = QuorumCheck::of(request.uri());
+        async move {
+            let answered = answer(page, monitor.as_deref()).await;
+            let check = quorum.filter(|_| answered.status() == StatusCode::OK);
+            Ok::<_, Infallible>(match check.and_then(|check| check.problem(monitor.as_deref()?)) {
+                Some(problem) => response(StatusCode::SERVICE_UNAVAILABLE, format!("{problem}\n")),
+                None => answered,
+            })
+        }
     });
     let mut http = http1::Builder::new();
     http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);

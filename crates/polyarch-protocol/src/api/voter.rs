@@ -138,6 +138,18 @@ pub struct VoterHealth {
     pub restore_witness: Option<u32>,
 }
 
+/// Whether a node could commit a certified write now, as far as it knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Quorum {
+    /// It reaches no majority of the voters, or there are no voters.
+    NoMajority,
+    /// It reaches a majority and no leader, as in an election.
+    NoLeader,
+    /// It reaches a majority and its leader.
+    Present,
+}
+
 /// A node's role in the Raft group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

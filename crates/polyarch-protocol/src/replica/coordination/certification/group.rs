@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Certification, Certifier};
 use crate::api::Refusal;
-use crate::api::voter::{Group, VoterHealth, VoterRole, VoterStatus};
+use crate::api::voter::{Group, Quorum, VoterHealth, VoterRole, VoterStatus};
 use crate::cluster::catalog::MemberStatus;
 use crate::cluster::certification::{VOTERS_MAX, VoterSet};
 use crate::cluster::level::Feature;
@@ -85,8 +85,23 @@ impl Certification<'_> {
     /// Whether another voter can be stopped as far as this node is concerned: it is no voter, or it has caught up, or no
     /// leader could bring it up to date.
     pub(super) fn is_voter_ready(&self) -> bool {
-        let leader = self.catalog.certification().leader();
-        let votes = leader.is_some_and(|leader| leader.voters.voters.contains(&self.server_id));
-        !votes || self.state.voter_health.is_ready
+        !self.votes(self.server_id) || self.state.voter_health.is_ready
+    }
+
+    /// Whether a member is a voter, and not merely a learner.
+    pub(super) fn votes(&self, server_id: u32) -> bool {
+        self.catalog.certification().leader().is_some_and(|leader| leader.voters.voters.contains(&server_id))
+    }
+
+    /// A leader that has lost its majority still sends heartbeats, so the voters are counted too.
+    pub(super) fn quorum(&self) -> Quorum {
+        let voters = self.catalog.certification().leader().map_or(0, |leader| leader.voters.voters.len());
+        if 2 * self.unreachable_voters().len() >= voters {
+            Quorum::NoMajority
+        } else if self.has_leader() {
+            Quorum::Present
+        } else {
+            Quorum::NoLeader
+        }
     }
 }

@@ -18,7 +18,7 @@ use super::status::leader_changes;
 use crate::api::Refusal;
 use crate::api::commit::Commit;
 use crate::api::forward::Work;
-use crate::api::voter::{CertificationView, FromVoter, ToVoter};
+use crate::api::voter::{CertificationView, FromVoter, Quorum, ToVoter};
 use crate::cluster::catalog::Catalog;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
@@ -47,6 +47,23 @@ impl<S: Storage> Replica<S> {
     /// Whether this node is no voter, or has caught up, or has no leader that could bring it up to date.
     pub fn is_voter_ready(&self) -> bool {
         self.certification().is_voter_ready()
+    }
+
+    /// Whether this node is one of the voters.
+    pub fn votes(&self) -> bool {
+        self.certification().votes(self.config.server_id)
+    }
+
+    /// Whether this node reaches a majority of the voters, and their leader.
+    pub fn quorum(&self) -> Quorum {
+        self.certification().quorum()
+    }
+
+    /// Whether a voter to which the topology plans a link is reachable only through other members.
+    pub fn is_missing_a_voter_link(&self) -> bool {
+        let is_reachable = |server_id| self.peers.route_to(self.config.server_id, server_id).is_some();
+        let mut unlinked = self.members_to_dial().map(|member| member.server_id);
+        unlinked.any(|server_id| self.certification().votes(server_id) && is_reachable(server_id))
     }
 
     /// Whether a member is a voter or a learner.
