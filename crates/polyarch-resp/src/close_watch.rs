@@ -12,6 +12,7 @@ use std::time::Duration;
 use polyarch_gateway::Stream;
 use polyarch_node::Connector;
 use tokio::io::Interest;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep};
 
 /// The socket is checked at intervals, because it stays readable while pipelined commands wait in it.
@@ -49,6 +50,11 @@ impl CloseWatch {
         })
         .await
     }
+}
+
+/// Whether the client has closed its side, even if some of its input is unread.
+pub(crate) async fn has_closed(stream: &Stream) -> bool {
+    unconstrained(poll_fn(|context| Poll::Ready(is_closed(stream, context)))).await
 }
 
 fn is_closed(stream: &Stream, context: &mut Context<'_>) -> bool {

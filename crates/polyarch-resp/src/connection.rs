@@ -17,7 +17,8 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{sleep, timeout};
 
 use crate::Gateway;
-use crate::close_watch::CloseWatch;
+use crate::close_watch::{CloseWatch, has_closed};
+use crate::failover::until_unmet;
 use crate::memory::Reservation;
 use crate::parser::{Parser, ProtocolError};
 use crate::session::server::Client;
@@ -55,7 +56,7 @@ struct Connection<'a> {
 }
 
 pub(crate) async fn serve(gateway: Arc<Gateway>, accepted: polyarch_gateway::Connection) {
-    let client = Client::new(gateway.clone(), accepted.peer, accepted.local);
+    let client = Client::new(gateway.clone(), accepted.peer, accepted.local, accepted.stream.server_name());
     let mut connection = Connection {
         stream: accepted.stream,
         input: BytesMut::new(),
@@ -66,7 +67,13 @@ pub(crate) async fn serve(gateway: Arc<Gateway>, accepted: polyarch_gateway::Con
         is_input_closed: false,
         has_grown: false,
     };
-    if let Err(error) = connection.run(&gateway).await {
+    let failover = until_unmet(connection.session.need());
+    let result = tokio::select! {
+        biased;
+        result = connection.run(&gateway) => result,
+        () = failover => Err(io::Error::other("its Sentinel client should look for another node")),
+    };
+    if let Err(error) = result {
         tracing::debug!(peer = %accepted.peer, %error, "closed a Redis connection");
     }
 }
@@ -148,6 +155,10 @@ impl Connection<'_> {
             else {
                 break;
             };
+            // A node that was paused finds the pops of clients that have moved on. Nobody would receive those jobs.
+            if self.session.blocks_sentinel_client(&request) && has_closed(&self.stream).await {
+                return Ok(Next::Close);
+            }
             self.session.receive_messages(PRECEDING_MESSAGE_BYTES_MAX)?;
             let retries = self.session.retries();
             match self.close_watch.during(&self.stream, retries, self.session.execute(request)).await {

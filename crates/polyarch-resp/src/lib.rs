@@ -7,6 +7,7 @@ mod close_watch;
 mod connection;
 mod cursors;
 mod errors;
+mod failover;
 mod memory;
 mod monitor;
 mod output;
@@ -32,6 +33,7 @@ struct Gateway {
     memory: Arc<memory::Budget>,
     stream_reads: session::StreamReads,
     monitoring: monitor::Monitoring,
+    sentinel_hosts: failover::SentinelHosts,
     /// The number of connections so far, which gives each its id.
     accepted: AtomicI64,
     started: Instant,
@@ -59,6 +61,7 @@ fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + S
             memory: Default::default(),
             stream_reads: session::StreamReads::new(),
             monitoring: monitor::Monitoring::new(listener.connector().stats(polyarch_node::Gateway::Redis)),
+            sentinel_hosts: failover::SentinelHosts::default(),
             accepted: AtomicI64::new(0),
             started: Instant::now(),
         });

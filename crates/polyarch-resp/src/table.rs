@@ -8,6 +8,7 @@ use polyarch_redis::{Arguments, ErrorReply, Invocation, Value, check_arity, comm
 
 use crate::monitor::slowlog;
 use crate::session::info::info;
+use crate::session::sentinel::sentinel;
 use crate::session::server::{self, Client};
 
 #[derive(Clone, Copy)]
@@ -101,6 +102,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         spec("reset", 1, Control(Reset)),
         spec("role", 1, Local(server::role)),
         spec("select", 2, Local(server::select)),
+        spec("sentinel", -2, Local(sentinel)),
         spec("slowlog", -2, Local(slowlog::slowlog)),
         spec("time", 1, Local(server::time)),
         spec("unwatch", 1, Control(Unwatch)),

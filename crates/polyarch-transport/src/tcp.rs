@@ -25,6 +25,11 @@ const KEEPALIVE: Duration = Duration::from_secs(60);
 pub trait Duplex: AsyncRead + AsyncWrite + Unpin + Send + Sync {
     /// The socket below any TLS.
     fn socket(&self) -> &TcpStream;
+
+    /// The host name that a TLS client has asked for (SNI).
+    fn server_name(&self) -> Option<&str> {
+        None
+    }
 }
 
 impl Duplex for TcpStream {
@@ -36,6 +41,10 @@ impl Duplex for TcpStream {
 impl Duplex for tokio_rustls::server::TlsStream<TcpStream> {
     fn socket(&self) -> &TcpStream {
         self.get_ref().0
+    }
+
+    fn server_name(&self) -> Option<&str> {
+        self.get_ref().1.server_name()
     }
 }
 

@@ -24,7 +24,7 @@ const COMMANDS: &[(Level, &str)] = &[
         "ping; echo x; hello; select 0; time; info; command count; config get save; client id; multi; exec; discard; \
          role; unwatch; polyarch.token; polyarch.after x 1",
     ),
-    (Level::Login, "client list; slowlog get; slowlog reset; latency latest"),
+    (Level::Login, "client list; slowlog get; slowlog reset; latency latest; sentinel masters"),
     (Level::ReadKey, "memory usage k; object encoding k; polyarch.export k"),
     (Level::List, "keys *; scan 0; dbsize; randomkey"),
     (

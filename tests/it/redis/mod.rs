@@ -15,6 +15,7 @@ mod pubsub;
 mod queues;
 mod restores;
 mod scripts;
+mod sentinel;
 mod sites;
 mod stream_templates;
 mod templates;

@@ -8,6 +8,7 @@ mod login;
 mod pubsub;
 mod replication;
 mod replies;
+pub(crate) mod sentinel;
 pub(crate) mod server;
 mod transaction;
 
@@ -18,10 +19,12 @@ use polyarch_node::{LocalConnection, Principal, Subscriber};
 use polyarch_protocol::client::Request;
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
+use tokio::sync::watch;
 
 use crate::Gateway;
 use crate::close_watch::Retries;
 use crate::errors::NO_AUTH;
+use crate::failover::Need;
 use crate::monitor::Monitor;
 use crate::output::Output;
 use crate::parser::{RequestLimits, memory_bytes};
@@ -47,6 +50,9 @@ pub(crate) struct Session<'a> {
     blocked: Option<Box<Blocked>>,
     subscriber: Option<Subscriber>,
     replies: ReplyQueue,
+    /// Whether the client's host had looked up the certified Sentinel service when it connected.
+    can_fail_over: bool,
+    need: watch::Sender<Need>,
 }
 
 /// What the connection does after a command.
@@ -61,6 +67,7 @@ impl<'a> Session<'a> {
     pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
         let (login, retries, queue, watch, blocked, subscriber) = Default::default();
         let replies = ReplyQueue::new(Monitor::new(&client), Output::new(gateway.memory.clone()));
+        let can_fail_over = gateway.sentinel_hosts.contains(client.peer.ip());
         let mut session = Self {
             gateway,
             client,
@@ -72,6 +79,8 @@ impl<'a> Session<'a> {
             blocked,
             subscriber,
             replies,
+            can_fail_over,
+            need: watch::Sender::new(Need::Nothing),
         };
         session.log_in(initial);
         session.replies.monitor.publish(&session.client, None);
@@ -96,6 +105,32 @@ impl<'a> Session<'a> {
     /// A handle that ends the retries of this connection's commands.
     pub(crate) fn retries(&self) -> Option<Retries> {
         self.retries.clone()
+    }
+
+    /// A handle on what the connection needs of its node.
+    pub(crate) fn need(&self) -> watch::Sender<Need> {
+        self.need.clone()
+    }
+
+    /// Whether a request is a blocking command of a Sentinel client.
+    pub(crate) fn blocks_sentinel_client(&self, request: &[Bytes]) -> bool {
+        let blocks = |spec: &Spec| matches!(spec.handler, Handler::Data(data, _) if data.flags.contains(&Flag::Blocks));
+        self.can_fail_over && Spec::named(&request[0]).is_some_and(blocks)
+    }
+
+    /// Records that a Sentinel client uses its selected database, and returns whether it must go to another node instead.
+    /// Other commands do not count, because every connection starts in database 0.
+    fn must_fail_over(&self, spec: &Spec) -> bool {
+        if !self.can_fail_over || self.client.uses_sentinel {
+            return false;
+        }
+        let uses_database =
+            matches!(spec.handler, Handler::Data(..) | Handler::Control(Control::Watch | Control::PubSub(_)));
+        let Some(connection) = self.retries().filter(|_| uses_database) else { return false };
+        let mut need = Need::Quorum { connection, database: self.client.database };
+        let is_unmet = need.is_unmet();
+        self.need.send_replace(need);
+        is_unmet
     }
 
     pub(crate) fn limits(&self) -> RequestLimits {
@@ -163,6 +198,8 @@ impl<'a> Session<'a> {
                 Ok(Next::Close)
             }
             Err(error) => Err(self.fail_transaction(&request, error).await),
+            // No error makes every library reconnect.
+            Ok(spec) if self.must_fail_over(spec) => Ok(Next::Close),
             Ok(spec)
                 if self.only_subscribes()
                     && let Some(result) = Self::reply_of_subscriber(spec, &request) =>

@@ -8,6 +8,7 @@ use polyarch_redis::{Arguments, ChannelMessage, ErrorReply, Flag, Value, echoed}
 
 use super::Session;
 use crate::errors::{NO_AUTH, refused};
+use crate::failover::Need;
 use crate::table::{Control, Handler, PubSub, Spec};
 
 /// Messages stay with the node, where subscribers share their memory, while this much output is unsent.
@@ -88,6 +89,9 @@ impl Session<'_> {
     pub(super) async fn pubsub(&mut self, command: PubSub, arguments: Arguments<'_>) -> Result<Vec<Value>, ErrorReply> {
         let counts = match command {
             PubSub::Count => return Ok(vec![self.count_subscribers(arguments).await?]),
+            PubSub::Subscribe(Channel) if self.are_sentinel_events(&arguments.all[1..]) => {
+                self.await_failover(&arguments.all[1..])
+            }
             PubSub::Subscribe(kind) => self.subscribe(kind, &arguments.all[1..])?,
             PubSub::Unsubscribe(kind) => self.unsubscribe(kind, &arguments.all[1..]),
         };
@@ -98,6 +102,19 @@ impl Session<'_> {
             Value::Array(vec![Value::Bulk(arguments.name.into()), name.into(), Value::Integer(count as i64)])
         };
         Ok(counts.into_iter().map(confirmation).collect())
+    }
+
+    fn are_sentinel_events(&self, names: &[Bytes]) -> bool {
+        self.client.uses_sentinel && names.iter().all(|name| matches!(name.first(), Some(b'+' | b'-')))
+    }
+
+    /// Confirms subscriptions such as `+switch-master` without making them. Whoever may publish could otherwise send the
+    /// client, and its credentials, to any address.
+    fn await_failover(&self, names: &[Bytes]) -> Vec<(Option<Bytes>, usize)> {
+        let connector = self.client.connector.clone();
+        let reachable = connector.reachable_members();
+        self.need.send_replace(Need::Members { connector, reachable });
+        names.iter().cloned().map(Some).zip(1..).collect()
     }
 
     fn subscribe(

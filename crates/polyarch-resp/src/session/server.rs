@@ -27,6 +27,10 @@ pub(crate) struct Client {
     pub(crate) id: i64,
     pub(crate) peer: SocketAddr,
     pub(crate) local: SocketAddr,
+    /// The host name in the TLS handshake.
+    pub(super) server_name: Option<String>,
+    /// Whether this connection has looked up a Sentinel service.
+    pub(super) uses_sentinel: bool,
     pub(crate) since: Instant,
     pub(crate) database: DatabaseId,
     pub(super) is_resp3: bool,
@@ -41,7 +45,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    pub(crate) fn new(gateway: Arc<Gateway>, peer: SocketAddr, local: SocketAddr) -> Self {
+    pub(crate) fn new(gateway: Arc<Gateway>, peer: SocketAddr, local: SocketAddr, server_name: Option<&str>) -> Self {
         let (id, since) = (gateway.accepted.fetch_add(1, Ordering::Relaxed) + 1, Instant::now());
         let (database, is_resp3, name, principal, library, library_version) = Default::default();
         let connector = gateway.connector.clone();
@@ -51,6 +55,8 @@ impl Client {
             id,
             peer,
             local,
+            server_name: server_name.map(str::to_owned),
+            uses_sentinel: false,
             since,
             database,
             is_resp3,
