@@ -165,6 +165,23 @@ fn systemd_is_notified_while_a_node_waits_when_it_listens_and_when_it_stops() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn systemd_is_notified_at_an_abstract_socket() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::SocketAddr;
+
+    let mut replicas = Replicas::new(2);
+    let name = format!("polyarch-test-{}", replicas.ports.address(1));
+    let systemd = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    systemd.set_read_timeout(Some(START_MAX)).unwrap();
+    replicas.set("NOTIFY_SOCKET", format!("@{name}").as_str());
+    replicas.start(2);
+    let mut buffer = [0; 1024];
+    let length = systemd.recv(&mut buffer).expect("a notification arrives");
+    assert!(buffer[..length].starts_with(b"READY=1\n"));
+}
+
+#[test]
 fn init_reports_that_it_waits_for_a_peer_that_drops_packets() {
     let mut replicas = Replicas::new(2);
     let _silent = UdpSocket::bind(replicas.ports.address(2)).unwrap();
