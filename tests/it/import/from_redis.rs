@@ -198,8 +198,13 @@ fn a_shard_or_an_unsynchronized_replica_is_reported_to_a_user_who_can_only_read(
 fn tls_and_restricted_users_work_and_no_error_shows_the_password() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     source.script(&format!("HSET a f 1; ACL SETUSER reader on >{PASSWORD} ~* +@read +select -memory"));
+    source.script(&format!("ACL SETUSER app on >{PASSWORD} ~app:* +@read +select"));
+    source.script("ACL SETUSER open on nopass ~* +@read +select");
     let [plain, tls, closed] = [2, 3, 4].map(|index| server.ports.address(index));
+    run(&cluster, &format!("import --from-redis redis://open@{plain} --dry-run")).ok().says("1 key");
     for (url, status, words) in [
+        (format!("redis://app:{PASSWORD}@{plain}"), 3, "needs the permissions `~* +@read +select`"),
+        (format!("redis://reader@{plain}"), 3, "REDISCLI_AUTH"),
         (format!("redis://:{PASSWORD}x@{plain}"), 3, "REDISCLI_AUTH"),
         (format!("redis://{plain}"), 3, "REDISCLI_AUTH"),
         (format!("redis://:{PASSWORD}@{closed}"), 4, "refused"),

@@ -56,6 +56,10 @@ impl Address {
         if let (None, Ok(password)) = (settings.password(), std::env::var(PASSWORD_ENV)) {
             settings = settings.set_password(password);
         }
+        // Without a password the library sends no `AUTH`, and reads as the default user. A `nopass` user accepts any.
+        if settings.username().is_some_and(|name| name != "default") && settings.password().is_none() {
+            settings = settings.set_password("");
+        }
         Ok(Self { info: info.set_redis_settings(settings), database: database.transpose().map_err(Failure::usage)? })
     }
 
@@ -76,6 +80,9 @@ impl Address {
         let message = format!("cannot read from Redis at {}: {cause}", self.info.addr());
         if error.kind() == ErrorKind::AuthenticationFailed || error.code() == Some("NOAUTH") {
             Failure::refused(message).hint(format_args!("give the password in ${PASSWORD_ENV}, or in the URL"))
+        } else if error.code() == Some("NOPERM") {
+            Failure::refused(message)
+                .hint("the import reads every key, so the Redis user needs the permissions `~* +@read +select`")
         } else if error.is_io_error() {
             Failure::unreachable(message)
                 .hint("check the address; TLS needs rediss://, and a private CA needs $SSL_CERT_FILE")
