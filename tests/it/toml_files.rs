@@ -68,6 +68,8 @@ fn a_file_that_an_editor_has_damaged_is_rejected_with_the_cause() {
             (r"'certs\ca.pem'", "`ca` contains a backslash"),
             (r#""C:\\certs\\ca.pem""#, "`ca` begins with a Windows drive letter"),
             ("'~/ca.pem'", "`ca` begins with `~`"),
+            ("'$HOME/ca.pem'", "`ca` contains a `$` variable"),
+            ("'certs/${CLUSTER}/ca.pem'", "`ca` contains a `$` variable"),
         ] {
             assert_rejected(load, text.replace("\"ca.pem\"", ca), expected);
         }

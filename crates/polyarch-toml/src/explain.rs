@@ -47,11 +47,18 @@ pub fn path_problem(path: &Path) -> Option<&'static str> {
         Some("contains a backslash; separate directories with `/`")
     } else if missing == "~" || missing.starts_with("~/") {
         Some("begins with `~`, which only a shell expands; write the full path")
+    } else if missing.split('/').any(is_variable) {
+        Some("contains a `$` variable, which only a shell expands; write the full path")
     } else if missing.starts_with(TYPOGRAPHIC_QUOTES) {
         Some("begins with a typographic quote; remove the extra quotes")
     } else {
         None
     }
+}
+
+/// Whether a name in a path begins as `$HOME`, `${HOME}` or `$(pwd)` do.
+fn is_variable(name: &str) -> bool {
+    matches!(name.as_bytes(), [b'$', b'A'..=b'Z' | b'a'..=b'z' | b'_' | b'{' | b'(', ..])
 }
 
 fn syntax_hint(line: &str) -> Option<String> {

@@ -38,6 +38,8 @@ impl FromStr for Host {
     type Err = HostParseError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        // Lists are often written with a space after each comma.
+        let text = text.trim();
         let bracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
         if let Ok(address) = bracketed.unwrap_or(text).parse() {
             return Ok(Self::Address(address));
@@ -65,6 +67,7 @@ mod tests {
         let covers = |own: &str, other: &str| own.parse::<Host>().unwrap().covers(&other.parse().unwrap());
         assert!(covers("DB.example.com", "db.Example.com."));
         assert!(covers("::1", "[::1]"));
+        assert!(covers(" 192.0.2.10", "192.0.2.10") && covers(" db.example.com ", "db.example.com"));
         assert!(covers("*.example.com", "db.example.com"));
         assert!(!covers("*.example.com", "example.com"));
         assert!(!covers("*.example.com", "a.db.example.com"));
