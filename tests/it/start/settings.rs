@@ -66,6 +66,7 @@ fn a_variable_overrides_the_file_and_each_error_names_its_layer() {
         ("STORAGE_SEGMENT_MIB=big", "`storage.segment_mib` is invalid"),
         ("STORAGE_SEGMENT_MIB=1.5", "`storage.segment_mib` is invalid"),
         ("STORAGE_DURABILITY=fast", "`sync` or `interval`"),
+        ("DATA_DIR=$HOME/data", "only a shell expands"),
         ("LISTEN=7400", "takes IP:PORT"),
         ("HTTP_TLS=maybe", "`http.tls` is invalid"),
         ("HTTP_LISTEN=0.0.0.0:80", "without TLS"),
@@ -79,6 +80,23 @@ fn a_variable_overrides_the_file_and_each_error_names_its_layer() {
         let error = load(None, &format!("{REQUIRED} {variable}"), "3f2a9c1b7704").unwrap_err();
         let name = variable.split('=').next().unwrap();
         assert!(error.starts_with(&format!("POLYARCH_{name}: ")) && error.contains(words), "{variable}: {error}");
+    }
+}
+
+#[test]
+#[cfg(feature = "fjall")]
+fn the_bootstrap_backend_applies_only_to_a_new_directory() {
+    for (first, second) in [("sled", "fjall"), ("fjall", "sled")] {
+        let mut replicas = Replicas::new(1);
+        replicas.set("POLYARCH_BOOTSTRAP_STATE_BACKEND", first);
+        replicas.run_on(1, "init").ok();
+        replicas.set("POLYARCH_BOOTSTRAP_STATE_BACKEND", second);
+        replicas.run_on(1, "config check").ok();
+        replicas.set("POLYARCH_STORAGE_STATE_BACKEND", first);
+        replicas.run_on(1, "config check").ok();
+        replicas.set("POLYARCH_STORAGE_STATE_BACKEND", second);
+        let rejected = replicas.run_on(1, "config check");
+        assert!(rejected.stderr.contains(&format!("storage convert --to {second}")), "{rejected:?}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use polyarch_protocol::certification::VOTERS_MAX;
 use polyarch_protocol::users::ANONYMOUS;
+use polyarch_store::state::StateBackend;
 use polyarch_transport::ClientName;
 use serde::Deserialize;
 
@@ -21,11 +22,20 @@ pub struct BootstrapConfig {
     pub admin_user: String,
     /// The file with the password of the first administrator. Default: none, so no user is created.
     pub admin_password_file: Option<PathBuf>,
+    /// The backend of a new data directory, unless `storage.state_backend` is set. An existing directory keeps its
+    /// backend. It takes effect when the settings are loaded. Default `"sled"`.
+    pub state_backend: StateBackend,
 }
 
 impl Default for BootstrapConfig {
     fn default() -> Self {
-        Self { founder: None, voters: Vec::new(), admin_user: "admin".to_owned(), admin_password_file: None }
+        Self {
+            founder: None,
+            voters: Vec::new(),
+            admin_user: "admin".to_owned(),
+            admin_password_file: None,
+            state_backend: StateBackend::default(),
+        }
     }
 }
 
@@ -42,6 +52,10 @@ impl BootstrapConfig {
         if self.admin_user.parse::<ClientName>().is_err() || self.admin_user == ANONYMOUS {
             let problem = format!("must be a user name: 1 to 63 characters of a-z0-9._-, and not `{ANONYMOUS}`");
             return Some(("bootstrap.admin_user", problem));
+        }
+        let backend = self.state_backend;
+        if !backend.is_built() {
+            return Some(("bootstrap.state_backend", format!("is \"{backend}\", which this binary does not include")));
         }
         None
     }

@@ -152,7 +152,8 @@ impl NodeSettings {
     }
 
     /// Reads and checks a file of at most 1 MiB, in UTF-8 or UTF-16. Relative paths in it start at the file's directory.
-    /// If the file does not set `storage.state_backend`, the result has the backend that the data directory uses.
+    /// If the file does not set `storage.state_backend`, the result has the backend that the data directory uses,
+    /// and for a new directory `bootstrap.state_backend`.
     /// [`ConfigSource`](crate::ConfigSource) also reads environment variables and replaces placeholders.
     ///
     /// # Errors
@@ -228,7 +229,7 @@ impl NodeSettings {
     pub(super) fn use_backend_of_directory(&mut self) {
         // If the directory cannot be read, opening it reports why.
         let found = StateBackend::of_directory(&self.config.data_dir).ok().flatten();
-        self.config.storage.state_backend = found.unwrap_or_default();
+        self.config.storage.state_backend = found.unwrap_or(self.bootstrap.state_backend);
     }
 }
 

@@ -42,7 +42,8 @@ pub struct StorageConfig {
     pub log_hours_max: u64,
     /// The state store backend. The node does not start if its data directory uses another one;
     /// [`convert`](crate::convert) changes that. `"fjall"` requires the cargo feature `fjall`. Default: what
-    /// [`NodeConfig::load`](super::NodeConfig::load) finds in the data directory, and otherwise `"sled"`.
+    /// [`NodeConfig::load`](super::NodeConfig::load) finds in the data directory, and otherwise
+    /// `bootstrap.state_backend`.
     pub state_backend: StateBackend,
     /// The state store's read cache, in MiB. sled also keeps written data in memory. Default 128.
     pub state_cache_mib: u64,
