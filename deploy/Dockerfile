@@ -11,17 +11,20 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 # The Compose file and the chart need a shell and coreutils.
 FROM docker.io/library/debian:bookworm-slim
 LABEL org.opencontainers.image.title="Polyarch" org.opencontainers.image.licenses="Apache-2.0"
-# A new Docker volume gets the owner of its mount point.
+# A new Docker volume gets the owner of its mount point. Compose fills the volumes of the nodes under `issued`.
 RUN groupadd --gid 10001 polyarch && \
     useradd --uid 10001 --gid 10001 --no-log-init --home-dir /var/lib/polyarch --shell /usr/sbin/nologin polyarch && \
     install -d /etc/polyarch && \
-    install -d -m 700 -o polyarch -g polyarch /var/lib/polyarch /etc/polyarch/certs
+    install -d -m 700 -o polyarch -g polyarch /var/lib/polyarch /etc/polyarch/certs \
+        $(seq -f /etc/polyarch/issued/node-%g 9)
 COPY LICENSE /usr/share/doc/polyarch/
 COPY --from=build /polyarch /usr/local/bin/polyarch
 
 # Numeric, so that Kubernetes can check `runAsNonRoot`.
 USER 10001:10001
+# New volumes use fjall, because sled's memory grows beyond a container's limit. Existing volumes keep their backend.
 ENV POLYARCH_DATA_DIR=/var/lib/polyarch \
+    POLYARCH_BOOTSTRAP_STATE_BACKEND=fjall \
     POLYARCH_LISTEN=0.0.0.0:7400 \
     POLYARCH_METRICS_LISTEN=0.0.0.0:7400
 VOLUME /var/lib/polyarch

@@ -3,7 +3,7 @@
 image:
   # Required: where you pushed the image of deploy/Dockerfile.
   repository: ""
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. Quote a tag such as "1.10", which YAML reads as a number.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -11,11 +11,20 @@ imagePullSecrets: []
 # The number of nodes in this release. Each needs its certificate in the Secret.
 replicas: 3
 
-# The Secret with the files of `polyarch certs cluster`, without ca.key. Default: RELEASE-certs.
+# The Secret with ca.pem, node-*, gateway.* and admin-password of `polyarch certs cluster`. Default: RELEASE-certs.
+# A node gets only the files that its settings name under /etc/polyarch/certs.
 certificatesSecret: ""
 
+admin:
+  # The Deployment RELEASE-admin, in which `kubectl exec` runs the administrator's commands.
+  enabled: true
+  # The Secret with ca.pem and client-CLIENT.*, for that pod and the backup job. Default: certificatesSecret.
+  secret: ""
+  client: admin
+  resources: {}
+
 # Settings of the nodes, as environment variables. They replace those that the chart sets. For example:
-#   POLYARCH_STORAGE_STATE_BACKEND: fjall
+#   POLYARCH_STORAGE_STATE_CACHE_MIB: 512
 #   POLYARCH_HTTP_ALLOWED_ORIGINS: [https://app.example.com]
 settings: {}
 
@@ -24,6 +33,10 @@ service:
   type: ClusterIP
   annotations: {}
 
+# Whether a pod without a quorum is unready, and so leaves the Service. For clusters with only certified data.
+readyNeedsQuorum: false
+
+# The image stores a new volume's state in fjall. An existing volume keeps its backend.
 storage:
   size: 10Gi
   # Default: the cluster's default class.
@@ -51,16 +64,28 @@ region:
 backup:
   enabled: false
   schedule: "17 3 * * *"
+  # The number of incremental backups after each full one.
+  increments: 0
+  # Required with increments: a small PersistentVolumeClaim, which keeps the position of the last uploaded backup.
+  positionClaim: ""
   # The time after which a backup and its upload fail.
   deadlineSeconds: 21600
   # The volume for the archive, which needs twice the size of a backup. Default: an emptyDir.
   volume: {}
-  # The container that uploads the file $BACKUP_FILE. It needs `image` and `command`, and can have any other field.
+  # The resources of the container that writes the archive.
+  resources: {}
+  # The container that uploads the file $BACKUP_FILE. It needs `image` and `command`, and can have other fields.
+  # The file $BACKUP_NAME_FILE contains a name that sorts each increment after its full backup.
   upload: {}
 
 # Starts the pods without their nodes, for `polyarch restore`, `repair` and `verify`.
 maintenance: false
 
+# An existing service account, for all pods. Its token is not mounted.
+serviceAccountName: ""
+# For all pods.
+podLabels: {}
+# For the pods of the nodes.
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

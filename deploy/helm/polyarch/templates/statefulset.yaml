@@ -12,8 +12,8 @@ spec:
     matchLabels: {{- include "polyarch.nodeLabels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "polyarch.nodeLabels" . | nindent 8 }}
-      annotations: {{ toJson .Values.podAnnotations }}
+      labels: {{- include "polyarch.podLabels" (list . "node") | nindent 8 }}
+      annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "polyarch") .Values.podAnnotations | toJson }}
     spec:
       {{- include "polyarch.pod" . | nindent 6 }}
       priorityClassName: {{ quote .Values.priorityClassName }}
@@ -40,13 +40,32 @@ spec:
           labelSelector:
             matchLabels: {{- include "polyarch.nodeLabels" $ | nindent 14 }}
         {{- end }}
+      # All pods have one template, and so the same volumes. Only this sidecar mounts the keys of all of them.
+      initContainers:
+        - name: keys
+          {{- include "polyarch.container" . | nindent 10 }}
+          restartPolicy: Always
+          command: [sh, -c, {{ .Files.Get "files/copy-keys.sh" | quote }}]
+          startupProbe:
+            exec:
+              command: [test, -e, /etc/polyarch/certs/.complete]
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 120
+          # Equal requests and limits keep the pod in the QoS class that `resources` selects.
+          resources:
+            requests: {cpu: 50m, memory: 32Mi}
+            limits: {cpu: 50m, memory: 32Mi}
+          volumeMounts:
+            - {name: issued, mountPath: /etc/polyarch/issued, readOnly: true}
+            - {name: own-certs, mountPath: /etc/polyarch/certs}
       containers:
         - name: polyarch
           {{- include "polyarch.container" . | nindent 10 }}
           {{- if .Values.maintenance }}
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           {{- else }}
-          args: [start]
+          command: [sh, -c, {{ .Files.Get "files/start-node.sh" | quote }}]
           # The port is closed while the node opens its data, which can take long.
           startupProbe:
             httpGet: {path: /healthz, port: metrics}
@@ -59,17 +78,18 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 12
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: "/readyz{{ if .Values.readyNeedsQuorum }}?quorum{{ end }}", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3
           {{- end }}
           env:
-            {{- $settings := include "polyarch.settings" . | fromYaml }}
-            {{- range $name, $value := .Values.settings }}{{ $_ := set $settings $name $value }}{{ end }}
-            {{- range $name, $value := $settings }}
+            - name: POD_IP
+              valueFrom:
+                fieldRef: {fieldPath: status.podIP}
+            {{- range $name, $value := include "polyarch.settings" . | fromYaml }}
             - name: {{ $name }}
-              value: {{ include "polyarch.settingText" $value | quote }}
+              value: {{ quote $value }}
             {{- end }}
           ports:
             - {name: quic, containerPort: 7400, protocol: UDP}
@@ -79,17 +99,15 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/polyarch}
-            - {name: certs, mountPath: /etc/polyarch/certs, readOnly: true}
-            - {name: client, mountPath: /etc/polyarch/client, readOnly: true}
+            - {name: own-certs, mountPath: /etc/polyarch/certs, readOnly: true}
             - {name: tmp, mountPath: /tmp}
       volumes:
-        - name: certs
-          secret:
-            secretName: {{ include "polyarch.secret" . }}
+        - name: issued
+          projected:
             defaultMode: 288 # 0440
-        - name: client
-          configMap:
-            name: {{ include "polyarch.name" . }}-client
+            sources: {{- include "polyarch.issuedFiles" . | nindent 14 }}
+        - name: own-certs
+          emptyDir: {medium: Memory}
         - name: tmp
           emptyDir: {}
   volumeClaimTemplates:
