@@ -20,14 +20,23 @@ SERVICES = Path("/run/services")
 KNOWN_KEYS = {
     *("build", "cap_drop", "command", "depends_on", "entrypoint", "environment"),
     *("healthcheck", "hostname", "image", "network_mode", "networks", "ports"),
-    *("pull_policy", "read_only", "restart", "security_opt", "stop_grace_period"),
+    *(
+        "profiles",
+        "pull_policy",
+        "read_only",
+        "restart",
+        "security_opt",
+        "stop_grace_period",
+    ),
     *("ulimits", "volumes"),
 }
 
 
 class Project:
     def __init__(self) -> None:
-        text = subprocess.check_output(["docker-compose", "config", "--format", "json"])
+        text = subprocess.check_output(
+            ["docker-compose", "--profile", "*", "config", "--format", "json"]
+        )
         config = json.loads(text.replace(b"$$", b"$"))
         self.services: dict[str, Any] = config["services"]
         self.volumes: dict[str, Any] = config["volumes"]
@@ -40,14 +49,17 @@ class Project:
         assert service["read_only"] and service["cap_drop"] == ["ALL"]
         if build := service.get("build"):
             dockerfile = Path(build["context"], build["dockerfile"])
-            assert dockerfile == Path("/run/clone/deploy/Dockerfile")
+            assert dockerfile == Path.cwd().parent / "Dockerfile"
         entrypoint = service["entrypoint"] or image["Entrypoint"]
+        default_command = [] if service["entrypoint"] else image["Cmd"]
+        is_release = Path.cwd().is_relative_to(sandbox.RELEASE)
         return Spec(
-            command=entrypoint + (service["command"] or image["Cmd"]),
+            command=entrypoint + (service["command"] or default_command),
             environment=sandbox.image_environment() | service["environment"],
             hostname=service.get("hostname", "0123456789ab"),
             user=image["User"],
             mounts=[self.mount(volume) for volume in service["volumes"]],
+            layers=[str(sandbox.RELEASE_LAYER)] if is_release else [],
         )
 
     def mount(self, volume: dict[str, Any]) -> tuple[str, str, bool]:
@@ -189,6 +201,9 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["compose", "config", *arguments]:
             sys.exit(subprocess.call(["docker-compose", "config", *arguments]))
+        case ["compose", "build"]:
+            # The image exists, and the directory selects its release.
+            pass
         case ["compose", *arguments]:
             compose(parse(arguments))
         case ["volume", "rm", "--force", *names] | ["volume", "rm", *names]:

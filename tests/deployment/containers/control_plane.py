@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import shutil
 import ssl
 import subprocess
 from contextlib import ExitStack, suppress
@@ -13,11 +14,17 @@ from sandbox import eventually, sh
 
 DIRECTORY = Path("/run/kubernetes")
 SERVER = "https://127.0.0.1:6443"
-CONTROLLERS = (
-    "statefulset,job,cronjob,disruption,serviceaccount,garbagecollector,pvc-protection"
-)
+CONTROLLERS = "statefulset,deployment,replicaset,job,cronjob,disruption,serviceaccount,garbagecollector,pvc-protection"
 # Each namespace has a context of the same name, and stands for a region.
 NAMESPACES = ("default", "us")
+STORAGE_CLASS = {
+    "metadata": {
+        "name": "standard",
+        "annotations": {"storageclass.kubernetes.io/is-default-class": "true"},
+    },
+    "provisioner": "example.com/directories",
+    "allowVolumeExpansion": True,
+}
 
 
 class ControlPlane:
@@ -35,6 +42,7 @@ class ControlPlane:
         self.spawn(f"""kube-controller-manager --kubeconfig {Path.home()}/.kube/config --leader-elect=false
             --secure-port 0 --controllers {CONTROLLERS}""")
         sh("kubectl create namespace us")
+        self.call("POST", "/apis/storage.k8s.io/v1/storageclasses", STORAGE_CLASS)
         for namespace in NAMESPACES:
             sh(
                 f"kubectl label namespace {namespace} pod-security.kubernetes.io/enforce=restricted"
@@ -44,6 +52,7 @@ class ControlPlane:
 
     def write_credentials(self) -> None:
         DIRECTORY.mkdir()
+        self.stack.callback(shutil.rmtree, DIRECTORY)
         (DIRECTORY / "tokens").write_text(f"{self.token},admin,admin,system:masters\n")
         sh(f"""cd {DIRECTORY}
             exec > /dev/null

@@ -9,8 +9,8 @@ import tempfile
 import threading
 import time
 import traceback
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -25,10 +25,13 @@ DNS_ANNOTATION = "external-dns.alpha.kubernetes.io/hostname"
 
 
 class Kubelet:
-    def __init__(self, api: ControlPlane, layers: dict[str, list[str]]) -> None:
+    def __init__(
+        self, api: ControlPlane, layers: dict[str, list[str]], is_ipv6: bool
+    ) -> None:
         """`layers` has the names of the images that exist, and what each adds to Polyarch's."""
         self.api = api
         self.layers = layers
+        self.is_ipv6 = is_ipv6
         self.objects: dict[str, list[Any]] = {}
         self.workers: dict[str, Pod] = {}
         # What a real kubelet would answer with a restart, and errors of this file.
@@ -147,7 +150,7 @@ class Pod:
         self.group = self.spec["securityContext"]["fsGroup"]
         self.address = ""
         self.volumes: dict[str, Path] = {}
-        self.versions: dict[str, str] = {}
+        self.projected: dict[str, dict[str, bytes]] = {}
         self.thread = kubelet.in_background(self.run)
 
     def run(self) -> None:
@@ -158,10 +161,15 @@ class Pod:
             it["name"]: self.create_volume(it) for it in self.spec["volumes"]
         }
         eventually("the Secrets of a pod", self.update_volumes)
-        with sandbox.network() as (namespace, self.address):
+        with ExitStack() as stack:
+            network = sandbox.network(is_ipv6=self.kubelet.is_ipv6)
+            namespace, self.address = stack.enter_context(network)
             (main,) = self.spec["containers"]
             for container in [*self.spec.get("initContainers", []), main]:
-                self.run_container(container, namespace)
+                if container.get("restartPolicy") == "Always":
+                    stack.enter_context(self.sidecar(container, namespace))
+                else:
+                    self.run_container(container, namespace)
         self.report("Succeeded", is_ready=False)
         eventually("the deletion of a pod", self.is_ending, seconds=3_600)
         if self.kubelet.is_running:
@@ -174,6 +182,20 @@ class Pod:
     def is_ending(self) -> bool:
         pod = self.kubelet.find("pods", self.namespace, self.name)
         return not self.kubelet.is_running or "deletionTimestamp" in pod["metadata"]
+
+    @contextmanager
+    def sidecar(self, definition: Any, namespace: str) -> Iterator[None]:
+        """The next container starts when the startup probe passes. The sidecar ends after all others."""
+        container = Container(f"{self.namespace}.{self.name}.{definition['name']}")
+        process = container.start(self.container_spec(definition), namespace)
+        probe = container.entering(definition["startupProbe"]["exec"]["command"])
+        eventually(
+            f"the start of {container.name}", lambda: subprocess.call(probe) == 0
+        )
+        yield
+        assert process.poll() is None, f"{container.name} ended by itself"
+        container.stop(self.spec["terminationGracePeriodSeconds"])
+        assert process.wait() == 0
 
     def run_container(self, definition: Any, namespace: str) -> None:
         container = Container(f"{self.namespace}.{self.name}")
@@ -218,7 +240,11 @@ class Pod:
                 name: base64.b64decode(text).decode()
                 for name, text in secret["data"].items()
             }
-        environment |= {it["name"]: it.get("value", "") for it in definition["env"]}
+        for variable in definition.get("env", []):
+            environment[variable["name"]] = variable.get("value", "")
+            if "valueFrom" in variable:
+                assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "status.podIP"
+                environment[variable["name"]] = self.address
         arguments = definition.get(
             "args", [] if "command" in definition else image["Cmd"]
         )
@@ -247,6 +273,11 @@ class Pod:
             )
             path = DIRECTORY / found["metadata"]["uid"]
             (path / "lost+found").mkdir(mode=0o700, parents=True, exist_ok=True)
+            claims = f"/api/v1/namespaces/{self.namespace}/persistentvolumeclaims"
+            bound = {"status": {"phase": "Bound"}}
+            self.kubelet.api.call(
+                "PATCH", f"{claims}/{claim['claimName']}/status", bound
+            )
         else:
             path = Path(tempfile.mkdtemp(dir=DIRECTORY))
         os.chown(path, 0, self.group)
@@ -254,29 +285,38 @@ class Pod:
         return path
 
     def update_volumes(self) -> bool:
+        """False while an object or a key is missing. Its volume then keeps the previous files."""
+        is_complete = True
         for volume in self.spec["volumes"]:
-            if source := volume.get("secret"):
-                found = self.kubelet.find(
-                    "secrets", self.namespace, source["secretName"]
-                )
-            elif source := volume.get("configMap"):
-                found = self.kubelet.find("configmaps", self.namespace, source["name"])
-            else:
+            source = (
+                volume.get("projected")
+                or volume.get("secret")
+                or volume.get("configMap")
+            )
+            if not source:
                 continue
-            if not found:
-                return False
-            version = found["metadata"]["resourceVersion"]
-            if self.versions.get(volume["name"]) != version:
-                self.versions[volume["name"]] = version
-                decode = base64.b64decode if "secret" in volume else str.encode
-                items = source.get(
-                    "items", [{"key": key, "path": key} for key in found["data"]]
-                )
-                files = {it["path"]: decode(found["data"][it["key"]]) for it in items}
-                project(
-                    self.volumes[volume["name"]], version, files, source["defaultMode"]
-                )
-        return True
+            files: dict[str, bytes] = {}
+            try:
+                for part in source.get("sources", [volume]):
+                    files |= self.files_of(part)
+            except LookupError:
+                is_complete = False
+                continue
+            if self.projected.get(volume["name"]) != files:
+                self.projected[volume["name"]] = files
+                project(self.volumes[volume["name"]], files, source["defaultMode"])
+        return is_complete
+
+    def files_of(self, part: Any) -> dict[str, bytes]:
+        source = part.get("secret") or part["configMap"]
+        kind = "secrets" if "secret" in part else "configmaps"
+        name = source.get("secretName") or source["name"]
+        data = (self.kubelet.find(kind, self.namespace, name) or {})["data"]
+        decode = base64.b64decode if "secret" in part else str.encode
+        items = source.get("items", [{"key": key, "path": key} for key in data])
+        if source.get("optional"):
+            items = [it for it in items if it["key"] in data]
+        return {it["path"]: decode(data[it["key"]]) for it in items}
 
     def report(self, phase: str, is_ready: bool) -> None:
         now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -285,17 +325,18 @@ class Pod:
         self.kubelet.api.call("PATCH", f"{self.path}/status", {"status": status})
 
 
-def project(volume: Path, version: str, files: dict[str, bytes], mode: int) -> None:
+def project(volume: Path, files: dict[str, bytes], mode: int) -> None:
     """Writes files as the kubelet does: each is a link into `..data`, a link that is replaced atomically."""
-    current, link = volume / f"..{version}", volume / "..data"
+    current, link = volume / f"..{time.time_ns()}", volume / "..data"
     previous = link.resolve() if link.exists() else None
     current.mkdir()
     for name, content in files.items():
+        (current / name).parent.mkdir(exist_ok=True)
         (current / name).write_bytes(content)
         (current / name).chmod(mode | 0o440)
     (volume / "..data_tmp").symlink_to(current.name)
     (volume / "..data_tmp").replace(link)
-    for name in files:
+    for name in os.listdir(current):
         with suppress(FileExistsError):
             (volume / name).symlink_to(f"..data/{name}")
     if previous:
@@ -311,7 +352,8 @@ class Probe:
         if self.definition:
             get = self.definition["httpGet"]
             (port,) = (it for it in container["ports"] if it["name"] == get["port"])
-            self.url = f"http://{address}:{port['containerPort']}{get['path']}"
+            host = f"[{address}]" if ":" in address else address
+            self.url = f"http://{host}:{port['containerPort']}{get['path']}"
 
     def poll(self) -> bool:
         if self.definition and time.monotonic() >= self.due:
@@ -331,6 +373,12 @@ class Probe:
         )
 
 
+def running_pod(namespace: str, deployment: str) -> str:
+    directories = sandbox.CONTAINERS.glob(f"{namespace}.{deployment}-*")
+    (name,) = (path.name for path in directories if Container(path.name).pid())
+    return name.removeprefix(f"{namespace}.")
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser("kubectl")
     parser.add_argument("--context", default="default")
@@ -339,4 +387,6 @@ if __name__ == "__main__":
     command.add_argument("pod")
     command.add_argument("command", nargs="+")
     options = parser.parse_args()
+    if options.pod.startswith("deploy/"):
+        options.pod = running_pod(options.context, options.pod.removeprefix("deploy/"))
     Container(f"{options.context}.{options.pod}").execute(options.command, options.i)

@@ -21,6 +21,9 @@ LOGS = Path("/run/logs")
 NAMES = Path("/run/names")
 HOSTS = Path("/run/hosts")
 BRIDGE_ADDRESS = "10.88.0.1"
+# The files of release 0.4.0. Laid over the image, the layer makes it that release's.
+RELEASE = Path("/run/release")
+RELEASE_LAYER = RELEASE / "layer"
 
 
 def sh(line: str) -> None:
@@ -56,6 +59,7 @@ def create_bridge() -> None:
     sh(f"""ip link set lo up
         ip link add lan address 02:00:00:00:00:01 type bridge
         ip address add {BRIDGE_ADDRESS}/16 dev lan
+        ip address add fd88::1/64 dev lan nodad
         ip link set lan up
         ip route add default dev lan
         mount --bind {HOSTS} /etc/hosts
@@ -80,7 +84,9 @@ def set_names(owner: str, addresses: dict[str, str]) -> None:
 
 
 @contextmanager
-def network(is_connected: bool = True) -> Iterator[tuple[str, str]]:
+def network(
+    is_connected: bool = True, is_ipv6: bool = False
+) -> Iterator[tuple[str, str]]:
     """The name of a new network namespace, and its address, which was never used before."""
     with locked():
         counter = Path("/run/addresses")
@@ -88,10 +94,14 @@ def network(is_connected: bool = True) -> Iterator[tuple[str, str]]:
         counter.write_text(str(number))
         name, address = f"net{number}", f"10.88.{number // 256}.{number % 256}"
         sh(f"ip netns add {name}; ip -n {name} link set lo up")
+    assignment = f"{address}/16"
+    if is_ipv6:
+        address = f"fd88::{number:x}"
+        assignment = f"{address}/64 nodad"
     if is_connected:
         sh(f"""ip link add {name} type veth peer name eth0 netns {name}
             ip link set {name} master lan up
-            ip -n {name} address add {address}/16 dev eth0
+            ip -n {name} address add dev eth0 {assignment}
             ip -n {name} link set eth0 up""")
     try:
         yield name, address

@@ -1,6 +1,7 @@
 """What the tests of both platforms share: a terminal, the manual's commands, and clients."""
 
 import json
+import os
 import re
 import shlex
 import socket
@@ -16,7 +17,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from http.client import HTTPException
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
-from itertools import pairwise
+from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -37,11 +38,16 @@ fetch(url, {method: 'PUT', body: 'hello', headers})
     .then((text) => document.body.replaceChildren(text));
 </script>"""
 
+# The host and the port of a Redis gateway.
+Gateway = tuple[str, int]
+
 
 class Scenario(unittest.TestCase):
     # The page of the manual, and the file of the CA that its commands create.
     page: str
     ca: Path
+    # The command that runs `polyarch` as the administrator.
+    admin: str
 
     def setUp(self) -> None:
         sandbox.create_bridge()
@@ -49,6 +55,10 @@ class Scenario(unittest.TestCase):
         self.state.write_text(f"cd {CLONE}")
         self.token = ""
         self.acknowledged: list[str] = []
+        # The keys of each Redis database, by a token and the database's number.
+        self.databases: dict[tuple[str, int], dict[bytes, bytes]] = {}
+        for log in sandbox.LOGS.iterdir():
+            log.unlink()
 
     @contextmanager
     def logs_on_failure(self) -> Iterator[None]:
@@ -70,11 +80,12 @@ class Scenario(unittest.TestCase):
         self.assertEqual(ended.returncode, 0, f"{script}\n{ended.stdout}{ended.stderr}")
         return ended.stdout
 
-    def commands(self, heading: str) -> str:
-        text = (CLONE / "docs/deployment" / self.page).read_text()
+    def commands(self, heading: str, root: Path = CLONE) -> str:
+        text = (root / "docs/deployment" / self.page).read_text()
         section = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
-        (block,) = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
-        return block
+        blocks = re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+        self.assertTrue(blocks, heading)
+        return "".join(blocks)
 
     def follow(self, heading: str, variables: str = "") -> str:
         """Runs the commands of a section of the manual."""
@@ -82,6 +93,70 @@ class Scenario(unittest.TestCase):
         output = self.shell(f"{variables}\n{self.commands(heading)}")
         print(f"{self.page}: {heading} {variables}: {time.monotonic() - started:.0f} s")
         return output
+
+    def add_users(self, root: Path = CLONE) -> None:
+        self.shell(self.commands("Add users", root))
+        self.token = self.shell("echo $TOKEN").strip()
+
+    def fill_databases(self, gateways: list[Gateway]) -> None:
+        """Fills an active-active and a certified database, in the root and in the placement `eu`."""
+        self.shell(f"{self.admin} keyspace certify redis-1")
+        for token in (self.token, self.shell("echo $EU_TOKEN").strip()):
+            # Enough data that fetching it takes longer than starting a node.
+            self.write_keys(gateways[0], (token, 0), count=400, size=50_000)
+            self.write_keys(gateways[0], (token, 1), count=50, size=10)
+        self.check_databases(gateways)
+
+    def write_keys(
+        self, gateway: Gateway, database: tuple[str, int], count: int, size: int
+    ) -> None:
+        keys = {os.urandom(8): os.urandom(size) for _ in range(count)}
+        with self.redis_client(gateway, *database) as client:
+            for key, value in keys.items():
+                client.set(key, value)
+        self.databases.setdefault(database, {}).update(keys)
+
+    def check_databases(self, gateways: list[Gateway]) -> None:
+        """Every node has every key."""
+
+        def is_complete(gateway: Gateway, database: tuple[str, int]) -> bool:
+            keys = self.databases[database]
+            with (
+                suppress(redis.RedisError),
+                self.redis_client(gateway, *database) as client,
+            ):
+                return all(client.get(key) == value for key, value in keys.items())
+            return False
+
+        for gateway, database in product(gateways, self.databases):
+            eventually(
+                f"the keys of database {database[1]} at {gateway}",
+                partial(is_complete, gateway, database),
+            )
+
+    def redis_client(self, gateway: Gateway, token: str, number: int) -> redis.Redis:
+        return redis.Redis(
+            *gateway,
+            db=number,
+            password=token,
+            ssl=True,
+            ssl_ca_certs=str(self.ca),
+            socket_timeout=60,
+            retry=None,
+        )
+
+    def announced(self, gateway: Gateway) -> Gateway:
+        """The address that a Sentinel client is sent to."""
+        with self.redis_client(gateway, self.token, 0) as client:
+            host, port = client.execute_command(
+                "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "polyarch"
+            )
+        return host.decode(), int(port)
+
+    def check_backends(self, backend: str, count: int) -> None:
+        lines = self.shell(f"{self.admin} status --all --json").splitlines()
+        backends = [json.loads(line)["disk"]["backend"] for line in lines]
+        self.assertEqual(backends, [backend] * count)
 
     def restore_all_nodes(self, urls: list[str]) -> None:
         """Restores from monday.tar, after an attempt with a truncated copy."""
@@ -168,13 +243,14 @@ class Scenario(unittest.TestCase):
             identity = self.shell(f"{prefix} cat /var/lib/polyarch/identity.toml")
             ids.add(tomllib.loads(identity)["cluster_id"])
         self.assertEqual(len(ids), 1, ids)
-        lines = self.shell(f"{prefixes[-1]} polyarch node list --json").splitlines()
+        lines = self.shell(f"{self.admin} node list --json").splitlines()
         self.assertEqual([json.loads(line)["server_id"] for line in lines], members)
-        status = json.loads(self.shell(f"{prefixes[0]} polyarch certify status --json"))
+        status = json.loads(self.shell(f"{self.admin} certify status --json"))
         self.assertEqual(status["voters"], voters)
         return ids.pop()
 
-    def check_confinement(self, prefix: str) -> None:
+    def check_confinement(self, prefix: str, server_id: int) -> None:
+        """The node has no privileges, and no secret but its own."""
         status = self.shell(f"{prefix} cat /proc/1/status /proc/1/mounts")
         for line in (
             "Name:\tpolyarch",
@@ -183,19 +259,22 @@ class Scenario(unittest.TestCase):
             "overlay / overlay ro",
         ):
             self.assertIn(line, status)
-        self.assertNotIn("ca.key", self.shell(f"{prefix} ls /etc/polyarch/certs"))
+        files = self.shell(f"{prefix} find /etc/polyarch /tmp -type f -size +0")
+        expected = {"ca.pem", "gateway.pem", "gateway.key"}
+        expected |= {f"node-{server_id}.pem", f"node-{server_id}.key"}
+        names = {Path(file).name for file in files.split()}
+        if server_id == 1:
+            names.discard("admin-password")
+        self.assertEqual(names, expected)
 
-    def check_secrets(self, prefix: str) -> None:
+    def check_secrets(self, prefix: str, password: str) -> None:
         """No log and no `config check` shows the password, the token or a private key."""
-        password = self.shell(
-            f"{prefix} cat /etc/polyarch/certs/admin-password"
-        ).strip()
         key = self.shell(f"{prefix} cat /etc/polyarch/certs/gateway.key").splitlines()[
             1
         ]
         texts = [log.read_text() for log in sandbox.LOGS.iterdir()]
         texts.append(self.shell(f"{prefix} polyarch config check 2>&1"))
-        for secret in (password, key, self.token):
+        for secret in (password.strip(), key, self.token):
             self.assertFalse(any(secret in text for text in texts))
         self.assertFalse(any("panicked" in text for text in texts))
 

@@ -4,7 +4,7 @@ import json
 from itertools import permutations
 
 from sandbox import BRIDGE_ADDRESS, Container, eventually, set_names
-from scenario import CLONE, Scenario
+from scenario import CLONE, Gateway, Scenario
 
 THREE, FIVE = [1, 2, 3], [1, 2, 3, 4, 5]
 
@@ -17,14 +17,41 @@ def urls(ids: list[int]) -> list[str]:
     return [f"https://localhost:748{id}" for id in ids]
 
 
-class Compose(Scenario):
+def gateways(ids: list[int]) -> list[Gateway]:
+    return [("localhost", 6380 + id) for id in ids]
+
+
+class ComposeScenario(Scenario):
     page = "compose.md"
     ca = CLONE / "deploy/compose/ca.pem"
+    admin = "docker compose run --rm -T admin"
 
     def tearDown(self) -> None:
         self.shell(f"""cd {CLONE}/deploy/compose
             docker compose down --volumes
             rm -f .env polyarch.env compose.override.yaml""")
+
+
+class Compose(ComposeScenario):
+    def test_a_placement_survives_new_disks_a_renewal_and_a_restore(self) -> None:
+        with self.logs_on_failure():
+            self.follow("Start")
+            cluster = self.check_cluster(prefixes(THREE), THREE, THREE)
+            self.check_backends("fjall", 3)
+            self.add_users()
+            self.follow("Add a placement")
+            self.fill_databases(gateways(THREE))
+            # The renewal must keep the placement by itself. The new disks then need it in the certificates.
+            self.shell("rm .env")
+            self.renew_certificates("localhost", 7483)
+            with self.certified_writes(urls(THREE)):
+                for id in THREE:
+                    self.follow("Replace a disk", f"NODE=node-{id}")
+            self.check_databases(gateways(THREE))
+            self.follow("Back up")
+            self.restore_all_nodes(urls(THREE))
+            self.check_databases(gateways(THREE))
+            self.assertEqual(self.check_cluster(prefixes(THREE), THREE, THREE), cluster)
 
     def test_the_manual_leads_from_a_clone_to_five_nodes(self) -> None:
         with self.logs_on_failure():
@@ -32,9 +59,7 @@ class Compose(Scenario):
             self.assertEqual(json.loads(self.follow("Start"))["role"], "admin")
             cluster = self.check_cluster(prefixes(THREE), THREE, THREE)
             (first,) = prefixes([1])
-            self.check_confinement(first)
-            self.follow("Add users")
-            self.token = self.shell("echo $TOKEN").strip()
+            self.add_users()
 
             pids = {Container(f"node-{id}").pid() for id in THREE}
             with self.certified_writes(urls(THREE)):
@@ -46,16 +71,13 @@ class Compose(Scenario):
                 self.http("GET", "https://node-2:7480/v1/me")["server_id"], 2
             )
 
-            for id in THREE:
-                with self.certified_writes(urls(THREE)):
-                    self.follow("Replace a disk", f"NODE=node-{id}")
             with self.certified_writes(urls(FIVE)):
                 self.follow("Grow to five nodes")
             self.renew_certificates("localhost", 7485)
-            self.follow("Back up")
-            self.restore_all_nodes(urls(FIVE))
+            for id, prefix in zip(FIVE, prefixes(FIVE), strict=True):
+                self.check_confinement(prefix, id)
             self.assertEqual(self.check_cluster(prefixes(FIVE), FIVE, FIVE), cluster)
-            self.check_secrets(first)
+            self.check_secrets(first, password)
 
     def test_the_nodes_start_in_any_order(self) -> None:
         self.shell("cd deploy/compose")
@@ -72,7 +94,7 @@ class Compose(Scenario):
             self.shell("cd deploy/compose; docker compose up --wait")
             cluster = self.check_cluster(prefixes(THREE), THREE, THREE)
             # Without the CA's volume, the nodes must keep their certificates.
-            certificates = "cat /run/volumes/polyarch_certs/*.pem"
+            certificates = "cat /run/volumes/polyarch_certs*/*.pem"
             before = self.shell(certificates)
             self.shell(
                 "docker compose down; docker volume rm polyarch_{ca,node-1,node-2}"
@@ -97,11 +119,14 @@ class Compose(Scenario):
     def test_other_machines_use_the_names_in_the_env_file(self) -> None:
         with self.logs_on_failure():
             self.shell(
-                f"printf 'PUBLISH_IP=0.0.0.0\\nGATEWAY_HOSTS=db.example.com,{BRIDGE_ADDRESS}\\n' > deploy/compose/.env"
+                f"printf 'PUBLISH_IP=0.0.0.0\\nANNOUNCE_HOST=db.example.com\\nGATEWAY_HOSTS=db.example.com, {BRIDGE_ADDRESS}\\n' > deploy/compose/.env"
             )
             self.follow("Start")
             self.token = self.shell("echo $TOKEN").strip()
             set_names("public", {"db.example.com": BRIDGE_ADDRESS})
+            self.assertEqual(
+                self.announced(("localhost", 6382)), ("db.example.com", 6382)
+            )
             for host in ("db.example.com", BRIDGE_ADDRESS):
                 self.assertEqual(
                     self.http("GET", f"https://{host}:7482/v1/me")["server_id"], 2

@@ -1,0 +1,75 @@
+"""Installs clusters with the files, the manual and the binary of 0.4.0, and upgrades them as today's manual says."""
+
+import test_compose
+import test_kubernetes
+from sandbox import RELEASE, RELEASE_LAYER, eventually
+from scenario import CLONE
+
+THREE = [1, 2, 3]
+# The image of 0.4.0 did not have this variable.
+LAUNCHER = """#!/bin/sh
+unset POLYARCH_BOOTSTRAP_STATE_BACKEND
+exec /opt/polyarch "$@"
+"""
+
+
+def setUpModule() -> None:
+    assert RELEASE.exists(), "set POLYARCH_OLD_BINARY to the binary of 0.4.0"
+    launcher = RELEASE_LAYER / "usr/local/bin/polyarch"
+    launcher.parent.mkdir(parents=True)
+    launcher.write_text(LAUNCHER)
+    launcher.chmod(0o755)
+
+
+class Chart(test_kubernetes.KubernetesScenario):
+    def test_a_cluster_of_the_released_chart_keeps_its_data(self) -> None:
+        pods = test_kubernetes.prefixes(3)
+        gateways = test_kubernetes.gateways(3)
+        with self.kubernetes():
+            install = self.commands("Install", RELEASE)
+            self.shell(
+                f"cd {RELEASE}\n{install.replace('--cluster orders', '--cluster orders --placement eu')}"
+            )
+            self.shell(f"mv certs/orders {CLONE}/certs; cd {CLONE}")
+            self.add_users(RELEASE)
+            self.admin = f"{pods[0]} polyarch"
+            self.assertIn("0.4.0", self.shell(f"{self.admin} --version"))
+            # In that release, `certify voters` does not wait for the holders.
+            self.shell(f"{self.admin} placement create eu")
+            holders = f"{self.admin} node list --placement eu"
+            eventually("the holders", lambda: self.shell(holders).count("active") == 3)
+            self.shell(
+                self.commands("Add a placement").replace(
+                    "deploy/polyarch-admin", "polyarch-0"
+                )
+            )
+            self.fill_databases(gateways)
+            cluster = self.check_cluster(pods, THREE, THREE)
+
+            del self.admin
+            with self.certified_writes(test_kubernetes.urls(3)):
+                self.follow("Upgrade from 0.4.0")
+            self.check_databases(gateways)
+            self.check_backends("sled", 3)
+            self.assertEqual(self.check_cluster(pods, THREE, THREE), cluster)
+            for prefix, server_id in zip(pods, THREE, strict=True):
+                self.check_confinement(prefix, server_id)
+            self.assertNotIn(
+                "client-admin", self.shell("kubectl describe secret polyarch-certs")
+            )
+
+
+class Compose(test_compose.ComposeScenario):
+    def test_a_cluster_of_the_released_file_keeps_its_data(self) -> None:
+        containers = test_compose.prefixes(THREE)
+        with self.logs_on_failure():
+            self.shell(f"cd {RELEASE}\n{self.commands('Start', RELEASE)}")
+            self.add_users(RELEASE)
+            self.assertIn("0.4.0", self.shell(f"{containers[0]} polyarch --version"))
+            self.shell(f"cp ca.pem {self.ca}; cd {self.ca.parent}")
+            with self.certified_writes(test_compose.urls(THREE)):
+                self.follow("Upgrade from 0.4.0")
+            self.check_backends("sled", 3)
+            self.check_cluster(containers, THREE, THREE)
+            for prefix, server_id in zip(containers, THREE, strict=True):
+                self.check_confinement(prefix, server_id)
