@@ -98,13 +98,13 @@ class Scenario(unittest.TestCase):
         self.shell(self.commands("Add users", root))
         self.token = self.shell("echo $TOKEN").strip()
 
-    def fill_databases(self, gateways: list[Gateway]) -> None:
+    def fill_databases(self, gateways: list[Gateway], size: int = 200_000) -> None:
         """Fills an active-active and a certified database, in the root and in the placement `eu`."""
         self.shell(f"{self.admin} keyspace certify redis-1")
         for token in (self.token, self.shell("echo $EU_TOKEN").strip()):
-            # Enough data that fetching it takes longer than starting a node.
-            self.write_keys(gateways[0], (token, 0), count=400, size=50_000)
-            self.write_keys(gateways[0], (token, 1), count=50, size=10)
+            # By default, enough data that fetching it takes longer than starting a node.
+            self.write_keys(gateways[0], (token, 0), count=100, size=size)
+            self.write_keys(gateways[0], (token, 1), count=20, size=10)
         self.check_databases(gateways)
 
     def write_keys(

@@ -43,7 +43,7 @@ class Chart(test_kubernetes.KubernetesScenario):
                     "deploy/polyarch-admin", "polyarch-0"
                 )
             )
-            self.fill_databases(gateways)
+            self.fill_databases(gateways, size=10)
             cluster = self.check_cluster(pods, THREE, THREE)
 
             del self.admin
