@@ -177,6 +177,11 @@ impl Call {
         self.caller.as_ref().map_or_else(|_| root.clone(), |caller| root.of(caller))
     }
 
+    /// The caller's connection to the node.
+    pub(crate) fn connection(&self) -> Result<LocalConnection, Refusal> {
+        Ok(self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?))
+    }
+
     /// Sends a request to the node within the caller's session.
     pub(crate) async fn send(&self, request: Request) -> Result<Response, Refusal> {
         self.read(request).await.map(ResponseV3::into_frozen)
@@ -184,7 +189,7 @@ impl Call {
 
     /// Like [`Call::send`], for a read whose records can have open conflicts.
     pub(crate) async fn read(&self, request: Request) -> Result<ResponseV3, Refusal> {
-        let connection = self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?);
+        let connection = self.connection()?;
         let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
         let result =
             connection.send_after(request, token, Duration::from_millis(self.timeout_ms.into())).await.v3().await;
@@ -196,7 +201,7 @@ impl Call {
 
     /// Sends a request that only client protocol 3 has. It leaves the session token as it is.
     pub(crate) async fn send_v3(&self, request: RequestV3) -> Result<ResponseV3, Refusal> {
-        let connection = self.client.connection(self.caller.as_ref().map_err(|_| Refusal::Unauthenticated)?);
+        let connection = self.connection()?;
         let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
         connection.call_v3_after(request, token, Duration::from_millis(self.timeout_ms.into())).await
     }
@@ -332,6 +337,7 @@ fn token_of(result: &Result<ResponseV3, Refusal>) -> Option<Bytes> {
         Ok(Response::Record { token, .. } | Response::Page { token, .. } | Response::Ids { token, .. }) => token,
         Ok(Response::Lifetime { token, .. } | Response::ConflictValue { token, .. }) => token,
         Ok(Response::Written(written)) => &written.token,
+        Ok(Response::Replies(replies)) => &replies.written.token,
         Ok(Response::Token(new)) => &new.written.token,
         Ok(Response::Explained(explanation)) => &explanation.token,
         Ok(Response::Conflicts(page)) => &page.token,

@@ -159,7 +159,8 @@ fn complete(path: &str, operation: &mut Value) {
         "next_ids" => &[CONCERN],
         _ => &[],
     };
-    let has_conditions = headers.contains(&IF_MATCH) || operation["operationId"] == "write_batch";
+    let has_conditions = headers.contains(&IF_MATCH)
+        || matches!(operation["operationId"].as_str(), Some("write_batch" | "edit_redis_key"));
     let in_path = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
     let own = operation["parameters"].as_array().into_iter().flatten().filter(|one| one["in"] != "path").cloned();
     let headers = headers.iter().chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));

@@ -13,6 +13,7 @@
 //! - `certificates`: reload, revocation and expiry of certificates.
 //! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
+//! - `load`: the load of the last hour, for the console.
 //! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
 //! - `host`: file descriptors, disk space and memory.
 //! - `backup_reader`: offline reads of a backup.
@@ -46,6 +47,7 @@ mod host;
 mod instance;
 mod latency;
 mod lifecycle;
+mod load;
 mod long_work;
 mod metrics;
 mod node;
@@ -79,6 +81,7 @@ pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use lifecycle::restore::{RestoreError, RestoreSource, Restored, check_restore_target, restore, restore_placement};
+pub use load::LoadSample;
 pub use long_work::work_on;
 pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};

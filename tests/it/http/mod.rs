@@ -2,12 +2,14 @@
 
 pub(crate) mod api;
 mod bodies;
+mod browsing;
 mod changes;
 mod conflicts;
 mod documents;
 mod examples;
 mod keys;
 mod lifetimes;
+mod load;
 mod nginx;
 mod roles;
 mod security;

@@ -33,6 +33,11 @@ gnrwoa 204 DELETE /login
 --rw-a 200 GET /keyspaces/{keyspace}/rules
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
 --rw-a 200 POST /read {"keys":[{"keyspace":"doc","key":"k"}]}
+--rw-a 200 POST /describe {"keys":[{"keyspace":"doc","key":"k"},{"keyspace":"redis-0","key":"k"}]}
+--rw-a 200 POST /elements {"keyspace":"redis-0","key":"k"}
+--rw-a 404 POST /redis/groups {"keyspace":"redis-0","key":"k"}
+--rw-a 404 POST /redis/pending {"keyspace":"redis-0","key":"k","group":"g"}
+---w-a 412 POST /redis/edit {"keyspace":"redis-0","key":"k","type":"hash","action":"delete"}
 --rw-a 200 GET /changes?keyspace=doc&seconds=0
 --rw-a 200 GET /changes?keyspace=doc&seconds=0&state
 --rw-a 200 GET /conflicts/{conflict}
@@ -43,6 +48,7 @@ gnrwoa 204 DELETE /login
 ---w-a 200 DELETE /keyspaces/{keyspace}/keys/{key}
 ----oa 200 GET /alarms
 ----oa 200 GET /events
+----oa 200 GET /load
 -----a 200 PUT /voters {"voters":[1]}
 -----a 200 PUT /keyspaces/{keyspace}/rules {"rules":[{"fields":"/a","rule":"max"}]}
 -----a 200 PUT /merge-rules/{rule} {"source":"return(1)"}
@@ -80,7 +86,10 @@ gnrwoa 204 DELETE /login
 #[test]
 fn the_role_table_holds_and_covers_every_route() {
     let sites = Sites::start(2, "");
-    let granted = |access| sites.user(access, json!({"grants": [{"access": access, "keyspace": "doc"}]}));
+    let granted = |access| {
+        let grants = ["doc", "redis-0"].map(|keyspace| json!({"access": access, "keyspace": keyspace}));
+        sites.user(access, json!({"grants": grants}))
+    };
     let (nobody, operator) = (sites.user("nobody", json!({})), sites.user("operator", json!({"role": "operate"})));
     let callers = [sites.guest(1), nobody, granted("read"), granted("write"), operator, sites.admin(1)];
     sites.user("eve", json!({}));

@@ -11,8 +11,8 @@ pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerOb
 pub use conflict::ConflictObject;
 pub(crate) use document::CandidateObject;
 pub use document::{ConflictsObject, DocumentObject};
-pub(crate) use record::text_or_base64;
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
+pub(crate) use record::{NameText, text_or_base64};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
 pub use watch::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor, state_cursor_text};
 

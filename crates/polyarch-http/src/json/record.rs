@@ -26,6 +26,22 @@ pub struct ValueText {
     value_base64: Option<String>,
 }
 
+/// `name`, or `name_base64` if the name is not UTF-8.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct NameText {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name_base64: Option<String>,
+}
+
+impl NameText {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        let (name, name_base64) = text_or_base64(bytes);
+        Self { name, name_base64 }
+    }
+}
+
 impl KeyText {
     pub fn of(bytes: &[u8]) -> Self {
         let (key, key_base64) = text_or_base64(bytes);

@@ -1,7 +1,7 @@
 //! The JSON form of keys and changes in requests.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
 use polyarch_crdt::document::FieldEdit;
@@ -28,6 +28,20 @@ impl KeyspaceKey {
     pub(super) fn of_json(keyspace: String, key: Option<String>, key_base64: Option<String>) -> Result<Self, Problem> {
         let key = bytes("key", key, key_base64)?.ok_or_else(|| Problem::malformed("give `key` or `key_base64`"))?;
         Ok(Self { keyspace, key })
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct KeyInput {
+    keyspace: String,
+    key: Option<String>,
+    key_base64: Option<String>,
+}
+
+impl KeyInput {
+    pub(super) fn parse(self) -> Result<KeyspaceKey, Problem> {
+        KeyspaceKey::of_json(self.keyspace, self.key, self.key_base64)
     }
 }
 
@@ -123,6 +137,16 @@ pub(super) fn elements(
 
 pub(super) fn context(text: &str) -> Result<SealedContext, Problem> {
     decode("context", text).map(SealedContext::from_bytes)
+}
+
+/// The position in a member `after`.
+pub(super) fn position(text: Option<&str>) -> Result<Option<Bytes>, Problem> {
+    let position = text.filter(|text| !text.is_empty()).map(|text| URL_SAFE_NO_PAD.decode(text).map(Bytes::from));
+    position.transpose().map_err(|_| invalid("after", "pass `next` of the previous page"))
+}
+
+pub(super) fn position_text(position: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(position)
 }
 
 fn decode(name: &str, text: &str) -> Result<Vec<u8>, Problem> {

@@ -63,6 +63,27 @@ pub(super) async fn has_kind(call: &Call, name: &str, kind: KeyspaceKind) -> Res
     Ok(find(call, name).await?.is_some_and(|view| view.kind == kind))
 }
 
+/// How the keys of a keyspace are read.
+#[derive(Clone, Copy)]
+pub(super) enum Layout {
+    Native(KeyspaceKind),
+    Redis(DatabaseId),
+}
+
+pub(super) async fn layout(call: &Call, name: &str) -> Result<Layout, Problem> {
+    let Some(view) = find(call, name).await? else {
+        // A Redis database is empty until its first write creates it.
+        if let Some(database) = DatabaseId::named(name) {
+            return Ok(Layout::Redis(database));
+        }
+        // The node reports whether the keyspace is unknown or not granted.
+        call.send(Request::GetFieldRules { keyspace: name.to_owned() }).await?;
+        return Err(Refusal::UnknownKeyspace(name.to_owned()).into());
+    };
+    let database = DatabaseId::named(&view.name).filter(|_| view.by_name && view.id.is_redis());
+    Ok(database.map_or(Layout::Native(view.kind), Layout::Redis))
+}
+
 /// The keyspace with this name or id, if the caller may see it.
 async fn find(call: &Call, name: &str) -> Result<Option<KeyspaceView>, Problem> {
     let views = fetch!(call, Request::ListKeyspaces, Keyspaces);

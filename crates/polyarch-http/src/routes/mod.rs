@@ -3,12 +3,16 @@
 mod changes;
 mod cluster;
 mod conflicts;
+mod describe;
 mod edits;
+mod elements;
 mod idempotency;
 mod keyspaces;
+mod load;
 mod login;
 mod ranges;
 mod reads;
+mod redis;
 mod rules;
 mod scans;
 mod state;
@@ -56,7 +60,9 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let data = [reads::router(), writes::router(), scans::router(), changes::router(), conflicts::router()];
     let administration =
         [keyspaces::router(), rules::router(), ranges::router(), cluster::router(), users::router(), login::router()];
-    let (router, document) = data.into_iter().chain(administration).fold(api, OpenApiRouter::merge).split_for_parts();
+    let browsing = [describe::router(), elements::router(), redis::router(), load::router()];
+    let routers = data.into_iter().chain(administration).chain(browsing);
+    let (router, document) = routers.fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));
     // Without a state, axum would convert each handler to a service for every request.
     (router.fallback(unknown_route).with_state(()), document)
@@ -93,6 +99,12 @@ struct Written {
     /// another member ran the write.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unresolved: Vec<Unresolved>,
+}
+
+impl Written {
+    fn of(written: &polyarch_protocol::client::Written, unresolved: Vec<Unresolved>) -> Self {
+        Self { gtid: written.dot.map(|dot| dot.to_string()), hlc: written.hlc.map(|hlc| hlc.to_string()), unresolved }
+    }
 }
 
 /// The schema of a body that is a value's bytes.
@@ -135,8 +147,7 @@ async fn write(call: &Call, request: Request) -> Reply {
                 // Boxed, so that the future of a plain write stays small.
                 unresolved = Box::pin(unresolved::find(call, documents, &written)).await;
             }
-            let gtid = written.dot.map(|dot| dot.to_string());
-            json(&Written { gtid, hlc: written.hlc.map(|hlc| hlc.to_string()), unresolved })
+            json(&Written::of(&written, unresolved))
         }
         Response::Done => Ok(StatusCode::NO_CONTENT.into_response()),
         _ => Err(Problem::unexpected()),

@@ -5,7 +5,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{AppendHeaders, IntoResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
 use polyarch_protocol::client::{RecordRead, RecordView, Refusal, Request, Response, SiblingView};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
@@ -14,7 +13,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::edits::KeyspaceKey;
+use super::edits::{KeyInput, KeyspaceKey};
 use super::{JSON, List, Raw, Reply, fetch, json, list};
 use crate::call::Call;
 use crate::json::{DocumentObject, ExplainedFieldObject, KeyText, SiblingObject};
@@ -140,14 +139,6 @@ struct ReadInput {
     stale: bool,
 }
 
-#[derive(Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct KeyInput {
-    keyspace: String,
-    key: Option<String>,
-    key_base64: Option<String>,
-}
-
 /// Read several keys
 ///
 /// The node reads the keys until two passes agree, so the values existed together. `expires_ms` and `fields` are read
@@ -162,8 +153,7 @@ async fn read_keys(call: Call) -> Reply {
     if input.keys.len() > READ_KEYS_MAX {
         return Err(Problem::too_large(format!("a read can have at most {READ_KEYS_MAX} keys")));
     }
-    let places = input.keys.into_iter().map(|one| KeyspaceKey::of_json(one.keyspace, one.key, one.key_base64));
-    let places = places.collect::<Result<Vec<_>, _>>()?;
+    let places = input.keys.into_iter().map(KeyInput::parse).collect::<Result<Vec<_>, _>>()?;
     let (mut records, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
     for (place, read) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
         let explanation = if input.explain { Some(explain(&call, place).await?) } else { None };
@@ -230,13 +220,19 @@ pub(super) async fn explain(call: &Call, place: &KeyspaceKey) -> Result<Explanat
     Ok(*fetch!(call, Request::Explain { keyspace, key }, Explained))
 }
 
-async fn deadline(call: &Call, place: &KeyspaceKey, view: &RecordView) -> Result<Option<u64>, Problem> {
-    // Certified keys never expire, and the request would need the leader.
-    if view.siblings.iter().all(|sibling| sibling.dot.origin.server_id == CERTIFIED_SERVER_ID) {
+/// The deadline of a key that was just read.
+pub(super) async fn deadline(call: &Call, place: &KeyspaceKey, view: &RecordView) -> Result<Option<u64>, Problem> {
+    if view.siblings.is_empty() {
         return Ok(None);
     }
     let KeyspaceKey { keyspace, key } = place.clone();
-    match call.send(Request::Lifetime { keyspace, key }).await {
+    // The read has caught up with the leader, or was meant to work without one.
+    let response = if call.connector().is_certified(&keyspace) {
+        call.connection()?.stale_lifetime(keyspace, key).await
+    } else {
+        call.send(Request::Lifetime { keyspace, key }).await
+    };
+    match response {
         Ok(Response::Lifetime { lifetime: Lifetime::Limited { deadline_ms, .. }, .. }) => Ok(Some(deadline_ms)),
         Ok(_) | Err(Refusal::WrongKind { .. }) => Ok(None),
         Err(refusal) => Err(refusal.into()),

@@ -1,24 +1,26 @@
 //! Listings of keys and of set elements.
 
-use axum::http::StatusCode;
+use std::num::NonZeroU32;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{PageRead, RecordRead, Request, ScanRequest};
+use polyarch_protocol::client::{PageRead, RecordRead, Request, ScanRequest, SiblingView};
 use polyarch_protocol::element_key;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::edits::KeyspaceKey;
 use super::{Reply, json, keyspaces, reads};
-use crate::call::Call;
+use crate::call::{Call, invalid};
 use crate::json::{DocumentObject, KeyText, SiblingObject};
 use crate::problem::Problem;
 
 const LIMIT_DEFAULT: u32 = 100;
-const LIMIT_MAX: u32 = 1_000;
+pub(super) const LIMIT_MAX: u32 = 1_000;
 /// How many pages of the node one listing without values may read.
 const SCANS_MAX: usize = 16;
 /// Appended to a prefix to skip its keys. A key that sorts even later only makes the next page repeat the prefix.
@@ -100,10 +102,7 @@ impl Listing {
 
     /// A position shortly before a key; `None` for the empty key.
     fn position_before(&self, key: &[u8]) -> Option<Bytes> {
-        match key.split_last()? {
-            (0, rest) => Some(self.position_of(rest)),
-            (last, rest) => Some(self.position_of(&[rest, &[last - 1], &LAST_SUFFIX].concat())),
-        }
+        shortly_before(key).map(|earlier| self.position_of(&earlier))
     }
 
     /// The position after the records that would add nothing to the entry of this key.
@@ -175,19 +174,44 @@ struct ElementPage {
     responses((status = 200, body = ElementPage)),
 )]
 async fn list_elements(call: Call) -> Reply {
-    let set = call.key();
-    let (records, next) = scan(&call, scan_request(&call, set.clone())?, false).await?;
+    let ScanRequest { after, limit, .. } = scan_request(&call, call.key())?;
+    let (own, next) = elements(&call, &KeyspaceKey::of_path(&call)?, after, limit).await?;
     if !is_set(&call).await? {
-        let detail = "only keys of a `set` keyspace have elements; read the key instead";
-        return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "wrong-kind", detail));
+        return Err(Problem::wrong_kind("only keys of a `set` keyspace have elements; read the key instead"));
     }
+    let items = own.iter().map(SiblingObject::from).collect();
+    json(&ElementPage { items, next: next.map(|next| URL_SAFE_NO_PAD.encode(next)) })
+}
+
+/// A page of a set's elements, and the position of the next page.
+pub(super) async fn elements(
+    call: &Call,
+    set: &KeyspaceKey,
+    after: Option<Bytes>,
+    limit: u32,
+) -> Result<(Vec<SiblingView>, Option<Bytes>), Problem> {
+    let request = ScanRequest { keyspace: set.keyspace.clone(), prefix: set.key.clone(), after, limit };
+    let (records, next) = scan(call, request, false).await?;
     // Sets with longer keys follow.
-    let own = &records[..records.partition_point(|(key, _)| *key == set)];
-    let items = own.iter().flat_map(|(_, read)| &read.view.siblings).map(SiblingObject::from).collect();
-    json(&ElementPage {
-        items,
-        next: next.filter(|_| own.len() == records.len()).map(|next| URL_SAFE_NO_PAD.encode(next)),
-    })
+    let own = records.partition_point(|(key, _)| *key == set.key);
+    let next = next.filter(|_| own == records.len());
+    Ok((records.into_iter().take(own).flat_map(|(_, read)| read.view.siblings).collect(), next))
+}
+
+/// The size of a page, from a member `limit`.
+pub(super) fn limit(given: Option<NonZeroU32>) -> Result<u32, Problem> {
+    match given.map_or(LIMIT_DEFAULT, NonZeroU32::get) {
+        limit @ ..=LIMIT_MAX => Ok(limit),
+        _ => Err(invalid("limit", format_args!("expected an integer from 1 to {LIMIT_MAX}"))),
+    }
+}
+
+/// A name that sorts shortly before another; `None` for the empty name.
+pub(super) fn shortly_before(name: &[u8]) -> Option<Vec<u8>> {
+    match name.split_last()? {
+        (0, rest) => Some(rest.to_vec()),
+        (last, rest) => Some([rest, &[last - 1], &LAST_SUFFIX].concat()),
+    }
 }
 
 async fn is_set(call: &Call) -> Result<bool, Problem> {

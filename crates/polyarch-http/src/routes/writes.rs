@@ -3,6 +3,7 @@
 use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
+use polyarch_crdt::document::FieldEdit;
 use polyarch_protocol::client::{Request, Supersede};
 use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
 use polyarch_protocol::edit::{Action, Edit, EditRequest};
@@ -83,6 +84,10 @@ with_value_actions! {
         /// Removes the deadline.
         #[serde(default)]
         persist: bool,
+        /// With `value` or `document` in an `lww`, `mv` or `doc` keyspace: keeps the deadline, which a put removes. All
+        /// fields of a document are written.
+        #[serde(default)]
+        keep_ttl: bool,
         /// Adds this number to a counter.
         increment: Option<i64>,
         /// Adds elements to a set.
@@ -101,6 +106,12 @@ impl EditInput {
         actions.extend(edits::elements("add_base64", self.add, self.add_base64)?.map(Action::Add));
         actions.extend(edits::elements("remove_base64", self.remove, self.remove_base64)?.map(Action::Remove));
         let has_lifetime = self.persist || self.ttl.is_some();
+        if self.keep_ttl {
+            let ([Action::Put(value)], false) = (&actions[..], has_lifetime) else {
+                return Err(Problem::malformed("`keep_ttl` needs `value` or `document`, and no `ttl` or `persist`"));
+            };
+            actions = vec![Action::SetFields(vec![FieldEdit { path: "".into(), put: Some(value.clone()) }])];
+        }
         match actions[..] {
             _ if self.persist && self.ttl.is_some() => {
                 return Err(Problem::malformed("give either `ttl` or `persist`"));

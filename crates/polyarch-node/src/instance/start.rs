@@ -128,6 +128,7 @@ impl Instance {
             gateways: process.gateways.clone(),
             broker: broker.clone(),
             latencies,
+            load: Default::default(),
             contested_reads: AtomicU64::new(0),
             waiting_watches: AtomicUsize::new(0),
             read_barrier: Default::default(),
@@ -135,12 +136,15 @@ impl Instance {
         let collector =
             config.metrics.listen.map(|_| Arc::new(Collector::new(service.clone(), process.cluster.clone(), alarms)));
         let open = watch::Sender::new(());
-        let tasks = vec![
+        let mut tasks = vec![
             tokio::spawn(links.clone().dial().in_current_span()),
             tokio::spawn(accept(connections, links, service.clone(), open.subscribe()).in_current_span()),
             tokio::spawn(broker.deliver_held()),
             tokio::spawn(watchdog.in_current_span()),
         ];
+        if process.settings.http.listen.is_some() {
+            tasks.push(tokio::spawn(service.clone().sample_load()));
+        }
         Ok(Self {
             service,
             seeds,

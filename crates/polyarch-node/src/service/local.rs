@@ -23,6 +23,7 @@ use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::Client;
 use super::pipeline::{Pipeline, Received, Transport};
+use super::reads::Read;
 use crate::blocking::KeyWaiter;
 use crate::long_work::work_on;
 
@@ -150,6 +151,24 @@ impl LocalConnection {
         service.authorize(permissions.lock().current(), request).ok()?;
         let (Request::Commands(commands), since) = (request, Instant::now()) else { return None };
         service.read_commands_now(commands).inspect(|_| service.latencies.reads.note(since.elapsed()))
+    }
+
+    /// Reads a key's lifetime from this node's state, also in a certified keyspace, with the same authorization as any
+    /// request. It does not wait for unanswered requests of this connection.
+    ///
+    /// # Errors
+    /// As for [`call`](Self::call).
+    #[doc(hidden)]
+    pub async fn stale_lifetime(&self, keyspace: String, key: Bytes) -> Result<Response, Refusal> {
+        let request = Request::Lifetime { keyspace, key };
+        let (service, permissions) = self.direct()?;
+        let permissions = permissions.lock().current().clone();
+        service.authorize(&permissions, &request)?;
+        let response = match service.read(request)? {
+            Read::Done(response) => response,
+            Read::Range(read) => service.read_range(read, permissions).await?,
+        };
+        Ok(response.into_frozen())
     }
 
     /// Puts a blocking Redis command in the queues of its keys. Its attempts are requests, which are authorized as usual.

@@ -7,6 +7,7 @@ pub(crate) mod admission;
 pub(crate) mod authorize;
 mod conflicts;
 mod live;
+mod load;
 pub(crate) mod local;
 pub(crate) mod lua_rules;
 pub(crate) mod merge;
@@ -36,6 +37,7 @@ use crate::channels::ToDriverSender;
 use crate::gateway_stats::AllGatewayStats;
 use crate::host::Host;
 use crate::latency::Latencies;
+use crate::load::LoadHistory;
 use crate::peers::snapshots::Donor;
 use crate::pubsub::Broker;
 use crate::view::View;
@@ -67,6 +69,7 @@ pub(crate) struct Service {
     pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) broker: Arc<Broker>,
     pub(crate) latencies: Arc<Latencies>,
+    pub(crate) load: LoadHistory,
     /// Reads that found a field with siblings.
     pub(crate) contested_reads: AtomicU64,
     /// Watch requests that are waiting for a change.

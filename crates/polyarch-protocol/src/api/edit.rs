@@ -40,7 +40,8 @@ pub enum Action {
     Delete,
     /// Applies a JSON merge patch to a document (RFC 7396).
     Patch(Bytes),
-    /// Changes fields of a document, and no others.
+    /// Changes fields of a document, and no others. In an `lww` or `mv` keyspace, the only field is the value, whose
+    /// path is empty. Unlike a put, it keeps the key's deadline.
     SetFields(#[serde(deserialize_with = "codec::changes")] Vec<FieldEdit>),
     /// Adds elements to a set.
     Add(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),

@@ -211,7 +211,8 @@ impl<T: Transport> Pipeline<T> {
             Start::Send => {
                 let tag = self.take_tag();
                 let written_since = (class.execution == Execution::Routed).then(Instant::now);
-                self.order.push_sent(Sent { tag: tag.request, id, written_since, _permit: permit });
+                let is_read = class.verb == super::authorize::Verb::Read;
+                self.order.push_sent(Sent { tag: tag.request, id, written_since, is_read, _permit: permit });
                 self.unsent.push(submission::input(tag, request, &self.client.name, routes_writes));
             }
         }
@@ -242,7 +243,9 @@ impl<T: Transport> Pipeline<T> {
             }
             self.order.complete(tag, result, |sent, result| {
                 if let Some(since) = sent.written_since {
-                    self.service.latencies.writes.note(now - since);
+                    let latencies = &self.service.latencies;
+                    let histogram = if sent.is_read { &latencies.reads } else { &latencies.writes };
+                    histogram.note(now - since);
                     let of_others =
                         named_write_sets(result).iter().filter(|dot| dot.origin.server_id != self.service.server_id);
                     of_others.for_each(|dot| self.forwarded.reach(*dot));

@@ -50,8 +50,10 @@ pub(super) struct Sent {
     /// The tag of its result.
     pub(super) tag: u64,
     pub(super) id: u64,
-    /// When it started, if it is a write.
+    /// When it started, if it is routed like a write.
     pub(super) written_since: Option<Instant>,
+    /// Whether it is a read nevertheless, as in a certified database.
+    pub(super) is_read: bool,
     pub(super) _permit: RequestPermit,
 }
 
@@ -188,7 +190,7 @@ mod tests {
         let class = request.class();
         let start = order.start(&request, class, routes_writes);
         match start {
-            Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, _permit: None }),
+            Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, is_read: false, _permit: None }),
             Start::Defer => {
                 let since = Instant::now();
                 order.push_deferred(Deferred {

@@ -84,6 +84,10 @@ impl<S: Storage> Replica<S> {
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Put(value)) => {
                 changes.push(self.resolve_value(written_as, &target, Some(value), &supersede)?);
             }
+            (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::SetFields(mut edits)) if matches!(&edits[..], [only] if only.path == FieldPath::opaque()) =>
+            {
+                changes.push(self.resolve_value(written_as, &target, edits.remove(0).put, &supersede)?);
+            }
             (KeyspaceKind::Lww | KeyspaceKind::Mv, Action::Delete) => {
                 changes.push(self.resolve_value(written_as, &target, None, &supersede)?);
             }
