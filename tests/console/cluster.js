@@ -102,11 +102,12 @@ export class Cluster {
         return text && JSON.parse(text);
     }
 
-    /** Sends inline Redis commands with one-line replies to node 1. */
+    /** Sends inline Redis commands to node 1, and returns their replies. */
     async redis(...commands) {
         const socket = connect({ host: '127.0.0.1', port: this.#redisPort, signal: AbortSignal.timeout(DEADLINE_MS) });
         socket.write(`${commands.join('\r\n')}\r\nQUIT\r\n`);
-        return (await socket.toArray()).join('').split('\r\n', commands.length);
+        const lines = Buffer.concat(await socket.toArray()).toString().split('\r\n').values();
+        return commands.map(() => parseReply(lines));
     }
 
     write(id, ...edits) {
@@ -153,6 +154,17 @@ export async function eventually(read, expected) {
     let actual;
     while (!isDeepStrictEqual((actual = await read()), expected) && Date.now() < deadline) await sleep(100);
     assert.deepEqual(actual, expected);
+}
+
+/** Takes one reply of RESP2 whose strings have no line ends. */
+function parseReply(lines) {
+    const { value: line } = lines.next();
+    const rest = line.slice(1);
+    assert.notEqual(line[0], '-', rest);
+    if (line[0] === '+') return rest;
+    if (line[0] === ':') return Number(rest);
+    if (rest === '-1') return null;
+    return line[0] === '$' ? lines.next().value : Array.from({ length: Number(rest) }, () => parseReply(lines));
 }
 
 /** The first of `count` free ports, below the range that the kernel assigns to clients. */

@@ -1,24 +1,27 @@
 // The console in Chromium, against three nodes of the binary in $POLYARCH_BINARY. Run it with `.ci/console BINARY`.
 
 import assert from 'node:assert/strict';
-import { after, before, describe, it } from 'node:test';
-import { button, field, launch, link, logIn, openPage, region } from './browser.js';
+import { after, before, describe } from 'node:test';
+import { adminScenarios } from './admin.scenarios.js';
+import { button, field, launch, link, logIn, region } from './browser.js';
 import { Cluster, PASSWORD, eventually } from './cluster.js';
+import { nativeScenarios, redisScenarios } from './data.scenarios.js';
+import { closed, confirm, dataPath, markup, scenarios, see, tabAndPress } from './scenario.js';
 
-const markup = (place) => `<script>alert('${place}')</script><img src=x onerror=alert(1)>`;
-const see = (scope, text) => scope.getByText(text).filter({ visible: true }).first().waitFor();
 const drawn = (page, name) => page.getByRole('img', { name }).waitFor({ state: 'attached' });
 const choose = (scope, name) => scope.getByRole('radio', { name }).check();
-const confirm = (page, verb) => button(page.getByRole('dialog'), verb).click();
-const dataPath = (key) => `data?${new URLSearchParams(key)}`;
 
 const cluster = new Cluster(process.env.POLYARCH_BINARY);
 let browser;
+const scenario = scenarios(cluster, () => browser);
 
 describe('the console', () => {
     before(async () => {
         await cluster.start(['east', 'west', markup('node')]);
         await cluster.addUser('writer', '--write', '*');
+        for (const kind of ['lww', 'doc']) {
+            await cluster.cli(['keyspace', 'create', `raft-${kind}`, '--kind', kind, '--certified']);
+        }
         browser = await launch();
     });
     after(() => Promise.all([browser?.close(), cluster.remove()]));
@@ -45,10 +48,11 @@ describe('the console', () => {
         await see(page, 'Requires the role operate');
         assert.deepEqual(await page.getByRole('button').allTextContents(), ['Log out']);
         await link(page, 'Data').click();
-        await link(page, key.key).click();
+        await link(page, 'public/').click();
+        await link(page, 'motd').click();
         await see(page, 'welcome');
-        assert.deepEqual(await region(page, 'Keys').getByRole('link').allTextContents(), [key.key]);
-        assert.deepEqual(await page.getByRole('button').allTextContents(), ['Log out', 'Reload']);
+        assert.deepEqual(await page.locator('.keys a code').allTextContents(), ['motd']);
+        assert.deepEqual(await page.getByRole('button').allTextContents(), ['Log out', 'Explain']);
         await cluster.cli(['user', 'remove', 'reader']);
         await see(page, 'Log in to Polyarch');
     });
@@ -81,21 +85,12 @@ describe('the console', () => {
         await drawn(page, 'Link 1–3: up');
     });
 
-    scenario('creates a keyspace, and creates and deletes a key that a URL cannot carry', async (open) => {
+    scenario('creates a keyspace', async (open) => {
         const page = await open(1, 'data', 'admin');
         await button(page, 'New keyspace').click();
         await field(page, 'Name').fill('notes');
         await confirm(page, 'Create');
         await see(page.locator('[aria-current]'), 'notes');
-        await button(page, 'New key').click();
-        await field(page, 'Key').fill('..');
-        await confirm(page, 'Continue');
-        await field(page, 'Value').fill('größer\n');
-        await button(page, 'Save').click();
-        await link(page, '..').waitFor();
-        assert.equal((await cluster.read(1, { keyspace: 'notes', key: '..' })).siblings[0].value, 'größer\n');
-        await button(page, 'Delete').click();
-        await confirm(page, 'Delete');
         await see(page, 'No keys yet');
     });
 
@@ -135,15 +130,11 @@ describe('the console', () => {
         assert.deepEqual(await page.locator('[aria-current] .badge').allTextContents(), ['redis']);
     });
 
-    scenario('pages through keys and filters them', async (open) => {
-        const edit = (_, index) => ({ keyspace: 'counter', key: `a &+${100 + index}`, increment: index + 1 });
-        await cluster.write(1, ...Array.from({ length: 150 }, edit));
-        const page = await open(1, 'data?keyspace=counter');
-        await button(page, 'Load more').click();
-        await link(page, 'a &+249').waitFor();
-        await page.getByLabel('Key prefix').fill('a &+12');
-        await eventually(() => region(page, 'Keys').getByRole('link').count(), 10);
-    });
+    describe('in an active-active database', () => redisScenarios(scenario, cluster, 0));
+    describe('in a certified database', () => redisScenarios(scenario, cluster, 15));
+    describe('in plain keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'lww', doc: 'doc', ttl: 86_400 }));
+    describe('in certified keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'raft-lww', doc: 'raft-doc' }));
+    describe('for administrators', () => adminScenarios(scenario, cluster));
 
     scenario('edits counters and sets', async (open) => {
         const [counter, set] = [{ keyspace: 'counter', key: 'stock' }, { keyspace: 'set', key: 'tags' }];
@@ -153,60 +144,28 @@ describe('the console', () => {
         await button(page, 'Add').click();
         await cluster.expectValues(counter, ['7']);
         page = await open(1, dataPath(set));
-        await field(page, 'New element').fill('new');
-        await button(page, 'Add').click();
+        await button(page, 'Add element').click();
+        await field(page, 'Member').fill('new');
+        await confirm(page, 'Add');
         await button(page, 'Remove new').waitFor();
         await button(page, 'Remove old').click();
+        await confirm(page, 'Remove');
         await cluster.expectValues(set, ['new']);
-    });
-
-    scenario('edits a Redis string and shows a Redis hash', async (open) => {
-        const [string, hash] = [{ keyspace: 'redis-0', key: 'flag' }, { keyspace: 'redis-0', key: 'session' }];
-        assert.deepEqual(await cluster.redis('SET flag off', 'HSET session theme dark'), ['+OK', ':1']);
-        const page = await open(1, dataPath(hash));
-        await see(page.getByRole('row', { name: '/theme dark' }), 'east');
-        assert.equal(await button(page, 'Save').count(), 0);
-        await link(page, 'flag').click();
-        await field(page, 'Value').fill('on');
-        await button(page, 'Save').click();
-        await cluster.expectValues(string, ['on']);
-    });
-
-    scenario('keeps large integers and a concurrent change when it saves a document', async (open) => {
-        const key = { keyspace: 'doc', key: 'order' };
-        await cluster.write(1, { ...key, value: '{"id":9007199254740993,"state":"new"}' });
-        const page = await open(1, dataPath(key));
-        const editor = field(page, 'Value (JSON)');
-        await editor.fill((await editor.inputValue()).replace('new', 'paid'));
-        await cluster.write(2, { ...key, patch: { note: 'gift' } });
-        await cluster.expectValues(key, ['{"id":9007199254740993,"note":"gift","state":"new"}']);
-        await button(page, 'Save').click();
-        await cluster.expectValues(key, ['{"id":9007199254740993,"note":"gift","state":"paid"}']);
-        await see(page.getByRole('row', { name: '/note' }), 'west');
-    });
-
-    scenario('keeps binary data, line ends and the expiry when it saves a value', async (open) => {
-        const key = { keyspace: 'lww', key_base64: '/wA+' };
-        for (const value of [{ value_base64: 'AP/+' }, { value: 'a\r\nb' }]) {
-            const { gtid } = await cluster.write(1, { ...key, ...value, ttl: 86_400 });
-            const page = await open(1, 'data?keyspace=lww');
-            await link(page, '\\xff\\x00>').click();
-            await button(page, 'Save').click();
-            await eventually(async () => (await cluster.read(1, key)).siblings[0].gtid === gtid, false);
-            await cluster.expectValues(key, Object.values(value));
-            assert.equal(Math.round(((await cluster.read(1, key)).expires_ms - Date.now()) / 3_600_000), 24);
-        }
     });
 
     scenario('sets and clears the expiry of an unchanged document', async (open) => {
         const key = { keyspace: 'doc', key: 'offer' };
         await cluster.write(1, { ...key, value: '{"price":5}' });
         const page = await open(1, dataPath(key));
-        for (const [seconds, state] of [['86400', 'visible'], ['', 'detached']]) {
-            await page.getByLabel('Expires in').fill(seconds);
-            await button(page, 'Save').click();
-            await page.getByText('Expires at').waitFor({ state });
-        }
+        await button(page, 'Deadline').click();
+        await page.getByLabel('Expires in').fill('86400');
+        await confirm(page, 'Apply');
+        await closed(page);
+        await see(page, 'Expires at');
+        await button(page, 'Deadline').click();
+        await page.getByLabel('Never expire').check();
+        await confirm(page, 'Apply');
+        await see(page, 'No deadline');
         await cluster.expectValues(key, ['{"price":5}']);
     });
 
@@ -216,9 +175,11 @@ describe('the console', () => {
         await field(page, 'Value').fill('mine');
         await cluster.write(1, { ...key, value: 'theirs' });
         await button(page, 'Save').click();
-        await link(page, 'Review').click();
-        await link(page, 'mv/draft').waitFor();
-        await cluster.expectValues(key, ['mine', 'theirs']);
+        await see(page.getByRole('alert'), 'Nothing was saved');
+        await cluster.expectValues(key, ['theirs']);
+        await button(page, 'Keep my edit').click();
+        await button(page, 'Save').click();
+        await cluster.expectValues(key, ['mine']);
     });
 
     scenario('shows a partition and the loss of the Raft leader', async (open) => {
@@ -379,35 +340,3 @@ describe('the console', () => {
         await link(page, 'order-of-eu').waitFor();
     });
 });
-
-/** A test whose pages share their cookies, like the tabs of one browser. It fails if a page records a problem. */
-function scenario(name, body) {
-    it(name, async (test) => {
-        const context = await browser.newContext();
-        const problems = [];
-        async function open(id, path, user) {
-            const page = await openPage(context, `${cluster.url(id)}/#/${path}`, problems);
-            if (user) await logIn(page, user);
-            return page;
-        }
-        try {
-            await body(open, problems);
-            assert.deepEqual(problems, []);
-        } catch (error) {
-            const texts = await Promise.all(context.pages().map((page) => page.innerText('body')));
-            for (const text of [...problems, ...texts]) test.diagnostic(text.replace(/\s+/g, ' '));
-            throw error;
-        } finally {
-            await context.close();
-        }
-    });
-}
-
-async function tabAndPress(target, key, tab = 'Tab') {
-    const { keyboard } = target.page();
-    for (let presses = 0; !(await target.evaluate((element) => element === document.activeElement)); presses++) {
-        assert.ok(presses < 30, `${tab} does not reach ${target}`);
-        await keyboard.press(tab);
-    }
-    await keyboard.press(key);
-}

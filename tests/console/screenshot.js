@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { launch, logIn, openPage, region } from './browser.js';
 import { Cluster } from './cluster.js';
 
-const LOAD_MS = 35_000;
+const LOAD_MS = 120_000;
 const WIDTH = 1120;
 
 const cluster = new Cluster(process.env.POLYARCH_BINARY);
@@ -30,6 +30,6 @@ async function writeOrders(id) {
     for (let batch = 0; Date.now() < end; batch++) {
         const edit = (_, line) => ({ keyspace: 'mv', key: `order/${id}/${batch}/${line}`, value: 'new' });
         await cluster.write(id, ...Array.from({ length: 5 }, edit));
-        await sleep(120 + 40 * Math.sin(Date.now() / 3000 + id / 2));
+        await sleep(120 + 40 * Math.sin(Date.now() / 9000 + id / 2));
     }
 }

@@ -8,20 +8,26 @@ import { Session } from './lib/session.js';
 import { clusterView } from './views/cluster.js';
 import { conflictsView } from './views/conflicts.js';
 import { dataView } from './views/data.js';
+import { loadView } from './views/load.js';
 import { loginView } from './views/login.js';
 import { reviewView } from './views/review.js';
+import { rulesView } from './views/rules.js';
+import { usersView } from './views/users.js';
 import { button, select, toasts } from './widgets/controls.js';
 import { badge, failure, loading, notice } from './widgets/layout.js';
 
 const POLL_MS = 1000;
-const SECTIONS = ['Cluster', 'Data', 'Conflicts'];
+const SECTIONS = ['Cluster', 'Load', 'Data', 'Conflicts', 'Rules', 'Users'];
 
 /** @type {{ path: string, section: string, open: OpenView }[]} */
 const ROUTES = [
     { path: '#/cluster', section: 'Cluster', open: clusterView },
+    { path: '#/load', section: 'Load', open: loadView },
     { path: '#/data', section: 'Data', open: dataView },
     { path: '#/conflicts', section: 'Conflicts', open: conflictsView },
     { path: '#/conflicts/review', section: 'Conflicts', open: reviewView },
+    { path: '#/rules', section: 'Rules', open: rulesView },
+    { path: '#/users', section: 'Users', open: usersView },
 ];
 
 /** Ends all polling of the current user. */

@@ -7,7 +7,6 @@
  * @typedef {{ ends: [number, number], planned: boolean, up: boolean, cut: boolean }} Link
  * @typedef {{ name: string, since_ms: number | null, holds: boolean, text: string }} Alarm
  * @typedef {{ time_ms: number, alarm: boolean, text: string }} LogEvent
- * @typedef {{ keyspace: string, minute: { writes: number, conflicts: number } }} ConflictRate
  */
 
 /**
@@ -35,7 +34,6 @@
  * @property {Peer[]} peers
  * @property {Link[]} links
  * @property {{ behind: number, behind_ms: number }[]} feeds
- * @property {{ written: number, received: number }} counters
  * @property {{ leader: number | null, has_leader: boolean, term: number, voters: number[] } | null} raft
  */
 
@@ -64,5 +62,37 @@
  */
 
 /** @typedef {Entry & { keyspace: string, conflicts: Conflict[], has_more: boolean }} Review */
+
+/**
+ * @typedef {Key & {
+ *     type: string | null, length: number | null, has_more: boolean, expires_ms: number | null,
+ * }} Description
+ * @typedef {{ name?: string, name_base64?: string }} Named
+ * @typedef {Named & Value & { fields?: (Named & Value)[] }} Item An element of a collection.
+ * @typedef {Named & { consumers: number, pending: number, last_delivered_id: string, lag: number | null }} Group
+ * @typedef {{ id: string, consumer: Named, idle_ms: number, deliveries: number }} PendingEntry
+ */
+
+/**
+ * @typedef {{ time_ms: number } & Record<
+ *     'reads_per_second' | 'writes_per_second' | 'replicated_per_second' | 'read_p99_ms' | 'write_p99_ms' |
+ *     'memory_bytes' | 'disk_bytes' | 'lag_ms' | 'conflict_percent', number | null>} Sample
+ */
+
+/**
+ * @typedef {{ access: string, keyspace: string, prefix?: string, prefix_base64?: string }} Grant
+ * @typedef {{
+ *     name: string, role: string | null, grants: Grant[], has_password: boolean,
+ *     tokens: { id: string, label: string, created_ms: number }[],
+ * }} Account
+ */
+
+/**
+ * @typedef {{ name: string, version: string, source: string, samples: unknown[], keyspaces: string[] }} StoredRule
+ * @typedef {{ cases: number, merged: number, first_failure: string | null }} RuleCheck
+ * @typedef {{
+ *     rules: { fields: string, rule: string, unlawful: boolean }[], known: string[], not_applied: { rule: string }[],
+ * }} Assignments
+ */
 
 export {};

@@ -1,9 +1,11 @@
 // Requests to the node that served the page.
 
-/** @import { Key, Keyspace } from '../types.js' */
+/** @import { Description, Entry, Key, Keyspace } from '../types.js' */
 /** @typedef {Record<string, string | null | undefined>} Query */
 
 const TIMEOUT_MS = 30_000;
+/** The routes that only read, although their method is POST. */
+const READS = /^\/(read|describe|elements|redis\/(groups|pending))$/;
 /** A poll pauses for at least this multiple of its last duration, which bounds its load on a busy node. */
 const PAUSE_FACTOR = 3;
 const PAUSE_MS_MAX = 15_000;
@@ -23,10 +25,12 @@ export class ApiError extends Error {
     /**
      * @param {number} status
      * @param {string} message
+     * @param {string} [code]
      */
-    constructor(status, message) {
+    constructor(status, message, code) {
         super(message.charAt(0).toUpperCase() + message.slice(1) + (message.endsWith('.') ? '' : '.'));
         this.status = status;
+        this.code = code;
     }
 }
 
@@ -35,10 +39,19 @@ export class ApiError extends Error {
  * @template [Result=unknown]
  * @param {string} method
  * @param {string} path The part after `/v1`.
- * @param {object} [body]
+ * @param {object | string} [body] An object, or its JSON text.
  * @returns {Promise<Result>}
  */
 export async function send(method, path, body) {
+    const text = await sendText(method, path, typeof body === 'object' ? JSON.stringify(body) : body);
+    return JSON.parse(text || 'null');
+}
+
+/**
+ * Like `send`, but returns the text of the response.
+ * @type {(method: string, path: string, body?: string) => Promise<string>}
+ */
+export async function sendText(method, path, body) {
     let response, text;
     try {
         response = await fetch(`/v1${path}`, {
@@ -48,17 +61,18 @@ export async function send(method, path, body) {
                 ...(body && { 'Content-Type': 'application/json' }),
                 ...(placement() && { 'Polyarch-Placement': placement() }),
             },
-            body: body && JSON.stringify(body),
+            body,
             signal: AbortSignal.timeout(TIMEOUT_MS),
         });
         text = await response.text();
     } catch {
-        const effect = method === 'GET' ? '' : ', so the outcome is unknown';
+        const effect = method === 'GET' || READS.test(path) ? '' : ', so the outcome is unknown';
         throw new ApiError(0, `The node did not respond${effect}. Check that it is running and reachable.`);
     }
+    if (response.ok) return text;
     const json = response.headers.get('Content-Type')?.includes('json') ? JSON.parse(text) : undefined;
-    if (response.ok) return json;
-    throw new ApiError(response.status, json?.detail ?? `The request failed with status ${response.status}.`);
+    const detail = json?.detail ?? `The request failed with status ${response.status}.`;
+    throw new ApiError(response.status, detail, json?.code);
 }
 
 /** @type {<Result>(path: string, query?: Query) => Promise<Result>} */
@@ -86,7 +100,23 @@ export async function listKeyspaces() {
     /** @type {Keyspace[]} */
     const items = (await itemsIfPermitted('/keyspaces')) ?? [];
     const named = items.map((keyspace) => (keyspace.by_name ? keyspace : { ...keyspace, name: keyspace.id }));
-    return named.sort((a, b) => a.name.localeCompare(b.name));
+    return named.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
+}
+
+/** @type {(keyspace: string, keys: Key[], count: boolean) => Promise<Description[]>} */
+export async function describe(keyspace, keys, count) {
+    const places = keys.map(({ key, key_base64 }) => ({ keyspace, key, key_base64 }));
+    return /** @type {{ items: Description[] }} */ (await send('POST', '/describe', { keys: places, count })).items;
+}
+
+/**
+ * Edits a key of an `lww`, `mv` or `doc` keyspace. Fails with status 412 if it differs from `read`.
+ * @type {(place: Key & { keyspace: string }, read: Entry, edit: object) => Promise<unknown>}
+ */
+export function writeIfUnchanged(place, { siblings, context }, edit) {
+    const condition = siblings.length > 0 ? { context } : { absent: true };
+    const body = { conditions: [{ ...place, ...condition }], edits: [{ ...place, ...edit }], local: true };
+    return send('POST', '/batch', body);
 }
 
 /** @type {(error: unknown, status: number) => boolean} */

@@ -1,15 +1,41 @@
 // Text for names, values, numbers and times.
 
-/** @import { Key, Value } from '../types.js' */
+/** @import { Description, Key, Named, Value } from '../types.js' */
 
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+/** Characters that are invisible, or reorder the surrounding text. */
+const CONTROLS = /[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\ufeff]/gu;
+const BYTE_UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+/** @type {Record<string, string | undefined>} */
+const ELEMENT_NOUNS = { hash: 'field', set: 'member', zset: 'member', list: 'element', stream: 'entry' };
 
 /**
- * Escapes control characters, which are invisible or reorder the surrounding text.
+ * Escapes control characters.
  * @param {string} text
  */
 export function visible(text) {
-    return text.replace(/[\p{Cc}\p{Bidi_Control}\u200b\ufeff]/gu, (c) => `\\u{${c.charCodeAt(0).toString(16)}}`);
+    return text.replace(CONTROLS, (c) => `\\u{${c.charCodeAt(0).toString(16)}}`);
+}
+
+/**
+ * Like `visible`, but keeps line ends and tabs.
+ * @param {string} text
+ */
+export function visibleLines(text) {
+    return text.replace(/[^\n\t]+/g, visible);
+}
+
+/**
+ * Equal JSON text, in whose strings all control characters are escaped.
+ * @param {string} text
+ */
+export function jsonText(text) {
+    return text.replace(CONTROLS, (c) => (c < ' ' ? c : `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`));
+}
+
+/** @param {Named} named */
+export function nameText({ name, name_base64 }) {
+    return name === '' ? '(empty)' : keyText({ key: name, key_base64: name_base64 });
 }
 
 /** @param {Key} key */
@@ -25,12 +51,7 @@ export function isKnown({ value, value_base64 }) {
 /** @param {Value} value */
 export function valueText({ value, value_base64 }) {
     if (typeof value_base64 === 'string') return binaryText(value_base64);
-    return typeof value === 'string' ? value.replace(/[^\n\t]+/g, visible) || '(empty)' : '(not on this node)';
-}
-
-/** @param {string} text */
-export function toBase64(text) {
-    return btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
+    return typeof value === 'string' ? visibleLines(value) || '(empty)' : '(not on this node)';
 }
 
 /** @type {(text: string, lengthMax: number) => string} */
@@ -45,13 +66,36 @@ export function compact(number) {
 
 /** @type {(count: number, noun: string) => string} */
 export function counted(count, noun) {
-    return `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`;
+    return `${count.toLocaleString('en')} ${count === 1 ? noun : `${noun.replace(/ry$/, 'rie')}s`}`;
+}
+
+/** @param {number} bytes */
+export function byteCount(bytes) {
+    const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), BYTE_UNITS.length - 1);
+    const amount = bytes / 1024 ** power;
+    return `${Number(amount.toFixed(amount < 100 ? 1 : 0))} ${BYTE_UNITS[power]}`;
+}
+
+/**
+ * The size of a value or the number of elements, or '' if it is unknown.
+ * @param {Description} description
+ */
+export function lengthText({ type, length, has_more }) {
+    if (length === null || type === null || type === 'counter') return '';
+    const noun = ELEMENT_NOUNS[type];
+    return noun ? `${has_more ? 'over ' : ''}${counted(length, noun)}` : byteCount(length);
+}
+
+/** @param {number} ms */
+export function latency(ms) {
+    return ms < 1000 ? `${Number(ms.toPrecision(2))} ms` : `${compact(ms / 1000)} s`;
 }
 
 /** @param {number} ms */
 export function duration(ms) {
     if (ms < 1000) return `${Math.round(ms)} ms`;
-    return ms < 120_000 ? `${Math.round(ms / 1000)} s` : `${Math.round(ms / 60_000)} min`;
+    if (ms < 120_000) return `${Math.round(ms / 1000)} s`;
+    return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${Math.round(ms / 3_600_000)} h`;
 }
 
 /**

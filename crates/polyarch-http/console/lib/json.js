@@ -23,8 +23,8 @@ export function indented(text) {
  * The leaves of a JSON object by their JSON Pointers, or null for any other text. An array is one leaf.
  * @param {string} text
  */
-export function leaves(text) {
-    const tokens = tokenize(text);
+export function leaves(text, lengthMax = LENGTH_MAX) {
+    const tokens = tokenize(text, lengthMax);
     if (tokens?.[0].token !== '{') return null;
     /** @type {Map<string, string>} */
     const found = new Map();
@@ -46,8 +46,8 @@ export function leaves(text) {
  * The tokens of JSON text, each with the nesting depth after it.
  * @param {string} text
  */
-function tokenize(text) {
-    if (text.length > LENGTH_MAX) return null;
+function tokenize(text, lengthMax = LENGTH_MAX) {
+    if (text.length > lengthMax) return null;
     try {
         JSON.parse(text);
     } catch {

@@ -3,15 +3,17 @@
 /** @import { Alarm, LogEvent, Peer, Status } from '../types.js' */
 /** @import { OpenView, Session } from '../lib/session.js' */
 /** @import { Tone } from '../widgets/layout.js' */
-import { hasStatus, itemsIfPermitted, poll, send } from '../lib/api.js';
+import { itemsIfPermitted, poll, send } from '../lib/api.js';
 import { h, update } from '../lib/dom.js';
 import { counted, duration, timeText, visible } from '../lib/format.js';
-import { conflictChart, writesChart } from '../widgets/chart.js';
+import { loadSamples } from '../lib/load.js';
+import { CHARTS, chartCard } from '../widgets/chart.js';
 import { button, dialog, input, labelled, select, toast } from '../widgets/controls.js';
-import { badge, card, empty, failure, hint, message, notice, pageHeader, table } from '../widgets/layout.js';
+import { badge, card, empty, hint, message, notice, pageHeader, reportIn, table } from '../widgets/layout.js';
 import { replicationState, topologyDiagram } from '../widgets/topology.js';
 
 const POLL_MS = 2000;
+const CHART_HEIGHT = 124;
 const TOPOLOGIES = [
     ['mesh', 'Mesh: every member links to all others'],
     ['ring', 'Ring: two links per member'],
@@ -21,28 +23,39 @@ const TOPOLOGIES = [
 
 /** @type {OpenView} */
 export async function clusterView(session, _params, signal) {
-    const [errors, content] = [h('div'), h('div', { class: 'stack' })];
+    const [errors, summary, topology, details] = Array.from({ length: 4 }, () => h('div', { class: 'stack' }));
     let logs = await loadLogs();
+    let samples = await loadSamples(null);
+    const shown = samples ? [CHARTS.writes, CHARTS.conflicts] : [];
+    const charts = shown.map((chart) => chartCard(chart, CHART_HEIGHT, signal));
     function render() {
         const { server_id, version, writes_refused } = session.status;
-        update(content,
+        update(summary,
             pageHeader('Cluster', `As seen by ${session.nameOf(server_id)} · Polyarch ${version}`),
             h('div', {}, writes_refused && notice('bad', `This node rejects writes: ${visible(writes_refused)}`)),
             h('div', { class: 'tiles' }, membersTile(session), lagTile(session), raftTile(session),
-                alarmsTile(logs.alarms)),
-            h('div', { class: 'columns' },
-                topologyCard(session),
-                h('div', { class: 'stack' }, writesChart(session), conflictChart(session))),
+                alarmsTile(logs.alarms)));
+        update(topology, topologyCard(session));
+        update(details,
             membersCard(session),
             h('div', { class: 'columns' }, logs.alarms && alarmsCard(logs.alarms),
                 logs.events && eventsCard(logs.events)));
     }
+    function draw() {
+        for (const chart of charts) chart.draw(samples ?? []);
+    }
+    async function load() {
+        logs = await loadLogs();
+        samples &&= await loadSamples(samples);
+        draw();
+    }
     session.addEventListener('change', render, { signal });
-    poll(signal, POLL_MS,
-        async () => { logs = await loadLogs(); },
-        (error) => update(errors, error !== null && !hasStatus(error, 0) && failure(error)));
+    poll(signal, POLL_MS, load, reportIn(errors));
     render();
-    return { element: h('div', { class: 'stack' }, errors, content) };
+    draw();
+    const rates = h('div', { class: 'stack' }, charts.map((chart) => chart.element));
+    const middle = samples ? h('div', { class: 'columns' }, topology, rates) : topology;
+    return { element: h('div', { class: 'stack' }, errors, summary, middle, details) };
 }
 
 /** @returns {Promise<{ alarms: Alarm[] | null, events: LogEvent[] | null }>} */

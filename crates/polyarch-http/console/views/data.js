@@ -1,16 +1,15 @@
 // The keyspaces and their keys.
 
-/** @import { Key, Keyspace } from '../types.js' */
-/** @import { OpenView, Session } from '../lib/session.js' */
-import { get, keyLink, listKeyspaces, send, withQuery } from '../lib/api.js';
-import { focus, h, show, update } from '../lib/dom.js';
-import { keyText, visible } from '../lib/format.js';
+/** @import { Keyspace } from '../types.js' */
+/** @import { OpenView } from '../lib/session.js' */
+import { listKeyspaces, send, withQuery } from '../lib/api.js';
+import { focus, h, show } from '../lib/dom.js';
+import { visible } from '../lib/format.js';
 import { button, dialog, input, labelled, select } from '../widgets/controls.js';
-import { badge, card, empty, failure, hint, loading, pageHeader } from '../widgets/layout.js';
-import { entryView } from './entry.js';
+import { badge, card, empty, hint, pageHeader } from '../widgets/layout.js';
+import { entryView } from './data/entry.js';
+import { keyList } from './data/keys.js';
 
-const PAGE_KEYS = 100;
-const TYPING_PAUSE_MS = 200;
 const KINDS = [
     ['lww', 'lww: the last writer wins'],
     ['mv', 'mv: concurrent values are all kept'],
@@ -26,7 +25,7 @@ export async function dataView(session, params, signal) {
     const keyspaces = await listKeyspaces();
     const name = params.get('keyspace') ?? keyspaces.at(0)?.name;
     const keyspace = keyspaces.find((keyspace) => keyspace.name === name);
-    const isAdmin = session.user.role === 'admin';
+    const { isAdmin } = session;
     const header = pageHeader('Data', 'Keyspaces, keys and values',
         isAdmin && button('New keyspace', newKeyspace));
     const element = h('div', { class: 'stack' }, header);
@@ -37,23 +36,30 @@ export async function dataView(session, params, signal) {
     }
 
     const detail = h('div', { class: 'detail' });
-    const keys = keyspace && keyList(session, keyspace, signal);
+    const keys = keyspace && await keyList(session, keyspace, signal);
     const missing = card('Keys', null, empty('Keyspace not found', 'Select one from the list.'));
     const browser = h('div', { class: 'browser' }, keyspaceList(keyspaces, keyspace), keys?.element ?? missing, detail);
     element.append(browser);
+    let viewing = new AbortController();
     /** @param {URLSearchParams} params */
     function navigate(params) {
         if (!keyspace || !keys || (params.get('keyspace') ?? keyspaces[0].name) !== name) return false;
-        const key = { key: params.get('key') ?? undefined, key_base64: params.get('key_base64') ?? undefined };
         const hasKey = params.has('key') || params.has('key_base64');
+        const member = hasKey ? 'key' : 'folder';
+        const key = { key: params.get(member) ?? undefined, key_base64: params.get(`${member}_base64`) ?? undefined };
         browser.classList.toggle('has-key', hasKey);
-        keys.mark(keyLink(keyspace.name, key));
+        keys.open(key, hasKey);
+        viewing.abort();
+        viewing = new AbortController();
+        const options = { type: params.get('type'), signal: viewing.signal, listChanged: keys.reload };
+        const back = h('a', { class: 'back', href: keys.link() }, `← Keys of ${visible(keyspace.name)}`);
         const none = h('div', { class: 'card' }, empty('No key selected', 'Select a key to see its value.'));
-        show(detail, hasKey ? entryView(session, keyspace, key, keys.reload) : none);
+        show(detail, hasKey ? h('div', { class: 'stack' }, back, entryView(session, keyspace, key, options)) : none);
         focus(hasKey ? detail : keys.element);
         return true;
     }
-    navigate(params);
+    signal.addEventListener('abort', () => viewing.abort());
+    if (!signal.aborted) navigate(params);
     return { element, navigate };
 }
 
@@ -63,67 +69,6 @@ function keyspaceList(keyspaces, current) {
         h('a', { href: withQuery('#/data', { keyspace: name }), 'aria-current': name === current?.name && 'true' },
             h('span', {}, visible(name)),
             h('span', { class: 'badges' }, certified && badge('certified', 'info'), badge(kind))))));
-}
-
-/**
- * @param {Session} session
- * @param {Keyspace} keyspace
- * @param {AbortSignal} signal
- */
-function keyList(session, { name }, signal) {
-    const list = h('div', { class: 'menu' }, loading());
-    const prefix = input({ type: 'search', placeholder: 'Filter by prefix', 'aria-label': 'Key prefix' });
-    /** @type {{ items: Key[], next: string | null } | undefined} */
-    let loaded;
-    let [selected, generation, timer] = ['', 0, 0];
-    prefix.oninput = () => {
-        clearTimeout(timer);
-        timer = setTimeout(reload, TYPING_PAUSE_MS);
-    };
-    const reload = () => load([], null);
-
-    /** @type {(earlier: Key[], after: string | null) => Promise<void>} */
-    async function load(earlier, after) {
-        const own = ++generation;
-        try {
-            const query = { prefix: prefix.value || null, after, limit: String(PAGE_KEYS) };
-            /** @type {NonNullable<typeof loaded>} */
-            const page = await get(`/keyspaces/${encodeURIComponent(name)}/keys`, query);
-            if (own !== generation || signal.aborted) return;
-            // A scan over expired or inaccessible keys returns empty pages.
-            if (page.items.length === 0 && page.next) return load(earlier, page.next);
-            loaded = { items: [...earlier, ...page.items], next: page.next };
-            render();
-        } catch (error) {
-            if (own === generation) update(list, failure(error, reload));
-        }
-    }
-    function render() {
-        if (!loaded) return;
-        const { items, next } = loaded;
-        const links = items.map((key) => {
-            const href = keyLink(name, key);
-            return h('a', { href, 'aria-current': href === selected && 'true' }, h('code', {}, keyText(key)));
-        });
-        const none = prefix.value
-            ? empty('No matching keys', 'Try a shorter prefix.')
-            : empty('No keys yet', 'Add a key, or load a file with ', h('code', {}, 'polyarch import'), '.');
-        update(list, links.length > 0 ? links : none, next && button('Load more', () => load(items, next)));
-    }
-    /** @param {string} href */
-    function mark(href) {
-        selected = href;
-        render();
-    }
-    reload();
-    const element = card('Keys', session.mayWrite && button('New key', () => newKey(name)), prefix, list);
-    return { element, reload, mark };
-}
-
-/** @param {string} keyspace */
-function newKey(keyspace) {
-    const key = input({ required: true });
-    dialog('New key', 'Continue', () => location.assign(keyLink(keyspace, { key: key.value })), labelled('Key', key));
 }
 
 function newKeyspace() {

@@ -4,12 +4,12 @@
 /** @import { OpenView, Session } from '../lib/session.js' */
 /** @import { Editors } from '../widgets/decision.js' */
 /** @typedef {(action: string, body: object | undefined, outcome: string) => Promise<void>} Act */
-import { get, hasStatus, keyLink, listKeyspaces, poll, send } from '../lib/api.js';
+import { get, keyLink, listKeyspaces, poll, send, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
 import { isKnown, keyText, timeText, visible } from '../lib/format.js';
 import { button, dialog, toast } from '../widgets/controls.js';
 import { decisionForm } from '../widgets/decision.js';
-import { card, failure, hint, notice, pageHeader } from '../widgets/layout.js';
+import { card, hint, notice, pageHeader, reportIn } from '../widgets/layout.js';
 import { compared, stateBadge, valueBlock, writer } from '../widgets/values.js';
 
 const POLL_MS = 2000;
@@ -49,11 +49,11 @@ export async function reviewView(session, params, signal) {
         show(decision, open.length > 0 && decisionForm({ session, isDocument, editors }, open, resolve));
     }
     render(first);
-    const refresh = poll(signal, POLL_MS,
-        async () => render(await get(path)),
-        (error) => update(errors, error !== null && !hasStatus(error, 0) && failure(error)));
+    const refresh = poll(signal, POLL_MS, async () => render(await get(path)), reportIn(errors));
+    const trial = withQuery('#/rules', { keyspace: first.keyspace, conflict: params.get('id') });
     const header = pageHeader(`${visible(first.keyspace)}/${keyText(first)}`,
         h('a', { href: '#/conflicts' }, '← Review queue'),
+        isDocument && session.isAdmin && h('a', { class: 'button', href: trial }, 'Try a rule'),
         h('a', { class: 'button', href: keyLink(first.keyspace, first) }, 'Open in Data'));
     return { element: h('div', { class: 'stack' }, header, errors, claim, decision, history) };
 }

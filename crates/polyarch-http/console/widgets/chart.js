@@ -1,71 +1,169 @@
-// The charts of the write rate and the conflict rate.
+// Charts of the node's load, drawn by uPlot.
 
-/** @import { Sample, Session } from '../lib/session.js' */
-import { h, svg } from '../lib/dom.js';
-import { compact, duration, visible } from '../lib/format.js';
+/** @import { Sample } from '../types.js' */
+/** @import { Tone } from './layout.js' */
+/** @typedef {{ label: string, tone: Tone, field: Exclude<keyof Sample, 'time_ms'> }} Line */
+/**
+ * @typedef {object} Chart
+ * @property {string} title
+ * @property {Line[]} lines
+ * @property {(value: number) => string} format
+ * @property {number} top The scale reaches at least this value.
+ * @property {number[]} [steps] The possible distances between grid lines.
+ * @property {number} [threshold] Makes the scale logarithmic, so that this value is visible at any level.
+ */
+import { h, update } from '../lib/dom.js';
+import { byteCount, compact, latency, timeText } from '../lib/format.js';
+import { SAMPLE_MS } from '../lib/load.js';
+import uPlot from '../vendor/uplot/uPlot.esm.js';
 import { badge, card, hint } from './layout.js';
 
-/** The threshold of the alarm `conflict-rate`. */
-const THRESHOLD_PERCENT = 0.1;
-const SPAN_MS_MIN = 30_000;
+const SPAN_SECONDS_MIN = 60;
+/** The bottom of a logarithmic scale, which stands for 0. */
+const FLOOR = 0.001;
+const POWERS_OF_TWO = Array.from({ length: 50 }, (_, exponent) => 2 ** exponent);
 
-/** @param {Session} session */
-export function writesChart({ samples }) {
-    const peak = Math.max(10, ...samples.flatMap((sample) => [sample.local, sample.replicated]));
-    const magnitude = 10 ** Math.floor(Math.log10(peak));
-    const top = Math.ceil(peak / magnitude) * magnitude;
-    const { local = 0, replicated = 0 } = samples.at(-1) ?? {};
-    const legend = [
-        badge(`${compact(Math.round(local))} local`, 'info'),
-        badge(`${compact(Math.round(replicated))} from peers`, 'good'),
-    ];
-    return card('Writes per second', legend, chart(samples,
-        [0, 0.5, 1].map((height) => gridLine(height, compact(height * top))),
-        { good: (sample) => sample.replicated / top, info: (sample) => sample.local / top }));
+/** @satisfies {Record<string, Chart>} */
+export const CHARTS = {
+    reads: {
+        title: 'Reads per second', format: compact, top: 10,
+        lines: [{ label: 'local', tone: 'info', field: 'reads_per_second' }],
+    },
+    writes: {
+        title: 'Writes per second', format: compact, top: 10,
+        lines: [
+            { label: 'local', tone: 'info', field: 'writes_per_second' },
+            { label: 'from peers', tone: 'good', field: 'replicated_per_second' },
+        ],
+    },
+    latency: {
+        title: 'Latency, 99th percentile', format: latency, top: 1,
+        lines: [
+            { label: 'reads', tone: 'info', field: 'read_p99_ms' },
+            { label: 'writes', tone: 'warn', field: 'write_p99_ms' },
+        ],
+    },
+    lag: {
+        title: 'Replication lag', format: latency, top: 100,
+        lines: [{ label: 'behind', tone: 'info', field: 'lag_ms' }],
+    },
+    memory: {
+        title: 'Memory', format: byteCount, top: 2 ** 20, steps: POWERS_OF_TWO,
+        lines: [{ label: 'used', tone: 'info', field: 'memory_bytes' }],
+    },
+    disk: {
+        title: 'Disk', format: byteCount, top: 2 ** 20, steps: POWERS_OF_TWO,
+        lines: [{ label: 'used', tone: 'info', field: 'disk_bytes' }],
+    },
+    conflicts: {
+        title: 'Conflict rate', format: (percent) => `${compact(percent)} %`, top: 100, threshold: 0.1,
+        lines: [{ label: 'at most', tone: 'info', field: 'conflict_percent' }],
+    },
+};
+
+/**
+ * A card whose legend has the latest values, or those under the pointer.
+ * @param {Chart} chart
+ * @param {number} height
+ * @param {AbortSignal} signal
+ */
+export function chartCard(chart, height, signal) {
+    const { title, lines, format, threshold } = chart;
+    const legend = h('div', { class: 'row' });
+    const area = h('div', { class: 'chart', role: 'img' });
+    /** @type {Partial<Sample>[]} */
+    let points = [];
+    const plot = new uPlot({ ...options(chart), width: 300, height, hooks: { setCursor: [showLegend] } }, [[]], area);
+
+    /** @param {uPlot} plot */
+    function showLegend({ cursor }) {
+        const pointed = typeof cursor.idx === 'number' ? points.at(cursor.idx) : undefined;
+        const sample = pointed ?? points.at(-1);
+        update(legend, pointed && hint(timeText(pointed.time_ms ?? 0)), lines.map(({ label, tone, field }) => {
+            const value = sample?.[field];
+            if (typeof value !== 'number') return badge(`no ${label}`);
+            return badge(`${format(value)} ${label}`, value > (threshold ?? Infinity) ? 'warn' : tone);
+        }));
+    }
+    /** @param {Sample[]} samples */
+    function draw(samples) {
+        points = samples.flatMap((sample, index) => {
+            const isAfterGap = index > 0 && sample.time_ms - samples[index - 1].time_ms > 3 * SAMPLE_MS;
+            return isAfterGap ? [{ time_ms: sample.time_ms - SAMPLE_MS }, sample] : [sample];
+        });
+        const floor = threshold ? FLOOR : 0;
+        const columns = lines.map(({ field }) => points.map(({ [field]: value }) =>
+            (typeof value === 'number' ? Math.max(value, floor) : null)));
+        if (threshold) columns.push(points.map(() => threshold));
+        plot.setData([points.map((point) => (point.time_ms ?? 0) / 1000), ...columns]);
+        const peak = Math.max(0, ...samples.flatMap((sample) => lines.map(({ field }) => sample[field] ?? 0)));
+        area.setAttribute('aria-label', `${title}: ${samples.length} samples, at most ${format(peak)}`);
+        showLegend(plot);
+    }
+    const resizes = new ResizeObserver(() => area.clientWidth > 0 && plot.setSize({ width: area.clientWidth, height }));
+    resizes.observe(area);
+    matchMedia('(prefers-color-scheme: dark)').addEventListener('change', () => plot.redraw(), { signal });
+    signal.addEventListener('abort', () => {
+        resizes.disconnect();
+        plot.destroy();
+    });
+    return { element: card(title, legend, area), draw };
 }
 
-/** @param {Session} session */
-export function conflictChart({ samples, highestRate }) {
-    // Logarithmic from 0.001 % to 100 %, so that the threshold stays visible at any rate.
-    /** @param {number} percent */
-    const height = (percent) => Math.max(0, (Math.log10(percent) + 3) / 5);
-    const percent = highestRate?.percent ?? 0;
-    const summary = [
-        hint(highestRate ? `last minute, highest in ${visible(highestRate.keyspace)}` : 'last minute'),
-        badge(`${compact(percent)} %`, percent > THRESHOLD_PERCENT ? 'warn' : 'good'),
-    ];
-    const grid = [0, 1, 10, 100].map((tick) => gridLine(height(tick), tick ? `${tick} %` : '0'));
-    grid.push(gridLine(height(THRESHOLD_PERCENT), `${THRESHOLD_PERCENT} %`, 'alarm threshold'));
-    return card('Conflict rate', summary, chart(samples, grid, { info: (sample) => height(sample.percent) }));
+/** @type {(chart: Chart) => Omit<uPlot.Options, 'width' | 'height'>} */
+function options({ lines, format, top, steps, threshold }) {
+    const axis = { stroke: () => colour('muted'), font: '11px Inter, system-ui, sans-serif', ticks: { show: false } };
+    /** @type {uPlot.Series[]} */
+    const series = lines.map(({ tone }) => ({
+        stroke: () => colour(tone),
+        fill: () => `${colour(tone)}14`,
+        width: 2,
+        // A value between two gaps has no line.
+        points: { show: false, size: 4, fill: () => colour(tone), filter: isolated },
+    }));
+    if (threshold) series.push({ stroke: () => colour('bad'), dash: [4, 4], points: { show: false } });
+    return {
+        series: [{}, ...series],
+        legend: { show: false },
+        cursor: { y: false, drag: { x: false }, points: { show: false } },
+        padding: [8, 4, 0, 0],
+        scales: {
+            x: { range: (_, first, last) => [Math.min(first, last - SPAN_SECONDS_MIN), last] },
+            y: threshold ? { distr: 3, range: [FLOOR, top] } : { range: (_, __, max) => [0, Math.max(top, 1.1 * max)] },
+        },
+        axes: [
+            { ...axis, size: 22, space: 90, grid: { show: false }, values: times },
+            {
+                ...axis,
+                size: 58,
+                space: 30,
+                grid: { stroke: () => colour('border'), width: 1 },
+                ...(steps && { incrs: steps }),
+                ...(threshold && { splits: () => [FLOOR, threshold, 1, 10, top], filter: (_, ticks) => ticks }),
+                values: (_, ticks) => ticks.map((tick) => (tick > FLOOR ? format(tick) : '0')),
+            },
+        ],
+    };
+}
+
+/** @type {(plot: uPlot, series: number) => number[]} */
+function isolated({ data }, series) {
+    const values = [...data[series]];
+    /** @param {number} at */
+    const hasValue = (at) => typeof values[at] === 'number';
+    return [...values.keys()].filter((at) => hasValue(at) && !hasValue(at - 1) && !hasValue(at + 1));
+}
+
+/** @type {(plot: uPlot, seconds: number[], axis: number, space: number, step: number) => string[]} */
+function times(_plot, seconds, _axis, _space, step) {
+    const timeStyle = step < 60 ? 'medium' : 'short';
+    return seconds.map((second) => new Date(1000 * second).toLocaleTimeString([], { timeStyle, hourCycle: 'h23' }));
 }
 
 /**
- * @param {Sample[]} samples
- * @param {SVGElement[]} grid
- * @param {Record<string, (sample: Sample) => number>} series For each tone, a sample's height from 0 to 1.
+ * A canvas cannot use the variables of the style sheet.
+ * @param {string} name
  */
-function chart(samples, grid, series) {
-    const endMs = samples.at(-1)?.timeMs ?? 0;
-    const spanMs = Math.max(SPAN_MS_MIN, endMs - (samples.at(0)?.timeMs ?? 0));
-    const xs = samples.map((sample) => 100 - 100 * (endMs - sample.timeMs) / spanMs);
-    const lines = Object.entries(series).map(([tone, height]) => {
-        const points = samples.map((sample, index) => `${xs[index]},${100 - 100 * height(sample)}`).join(' ');
-        return svg('g', { class: tone },
-            svg('polygon', { points: `${xs[0] ?? 100},100 ${points} 100,100` }),
-            svg('polyline', { points }));
-    });
-    return h('div', { class: 'chart', 'aria-hidden': 'true' }, svg('svg', {},
-        grid,
-        svg('svg', { viewBox: '0 0 100 100', preserveAspectRatio: 'none' }, lines),
-        svg('text', { y: '100%', dy: 17 }, `${duration(spanMs)} ago`),
-        svg('text', { x: '100%', y: '100%', dy: 17, 'text-anchor': 'end' }, 'now')));
-}
-
-/** @type {(height: number, label: string, threshold?: string) => SVGElement} */
-function gridLine(height, label, threshold) {
-    const y = `${100 - 100 * height}%`;
-    return svg('g', { class: threshold && 'threshold' },
-        svg('line', { x2: '100%', y1: y, y2: y }),
-        svg('text', { x: -8, y, dy: 4, 'text-anchor': 'end' }, label),
-        threshold && svg('text', { x: 2, y, dy: -4 }, threshold));
+function colour(name) {
+    return getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 }

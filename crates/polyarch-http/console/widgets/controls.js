@@ -83,20 +83,32 @@ export function select(options, selected, attributes = {}) {
  * Opens a modal form, which closes when `action` succeeds.
  * @param {string} title
  * @param {string} verb The label of the submit button.
- * @param {() => unknown} action
+ * @param {() => unknown} action It can return a function that runs after the dialog has closed.
  * @param {Children} content
  */
 export function dialog(title, verb, action, ...content) {
-    const modal = h('dialog', { 'aria-label': title });
-    modal.onclose = () => modal.remove();
     async function confirm() {
-        await action();
+        const next = await action();
         modal.close();
+        if (typeof next === 'function') next();
     }
-    modal.append(form(confirm, h('h2', {}, title), ...content,
+    const modal = open(title, form(confirm, h('h2', {}, title), ...content,
         h('div', { class: 'row end' }, button('Cancel', () => modal.close()), submit(verb))));
+}
+
+/** @type {(title: string, ...content: Children) => void} */
+export function messageDialog(title, ...content) {
+    const modal = open(title, h('div', { class: 'stack' }, h('h2', {}, title), ...content,
+        h('div', { class: 'row end' }, button('Close', () => modal.close()))));
+}
+
+/** @type {(title: string, content: HTMLElement) => HTMLDialogElement} */
+function open(title, content) {
+    const modal = h('dialog', { 'aria-label': title }, content);
+    modal.onclose = () => modal.remove();
     document.body.append(modal);
     modal.showModal();
+    return modal;
 }
 
 /** @type {(event: Event, action: () => unknown) => Promise<void>} */

@@ -2,7 +2,8 @@
 
 /** @import { Child, Children } from '../lib/dom.js' */
 /** @typedef {'good' | 'warn' | 'bad' | 'info' | 'plain'} Tone */
-import { h } from '../lib/dom.js';
+import { hasStatus } from '../lib/api.js';
+import { h, update } from '../lib/dom.js';
 import { errorText, visible } from '../lib/format.js';
 
 /** @type {(title: string, subtitle: Child, ...actions: Children) => HTMLElement} */
@@ -26,7 +27,7 @@ export function card(title, aside, ...content) {
  */
 export function table(columns, rows) {
     return h('table', {},
-        h('thead', {}, h('tr', {}, columns.map((column) => h('th', { scope: 'col' }, column)))),
+        h('thead', {}, h('tr', {}, columns.map((column) => (column ? h('th', { scope: 'col' }, column) : h('td'))))),
         h('tbody', {}, rows.map(({ key, cells }) => h('tr', { 'data-key': key },
             cells.map((cell, index) => h('td', { 'data-label': columns[index] }, h('div', {}, cell)))))));
 }
@@ -66,4 +67,21 @@ export function notice(tone, text, ...actions) {
 /** @type {(error: unknown, retry?: () => unknown) => HTMLElement} */
 export function failure(error, retry) {
     return notice('bad', errorText(error), retry && h('button', { type: 'button', onclick: retry }, 'Try again'));
+}
+
+/**
+ * Shows the errors of a poll. The frame of the console already reports a node that does not respond.
+ * @type {(parent: HTMLElement) => (error: unknown) => void}
+ */
+export function reportIn(parent) {
+    return (error) => update(parent, error !== null && !hasStatus(error, 0) && failure(error));
+}
+
+/**
+ * The view for a user who does not have its role.
+ * @type {(header: HTMLElement, role: string) => { element: HTMLElement }}
+ */
+export function restricted(header, role) {
+    const advice = empty(`Requires the role ${role}`, 'Log in as a user who has it.');
+    return { element: h('div', { class: 'stack' }, header, h('div', { class: 'card' }, advice)) };
 }

@@ -3,17 +3,32 @@
 /** @import { Conflict, Value, Write } from '../types.js' */
 /** @import { Session } from '../lib/session.js' */
 import { h } from '../lib/dom.js';
-import { timeText, toBase64, valueText, visible } from '../lib/format.js';
+import { jsonText, shortened, timeText, valueText, visible, visibleLines } from '../lib/format.js';
 import { indented, leaves } from '../lib/json.js';
-import { labelled } from './controls.js';
+import { button, labelled, messageDialog } from './controls.js';
 import { badge } from './layout.js';
 
 /** Values with more cells than this are compared as text. */
 const COMPARED_CELLS_MAX = 1000;
+const PREVIEW_LENGTH_MAX = 160;
 
 /** @param {Value} value */
 export function valueBlock(value) {
     return h('pre', {}, valueText(value));
+}
+
+/**
+ * The start of a value, and a button for the rest.
+ * @param {Value} value
+ * @returns {HTMLElement}
+ */
+export function preview(value) {
+    // Base64 is cut at a multiple of four characters.
+    const [text, base64] = [value.value, value.value_base64].map((all) => all?.slice(0, 4 * PREVIEW_LENGTH_MAX));
+    const start = valueText({ value: text, value_base64: base64 });
+    const showAll = () => messageDialog('Value', valueBlock(value));
+    return h('div', { class: 'preview' }, h('pre', {}, shortened(start, PREVIEW_LENGTH_MAX)),
+        start.length > PREVIEW_LENGTH_MAX && button('Show all', showAll));
 }
 
 /**
@@ -24,7 +39,7 @@ export function valueBlock(value) {
 export function writer(session, { server_id, hlc, gtid }) {
     return h('span', { class: 'writer' },
         h('strong', {}, session.nameOf(server_id)),
-        h('span', { class: 'hint' }, hlc && `${timeText(parseInt(hlc, 10))} · `, gtid));
+        h('span', { class: 'hint' }, [hlc && timeText(parseInt(hlc, 10)), gtid].filter(Boolean).join(' · ')));
 }
 
 /** @param {Conflict} conflict */
@@ -52,16 +67,58 @@ export function compared(values) {
 }
 
 /**
- * A text area for a value. It uses Base64 for binary data, and for carriage returns, which a text area would remove.
+ * A text area for a value. Binary data is edited as Base64, and text with control characters with escapes.
  * @param {Value} initial
  * @param {boolean} isJson
- * @returns {{ element: HTMLElement, read: () => Value }}
  */
-export function valueEditor({ value, value_base64 }, isJson) {
-    const base64 = value?.includes('\r') ? toBase64(value) : value_base64;
-    const text = base64 ?? (isJson ? indented(value ?? '') : value ?? '');
-    const rows = Math.max(4, text.split('\n', 16).length);
-    const area = h('textarea', { rows, spellcheck: 'false', autocapitalize: 'off' }, text);
-    if (base64) return { element: labelled('Value (Base64)', area), read: () => ({ value_base64: area.value.trim() }) };
-    return { element: labelled(isJson ? 'Value (JSON)' : 'Value', area), read: () => ({ value: area.value }) };
+export function valueEditor(initial, isJson, noun = 'Value') {
+    const area = h('textarea', { spellcheck: 'false', autocapitalize: 'off' });
+    const element = labelled(noun, area);
+    let notation = '';
+    let unedited = '';
+
+    /** @param {Value} value */
+    function show({ value = '', value_base64 }) {
+        if (value_base64 !== undefined) fill('Base64', value_base64);
+        else if (isJson) fill('JSON', jsonText(indented(value)));
+        else if (visibleLines(value) === value) fill('', value);
+        else fill('with escapes', visibleLines(value.replaceAll('\\', '\\\\')));
+    }
+    /** @type {(name: string, text: string) => void} */
+    function fill(name, text) {
+        const label = name ? `${noun} (${name})` : noun;
+        notation = name;
+        area.setAttribute('aria-label', label);
+        element.firstElementChild?.replaceChildren(label);
+        // An assignment would move the cursor.
+        if (area.value !== text) area.value = text;
+        area.rows = Math.max(4, text.split('\n', 20).length);
+        unedited = area.value;
+    }
+    /** @returns {Value} */
+    function read() {
+        if (notation === 'Base64') return { value_base64: area.value.trim() };
+        return { value: notation === 'with escapes' ? unescaped(area.value) : area.value };
+    }
+    show(initial);
+    return {
+        element,
+        show,
+        read,
+        isEdited: () => area.value !== unedited,
+        /** @returns {[string, string]} The text before and after the edit. */
+        texts: () => [unedited, area.value],
+        /** Declares the edit saved. */
+        settle: () => (unedited = area.value),
+        /** @param {boolean} isLocked */
+        lock: (isLocked) => (area.readOnly = isLocked),
+    };
+}
+
+/** @param {string} text */
+function unescaped(text) {
+    return text.replace(/\\(\\|u\{([\da-f]{1,4})\})?/gi, (_, escape, code) => {
+        if (!escape) throw new Error('Write a backslash as `\\\\`, and a control character as `\\u{202e}`.');
+        return code ? String.fromCharCode(parseInt(code, 16)) : '\\';
+    });
 }

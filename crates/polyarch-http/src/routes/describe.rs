@@ -1,7 +1,5 @@
 //! The types, lengths and deadlines of keys, without their values.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::redis::DatabaseId;
@@ -69,14 +67,9 @@ async fn describe_keys(call: Call) -> Reply {
         return Err(Problem::too_large(format!("a request can describe at most {KEYS_MAX} keys")));
     }
     let places = input.keys.into_iter().map(KeyInput::parse).collect::<Result<Vec<_>, _>>()?;
-    let mut layouts = HashMap::new();
     let mut descriptions = Vec::new();
     for run in places.chunk_by(|one, next| one.keyspace == next.keyspace) {
-        let name = &run[0].keyspace;
-        if !layouts.contains_key(name) {
-            layouts.insert(name, keyspaces::layout(&call, name).await?);
-        }
-        match layouts[name] {
+        match keyspaces::layout(&call, &run[0].keyspace).await? {
             Layout::Redis(database) => descriptions.extend(of_redis(&call, database, run, input.count).await?),
             Layout::Native(KeyspaceKind::Set) => {
                 for place in run {

@@ -1,0 +1,131 @@
+// One key: its type, length and deadline, and the part that shows and edits its content. It follows changes.
+
+/** @import { Description, Entry, Key, Keyspace } from '../../types.js' */
+/** @import { Session } from '../../lib/session.js' */
+/**
+ * What the parts of the view share.
+ * @typedef {object} Target
+ * @property {Session} session
+ * @property {Keyspace} keyspace
+ * @property {Key & { keyspace: string }} place The members by which a request names the key.
+ * @property {() => Promise<void>} refresh Reads the key again.
+ * @property {(outcome: string) => Promise<void>} changed Reports a write.
+ */
+/** @typedef {{ description: Description, entry?: Entry }} State A collection has no `entry`. */
+/** @typedef {{ element: HTMLElement, load: (state: State) => unknown, isEdited?: () => boolean }} Part */
+import { describe, hasStatus, poll, send } from '../../lib/api.js';
+import { h, show, update } from '../../lib/dom.js';
+import { keyText, lengthText, shortened, timeText } from '../../lib/format.js';
+import { button, toast } from '../../widgets/controls.js';
+import { badge, card, hint, loading, notice, reportIn } from '../../widgets/layout.js';
+import { COLLECTIONS, collectionPart } from './collection.js';
+import { conflictNotice, explanation, hasConflicts } from './explain.js';
+import { changeDeadline, deleteKey } from './lifetime.js';
+import { counterPart, valuePart } from './value.js';
+
+const POLL_MS = 2000;
+const TITLE_LENGTH_MAX = 500;
+
+/**
+ * @param {Session} session
+ * @param {Keyspace} keyspace
+ * @param {Key} key
+ * @param {{ type: string | null, signal: AbortSignal, listChanged: () => unknown }} options
+ *     `type` is that of a new Redis key.
+ */
+export function entryView(session, keyspace, key, { type: newType, signal, listChanged }) {
+    const place = { keyspace: keyspace.name, ...key };
+    const actions = h('div', { class: 'row' });
+    const facts = h('div', { class: 'stack' });
+    const body = h('div', {}, loading());
+    const explained = h('div');
+    const [errors, countErrors] = [h('div'), h('div')];
+    /** @type {Target} */
+    const target = { session, keyspace, place, refresh: () => refresh(), changed };
+    /** @type {State | undefined} */
+    let state;
+    /** @type {Description | undefined} */
+    let counted;
+    /** @type {{ shape: string, part: Part } | undefined} */
+    let current;
+    /** @type {Entry | undefined} */
+    let stored;
+    let explains = false;
+
+    /** @type {(explain: boolean) => Promise<Entry>} */
+    async function read(explain) {
+        try {
+            return /** @type {{ items: Entry[] }} */ (await send('POST', '/read', { keys: [place], explain })).items[0];
+        } catch (error) {
+            // An explanation has each value twice.
+            if (explain && hasStatus(error, 413)) return read(false);
+            throw error;
+        }
+    }
+    async function load() {
+        const [description] = await describe(keyspace.name, [key], false);
+        // An absent key keeps its table, so that an element can be added again.
+        const type = description.type ?? current?.shape ?? (keyspace.kind === 'set' ? 'set' : newType ?? '');
+        const shape = Object.hasOwn(COLLECTIONS, type) ? type : 'value';
+        const isFirst = !state;
+        const hasNewType = state?.description.type !== description.type;
+        const entry = shape === 'value' ? await read(keyspace.kind !== 'counter') : undefined;
+        if (!current || (current.shape !== shape && !current.part.isEdited?.())) {
+            const single = keyspace.kind === 'counter' ? counterPart : valuePart;
+            current = { shape, part: shape === 'value' ? single(target) : collectionPart(target, shape) };
+        }
+        // A collection of an active-active database can hide another type, which only its explanation shows.
+        const mayHide = keyspace.kind === 'redis' && !keyspace.certified && (hasNewType || hasConflicts(stored));
+        if (entry || explains) stored = entry ?? await read(true);
+        else stored = mayHide ? await read(true).catch(() => undefined) : undefined;
+        state = { description, entry };
+        render();
+        if (hasNewType) recount();
+        if (hasNewType && !isFirst) listChanged();
+        await current.part.load(state);
+        if (body.firstChild !== current.part.element) show(body, current.part.element);
+    }
+    async function count() {
+        if (!state?.description.type || state.entry) return;
+        [counted] = await describe(keyspace.name, [key], true);
+        render();
+    }
+    function render() {
+        if (!state) return;
+        const { entry } = state;
+        const { type, expires_ms } = state.description;
+        const description = !entry && counted?.type === type ? counted : state.description;
+        const shown = { description: { ...description, expires_ms }, entry };
+        const mayChange = type !== null && session.mayWrite;
+        const canExpire = keyspace.kind === 'redis' || !(keyspace.certified || /^(set|counter)$/.test(keyspace.kind));
+        const canExplain = type !== null && !/^(set|counter)$/.test(keyspace.kind);
+        update(actions,
+            canExplain && button('Explain', toggle, { 'data-key': 'explain', 'aria-expanded': `${explains}` }),
+            mayChange && canExpire && button('Deadline', () => changeDeadline(target, shown), { 'data-key': 'ttl' }),
+            mayChange && button('Delete', () => deleteKey(target, shown), { 'data-key': 'delete', class: 'danger' }));
+        const never = canExpire && hint('No deadline');
+        const deadline = expires_ms ? badge(`Expires at ${timeText(expires_ms)}`, 'warn') : never;
+        update(facts,
+            type === null
+                ? notice('info', `This key does not exist.${session.mayWrite ? ' A write creates it.' : ''}`)
+                : h('div', { class: 'row' }, badge(type, 'info'), hint(lengthText(description)), deadline),
+            type !== null && stored && conflictNotice(target, stored));
+        update(explained, explains && canExplain && stored && explanation(session, stored));
+    }
+    function toggle() {
+        explains = !explains;
+        return refresh();
+    }
+    /** @param {string} outcome */
+    async function changed(outcome) {
+        await refresh();
+        recount();
+        listChanged();
+        toast(outcome);
+    }
+    const refresh = poll(signal, POLL_MS, load, reportIn(errors));
+    // Counting has its own poll, because it can wait for the index of a large collection.
+    const recount = poll(signal, POLL_MS, count, reportIn(countErrors));
+    const title = shortened(keyText(key), TITLE_LENGTH_MAX);
+    return h('div', { class: 'stack' }, card(title, actions, errors, countErrors, facts, body), explained);
+}

@@ -1,0 +1,69 @@
+// What is stored of a key: its conflicts, and behind "Explain" each value with its writer.
+
+/** @import { Entry, Field, Sibling } from '../../types.js' */
+/** @import { Session } from '../../lib/session.js' */
+/** @import { Target } from './entry.js' */
+import { withQuery } from '../../lib/api.js';
+import { h } from '../../lib/dom.js';
+import { counted, visible } from '../../lib/format.js';
+import { badge, card, hint, notice, table } from '../../widgets/layout.js';
+import { preview, writer } from '../../widgets/values.js';
+
+const ROWS_MAX = 200;
+
+/**
+ * The fields or siblings that need a decision, if there are any.
+ * @type {(target: Target, entry: Entry) => HTMLElement | false}
+ */
+export function conflictNotice({ session, keyspace, place }, { fields = [] }) {
+    const open = fields.filter(isUndecided);
+    const query = { state: 'open,claimed,merged,settled', keyspace: keyspace.name, key: place.key };
+    const review = h('a', { href: withQuery('#/conflicts', query) }, 'Review');
+    const isDocument = keyspace.kind === 'doc';
+    const subject = isDocument ? `conflicting values in ${counted(open.length, 'field')}` : 'conflicting values';
+    // The paths of a Redis key are internal.
+    const items = keyspace.kind === 'redis' ? [] : open.slice(0, ROWS_MAX).map(({ path, siblings }) =>
+        h('li', { class: 'stack', 'data-key': path },
+            path && h('code', {}, h('mark', {}, visible(path))),
+            h('div', { class: 'candidates' }, siblings.map((sibling) =>
+                h('div', { class: 'candidate' }, preview(sibling), writer(session, { ...sibling, gtid: '' }))))));
+    return open.length > 0 && h('div', { class: 'stack', 'data-key': 'conflicts' },
+        notice('warn', `This key has ${subject}.`, review),
+        h('ul', { class: 'list conflicting', 'aria-label': 'Conflicting values' }, items));
+}
+
+/** @type {(session: Session, entry: Entry) => HTMLElement} */
+export function explanation(session, { fields = [] }) {
+    const first = fields.some((field) => field.path !== '') ? 0 : 1;
+    const values = fields.flatMap((field) => field.siblings.map((sibling) => ({ field, sibling })));
+    const rows = values.slice(0, ROWS_MAX).map(({ field, sibling }) => ({
+        key: field.path + sibling.gtid,
+        cells: [
+            h('code', {}, visible(field.path)),
+            h('div', { class: 'row' }, preview(sibling), outcomeBadge(field, sibling)),
+            writer(session, sibling),
+        ].slice(first),
+    }));
+    return card('Stored values', values.length > ROWS_MAX && hint(`Only the first ${ROWS_MAX} are listed.`),
+        table(['Field', 'Value', 'Written by'].slice(first), rows));
+}
+
+/** @type {(field: Field, sibling: Sibling) => HTMLElement | false} */
+function outcomeBadge(field, sibling) {
+    if (field.outcome === 'merged') {
+        if (field.rule && field.rule !== 'lww') return badge(`merged by ${visible(field.rule)}`);
+        const hasWon = sibling.value === field.value && sibling.value_base64 === field.value_base64;
+        return hasWon ? badge('won', 'good') : badge('lost');
+    }
+    return isUndecided(field) && badge(field.outcome === 'hidden' ? 'hidden' : 'conflict', 'warn');
+}
+
+/** @param {Entry | undefined} entry */
+export function hasConflicts(entry) {
+    return entry?.fields?.some(isUndecided) ?? false;
+}
+
+/** @param {Field} field */
+function isUndecided({ outcome }) {
+    return outcome !== 'agreed' && outcome !== 'merged';
+}

@@ -1,0 +1,54 @@
+// The dialogs that delete a key or change its deadline. Each applies only to the key as it was shown.
+
+/** @import { State, Target } from './entry.js' */
+import { send, writeIfUnchanged } from '../../lib/api.js';
+import { asMember } from '../../lib/bytes.js';
+import { h } from '../../lib/dom.js';
+import { keyText, lengthText, timeText } from '../../lib/format.js';
+import { dialog, input, labelled } from '../../widgets/controls.js';
+import { hint } from '../../widgets/layout.js';
+
+const SECONDS_MAX = 2 ** 32 - 1;
+
+/** @type {(target: Target, state: State) => void} */
+export function deleteKey(target, state) {
+    const { description, entry } = state;
+    const hasLength = target.keyspace.kind === 'redis' && !entry && description.length !== null;
+    const anyLength = input({ type: 'checkbox' });
+    async function remove() {
+        const expected = hasLength && !anyLength.checked ? String(description.length) : undefined;
+        await write(target, state, { delete: true }, { action: 'delete', expected });
+        await target.changed('Deleted.');
+    }
+    const size = !entry && description.length !== null ? ` with its ${lengthText(description)}` : '';
+    dialog('Delete this key?', 'Delete', remove,
+        h('p', {}, h('code', {}, keyText(target.place)), ` will be deleted${size} on all members.`),
+        hasLength && h('label', { class: 'row' }, anyLength, 'Also if its length has changed'));
+}
+
+/** @type {(target: Target, state: State) => void} */
+export function changeDeadline(target, state) {
+    const { expires_ms } = state.description;
+    const seconds = input({ type: 'number', min: 1, max: SECONDS_MAX, required: true });
+    const never = input({ type: 'checkbox', onchange: () => (seconds.disabled = never.checked) });
+    async function apply() {
+        const ttl = never.checked ? undefined : seconds.valueAsNumber;
+        await write(target, state, { ttl, persist: never.checked }, { action: 'expire', ttl });
+        await target.changed(never.checked ? 'The key does not expire.' : 'The deadline is set.');
+    }
+    dialog('Change the deadline', 'Apply', apply,
+        hint(expires_ms ? `The key expires at ${timeText(expires_ms)}.` : 'The key has no deadline.'),
+        labelled('Expires in (seconds)', seconds),
+        expires_ms !== null && h('label', { class: 'row' }, never, 'Never expire'));
+}
+
+/** @type {(target: Target, state: State, native: object, redis: object) => Promise<unknown>} */
+function write({ keyspace, place }, { description, entry }, native, redis) {
+    if (keyspace.kind === 'redis') {
+        const expected = entry && asMember('expected', entry.siblings.at(0) ?? {});
+        return send('POST', '/redis/edit', { ...place, type: description.type, ...redis, ...expected });
+    }
+    // Sets and counters have no context.
+    if (!entry?.context) return send('POST', '/batch', { edits: [{ ...place, ...native }] });
+    return writeIfUnchanged(place, entry, native);
+}
