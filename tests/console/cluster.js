@@ -27,7 +27,7 @@ export class Cluster {
         this.#binary = binary;
     }
 
-    /** Starts one node per name, with the user `admin`. The last node requires a login. */
+    /** Starts one node per name, with the user `admin`. The last of several nodes requires a login. */
     async start(names) {
         this.ids = names.map((_, index) => index + 1);
         this.#directory = await mkdtemp(join(tmpdir(), 'polyarch-console-'));
@@ -37,7 +37,8 @@ export class Cluster {
         for (const id of this.ids) {
             const path = join(this.#directory, `node-${id}.toml`);
             const config = `name = ${JSON.stringify(names[id - 1])}\n${await readFile(path, 'utf8')}`;
-            await writeFile(path, id === names.length ? config.replace(/^anonymous_role.*/gm, '') : config);
+            const needsLogin = id > 1 && id === names.length;
+            await writeFile(path, needsLogin ? config.replace(/^anonymous_role.*/gm, '') : config);
         }
         await this.resume();
         await this.addUser('admin', '--role', 'admin');

@@ -99,7 +99,7 @@ describe('the console', () => {
             const page = await open(1, 'data', 'admin');
             await button(page, 'New keyspace').click();
             await field(page, 'Name').fill(name);
-            await page.getByRole('combobox').selectOption(kind);
+            await page.getByLabel('Kind').selectOption(kind);
             await page.getByRole('checkbox', { name: 'Certified' }).check();
             await confirm(page, 'Create');
             await see(page.locator('[aria-current]'), name);
@@ -118,9 +118,9 @@ describe('the console', () => {
         const certified = page.getByRole('checkbox', { name: 'Certified' });
         await button(page, 'New keyspace').click();
         await certified.check();
-        await page.getByRole('combobox').selectOption('mv');
+        await page.getByLabel('Kind').selectOption('mv');
         assert.deepEqual([await certified.isChecked(), await certified.isDisabled()], [false, true]);
-        await page.getByRole('combobox').selectOption('redis');
+        await page.getByLabel('Kind').selectOption('redis');
         await field(page, 'Name').fill('cache');
         await confirm(page, 'Create');
         await see(page.getByRole('alert'), 'redis-0 to redis-15');

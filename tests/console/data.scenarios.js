@@ -73,6 +73,7 @@ export function redisScenarios(scenario, cluster, database) {
             await submit(page, 'Add element', first, 'Add');
             await redis(`PEXPIREAT ${key} ${DEADLINE_MS}`);
             await submit(page, 'Add element', second, 'Add');
+            await see(region(page, key), /^2 (fields|members|elements|entries)$/);
             if (edit) await submit(page, `Edit ${edit[0]}`, edit[1], 'Save');
             await page.getByRole('button', { name: `Remove ${name ?? ''}` }).first().click();
             await confirm(page, 'Remove');

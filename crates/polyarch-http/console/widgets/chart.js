@@ -57,7 +57,7 @@ export const CHARTS = {
     },
     conflicts: {
         title: 'Conflict rate', format: (percent) => `${compact(percent)} %`, top: 100, threshold: 0.1,
-        lines: [{ label: 'at most', tone: 'info', field: 'conflict_percent' }],
+        lines: [{ label: 'in the last minute', tone: 'info', field: 'conflict_percent' }],
     },
 };
 

@@ -50,6 +50,7 @@ export function form(action, ...content) {
         event.preventDefault();
         show(errors);
         run(event, action).catch((error) => {
+            show(toasts);
             show(errors, failure(error));
             errors.scrollIntoView({ block: 'nearest' });
         });
