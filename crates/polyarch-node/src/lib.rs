@@ -13,6 +13,7 @@
 //! - `certificates`: reload, revocation and expiry of certificates.
 //! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
+//! - `load`: the load of the last hour, for the console.
 //! - `lifecycle`: init, join, bootstrap, restore, repair and conversion of the state store.
 //! - `host`: file descriptors, disk space and memory.
 //! - `backup_reader`: offline reads of a backup.
@@ -47,6 +48,7 @@ mod host;
 mod instance;
 mod latency;
 mod lifecycle;
+mod load;
 mod long_work;
 mod metrics;
 mod node;
@@ -84,6 +86,7 @@ pub use lifecycle::restore::{
     RestoreError, RestoreSource, Restored, RestoredNode, check_restore_target, restore, restore_node,
     restore_placement, restore_placement_chain,
 };
+pub use load::LoadSample;
 pub use long_work::work_on;
 pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};
