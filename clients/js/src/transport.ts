@@ -134,7 +134,10 @@ export class Transport {
         node.respondedMs = performance.now();
         node.clockAheadMs = Date.parse(response.headers.get('Date') ?? '') - Date.now() || 0;
         const token = response.headers.get('Polyarch-Token');
-        if (token && !request.isSessionless) this.session.advance(carried, token);
+        if (!token || request.isSessionless) return response;
+        // The token of an error can name only a repeated write, which is older than the carried token.
+        if (response.ok) this.session.advance(carried, token);
+        else this.session.join(token);
         return response;
     }
 }

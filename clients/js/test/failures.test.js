@@ -128,6 +128,23 @@ describe('a client in a failing cluster', () => {
         assert.equal(await elsewhere.withOptions({ timeoutMs: DEADLINE_MS }).values('lww', text).get('late'), 'new');
     });
 
+    it('keeps later writes in its session when a repeated write stays unreplicated', async (context) => {
+        let isLossy = true;
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            return isLossy && isBatch(request) && response.destroy();
+        });
+        await cluster.setLinks(1, 'cut');
+        const db = open(url, { fetch: patient });
+        const demanding = db.withOptions({ timeoutMs: BRIEF.timeoutMs, writeConcern: 'all' });
+        const unknown = await errorOf(demanding.counters('counter').add('older', 1));
+        isLossy = false;
+        await db.counters('counter').add('older', 1);
+        const token = db.sessionToken;
+        await assert.rejects(unknown.retry(), { name: 'UnreplicatedError' });
+        await cluster.setLinks(1, 'heal');
+        assert.equal(db.sessionToken, token);
+    });
+
     it('resumes a watch at an idle cursor, and resets it only when every node has a gap', async (context) => {
         const cursors = [];
         const intercept = (request, response) => {
