@@ -93,6 +93,11 @@ export class OutcomeUnknownError extends PolyarchError {
     }
 }
 
+/** Whether another node may accept the token. A node that does not hold a placement cannot verify its tokens. */
+export function isUnauthenticated(error: unknown): boolean {
+    return error instanceof RejectedError && error.status === 401;
+}
+
 /** The error for a node's problem, if the request had no earlier attempt with an unknown outcome. */
 export function errorOf(problem: ProblemObject): PolyarchError {
     const { code, status, detail } = problem;

@@ -2,9 +2,9 @@
 
 import { createParser, type EventSourceMessage } from 'eventsource-parser';
 import { type Data, keyOf, query, toBase64, valueOf } from './bytes.js';
-import { errorOf, type PolyarchError, SessionBehindError, UnavailableError } from './errors.js';
+import { errorOf, isUnauthenticated, type PolyarchError, SessionBehindError, UnavailableError } from './errors.js';
 import { parse } from './json.js';
-import { clearer, type Turn } from './nodes.js';
+import { clearer, type Node, type Turn } from './nodes.js';
 import type { Transport } from './transport.js';
 import type { ChangeObject, KeyText, ListedKey, ProblemObject, StateObject, WatchObject } from './wire.js';
 import { hasCode } from './writes.js';
@@ -106,19 +106,23 @@ async function* follow(transport: Transport, subscription: Subscription): AsyncG
         let failure: UnavailableError | undefined;
         let failuresSinceGap = 0;
         let hasProgressed = false;
+        const rejecting = new Set<Node>();
         for await (const turn of transport.turns()) {
             try {
                 for await (const message of connect(transport, turn, subscription)) {
                     if (subscription.signal?.aborted) return;
                     hasProgressed = true;
                     failuresSinceGap = 0;
+                    rejecting.clear();
                     yield message;
                 }
             } catch (error) {
                 if (subscription.signal?.aborted) return;
                 const isGap = hasCode(error, ['watch-gap']);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
+                else if (isUnauthenticated(error)) rejecting.add(turn.node);
                 else if (!isGap) throw error;
+                if (rejecting.size === nodes.count) throw error;
                 subscription.onRetry?.(error as PolyarchError);
                 hasStarted ||= isGap;
                 if (isGap || failuresSinceGap > 0) failuresSinceGap++;

@@ -1,8 +1,8 @@
 // Single requests, and reads that move to the next node.
 
-import { errorOf, UnavailableError } from './errors.js';
+import { errorOf, isUnauthenticated, UnavailableError } from './errors.js';
 import { isObject, parse } from './json.js';
-import { clearer, type Nodes, type Turn } from './nodes.js';
+import { clearer, type Node, type Nodes, type Turn } from './nodes.js';
 import type { Session } from './session.js';
 import type { ProblemObject } from './wire.js';
 
@@ -54,15 +54,18 @@ export class Transport {
         return this.connection.nodes.turns(this.timeoutMs);
     }
 
-    /** Runs an attempt at each node in turn, while it throws `UnavailableError`. */
+    /** Runs an attempt at each node in turn, while it throws `UnavailableError` or some node may accept the token. */
     async failOver<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
         let failure: UnavailableError | undefined;
+        const rejecting = new Set<Node>();
         for await (const turn of this.turns()) {
             try {
                 return await attempt(turn);
             } catch (error) {
-                if (!(error instanceof UnavailableError)) throw error;
-                failure = clearer(failure, error);
+                if (error instanceof UnavailableError) failure = clearer(failure, error);
+                else if (isUnauthenticated(error)) rejecting.add(turn.node);
+                else throw error;
+                if (rejecting.size === this.connection.nodes.count) throw error;
             }
         }
         throw failure;

@@ -287,6 +287,15 @@ describe('a client in a failing cluster', () => {
         const views = eu.documents('orders').live();
         assert.deepEqual((await views.next()).value.get('1').value, { item: 'tea' });
         await views.return();
+        // Node 1 cannot verify the token, because it does not hold the placement.
+        const orders = (secret) => open([cluster.urls[0], url], { ca, token: secret }).documents('orders');
+        await orders(token).put('2', {});
+        assert.equal((await orders(token).get('2')).exists, true);
+        const events = orders(token).watch();
+        assert.equal((await events.next()).value.kind, 'ready');
+        await events.return();
+        await assert.rejects(orders('wrong').get('2'), { status: 401 });
+        await assert.rejects(orders('wrong').watch().next(), { status: 401 });
         await assert.rejects(open(url, { ca }).documents('orders').get('1'), { code: 'unknown-keyspace' });
     });
 });
