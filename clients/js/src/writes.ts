@@ -4,6 +4,7 @@ import { v7 as uuid7 } from 'uuid';
 import { REPEATS_REQUESTS } from '#runtime';
 import {
     ConditionFailedError,
+    NoEffectError,
     OutcomeUnknownError,
     RejectedError,
     UnavailableError,
@@ -30,7 +31,8 @@ export async function commit(transport: Transport, batch: BatchInput): Promise<v
     const mayCountTwice = REPEATS_REQUESTS && batch.edits.some((edit) => edit.increment !== undefined);
     // The key stays the same at the next node, because a browser can have repeated a request by itself.
     let key: string | undefined;
-    await transport.failOver(async (turn) => {
+    let doubted: Request | undefined;
+    const attempt = async (turn: Turn) => {
         const member = String(await serverIdOf(transport, turn));
         // Nodes reject a key whose time is far from theirs, and the clock of a user's device can be wrong.
         key ??= uuid7({ msecs: Date.now() + turn.node.clockAheadMs });
@@ -42,10 +44,18 @@ export async function commit(transport: Transport, batch: BatchInput): Promise<v
             // The 503 can belong to the browser's second copy of a request whose first copy took effect.
             const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';
             if (mayCountTwice && isUnavailable) return repeat(transport, keyed);
+            if (REPEATS_REQUESTS && isUnavailable) doubted ??= keyed;
             if (!mayCountTwice && hasCode(error, KEY_UNAVAILABLE)) return sendOnce(transport, turn, plain);
             throw hasCode(error, KEY_SPENT) ? new OutcomeUnknownError(error) : error;
         }
-    });
+    };
+    try {
+        await transport.failOver(attempt);
+    } catch (error) {
+        const keyed = doubted;
+        if (!keyed || !(error instanceof NoEffectError) || error instanceof ConditionFailedError) throw error;
+        throw new OutcomeUnknownError(error, () => repeat(transport, keyed));
+    }
 }
 
 /** Sends a write to a route without idempotency keys. It is repeated only after attempts that had no effect. */

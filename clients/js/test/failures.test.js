@@ -5,7 +5,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { connect, NoEffectError, OutcomeUnknownError, text } from 'polyarch';
-import { Cluster, collect, DEADLINE_MS, eventually, IDS } from './cluster.js';
+import { Cluster, collect, DEADLINE_MS, eventually, IDS, run } from './cluster.js';
 import { sendProblem, startProxy } from './proxy.js';
 
 /** Waits for each response, however slow the machine is. */
@@ -82,6 +82,18 @@ describe('a client in a failing cluster', () => {
         await expectCount('doubt', 1n);
         assert.equal(new Set(attempts.map((one) => one['idempotency-key'] + one['polyarch-deciding-member'])).size, 1);
         assert.deepEqual(attempts.filter((one) => one['polyarch-first-attempt']), [attempts[0]]);
+    });
+
+    it('does not report a put as without effect after a 503 in a browser', async (context) => {
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            return isBatch(request) && sendProblem(response, 503, 'stopping');
+        });
+        const program = `
+            import { connect, text } from 'polyarch';
+            const db = connect('${url}', { timeoutMs: 1, fetch: ${patient} });
+            await db.values('lww', text).put('browser', '').catch((error) => console.log(error.name, error.canRetry));`;
+        const { stdout } = await run(process.execPath, ['--conditions=browser', '--input-type=module', '-e', program]);
+        assert.match(stdout, /^OutcomeUnknownError .*true/);
     });
 
     it('leaves a silent node, and retries safely with a wrong clock', async (context) => {
