@@ -37,7 +37,8 @@ describe('the examples', () => {
         const source = [...manual.matchAll(/^```js\n([^]*?)^```/gm)].map((match) => match[1]).join('\n');
         const expected = [...source.matchAll(/\/\/ Prints: (.*)/g)].map((match) => match[1]);
         const program = source.replace(/http:\/\/127\.0\.0\.1:(\d+)/g, (_, port) => cluster.urls[port - 7405]);
-        await writeFile('manual.js', program);
+        const options = `connect(NODES, { timeoutMs: ${DEADLINE_MS}, $1})`;
+        await writeFile('manual.js', program.replace(/connect\(NODES(?:, \{(.*)\})?\)/g, options));
         const env = { ...process.env, POLYARCH_TOKEN: cluster.token, FORCE_COLOR: '0' };
         const { stdout } = await run(process.execPath, ['manual.js'], { env });
         assert.deepEqual(stdout.trimEnd().split('\n'), expected);
