@@ -84,15 +84,25 @@ def test_doubt_outlasts_the_rejections_of_other_nodes(dev, proxy, key, monkeypat
 def test_a_write_without_an_idempotency_key_is_not_repeated(dev, proxy, key, monkeypatch):
     db = dev.connect(proxy.url)
     counters = db.counters("counter")
-    # The node rejects the keys of a client whose clock is a day ahead.
-    time_ns = time.time_ns
-    monkeypatch.setattr(time, "time_ns", lambda: time_ns() + 86_400 * 10**9)
+    # The node rejects a key that is a day ahead.
+    uuid7 = calls.uuid7
+    monkeypatch.setattr(calls, "uuid7", lambda seconds: uuid7(seconds + 86_400))
     counters.add(key, 1)
     proxy.faults = [None, "lose response"]
     with pytest.raises(polyarch.OutcomeUnknown) as raised:
         counters.add(key, 10)
     assert not raised.value.can_retry
     assert counters.get(key) == 11
+
+
+@pytest.mark.parametrize("seconds", [-86_400, 86_400])
+def test_a_client_with_a_wrong_clock_retries_safely(dev, proxy, key, monkeypatch, seconds):
+    now = time.time
+    monkeypatch.setattr(time, "time", lambda: now() + seconds)
+    counters = dev.connect(proxy.url).counters("counter")
+    proxy.faults = ["lose request", "lose response"]
+    counters.add(key, 1)
+    assert (proxy.faults, counters.get(key)) == ([], 1)
 
 
 def test_an_edit_continues_after_the_response_to_its_resolution_is_lost(dev, proxy, key):

@@ -13,7 +13,9 @@ import random
 import secrets
 import time
 import uuid
+from contextlib import suppress
 from dataclasses import dataclass, field
+from email.utils import parsedate_to_datetime
 from typing import Any, Literal
 from urllib.parse import urlencode
 
@@ -38,6 +40,8 @@ RESPONSE_SECONDS = 2.0
 # A node sends an event at least every 10 s.
 STREAM_SILENCE_SECONDS = 30.0
 IDEMPOTENCY_KEY_SECONDS = 600.0
+# The codes after which no attempt with the same idempotency key can succeed.
+KEY_SPENT = ("retry-too-late", "idempotency-mismatch")
 NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 # The statuses of a node that does not hold the placement or the key. It cannot verify a placement's token.
 MISDIRECTED = (401, 421)
@@ -47,6 +51,7 @@ MISDIRECTED = (401, 421)
 class Node:
     url: str
     server_id: int | None = None
+    clock_ahead_seconds: float = 0
 
 
 @dataclass
@@ -120,6 +125,9 @@ class Call:
         """Raises the error of the call, unless another attempt is safe and can succeed."""
         if isinstance(error, ConditionFailed | Unreplicated):
             raise error
+        if error.code in KEY_SPENT:
+            self._idempotency = {}
+            raise self._unknown(str(error))
         if isinstance(error, Rejected) and not is_final_at_node(error):
             raise error if self._in_doubt_since is None else self._unknown(str(error))
         if isinstance(error, OutcomeUnknown):
@@ -149,7 +157,7 @@ class Call:
         return error
 
     def _retry(self) -> Steps[httpx.Response]:
-        if self._is_key_expired():
+        if not self._idempotency or self._is_key_expired():
             raise self._unknown("its idempotency key has expired")
         return (yield from self.send())
 
@@ -163,7 +171,9 @@ class Call:
         if server_id is None:
             me = yield from Call(self.scope, "read", "GET", "/v1/me")._exchange(node, deadline, {})
             server_id = node.server_id = me.json()["server_id"]
-        self._idempotency = {"Idempotency-Key": uuid7(), "Polyarch-Deciding-Member": str(server_id)}
+        # Nodes reject a key whose time is far from theirs, and this machine's clock can be wrong.
+        key = uuid7(time.time() + node.clock_ahead_seconds)
+        self._idempotency = {"Idempotency-Key": key, "Polyarch-Deciding-Member": str(server_id)}
         try:
             return (yield from self._exchange(node, deadline, self._idempotency | {"Polyarch-First-Attempt": "true"}))
         except Rejected as error:
@@ -184,6 +194,8 @@ class Call:
             raise Unavailable(describe(error), code) from error
         except httpx.RequestError as error:
             raise uncertain(describe(error), "unreachable") from error
+        with suppress(ValueError):
+            node.clock_ahead_seconds = parsedate_to_datetime(response.headers.get("Date", "")).timestamp() - time.time()
         if token := response.headers.get("Polyarch-Token"):
             carried = request.headers["Polyarch-Token"] if response.is_success else None
             self.scope.session.record(token, carried)
@@ -267,8 +279,8 @@ def backoff(failures: int) -> Sleep:
     return Sleep(random.uniform(0.5, 1) * min(0.01 * 2 ** min(failures, 10), 1))
 
 
-def uuid7() -> str:
+def uuid7(seconds: float) -> str:
     """The standard library has this function only since Python 3.14."""
-    milliseconds = time.time_ns() // 1_000_000
+    milliseconds = int(seconds * 1000)
     bits = milliseconds << 80 | 0x7 << 76 | secrets.randbits(12) << 64 | 0b10 << 62 | secrets.randbits(62)
     return str(uuid.UUID(int=bits))
