@@ -55,6 +55,32 @@ def test_any_document_can_be_saved_over_any_other(db, key):
         assert read.exists and not read.conflicts
 
 
+def test_a_save_that_would_lose_a_change_is_rejected(db, key):
+    documents = db.documents("doc")
+    documents.put(key, {"done": False})
+    read = documents.get(key)
+    read.value["done"] = True
+    documents.save(read)
+    read.value["done"] = False
+    with pytest.raises(ValueError, match="already saved"):
+        documents.save(read)
+
+    bank = db.documents("bank")
+    with pytest.raises(ValueError, match="this keyspace"):
+        bank.save(documents.get(key))
+    bank.put(key, {"n": 1})
+    old = bank.get(key)
+    bank.put(key, {"n": 2})
+
+    def save_old(tx):
+        tx.get(bank, key)
+        tx.save(bank, old)
+
+    with pytest.raises(ValueError, match="not read in this transaction"):
+        db.transaction(save_old)
+    assert bank.get(key).value == {"n": 2}
+
+
 def test_a_failed_or_empty_edit_writes_nothing(db, key):
     documents = db.documents("doc")
     with documents.edit(key):

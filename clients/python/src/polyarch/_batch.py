@@ -100,7 +100,10 @@ class Transaction(Changes[F]):
 
     def save(self, handle: Documents[F, T], document: Document[T]) -> None:
         """Writes a document from `get`, and keeps the stored fields that its model does not have."""
-        if (handle.keyspace, wire.key_bytes(document.key)) not in self._reads:
+        handle._check_own(document)
+        read = self._reads.get((handle.keyspace, wire.key_bytes(document.key)))
+        # The commit checks the transaction's read, so an older one would overwrite the changes between them.
+        if read is None or read["context"] != document._context:
             raise ValueError("the document was not read in this transaction")
         edited = handle._edited(document)
         if edited is not ABSENT:

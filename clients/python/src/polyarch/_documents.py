@@ -12,7 +12,7 @@ from ._core.codec import T
 from ._core.effects import Steps
 from ._core.fields import ABSENT, difference, dump, field_edit, overlaps, rebased
 from ._core.wire import Json, Key
-from ._errors import InvalidValue, OpenConflict, OutcomeUnknown, Rejected
+from ._errors import InvalidValue, NoEffect, OpenConflict, OutcomeUnknown, Rejected
 from ._forms import Block, F, operation
 from ._handles import Register
 
@@ -43,10 +43,12 @@ class Document(Generic[T]):
     value: T | None
     exists: bool
     conflicts: dict[str, list[Candidate]]
+    _keyspace: str = field(compare=False, repr=False)
     _context: str = field(compare=False, repr=False)
     # The stored JSON, and the same as the model returned it.
     _stored: Any = field(compare=False, repr=False)
     _before: Any = field(compare=False, repr=False)
+    _is_saved: bool = field(default=False, compare=False, repr=False)
 
 
 class Documents(Register[F, T, Document[T]]):
@@ -93,7 +95,7 @@ class Documents(Register[F, T, Document[T]]):
 
     @operation
     def save(self, document: Document[T], *, ttl: float | None = None) -> Steps[None]:
-        """Writes the changes of `document.value` since its read. Read the key again before further changes."""
+        """Writes the changes of `document.value` since its read. Each read can be saved once."""
         return self._save(document, ttl)
 
     @operation
@@ -114,6 +116,7 @@ class Documents(Register[F, T, Document[T]]):
                 raise
 
     def _resolve(self, document: Document[T], resolvers: Resolvers) -> Steps[None]:
+        self._check_own(document)
         fields = []
         for path, candidates in document.conflicts.items():
             if path in resolvers:
@@ -152,7 +155,16 @@ class Documents(Register[F, T, Document[T]]):
         raise OpenConflict(f"{key!r} keeps having conflicts, so the edit was not written; try again", "open-conflict")
 
     def _save(self, document: Document[T], ttl: float | None) -> Steps[None]:
-        return wire.commit(self._scope, self._edits(document, ttl))
+        edits = self._edits(document, ttl)
+        try:
+            yield from wire.commit(self._scope, edits)
+        except NoEffect:
+            document._is_saved = False
+            raise
+
+    def _check_own(self, document: Document[T]) -> None:
+        if document._keyspace != self.keyspace:
+            raise ValueError("the document was not read from this keyspace")
 
     def _edited(self, document: Document[T]) -> Any:
         """The stored JSON with the changes of `document.value`."""
@@ -167,6 +179,10 @@ class Documents(Register[F, T, Document[T]]):
         return rebased({}, document._before, after) or ABSENT
 
     def _edits(self, document: Document[T], ttl: float | None) -> list[Json]:
+        self._check_own(document)
+        # A second difference from the same read would omit a field that was changed back.
+        if document._is_saved:
+            raise ValueError("this read of the document was already saved; read it again, or use `edit`")
         fields = list(difference(document._stored, self._edited(document)))
         blocked = [path for path in document.conflicts if any(overlaps(path, one["path"]) for one in fields)]
         if blocked:
@@ -175,6 +191,7 @@ class Documents(Register[F, T, Document[T]]):
         change = wire.lifetime(ttl)
         if fields:
             change |= {"fields": fields, "context": document._context}
+            document._is_saved = True
         return [wire.place(self.keyspace, document.key) | change] if change else []
 
     def _put(self, value: T) -> Json:
@@ -192,8 +209,8 @@ class Documents(Register[F, T, Document[T]]):
             for path, candidates in item["conflicts"].items()
         }
         if "document" not in item:
-            return Document(key, None, False, conflicts, item["context"], ABSENT, ABSENT)
+            return Document(key, None, False, conflicts, self.keyspace, item["context"], ABSENT, ABSENT)
         stored = item["document"]
         value = self._codec.parse(dump(stored), key)
         before = stored if self._codec.model is None else self._codec.to_json(value)
-        return Document(key, value, True, conflicts, item["context"], stored, before)
+        return Document(key, value, True, conflicts, self.keyspace, item["context"], stored, before)
