@@ -1,8 +1,8 @@
 // Single requests, and reads that move to the next node.
 
-import { errorOf, UnavailableError } from './errors.js';
+import { errorOf, isUnauthenticated, UnavailableError } from './errors.js';
 import { isObject, parse } from './json.js';
-import { clearer, type Nodes, type Turn } from './nodes.js';
+import { clearer, type Node, type Nodes, type Turn } from './nodes.js';
 import type { Session } from './session.js';
 import type { ProblemObject } from './wire.js';
 
@@ -54,15 +54,18 @@ export class Transport {
         return this.connection.nodes.turns(this.timeoutMs);
     }
 
-    /** Runs an attempt at each node in turn, while it throws `UnavailableError`. */
+    /** Runs an attempt at each node in turn, while it throws `UnavailableError` or some node may accept the token. */
     async failOver<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
         let failure: UnavailableError | undefined;
+        const rejecting = new Set<Node>();
         for await (const turn of this.turns()) {
             try {
                 return await attempt(turn);
             } catch (error) {
-                if (!(error instanceof UnavailableError)) throw error;
-                failure = clearer(failure, error);
+                if (error instanceof UnavailableError) failure = clearer(failure, error);
+                else if (isUnauthenticated(error)) rejecting.add(turn.node);
+                else throw error;
+                if (rejecting.size === this.connection.nodes.count) throw error;
             }
         }
         throw failure;
@@ -134,7 +137,10 @@ export class Transport {
         node.respondedMs = performance.now();
         node.clockAheadMs = Date.parse(response.headers.get('Date') ?? '') - Date.now() || 0;
         const token = response.headers.get('Polyarch-Token');
-        if (token && !request.isSessionless) this.session.advance(carried, token);
+        if (!token || request.isSessionless) return response;
+        // The token of an error can name only a repeated write, which is older than the carried token.
+        if (response.ok) this.session.advance(carried, token);
+        else this.session.join(token);
         return response;
     }
 }

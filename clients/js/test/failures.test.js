@@ -5,7 +5,7 @@ import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { connect, NoEffectError, OutcomeUnknownError, text } from 'polyarch';
-import { Cluster, collect, DEADLINE_MS, eventually, IDS } from './cluster.js';
+import { Cluster, collect, DEADLINE_MS, eventually, IDS, run } from './cluster.js';
 import { sendProblem, startProxy } from './proxy.js';
 
 /** Waits for each response, however slow the machine is. */
@@ -84,6 +84,18 @@ describe('a client in a failing cluster', () => {
         assert.deepEqual(attempts.filter((one) => one['polyarch-first-attempt']), [attempts[0]]);
     });
 
+    it('does not report a put as without effect after a 503 in a browser', async (context) => {
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            return isBatch(request) && sendProblem(response, 503, 'stopping');
+        });
+        const program = `
+            import { connect, text } from 'polyarch';
+            const db = connect('${url}', { timeoutMs: 1, fetch: ${patient} });
+            await db.values('lww', text).put('browser', '').catch((error) => console.log(error.name, error.canRetry));`;
+        const { stdout } = await run(process.execPath, ['--conditions=browser', '--input-type=module', '-e', program]);
+        assert.match(stdout, /^OutcomeUnknownError .*true/);
+    });
+
     it('leaves a silent node, and retries safely with a wrong clock', async (context) => {
         const now = Date.now;
         context.mock.method(Date, 'now', () => now() + 3_600_000);
@@ -126,6 +138,23 @@ describe('a client in a failing cluster', () => {
         await assert.rejects(elsewhere.values('lww').get('late'), { name: 'SessionBehindError' });
         await cluster.setLinks(1, 'heal');
         assert.equal(await elsewhere.withOptions({ timeoutMs: DEADLINE_MS }).values('lww', text).get('late'), 'new');
+    });
+
+    it('keeps later writes in its session when a repeated write stays unreplicated', async (context) => {
+        let isLossy = true;
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            return isLossy && isBatch(request) && response.destroy();
+        });
+        await cluster.setLinks(1, 'cut');
+        const db = open(url, { fetch: patient });
+        const demanding = db.withOptions({ timeoutMs: BRIEF.timeoutMs, writeConcern: 'all' });
+        const unknown = await errorOf(demanding.counters('counter').add('older', 1));
+        isLossy = false;
+        await db.counters('counter').add('older', 1);
+        const token = db.sessionToken;
+        await assert.rejects(unknown.retry(), { name: 'UnreplicatedError' });
+        await cluster.setLinks(1, 'heal');
+        assert.equal(db.sessionToken, token);
     });
 
     it('resumes a watch at an idle cursor, and resets it only when every node has a gap', async (context) => {
@@ -270,6 +299,15 @@ describe('a client in a failing cluster', () => {
         const views = eu.documents('orders').live();
         assert.deepEqual((await views.next()).value.get('1').value, { item: 'tea' });
         await views.return();
+        // Node 1 cannot verify the token, because it does not hold the placement.
+        const orders = (secret) => open([cluster.urls[0], url], { ca, token: secret }).documents('orders');
+        await orders(token).put('2', {});
+        assert.equal((await orders(token).get('2')).exists, true);
+        const events = orders(token).watch();
+        assert.equal((await events.next()).value.kind, 'ready');
+        await events.return();
+        await assert.rejects(orders('wrong').get('2'), { status: 401 });
+        await assert.rejects(orders('wrong').watch().next(), { status: 401 });
         await assert.rejects(open(url, { ca }).documents('orders').get('1'), { code: 'unknown-keyspace' });
     });
 });
