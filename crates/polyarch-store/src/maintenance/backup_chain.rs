@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Hlc};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{ChainHeads, Frontier, SnapshotPart, WriteSet, WriteSetError};
+use polyarch_protocol::{ChainHeads, Frontier, KeyspaceId, SnapshotPart, WriteSet, WriteSetError};
 
 use super::backup::{BackupManifest, BackupReport, BackupSurvey, verify_backup};
 use super::verify::VerifyError;
@@ -46,6 +46,9 @@ pub enum StopPoint {
     Until(u64),
     /// Omits these write sets. Of those that follow the first of them in the chain, it keeps only older ones.
     Before(Vec<Dot>),
+    /// Like `Before`. If one of them changes the catalog, it also keeps the concurrent write sets that do not, whatever
+    /// their timestamps. A truncation or a drop removes those from the cluster too.
+    Undo(Vec<Dot>),
 }
 
 /// Why backups cannot be used as a chain. Nothing was changed.
@@ -249,7 +252,7 @@ impl BackupChain {
     pub fn stop_at(&mut self, stop: &StopPoint) -> Result<Option<Hlc>, ChainError> {
         let (mut until, named) = match stop {
             StopPoint::Until(unix_ms) => (Some(Hlc::new(*unix_ms, u16::MAX)), &[][..]),
-            StopPoint::Before(dots) => (None, &dots[..]),
+            StopPoint::Before(dots) | StopPoint::Undo(dots) => (None, &dots[..]),
         };
         let mut kept = self.full.survey.end.applied().clone();
         if named.iter().any(|dot| kept.includes(*dot)) || until.is_some_and(|until| until < self.full.survey.hlc) {
@@ -257,13 +260,17 @@ impl BackupChain {
             return Err(ChainError::StopInFull { backup, time: self.full.manifest.time.clone() });
         }
         let mut first_omitted = None;
-        self.read_after(kept.clone(), &mut |WriteSet { dot, hlc, dependencies, .. }| {
+        let mut keeps_concurrent = false;
+        self.read_after(kept.clone(), &mut |WriteSet { dot, hlc, dependencies, changes }| {
             let is_named = named.contains(&dot);
+            let changes_catalog = changes.iter().any(|change| change.keyspace == KeyspaceId::SYSTEM);
             if is_named {
                 until = Some(until.map_or(hlc, |until| until.min(hlc)));
+                keeps_concurrent |= changes_catalog && matches!(stop, StopPoint::Undo(_));
             }
+            let is_selected = until.is_none_or(|until| hlc <= until) || (keeps_concurrent && !changes_catalog);
             let is_ready = dot.seq == kept.seq(dot.origin) + 1 && kept.includes_all(dependencies.applied());
-            if is_ready && !is_named && until.is_none_or(|until| hlc <= until) {
+            if is_ready && !is_named && is_selected {
                 kept.add(dot);
             } else {
                 first_omitted.get_or_insert(hlc);

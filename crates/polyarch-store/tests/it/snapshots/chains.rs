@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc};
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{ChainHeads, Dependencies, IncrementError, IncrementSource, SnapshotPart, Storage, WriteSet};
+use polyarch_protocol::{
+    ChainHeads, Dependencies, IncrementError, IncrementSource, KeyspaceId, SnapshotPart, Storage, WriteSet,
+};
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState};
 use polyarch_store::{
@@ -55,6 +57,15 @@ impl Sites {
     }
 
     fn write(&mut self, write: &Write, now_ms: u64) {
+        self.write_edited(write, now_ms, |_| {});
+    }
+
+    fn change_catalog(&mut self, member: u32, key: u32, now_ms: u64) {
+        let write = Write { origin: member, changes: vec![(key, Sees::All, true)] };
+        self.write_edited(&write, now_ms, |write_set| write_set.changes[0].keyspace = KeyspaceId::SYSTEM);
+    }
+
+    fn write_edited(&mut self, write: &Write, now_ms: u64, edit: impl FnOnce(&mut WriteSet)) {
         let member = write.origin as usize;
         let Node { store, frontier, .. } = &mut self.members[member];
         let mut write_set = encode(write, frontier, |key| store.record(key).unwrap());
@@ -65,6 +76,7 @@ impl Sites {
             1 => Dependencies::Whole { predecessor: None, applied },
             _ => Dependencies::Changed(applied),
         };
+        edit(&mut write_set);
         let bytes = write_set.encode();
         self.history.push((write_set, bytes));
         self.apply(member, self.history.len() - 1);
@@ -259,6 +271,31 @@ fn a_chain_accepts_an_overlap_and_rejects_every_link_that_does_not_continue_it()
     let (mut store, empty, _) = DiskStore::open_directory(&sites.new_path(), &StoreConfig::default()).unwrap();
     let stopped = chain.merge(&mut store, &empty, &mut |progress| progress.write_sets == 0);
     assert!(matches!(stopped, Err(JoinError::Stopped)));
+}
+
+#[test]
+fn the_undo_of_a_truncation_keeps_the_concurrent_writes_that_it_removed() {
+    let mut sites = Sites::new();
+    sites.put(0, 1);
+    let full = sites.full(0);
+    sites.change_catalog(0, 2, 2_000);
+    let write = |origin, key| Write { origin, changes: vec![(key, Sees::All, true)] };
+    sites.write(&write(1, 3), 3_000);
+    sites.change_catalog(2, 4, 3_000);
+    sites.replicate(1, 0);
+    sites.write(&write(1, 5), 4_000);
+    sites.replicate(0, 1);
+    sites.replicate(0, 2);
+    let mut chain = BackupChain::new(full.link).unwrap();
+    chain.push(sites.increment(0, &full.heads).unwrap().link).unwrap();
+
+    let truncation = sites.history[1].0.dot;
+    let mut kept = |stop: StopPoint| -> Vec<bool> {
+        chain.stop_at(&stop).unwrap();
+        sites.history.iter().map(|(write_set, _)| chain.kept().includes(write_set.dot)).collect()
+    };
+    assert_eq!(kept(StopPoint::Before(vec![truncation])), [true, false, false, false, false]);
+    assert_eq!(kept(StopPoint::Undo(vec![truncation])), [true, false, true, false, false]);
 }
 
 #[test]

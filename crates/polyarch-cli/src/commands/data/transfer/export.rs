@@ -60,7 +60,7 @@ An export from a node may or may not include concurrent writes. For a consistent
 
 --until and --before stop within the backup's increments. No write is kept without the writes that it depends on, and \
 no batch or transaction is split. With --set-aside, an import of the export brings back nothing that the increments \
-show was written and deleted again after that point.
+show was written and deleted again after that point. It also has the writes that were concurrent with a truncation.
 
 Examples:
   polyarch export notes notes.jsonl
@@ -209,7 +209,8 @@ fn from_backup(
     placement: Option<PlacementName>,
     mut exporter: Exporter,
 ) -> Result<(), Failure> {
-    let Export { keyspace, from_backup: backups, stop: point, .. } = export;
+    let Export { keyspace, from_backup: backups, stop: mut point, .. } = export;
+    point.undoes = exporter.aside.is_some();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
     let ended = runtime.block_on(async {

@@ -23,6 +23,9 @@ pub(crate) struct StopArguments {
     /// Omit this write, the later ones, and all that depend on them; can be repeated
     #[arg(long, value_name = "GTID")]
     before: Vec<Dot>,
+    /// Whether `--before` names a mistake that is to be undone in a running cluster.
+    #[arg(skip)]
+    pub(crate) undoes: bool,
 }
 
 impl StopArguments {
@@ -37,12 +40,14 @@ impl StopArguments {
             return Err(Failure::usage(format_args!("the backups do not contain {dot}"))
                 .hint("check the GTID and its placement, or take an increment with `polyarch backup --since`"));
         }
+        let dots = self.before.clone();
+        let point = if self.undoes { StopPoint::Undo(dots) } else { StopPoint::Before(dots) };
         let mut until = self.until;
         let mut others = Vec::new();
         for chain in chains {
             if !self.before.iter().any(|dot| holds(chain, *dot)) {
                 others.push(chain);
-            } else if let Some(unix_ms) = stop(chain, &StopPoint::Before(self.before.clone()))? {
+            } else if let Some(unix_ms) = stop(chain, &point)? {
                 until = Some(unix_ms.saturating_sub(1).min(until.unwrap_or(u64::MAX)));
             }
         }
