@@ -62,7 +62,8 @@ added to a set. A record from `polyarch export` has a context, and never replace
 It keeps its deadline, and is omitted if the deadline has passed.
 
 --merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \
-value. It names every key that keeps another value than the file has, and counts it as skipped and left out.
+value. It names every key that keeps another value than the file has, and counts it as skipped and left out. If it \
+is repeated, it also brings back what applications have deleted or popped since the first run.
 
 An import is not atomic. After an error it reports the number of imported records, and it is safe to repeat. If it \
 leaves out a key, the exit status is 6, unless you use --allow-partial. Without --replace or --merge, a skipped record of a file \

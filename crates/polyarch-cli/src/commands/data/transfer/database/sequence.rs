@@ -178,6 +178,10 @@ impl Writer<'_> {
         if target.is_dry_run {
             return Ok(Some(Outcome::Put));
         }
+        // Applications would find a string instead of their key, and `GETDEL` could remove a write of theirs.
+        if target.merges {
+            return Ok(None);
+        }
         let value_bytes = longest.iter().map(|(_, value)| value.len()).max().unwrap_or(0).max(name_bytes);
         let string = vec![b' '; value_bytes + if of == Type::Stream { STORED_OVERHEAD_BYTES } else { 0 }];
         let mut arguments = vec![Bytes::from(string), "px".into(), PROBE_TTL_MS.into()];

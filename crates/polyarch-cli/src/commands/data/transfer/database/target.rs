@@ -150,7 +150,8 @@ impl KeyWriter<'_> {
         } else if !self.write(self.put_with_deadline(chunk)).await? {
             return Ok(Outcome::Skipped);
         }
-        self.is_created = true;
+        // Applications can write between two chunks, so a merge compares each one.
+        self.is_created = !self.target.merges;
         Ok(Outcome::Put)
     }
 
@@ -235,7 +236,11 @@ impl KeyWriter<'_> {
 
     /// Returns false if a concurrent write of the key prevented this one.
     async fn write(&self, commands: Vec<Invocation>) -> Result<bool, Error> {
-        let is_done = |reply: &Value| matches!(reply, Value::Status(_) | Value::Integer(_));
+        let is_conditional = self.target.merges && self.of == Type::Hash;
+        let is_done = |reply: &Value| match reply {
+            Value::Integer(0) => !is_conditional,
+            reply => matches!(reply, Value::Status(_) | Value::Integer(_)),
+        };
         Ok(self.target.is_dry_run || self.target.run(self.key, commands).await?.iter().all(is_done))
     }
 }
