@@ -248,7 +248,7 @@ impl Selection {
         for name in restored.kept {
             note(&format!("kept placement `{name}`, which the data directory already has"));
             if self.stop.is_given() {
-                plan.left_out.insert(name, "still has the writes after the stop point");
+                plan.left_out.insert(name, "was not restored again, and can have writes after the stop point");
             }
         }
         let Plan { last, left_out, .. } = plan;
