@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_node::Connector;
+use polyarch_node::{Availability, Connector};
 use polyarch_protocol::redis::DatabaseId;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -18,6 +18,13 @@ use crate::close_watch::Retries;
 /// At least this many of the most recent hosts are remembered, and at most twice as many.
 const HOSTS_MIN: usize = 1 << 16;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a Sentinel client looks up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Service {
+    ActiveActive,
+    Certified,
+}
 
 /// The hosts that have looked up the certified service: a newer and an older generation.
 #[derive(Default)]
@@ -36,7 +43,17 @@ pub(crate) enum Need {
     Members {
         connector: Connector,
         reachable: usize,
+        /// The service for which this node named no master. The client must ask again once the node can serve it.
+        declined: Option<Service>,
     },
+}
+
+impl Service {
+    /// Whether a node names itself as the master.
+    pub(crate) fn is_served_by(self, connector: &Connector) -> bool {
+        let accepts_writes = connector.availability() == Availability::ReadWrite;
+        accepts_writes && (self == Self::ActiveActive || connector.has_quorum())
+    }
 }
 
 impl SentinelHosts {
@@ -60,9 +77,9 @@ impl Need {
                 let (connector, _) = &**connection;
                 !connector.has_quorum() && connector.is_certified(database.keyspace())
             }
-            Self::Members { connector, reachable } => {
+            Self::Members { connector, reachable, declined } => {
                 let before = std::mem::replace(reachable, connector.reachable_members());
-                *reachable < before
+                *reachable < before || declined.is_some_and(|service| service.is_served_by(connector))
             }
         }
     }

@@ -172,7 +172,11 @@ async fn sentinel_clients_stay_through_an_election_and_leave_a_node_without_a_qu
     cluster.offline(node, &["probe", "ready", "--quorum"]).exits(1).says("no quorum");
     cluster.offline(node, &["probe", "ready"]).ok();
 
+    // Jedis asks again only after it has lost this connection.
+    let mut declined = cluster.redis(node);
+    declined.expect(&format!("{FIND_CERTIFIED}; SUBSCRIBE +switch-master"), "nil; [subscribe +switch-master 1]");
     cluster.mend(node, other);
+    assert_closed(declined);
     await_reply(&mut sentinel, FIND_CERTIFIED, &own);
     assert_eq!(http(cluster.metrics_address(node), "GET /readyz?quorum", "", ""), Some(200));
 }

@@ -113,7 +113,7 @@ impl Session<'_> {
     fn await_failover(&self, names: &[Bytes]) -> Vec<(Option<Bytes>, usize)> {
         let connector = self.client.connector.clone();
         let reachable = connector.reachable_members();
-        self.need.send_replace(Need::Members { connector, reachable });
+        self.need.send_replace(Need::Members { connector, reachable, declined: self.client.declined });
         names.iter().cloned().map(Some).zip(1..).collect()
     }
 

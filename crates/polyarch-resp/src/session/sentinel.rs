@@ -4,12 +4,7 @@
 use polyarch_redis::{Arguments, ErrorReply, Value, echoed};
 
 use super::server::{Client, unknown_subcommand};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Service {
-    ActiveActive,
-    Certified,
-}
+use crate::failover::Service;
 
 impl Service {
     const ALL: [Self; 2] = [Self::ActiveActive, Self::Certified];
@@ -36,7 +31,9 @@ impl Service {
         if self == Self::Certified {
             client.gateway.sentinel_hosts.insert(client.peer.ip());
         }
-        client.is_master() && (self == Self::ActiveActive || client.connector.has_quorum())
+        let is_master = self.is_served_by(&client.connector);
+        client.declined = (!is_master).then_some(self);
+        is_master
     }
 }
 

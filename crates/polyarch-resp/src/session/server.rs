@@ -13,6 +13,7 @@ use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matche
 
 use crate::Gateway;
 use crate::cursors::Cursors;
+use crate::failover::Service;
 use crate::monitor::{clients, slowlog};
 use crate::table::{COMMANDS, Handler, Spec};
 
@@ -31,6 +32,8 @@ pub(crate) struct Client {
     pub(super) server_name: Option<String>,
     /// Whether this connection has looked up a Sentinel service.
     pub(super) uses_sentinel: bool,
+    /// The service of the last lookup, if this node named no master.
+    pub(super) declined: Option<Service>,
     pub(crate) since: Instant,
     pub(crate) database: DatabaseId,
     pub(super) is_resp3: bool,
@@ -57,6 +60,7 @@ impl Client {
             local,
             server_name: server_name.map(str::to_owned),
             uses_sentinel: false,
+            declined: None,
             since,
             database,
             is_resp3,
