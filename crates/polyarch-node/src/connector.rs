@@ -240,6 +240,12 @@ impl Connector {
         self.scope.service.upgrade().is_some_and(|service| service.view.has_quorum())
     }
 
+    /// Whether the thread that commits writes counts as failed. The availability does not show that.
+    #[doc(hidden)]
+    pub fn is_stuck(&self) -> bool {
+        self.scope.service.upgrade().is_some_and(|service| service.view.stalls.is_stuck())
+    }
+
     /// The number of members that the node reaches, including itself.
     #[doc(hidden)]
     pub fn reachable_members(&self) -> usize {

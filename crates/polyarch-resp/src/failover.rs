@@ -51,7 +51,7 @@ pub(crate) enum Need {
 impl Service {
     /// Whether a node names itself as the master.
     pub(crate) fn is_served_by(self, connector: &Connector) -> bool {
-        let accepts_writes = connector.availability() == Availability::ReadWrite;
+        let accepts_writes = connector.availability() == Availability::ReadWrite && !connector.is_stuck();
         accepts_writes && (self == Self::ActiveActive || connector.has_quorum())
     }
 }

@@ -88,8 +88,13 @@ fn a_stuck_leader_is_replaced() {
     let logs = [leader, other].map(|id| cluster.node(id).log());
     let count = |log: usize, text: &str| std::fs::read_to_string(&logs[log]).unwrap().matches(text).count();
     let leaders = count(1, "is the leader of term");
+    let mut sentinel = cluster.redis(leader);
     let _script = stall(&cluster, leader, 1);
     eventually("the log line", WITHIN, || (count(0, "is stuck") > 0).then_some(()));
+    for service in ["polyarch", "polyarch-certified"] {
+        let lookup = format!("SENTINEL get-master-addr-by-name {service}");
+        eventually("the node to name no master", WITHIN, || (sentinel.run(&lookup) == "nil").then_some(()));
+    }
     eventually("the next leader", WITHIN, || (count(1, "is the leader of term") > leaders).then_some(()));
     cluster.redis(other).expect("INCR n", "1");
 }
