@@ -195,9 +195,9 @@ impl Call {
     pub(crate) async fn read(&self, request: Request) -> Result<ResponseV3, Refusal> {
         let connection = self.connection()?;
         let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
-        let result =
-            connection.send_after(request, token, Duration::from_millis(self.timeout_ms.into())).await.v3().await;
-        if let Some(token) = token_of(&result) {
+        let timeout = Duration::from_millis(self.timeout_ms.into());
+        let result = connection.send_after(request, token.clone(), timeout).await.v3().await;
+        if let Some(token) = token_of(&result, &token) {
             *self.client.token.lock() = Some(token);
         }
         result
@@ -336,7 +336,8 @@ fn count_separators(json: &[u8]) -> usize {
     count
 }
 
-fn token_of(result: &Result<ResponseV3, Refusal>) -> Option<Bytes> {
+/// The session's token after a request that carried the token `carried`.
+fn token_of(result: &Result<ResponseV3, Refusal>, carried: &[u8]) -> Option<Bytes> {
     let token = match result.as_ref().map(ResponseV3::frozen).transpose()? {
         Ok(Response::Record { token, .. } | Response::Page { token, .. } | Response::Ids { token, .. }) => token,
         Ok(Response::Lifetime { token, .. } | Response::ConflictValue { token, .. }) => token,
@@ -345,7 +346,12 @@ fn token_of(result: &Result<ResponseV3, Refusal>) -> Option<Bytes> {
         Ok(Response::Token(new)) => &new.written.token,
         Ok(Response::Explained(explanation)) => &explanation.token,
         Ok(Response::Conflicts(page)) => &page.token,
-        Err(Refusal::Unreplicated { gtid: Some(gtid), .. }) => return Some(SessionToken::bytes_of_write(*gtid).into()),
+        Err(Refusal::Unreplicated { gtid: Some(gtid), .. }) => {
+            // A retry reports the first attempt's GTID, which does not depend on the session's later writes.
+            let mut token = SessionToken::from_bytes(carried).ok()?;
+            token.seen.reach(*gtid);
+            return Some(token.to_bytes().into());
+        }
         _ => return None,
     };
     Some(token.clone())

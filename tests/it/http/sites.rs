@@ -25,6 +25,22 @@ fn a_token_and_a_write_concern_wait_for_replication() {
 }
 
 #[test]
+fn an_unreplicated_retry_keeps_the_later_writes_of_the_session() {
+    let sites = Sites::start(2, "");
+    sites.partition(|| {
+        let one = sites.admin(1);
+        let key = Uuid::now_v7().to_string();
+        let once = one.with("Idempotency-Key", &key).with("Polyarch-Deciding-Member", "1");
+        let once = once.with("Polyarch-Write-Concern", "all").with("Polyarch-Timeout-Ms", "2000");
+        once.put("/keyspaces/lww/keys/first", "v").fails(504, "unreplicated");
+        let later = one.put("/keyspaces/lww/keys/later", "v");
+        let session = once.with("Polyarch-Token", later.header("polyarch-token"));
+        let retried = session.put("/keyspaces/lww/keys/first", "v").fails(504, "unreplicated");
+        assert_eq!(retried.header("polyarch-token"), later.header("polyarch-token"));
+    });
+}
+
+#[test]
 fn a_retry_at_another_node_takes_effect_once() {
     let sites = Sites::start(2, "");
     let key = Uuid::now_v7().to_string();
