@@ -83,6 +83,8 @@ fn the_backups_of_all_placements_restore_a_lost_node() {
     fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
     cluster.polyarch_with_input(restore, &archive_of(&["root", "placements/a"])).exits(6).says("placements: b");
     fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
+    cluster.polyarch_with_input(restore, &archive_of(&["root"])).exits(6).says("placements: a, b");
+    fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
     let archive = archive_of(&["root", "placements"]);
     cluster.polyarch_with_input(["verify", "-"], &archive).ok();
     cluster.polyarch_with_input(restore, &archive).ok();

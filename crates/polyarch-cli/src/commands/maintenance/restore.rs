@@ -252,12 +252,11 @@ impl Selection {
             }
         }
         let Plan { last, left_out, .. } = plan;
-        // Release 0.4 backed up only the root by default, and its placements were restored one by one.
-        let is_root_alone = last.list.is_none() && last.placements.is_empty();
         let listed = last.list.iter().flat_map(|list| list.all());
         let known: BTreeSet<PlacementName> = listed.chain(restored.advertised).collect();
         for name in known.into_iter().filter(|name| self.wants(name) && !self.has(name)) {
-            if is_root_alone {
+            // Scripts for release 0.4 restore the parts of an `--all-placements` directory one by one.
+            if last.has_beside(&name) {
                 note(&format!(
                     "this backup omits placement `{name}`; restore it with --placement before you start the node"
                 ));

@@ -14,7 +14,7 @@ use super::{archive, backup};
 use crate::failure::Failure;
 use crate::json::VerifyObject;
 use crate::json::placements::{PartObject, WholeObject};
-use crate::terminal::{Output, PathOrStdio, shell_word};
+use crate::terminal::{Output, PathOrStdio};
 
 const IDENTITY: &str = "identity.toml";
 

@@ -80,6 +80,13 @@ impl BackupSet {
         let listed = self.list.iter().flat_map(|list| &list.placements).filter_map(|name| name.parse().ok());
         listed.filter(|name: &PlacementName| !self.placements.contains_key(name))
     }
+
+    /// Whether this is the root's part of a larger directory, which also has a backup of the placement.
+    pub(crate) fn has_beside(&self, placement: &PlacementName) -> bool {
+        let is_root_alone = self.list.is_none() && self.placements.is_empty();
+        let beside = self.top.directory.join("..").join(PLACEMENTS).join(placement.as_str());
+        is_root_alone && BackupManifest::is_in(&beside)
+    }
 }
 
 impl PlacementList {
