@@ -1,6 +1,6 @@
 //! Searches of a node's log and of its audit trail.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc};

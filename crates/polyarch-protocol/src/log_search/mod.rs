@@ -15,9 +15,9 @@ use crate::api::history::{LogPage, LogQuery};
 use crate::cluster::catalog::{Catalog, SystemRecord};
 use crate::cluster::certification::{CERTIFIED_SERVER_ID, leader_key};
 use crate::model::keyspace::KeyspaceId;
-use crate::model::write_set::{WriteSet, WriteSetError};
+use crate::model::write_set::{Change, Effect, WriteSet, WriteSetError};
 use crate::storage::{LogBatch, LogPosition, LogReadError, LogSource};
-use summary::Summarizer;
+use summary::{Summarizer, dropped_keyspace};
 
 /// Bytes of the log that are read at a time.
 const STEP_BYTES: usize = 256 << 10;
@@ -27,6 +27,8 @@ const PAGE_WRITES_MAX: usize = 1_000;
 const PAGE_KEY_BYTES_MAX: usize = 256 << 10;
 /// The number of recent leaderships whose leader is remembered.
 const LEADERS_MAX: usize = 16;
+/// The number of recent drops that are remembered.
+const DROPS_MAX: usize = 16;
 
 /// The state of a search between two pages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,12 +39,14 @@ pub struct LogSearch {
     complete_since_ms: Option<u64>,
     /// Certified epochs, each with the server id of its leader.
     leaders: Vec<(u32, u32)>,
+    /// Keyspaces whose drop the search has passed. Their later deletes are the sweeper's, not a client's.
+    dropped: Vec<KeyspaceId>,
 }
 
 impl LogSearch {
     /// A search of the log up to `end`.
     pub fn new(end: LogPosition) -> Self {
-        Self { next: LogPosition::default(), end, complete_since_ms: None, leaders: Vec::new() }
+        Self { next: LogPosition::default(), end, complete_since_ms: None, leaders: Vec::new(), dropped: Vec::new() }
     }
 
     /// Whether the last page was returned.
@@ -109,10 +113,24 @@ impl LogSearch {
             }
             if period.contains(&hlc.millis()) {
                 let server_id = self.writer_of(dot, summarizer.catalog);
-                page.writes.extend(summarizer.summarize(&WriteSet::decode(bytes)?, server_id));
+                let mut write_set = WriteSet::decode(bytes)?;
+                write_set.changes.retain(|change| !self.is_sweep(change));
+                page.writes.extend(summarizer.summarize(&write_set, server_id));
+                write_set.changes.iter().filter_map(dropped_keyspace).for_each(|keyspace| self.note_drop(keyspace));
             }
         }
         Ok(())
+    }
+
+    fn is_sweep(&self, change: &Change) -> bool {
+        change.effect == Effect::Delete && self.dropped.contains(&change.keyspace)
+    }
+
+    fn note_drop(&mut self, keyspace: KeyspaceId) {
+        if self.dropped.len() == DROPS_MAX {
+            self.dropped.remove(0);
+        }
+        self.dropped.push(keyspace);
     }
 
     /// A leadership begins with the leader's record.

@@ -146,7 +146,7 @@ fn is_content(change: &Change) -> bool {
     }
 }
 
-fn dropped_keyspace(change: &Change) -> Option<KeyspaceId> {
+pub(super) fn dropped_keyspace(change: &Change) -> Option<KeyspaceId> {
     if change.keyspace != KeyspaceId::SYSTEM || change.effect == Effect::Delete {
         return None;
     }
