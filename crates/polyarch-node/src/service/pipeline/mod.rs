@@ -217,7 +217,9 @@ impl<T: Transport> Pipeline<T> {
             Start::Hold => self.held = Some(Held { request, class, permit, token: None, since: Instant::now() }),
             Start::Send => {
                 let tag = self.take_tag();
-                let written_since = (class.execution == Execution::Routed).then(Instant::now);
+                // The class of a read does not show that it is routed to the leader of a certified database.
+                let is_commands = matches!(request.request, RequestV3::Frozen(Request::Commands(_)));
+                let written_since = (class.execution == Execution::Routed || is_commands).then(Instant::now);
                 let is_read = class.verb == super::authorize::Verb::Read;
                 self.order.push_sent(Sent { tag: tag.request, id, written_since, is_read, _permit: permit });
                 if let Some(request) = request.request.frozen() {
