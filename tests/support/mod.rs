@@ -452,6 +452,13 @@ impl ClusterNode {
         programs::send_signal(signal, self.pid().expect("the node runs"));
     }
 
+    /// Sends `STOP`, and waits until no thread runs any more.
+    pub(crate) fn pause(&self) {
+        self.signal("STOP");
+        let pid = self.pid().expect("the node runs");
+        eventually("the paused node", START_MAX, || programs::is_stopped(pid).then_some(()));
+    }
+
     /// Waits until its process has ended.
     pub(crate) fn wait(&mut self, within: Duration) -> ExitStatus {
         let mut process = self.process.take().expect("the node runs");

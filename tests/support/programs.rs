@@ -22,3 +22,14 @@ pub(crate) fn send_signal(signal: &str, pid: u32) {
     let status = unsafe { libc::kill(pid, number) };
     assert_eq!(status, 0, "SIG{signal} to process {pid}: {}", std::io::Error::last_os_error());
 }
+
+/// Whether a signal has stopped all threads of a child process.
+#[expect(unsafe_code, reason = "the standard library waits only for the end of a process")]
+pub(crate) fn is_stopped(pid: u32) -> bool {
+    // SAFETY: zero is a valid `siginfo_t`, and `waitid` writes only to it.
+    unsafe {
+        let mut info: libc::siginfo_t = std::mem::zeroed();
+        libc::waitid(libc::P_PID, pid, &raw mut info, libc::WSTOPPED | libc::WNOHANG | libc::WNOWAIT);
+        info.si_code == libc::CLD_STOPPED
+    }
+}

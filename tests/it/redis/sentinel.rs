@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufStream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufStream};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::WITHIN;
@@ -126,12 +126,14 @@ async fn sentinel_clients_stay_through_an_election_and_leave_a_node_without_a_qu
     await_reply(&mut sentinel, FIND_CERTIFIED, &own);
 
     // A worker gives up on its paused node, which later finds the worker's pop.
-    let mut worker = client_of(&cluster, node);
-    worker.expect("CLIENT SETNAME impatient", "OK");
+    let mut worker = TcpStream::connect(cluster.gateway(node, "redis")).await.unwrap();
+    worker.write_all(b"SELECT 1\r\nCLIENT SETNAME impatient\r\n").await.unwrap();
+    worker.read_exact(&mut [0; "+OK\r\n+OK\r\n".len()]).await.unwrap();
     assert!(sentinel.run("CLIENT LIST").contains("name=impatient"));
-    cluster.node(node).signal("STOP");
-    worker.send("BRPOP kept 0");
-    drop(worker);
+    cluster.node(node).pause();
+    worker.write_all(b"BRPOP kept 0\r\n").await.unwrap();
+    // A drop would not end the connection while another test's new process still shares the socket.
+    worker.shutdown().await.unwrap();
     client_of(&cluster, leader).expect("LPUSH kept job", "1");
     cluster.node(node).signal("CONT");
     eventually("the worker's end", WITHIN, || (!sentinel.run("CLIENT LIST").contains("name=impatient")).then_some(()));

@@ -303,8 +303,7 @@ mod tests {
     fn an_alarm_refers_to_its_documentation() {
         let full = AlarmView { since_ms: Some(1_764_950_400_000), ..alarm("disk-full", "the disk is full".to_owned()) };
         let text = described(2, None, &full, Style::new());
-        let start =
-            "ALARM disk-full  node 2 since 2025-12-05T16:00:00.000Z\n  the disk is full\n  action: Free disk space";
+        let start = "ALARM disk-full  node 2 since 2025-12-05T16:00:00.000Z\n  the disk is full\n  action: Delete keys";
         assert!(text.starts_with(start) && text.ends_with("details: polyarch alarms --explain disk-full"), "{text}");
         let unknown = described(2, None, &alarm("newer", String::new()), Style::new());
         assert!(unknown.contains("docs/operations/alarms.md#newer"), "{unknown}");
