@@ -183,7 +183,7 @@ pub fn encode_resp(value: &Value, is_resp3: bool, cursor_of: &dyn Fn(Bytes) -> u
             items.iter().for_each(|item| encode_resp(item, is_resp3, cursor_of, output));
         }
         Value::Published { reply, .. } | Value::Flushed { reply, .. } => {
-            encode_resp(reply, is_resp3, cursor_of, output)
+            encode_resp(reply, is_resp3, cursor_of, output);
         }
         Value::Page { items, next } => {
             header(output, '*', 2);

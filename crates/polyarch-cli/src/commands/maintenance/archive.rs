@@ -103,7 +103,7 @@ pub(super) fn manifests(mut file: &File) -> io::Result<Vec<(BackupManifest, u64)
     let mut ends = BTreeMap::new();
     for entry in archive.entries_with_seek()? {
         let entry = entry?;
-        match place_of(&entry.path()?.into_owned()) {
+        match place_of(&entry.path()?) {
             Some((placement, SNAPSHOT)) => {
                 ends.insert(placement, entry.raw_file_position().saturating_add(entry.size()));
             }
