@@ -52,7 +52,7 @@ function row(user, isSelf, changed) {
     const name = visible(user.name);
     const grants = user.grants.map((grant) => h('p', {}, `${grant.access} `, h('code', {}, visible(grant.keyspace)),
         prefixText(grant) && [', keys ', h('code', {}, `${prefixText(grant)}…`)]));
-    const tokens = user.tokens.map((token) => h('div', { class: 'row', 'data-key': token.id },
+    const tokens = user.tokens.map((token) => h('div', { class: 'row token', 'data-key': token.id },
         h('span', { class: 'writer' }, visible(token.label) || token.id, hint(timeText(token.created_ms))),
         button('Revoke', () => revokeToken(user, token, changed), { 'aria-label': `Revoke ${token.id} of ${name}` })));
     const title = h('div', { class: 'row' },

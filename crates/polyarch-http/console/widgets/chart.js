@@ -81,7 +81,7 @@ export function chartCard(chart, height, signal) {
         const sample = pointed ?? points.at(-1);
         update(legend, pointed && hint(timeText(pointed.time_ms ?? 0)), lines.map(({ label, tone, field }) => {
             const value = sample?.[field];
-            if (typeof value !== 'number') return badge(`no ${label}`);
+            if (typeof value !== 'number') return badge(`no ${label}`, tone);
             return badge(`${format(value)} ${label}`, value > (threshold ?? Infinity) ? 'warn' : tone);
         }));
     }
