@@ -39,7 +39,7 @@ export function submit(label) {
 }
 
 /**
- * A form that keeps its input and shows the error if `action` fails.
+ * A form that keeps its input and shows the error if `action` fails. Its `reset()` removes only the error.
  * @param {() => unknown} action
  * @param {Children} content
  */
@@ -55,7 +55,12 @@ export function form(action, ...content) {
             errors.scrollIntoView({ block: 'nearest' });
         });
     }
-    return h('form', { class: 'stack', onsubmit }, ...content, errors);
+    /** @param {Event} event */
+    function onreset(event) {
+        event.preventDefault();
+        show(errors);
+    }
+    return h('form', { class: 'stack', onsubmit, onreset }, ...content, errors);
 }
 
 /** @type {(label: string, control: HTMLElement) => HTMLElement} */

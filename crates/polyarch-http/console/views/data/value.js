@@ -26,6 +26,7 @@ export function valuePart(target) {
     const editor = valueEditor({}, isDocument);
     const news = h('div', { class: 'stack', 'aria-live': 'polite' });
     const saveButton = submit('Save');
+    const element = form(save, editor.element, news, h('div', { class: 'row end' }, saveButton));
     /** @type {Entry} */
     let current = { siblings: [], context: null };
     /** The version that the edit may replace: the one in the editor, or a later one that the user has accepted. */
@@ -44,20 +45,28 @@ export function valuePart(target) {
         editor.show(current.siblings.at(-1) ?? { value: isDocument ? '{}' : '' });
         render();
     }
+    function giveUp() {
+        discard();
+        element.reset();
+        saveButton.focus();
+    }
     function keep() {
         accepted = current;
         render();
+        element.reset();
         saveButton.focus();
     }
     function render() {
         saveButton.textContent = current.siblings.length > 1 ? `Replace ${current.siblings.length} values` : 'Save';
         const changes = changedFields(accepted, current, isDocument);
         if (changes.length === 0) return update(news);
-        const verb = current.siblings.length > 0 ? 'changed' : 'deleted';
-        const choices = h('div', { class: 'row' }, button('Keep my edit', keep), button('Discard my edit', discard));
+        const warning = current.siblings.length > 0
+            ? 'The value was changed during your edit.'
+            : 'The key was deleted or has expired during your edit. Saving would create it without a deadline.';
+        const choices = h('div', { class: 'row' }, button('Keep my edit', keep), button('Discard my edit', giveUp));
         update(news,
             clashes().length > 0
-                ? notice('warn', `The value was ${verb} during your edit.`, choices)
+                ? notice('warn', warning, choices)
                 : notice('info', 'Other fields were changed during your edit. Saving keeps them.'),
             changeList(current, changes));
     }
@@ -105,7 +114,7 @@ export function valuePart(target) {
         else discard();
     }
     editor.element.addEventListener('input', () => news.hasChildNodes() && render());
-    return { element: form(save, editor.element, news, h('div', { class: 'row end' }, saveButton)), load, isEdited };
+    return { element, load, isEdited };
 }
 
 /** @type {(entry: Entry, paths: string[]) => HTMLElement} */
