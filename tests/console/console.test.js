@@ -151,6 +151,27 @@ describe('the console', () => {
         await button(page, 'Remove old').click();
         await confirm(page, 'Remove');
         await cluster.expectValues(set, ['new']);
+        await closed(page);
+        await see(region(page, 'tags'), '1 member');
+        await button(page, 'Delete').click();
+        await cluster.write(1, { ...set, add: ['unseen'] });
+        await confirm(page, 'Delete');
+        await see(page.getByRole('alert'), 'has changed');
+        await page.getByLabel('Also if it has changed').check();
+        await confirm(page, 'Delete');
+        await cluster.expectValues(set, []);
+    });
+
+    scenario('opens a value that is too long to explain', async (open) => {
+        await cluster.redis(`EVAL "return redis.call('SET', KEYS[1], string.rep('x', 9000000))" 1 huge`);
+        const page = await open(1, dataPath({ keyspace: 'redis-0' }));
+        await link(page, 'huge').waitFor();
+        // The browser would take long to lay out the text.
+        await page.locator('.detail').evaluate((detail) => (detail.hidden = true));
+        await link(page, 'huge').click();
+        assert.equal(await page.locator('textarea').evaluate((area) => area.value.length), 9_000_000);
+        await page.close();
+        await cluster.redis('DEL huge');
     });
 
     scenario('sets and clears the expiry of an unchanged document', async (open) => {

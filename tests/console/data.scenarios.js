@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { button, field, link, region } from './browser.js';
 import { eventually } from './cluster.js';
-import { closed, confirm, dataPath, look, markup, modal, see, tabAndPress, tabAndType } from './scenario.js';
+import { closed, confirm, dataPath, idle, look, markup, modal, see, tabAndPress, tabAndType } from './scenario.js';
 
 /** A deadline in the year 2100. */
 const DEADLINE_MS = 4_102_444_800_000;
@@ -32,7 +32,7 @@ export function redisScenarios(scenario, cluster, database) {
         await see(page, /Expires at .*(2099|2100)/);
         await field(page, 'Value').fill('mine');
         await button(page, 'Save').click();
-        await see(page, 'Saved.');
+        await idle(page);
         assert.deepEqual(await redis('GET lock', 'PEXPIRETIME lock'), ['mine', DEADLINE_MS]);
 
         await field(page, 'Value').fill('late');
@@ -43,6 +43,7 @@ export function redisScenarios(scenario, cluster, database) {
         assert.deepEqual([await field(page, 'Value').inputValue(), ...await redis('GET lock')], ['late', 'second']);
         await button(page, 'Discard my edit').click();
         assert.equal(await field(page, 'Value').inputValue(), 'second');
+        assert.doesNotMatch(await page.innerText('main'), /Nothing was saved/);
 
         await button(page, 'Deadline').click();
         await page.getByLabel('Never expire').check();
@@ -92,6 +93,7 @@ export function redisScenarios(scenario, cluster, database) {
             ['Edit 0', 'Save', 'LPOP queue'],
             ['Remove 0', 'Remove', 'LPUSH queue d'],
             ['Delete', 'Delete', 'RPUSH queue e'],
+            ['Delete', 'Delete', 'LSET queue 1 f'],
         ]) {
             const [elements] = await redis('LRANGE queue 0 -1');
             await eventually(() => cells(page, 2), elements);
@@ -102,7 +104,42 @@ export function redisScenarios(scenario, cluster, database) {
             await see(modal(page).getByRole('alert'), 'has changed');
             await confirm(page, 'Cancel');
         }
-        assert.deepEqual(await redis('LRANGE queue 0 -1'), [['d', 'b', 'c', 'e']]);
+        assert.deepEqual(await redis('LRANGE queue 0 -1'), [['d', 'f', 'c', 'e']]);
+
+        // The new element is not on the open page.
+        await redis(`RPUSH queue ${repeated(30, String)}`);
+        await see(region(page, 'queue'), '34 elements');
+        await eventually(async () => (await cells(page, 2)).length, 25);
+        await button(page, 'Delete').click();
+        await redis('RPUSH queue g');
+        await confirm(page, 'Delete');
+        await see(modal(page).getByRole('alert'), 'has changed');
+        await page.getByLabel('Also if it has changed').check();
+        await confirm(page, 'Delete');
+        await closed(page);
+        assert.deepEqual(await redis('EXISTS queue'), [0]);
+    });
+
+    scenario('shows the first elements while a page waits for the index', async (open) => {
+        // A read of a key ends after 256 KiB.
+        const long = 'x'.repeat(50_000);
+        const writes = (write) => Array.from({ length: 8 }, (_, at) => write(at + 1));
+        await redis(...writes((at) => `RPUSH slow-list ${long}${at}`),
+            ...writes((at) => `ZADD slow-zset ${at} m${at}${long}`),
+            ...writes((at) => `XADD slow-stream ${at}-0 "\\xff" ${long}`));
+        const page = await open(1, dataPath({ keyspace }));
+        for (const [key, first] of [['slow-list', 'xxx'], ['slow-zset', 'm1xxx'], ['slow-stream', '\\xff']]) {
+            let release;
+            const indexed = new Promise((resolve) => (release = resolve));
+            await page.route('**/v1/elements', (route) => indexed.then(() => route.fallback()));
+            await link(page, key).click();
+            await see(region(page, key), 'The node is indexing');
+            await see(region(page, key).locator('.elements'), first);
+            if (key === 'slow-stream') await look(page, `${keyspace}-indexing`);
+            release();
+            await button(region(page, key), 'Add element').waitFor();
+            assert.equal(await page.locator('.elements tbody tr').count(), 8);
+        }
     });
 
     scenario('browses folders, pages a list and edits it with the keyboard alone', async (open) => {
@@ -198,7 +235,7 @@ export function nativeScenarios(scenario, cluster, { lww, doc, ttl }) {
             const page = await open(1, dataPath(key));
             await field(region(page, '\\xff\\x00>'), `Value (${label})`).waitFor();
             await button(page, 'Save').click();
-            await see(page, 'Saved.');
+            await idle(page);
             const after = await cluster.read(1, key);
             assert.notEqual(after.siblings[0].gtid, before.siblings[0].gtid);
             assert.equal(after.expires_ms, before.expires_ms);
@@ -223,6 +260,7 @@ export function nativeScenarios(scenario, cluster, { lww, doc, ttl }) {
         await tabAndPress(button(page, 'Save'), 'Enter');
         await cluster.expectValues(key, [text('"note":"gift","state":"paid"')]);
 
+        await idle(page);
         await eventually(async () => (await editor.inputValue()).includes('gift'), true);
         await editor.fill((await editor.inputValue()).replace('paid', 'sent'));
         await cluster.write(1, { ...key, patch: { state: 'cancelled' } });

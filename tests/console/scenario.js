@@ -13,6 +13,8 @@ export const see = (scope, text) => scope.getByText(text).filter({ visible: true
 export const modal = (page) => page.getByRole('dialog');
 export const confirm = (page, verb) => button(modal(page), verb).click();
 export const closed = (page) => modal(page).waitFor({ state: 'detached' });
+/** Waits until no action is running. Its message is shown too briefly for a slow machine. */
+export const idle = (page) => page.locator('[aria-busy]').first().waitFor({ state: 'detached' });
 export const dataPath = (key) => `data?${new URLSearchParams(key)}`;
 
 /** Returns a function that defines a test whose pages share their cookies. A page that records a problem fails it. */

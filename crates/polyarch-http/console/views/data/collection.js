@@ -1,14 +1,23 @@
 // The elements of a collection as a paged table, and the dialogs that change them.
 
-/** @import { Item } from '../../types.js' */
+/** @import { Entry, Item } from '../../types.js' */
 /** @import { Part, State, Target } from './entry.js' */
 /** @typedef {{ items: Item[], next: string | null }} Page */
+/**
+ * A collection as the value of its key.
+ * @typedef {object} Summary
+ * @property {string} [type]
+ * @property {boolean} [truncated]
+ * @property {string[]} [elements]
+ * @property {Record<string, string>} [members]
+ * @property {{ id: string, fields: (string | { hex: string })[] }[]} [entries]
+ */
 import { hasStatus, send } from '../../lib/api.js';
 import { asMember, nameAsValue } from '../../lib/bytes.js';
 import { h, update } from '../../lib/dom.js';
 import { nameText, shortened, timeText } from '../../lib/format.js';
 import { button, dialog, form, input, labelled, select } from '../../widgets/controls.js';
-import { empty, hint, table } from '../../widgets/layout.js';
+import { empty, hint, notice, table } from '../../widgets/layout.js';
 import { Pager } from '../../widgets/pager.js';
 import { preview, valueEditor } from '../../widgets/values.js';
 import { groupsPart } from './groups.js';
@@ -45,6 +54,8 @@ export function collectionPart(target, type) {
     let start = '';
     let exists = false;
     let limit = PAGE_ELEMENTS;
+    /** @type {Item[] | undefined} */
+    let shown;
 
     function jump() {
         start = startAt.value;
@@ -66,23 +77,63 @@ export function collectionPart(target, type) {
     async function load(state) {
         exists = state.description.type !== null;
         const { items, next } = await loadPage();
+        shown = items;
         const headings = session.mayWrite ? [...columns, ''] : columns;
         const none = empty('No elements', start || pager.after ? 'The collection ends before this position.' : '');
         update(rows, items.length > 0 ? table(headings, items.map((item) => row(target, type, item))) : none);
         update(footer, pager.controls(next));
         await groups?.load(state);
     }
+    function remember() {
+        const seen = shown && JSON.stringify(shown);
+        return async () => seen !== undefined && JSON.stringify((await loadPage()).items) !== seen;
+    }
     const toolbar = h('div', { class: 'row spread toolbar' },
         form(jump, h('div', { class: 'row bottom' }, startAt, h('button', {}, 'Go'))),
         session.mayWrite && button('Add element', () => addElement(target, type, exists)));
-    return { element: h('div', { class: 'stack' }, groups?.element, toolbar, rows, footer), load };
+    const element = h('div', { class: 'stack' }, groups?.element, toolbar, rows, footer);
+    const needsIndex = isRanked || type === 'stream';
+    return { element, load, remember, placeholder: needsIndex ? () => firstElements(target, type) : undefined };
+}
+
+/**
+ * The start of a large collection, from a read of its key, which needs no index. It has escapes in place of binary
+ * data, so it cannot be edited.
+ * @type {(target: Target, type: string) => Promise<HTMLElement | undefined>}
+ */
+async function firstElements({ place }, type) {
+    const [entry] = /** @type {{ items: Entry[] }} */ (await send('POST', '/read', { keys: [place] })).items;
+    /** @type {Summary} */
+    const summary = JSON.parse(entry.siblings.at(-1)?.value ?? '{}');
+    if (summary.type !== type || !summary.truncated) return undefined;
+    const rows = summaryItems(summary).slice(0, PAGE_ELEMENTS).map((item, index) =>
+        ({ key: `${index}`, cells: contentCells(type, item) }));
+    const order = type === 'zset' ? ' These members are not sorted by score yet.' : '';
+    return h('div', { class: 'stack' },
+        notice('info', `The node is indexing this collection. Paging and editing follow in a moment.${order}`),
+        h('div', { class: `elements of-${type}` }, table(COLLECTIONS[type].columns, rows)));
+}
+
+/** @type {(summary: Summary) => Item[]} */
+function summaryItems({ elements, members, entries = [] }) {
+    if (elements) return elements.map((value, index) => ({ name: `${index}`, value }));
+    if (members) return Object.entries(members).map(([name, value]) => ({ name, value }));
+    return entries.map(({ id, fields }) => {
+        const words = fields.map((word) => (typeof word === 'string' ? word : word.hex.replace(/../g, '\\x$&')));
+        return { name: id, fields: words.flatMap((name, at) => (at % 2 ? [] : [{ name, value: words[at + 1] }])) };
+    });
+}
+
+/** @type {(type: string, item: Item) => HTMLElement[]} */
+function contentCells(type, item) {
+    if (type === 'stream') return [entryId(item), entryFields(item)];
+    return type === 'set' ? [preview(nameAsValue(item))] : [preview(nameAsValue(item)), preview(item)];
 }
 
 /** @type {(target: Target, type: string, item: Item) => Parameters<typeof table>[1][number]} */
 function row(target, type, item) {
     const label = shortened(nameText(item), 60);
-    const cells = [type === 'stream' ? entryId(item) : preview(nameAsValue(item))];
-    if (type !== 'set') cells.push(type === 'stream' ? entryFields(item) : preview(item));
+    const cells = contentCells(type, item);
     if (target.session.mayWrite) {
         const isEditable = type !== 'set' && type !== 'stream';
         cells.push(h('div', { class: 'row actions' },

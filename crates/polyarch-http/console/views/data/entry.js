@@ -12,8 +12,15 @@
  * @property {(outcome: string) => Promise<void>} changed Reports a write.
  */
 /** @typedef {{ description: Description, entry?: Entry }} State A collection has no `entry`. */
-/** @typedef {{ element: HTMLElement, load: (state: State) => unknown, isEdited?: () => boolean }} Part */
-import { describe, hasStatus, poll, send } from '../../lib/api.js';
+/**
+ * @typedef {object} Part
+ * @property {HTMLElement} element
+ * @property {(state: State) => unknown} load
+ * @property {() => boolean} [isEdited]
+ * @property {() => Promise<HTMLElement | undefined>} [placeholder] What to show while the first `load` takes long.
+ * @property {() => () => Promise<boolean>} [remember] Returns a check of whether what is shown now has changed.
+ */
+import { ApiError, describe, hasStatus, poll, send } from '../../lib/api.js';
 import { h, show, update } from '../../lib/dom.js';
 import { keyText, lengthText, shortened, timeText } from '../../lib/format.js';
 import { button, toast } from '../../widgets/controls.js';
@@ -24,6 +31,7 @@ import { changeDeadline, deleteKey } from './lifetime.js';
 import { counterPart, valuePart } from './value.js';
 
 const POLL_MS = 2000;
+const PLACEHOLDER_AFTER_MS = 200;
 const TITLE_LENGTH_MAX = 500;
 
 /**
@@ -58,7 +66,8 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
             return /** @type {{ items: Entry[] }} */ (await send('POST', '/read', { keys: [place], explain })).items[0];
         } catch (error) {
             // An explanation has each value twice.
-            if (explain && hasStatus(error, 413)) return read(false);
+            const isTooLong = hasStatus(error, 413) || (error instanceof ApiError && error.code === 'record-too-long');
+            if (explain && isTooLong) return read(false);
             throw error;
         }
     }
@@ -82,8 +91,23 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
         render();
         if (hasNewType) recount();
         if (hasNewType && !isFirst) listChanged();
-        await current.part.load(state);
-        if (body.firstChild !== current.part.element) show(body, current.part.element);
+        await fill(current.part, state);
+    }
+    /** @type {(part: Part, state: State) => Promise<void>} */
+    async function fill(part, state) {
+        const isAwaited = () => current?.part === part && body.firstChild !== part.element;
+        async function bridge() {
+            // The load reports any error.
+            const placeholder = isAwaited() && await part.placeholder?.().catch(() => undefined);
+            if (placeholder && isAwaited()) show(body, placeholder);
+        }
+        const timer = setTimeout(bridge, PLACEHOLDER_AFTER_MS);
+        try {
+            await part.load(state);
+        } finally {
+            clearTimeout(timer);
+        }
+        if (isAwaited()) show(body, part.element);
     }
     async function count() {
         if (!state?.description.type || state.entry) return;
@@ -96,13 +120,14 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
         const { type, expires_ms } = state.description;
         const description = !entry && counted?.type === type ? counted : state.description;
         const shown = { description: { ...description, expires_ms }, entry };
+        const remove = () => deleteKey(target, shown, current?.part.remember?.());
         const mayChange = type !== null && session.mayWrite;
         const canExpire = keyspace.kind === 'redis' || !(keyspace.certified || /^(set|counter)$/.test(keyspace.kind));
         const canExplain = type !== null && !/^(set|counter)$/.test(keyspace.kind);
         update(actions,
             canExplain && button('Explain', toggle, { 'data-key': 'explain', 'aria-expanded': `${explains}` }),
             mayChange && canExpire && button('Deadline', () => changeDeadline(target, shown), { 'data-key': 'ttl' }),
-            mayChange && button('Delete', () => deleteKey(target, shown), { 'data-key': 'delete', class: 'danger' }));
+            mayChange && button('Delete', remove, { 'data-key': 'delete', class: 'danger' }));
         const never = canExpire && hint('No deadline');
         const deadline = expires_ms ? badge(`Expires at ${timeText(expires_ms)}`, 'warn') : never;
         update(facts,

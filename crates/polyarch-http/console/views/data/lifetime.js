@@ -1,7 +1,7 @@
 // The dialogs that delete a key or change its deadline. Each applies only to the key as it was shown.
 
 /** @import { State, Target } from './entry.js' */
-import { send, writeIfUnchanged } from '../../lib/api.js';
+import { describe, send, writeIfUnchanged } from '../../lib/api.js';
 import { asMember } from '../../lib/bytes.js';
 import { h } from '../../lib/dom.js';
 import { keyText, lengthText, timeText } from '../../lib/format.js';
@@ -10,20 +10,30 @@ import { hint } from '../../widgets/layout.js';
 
 const SECONDS_MAX = 2 ** 32 - 1;
 
-/** @type {(target: Target, state: State) => void} */
-export function deleteKey(target, state) {
+/** @type {(target: Target, state: State, pageHasChanged?: () => Promise<boolean>) => void} */
+export function deleteKey(target, state, pageHasChanged) {
     const { description, entry } = state;
-    const hasLength = target.keyspace.kind === 'redis' && !entry && description.length !== null;
-    const anyLength = input({ type: 'checkbox' });
+    const hasLength = !entry && description.length !== null;
+    const anyway = input({ type: 'checkbox' });
+    async function hasChanged() {
+        if (await pageHasChanged?.()) return true;
+        // The node compares the length of a Redis collection when it deletes it.
+        if (!hasLength || target.keyspace.kind === 'redis') return false;
+        const [{ length }] = await describe(target.keyspace.name, [target.place], true);
+        return length !== description.length;
+    }
     async function remove() {
-        const expected = hasLength && !anyLength.checked ? String(description.length) : undefined;
+        if (!anyway.checked && await hasChanged()) {
+            throw new Error('The collection has changed since it was shown, so nothing was deleted.');
+        }
+        const expected = hasLength && !anyway.checked ? String(description.length) : undefined;
         await write(target, state, { delete: true }, { action: 'delete', expected });
         await target.changed('Deleted.');
     }
-    const size = !entry && description.length !== null ? ` with its ${lengthText(description)}` : '';
+    const size = hasLength ? ` with its ${lengthText(description)}` : '';
     dialog('Delete this key?', 'Delete', remove,
         h('p', {}, h('code', {}, keyText(target.place)), ` will be deleted${size} on all members.`),
-        hasLength && h('label', { class: 'row' }, anyLength, 'Also if its length has changed'));
+        !entry && h('label', { class: 'row' }, anyway, 'Also if it has changed meanwhile'));
 }
 
 /** @type {(target: Target, state: State) => void} */
