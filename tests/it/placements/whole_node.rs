@@ -200,3 +200,10 @@ fn a_removal_covers_the_placements_and_spares_a_last_holder() {
     assert_eq!(cluster.status(1).unwrap()["peers"][0]["status"], "removed");
     assert_eq!(cluster.status_in("eu", 1).unwrap()["peers"][0]["status"], "removed");
 }
+
+#[test]
+fn a_drain_names_the_placement_whose_voters_must_change() {
+    let cluster = two_holders("");
+    cluster.at(1, "certify voters 1 --placement eu").ok();
+    cluster.at(1, "node drain 1 --all-placements").exits(6).says("add --placement eu to that command");
+}

@@ -181,7 +181,7 @@ impl Which {
             Err(Error::Refused(Refusal::MemberChange { status, .. })) if is_repeatable && is_done(status) => {
                 return Ok(None);
             }
-            result => result.map_err(not_changed)?,
+            result => result.map_err(|error| not_changed(error, &placement_option(&client)))?,
         };
         if waits {
             until_down(&client, self.server_id).await?;
@@ -265,10 +265,14 @@ async fn rejoin_client(connection: &Connection, server_id: u32) -> Result<Client
     Ok(connection.client.clone())
 }
 
-fn not_changed(error: Error) -> Failure {
+fn not_changed(error: Error, placement: &str) -> Failure {
     match error {
         Error::Refused(Refusal::MemberIs(MemberStatus::Removed)) => Failure::from(error)
             .hint("a removed member cannot reach the other members; choose another member with --node"),
+        // Without the option, the suggested command would change the voters of the root.
+        _ if !placement.is_empty() && error.to_string().contains("polyarch certify voters") => {
+            Failure::from(error).hint(format_args!("add{placement} to that command"))
+        }
         _ => error.into(),
     }
 }
