@@ -18,13 +18,14 @@ pub(super) struct FloodLimit {
     counts: BTreeMap<Kind, Count>,
 }
 
-/// What the entries of a summary have in common. Actions and outcomes are constants, so their number is bounded.
+/// What the entries of a summary have in common. Actions, outcomes and protocols are constants, so their number is bounded.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
     action: String,
     outcome: String,
     user: Option<String>,
     address: Option<IpAddr>,
+    via: Option<String>,
     has_gtid: bool,
 }
 
@@ -89,6 +90,7 @@ impl Kind {
             outcome: entry.outcome.clone(),
             user: entry.user.clone(),
             address: entry.address,
+            via: entry.via.clone(),
             has_gtid: entry.gtid.is_some(),
         }
     }

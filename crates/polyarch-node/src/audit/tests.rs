@@ -17,6 +17,23 @@ fn entries(trail: &AuditTrail, action: &str) -> Vec<AuditEntry> {
 }
 
 #[test]
+fn the_floods_of_two_gateways_are_counted_separately() {
+    let directory = tempfile::tempdir().unwrap();
+    let trail = AuditTrail::new(directory.path());
+    for (via, count) in [("http", 20), ("redis", 1)] {
+        let source = Source::remote(Some(via), [127, 0, 0, 1].into());
+        for _ in 0..count {
+            trail.record(Category::Rejections, source.entry(None, "login", String::new()));
+        }
+    }
+    let logins = entries(&trail, "login");
+    let count = |via: &str| -> u64 {
+        logins.iter().filter(|entry| entry.via.as_deref() == Some(via)).map(|entry| entry.count).sum()
+    };
+    assert_eq!((count("http"), count("redis")), (20, 1));
+}
+
+#[test]
 fn a_flood_from_many_addresses_is_counted_exactly_in_few_lines() {
     let directory = tempfile::tempdir().unwrap();
     let trail = AuditTrail::new(directory.path());
