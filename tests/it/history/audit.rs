@@ -90,4 +90,8 @@ fn a_certified_flush_is_audited_where_it_arrived_and_found_with_its_leader() {
     found.retain(|write| write["op"] == "write");
     assert_eq!(columns(&found, &["server_id", "key"]), ["1 a", "1 a"]);
     assert_eq!(columns(&found, &["gtid"]), columns(&flushes, &["gtid"]));
+
+    cluster.redis(2).expect("SELECT 1; SET a 1; FLUSHALL", "OK; OK; OK");
+    let outcomes = columns(&trail(&cluster, 2, "--action flush"), &["outcome"]);
+    assert_eq!(outcomes, ["ok"; 2 + 16], "one for each database, and no rejection");
 }

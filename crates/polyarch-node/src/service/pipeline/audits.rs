@@ -6,6 +6,7 @@ use std::sync::Arc;
 use polyarch_crdt::Dot;
 use polyarch_protocol::client::{Refusal, RefusalOutcome, Request, Response};
 use polyarch_protocol::history::AuditEntry;
+use polyarch_protocol::redis::{DatabaseId, Mode};
 use polyarch_redis::Value;
 
 use crate::audit::actions::Action;
@@ -29,6 +30,10 @@ pub(super) struct Audited {
     entry: AuditEntry,
     /// The indexes of the flushes among Redis commands.
     flushes: Vec<usize>,
+    /// Whether it is a `FLUSHALL` outside a transaction.
+    is_flush_all: bool,
+    /// Whether further requests replace this one, and are recorded instead.
+    is_replaced: bool,
 }
 
 impl Audits {
@@ -43,6 +48,8 @@ impl Audits {
         if let Request::Commands(commands) = request {
             let invocations = commands.invocations().iter().enumerate();
             audited.flushes = invocations.filter(|(_, (_, one))| one.is_flush()).map(|(index, _)| index).collect();
+            audited.is_flush_all =
+                matches!(commands.mode, Mode::Single) && audited.flushes.len() == DatabaseId::all().count();
         }
         Some(audited)
     }
@@ -75,7 +82,14 @@ impl Audits {
 
     fn audited(&self, action: Action) -> Audited {
         let entry = self.source.entry(Some(&self.client.name), action.name, action.detail);
-        Audited { trail: self.trail.clone(), category: action.category, entry, flushes: Vec::new() }
+        Audited {
+            trail: self.trail.clone(),
+            category: action.category,
+            entry,
+            flushes: Vec::new(),
+            is_flush_all: false,
+            is_replaced: false,
+        }
     }
 }
 
@@ -109,6 +123,10 @@ impl Audited {
     fn fail(&mut self, refusal: &Refusal) {
         match refusal {
             Refusal::Unreplicated { gtid, .. } => self.succeed(*gtid),
+            // The gateway then flushes one database after another.
+            Refusal::MixedTransaction { .. } | Refusal::CertifiedDeleteTooLarge if self.is_flush_all => {
+                self.is_replaced = true;
+            }
             _ if refusal.outcome() == RefusalOutcome::NoEffect => self.reject(refusal.code()),
             _ => refusal.code().clone_into(&mut self.entry.outcome),
         }
@@ -126,6 +144,8 @@ impl Audited {
 
 impl Drop for Audited {
     fn drop(&mut self) {
-        self.trail.record(self.category, std::mem::take(&mut self.entry));
+        if !self.is_replaced {
+            self.trail.record(self.category, std::mem::take(&mut self.entry));
+        }
     }
 }
