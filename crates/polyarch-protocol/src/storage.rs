@@ -93,9 +93,9 @@ pub trait Records {
 pub enum ReserveUse {
     /// The reserve stays free.
     Nothing,
-    /// The write sets of other members and certified write sets, through which their deletes arrive.
+    /// The write sets of other members, through which their deletes arrive.
     Replication,
-    /// This node's deletes and administrative writes.
+    /// This node's deletes and administrative writes, and certified deletes.
     Deletes,
 }
 

@@ -52,8 +52,8 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
         await_reply(&mut certified, "MSET a 1 b 2", "OK");
         let mut redis = cluster.redis(1);
         assert!(fill(&mut redis, &mut rng) > 2);
-        // Keeps the node full if the backend releases some space.
-        disk.take(8);
+        // Less than half of the reserve is free, as after a large checkpoint.
+        disk.take(36);
 
         redis.rejects("SET new value", "OOM");
         certified.rejects("SET new value", "OOM");
@@ -62,8 +62,7 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
         eventually("readiness", WITHIN, is_ready);
 
         redis.expect("STRLEN key-0; DEL key-0; EXISTS key-0", &format!("{FILLER_BYTES}; 1; 0"));
-        eventually("a certified delete", WITHIN, || certified.run("DEL a").parse::<u8>().ok());
-        await_reply(&mut certified, "EXISTS a b", "1");
+        certified.expect("GET a; DEL a; EXISTS a b; FLUSHDB; DBSIZE", "1; 1; 1; OK; 0");
         cluster.at(1, "delete k a").ok();
         cluster.at(1, "keyspace truncate k --yes").ok();
         cluster.at(1, "keyspace drop k --yes").ok();

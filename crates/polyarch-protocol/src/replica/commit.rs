@@ -33,8 +33,7 @@ impl<S: Storage> Replica<S> {
         bytes: &Bytes,
         now: Now,
     ) -> Result<ApplySummary, StorageError> {
-        let is_own = self.writes.open_origin() == Some(write_set.dot.origin);
-        self.storage.use_reserve(self.faults.reserve_use(is_own));
+        self.storage.use_reserve(self.reserve_use(write_set));
         let end = self.storage.append(bytes, &self.frontier.heads)?;
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;

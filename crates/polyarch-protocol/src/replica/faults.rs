@@ -5,8 +5,18 @@
 
 use super::{Now, Output, Replica};
 use crate::api::event::Event;
+use crate::cluster::certification::CERTIFIED_SERVER_ID;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::WriteSet;
 use crate::replication::LinkId;
 use crate::storage::{ReserveUse, Storage, StorageError};
+
+/// Whether a write set has only deletes, their receipts, and changes of the catalog such as a truncation.
+pub(super) fn adds_no_data(write_set: &WriteSet) -> bool {
+    write_set.changes.iter().all(|change| {
+        change.effect.value().is_none() || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
+    })
+}
 
 /// The disk is full.
 #[derive(Debug)]
@@ -19,6 +29,14 @@ struct Full {
     replicated_bytes: usize,
     /// Whether replication continues in the reserve.
     is_replicating: bool,
+    /// The purpose and length of a committed certified write set that did not fit.
+    uncertified: Option<(ReserveUse, usize)>,
+}
+
+impl Full {
+    fn new(reason: String, write_set_bytes: usize, is_replicating: bool) -> Self {
+        Self { reason, write_set_bytes, replicated_bytes: 0, is_replicating, uncertified: None }
+    }
 }
 
 /// The storage faults that currently stop writes.
@@ -39,18 +57,9 @@ impl Faults {
         self.full.as_ref().map(|full| full.reason.as_str())
     }
 
-    /// How much of the reserve a write set may use. `is_own`: whether this process has just written it.
-    pub(super) fn reserve_use(&self, is_own: bool) -> ReserveUse {
-        match self.full {
-            None => ReserveUse::Nothing,
-            Some(_) if is_own => ReserveUse::Deletes,
-            Some(_) => ReserveUse::Replication,
-        }
-    }
-
     /// Records a full disk without stopping replication, so that a delete can use the reserve immediately.
     pub(super) fn open_reserve(&mut self, reason: String, write_set_bytes: usize) {
-        self.full = Some(Full { reason, write_set_bytes, replicated_bytes: 0, is_replicating: true });
+        self.full = Some(Full::new(reason, write_set_bytes, true));
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
@@ -77,6 +86,30 @@ impl<S: Storage> Replica<S> {
     /// Whether the disk is too full even for the write sets of other members.
     pub(super) fn is_too_full_to_replicate(&self) -> bool {
         self.faults.full.as_ref().is_some_and(|full| !full.is_replicating)
+    }
+
+    /// Whether the disk is too full even for certified deletes.
+    pub(super) fn is_too_full_to_certify(&self) -> bool {
+        self.faults.full.as_ref().is_some_and(|full| full.uncertified.is_some() || !self.storage.has_reserve())
+    }
+
+    /// How much of the reserve a write set may use. On a full disk, this node writes and proposes only deletes.
+    pub(super) fn reserve_use(&self, write_set: &WriteSet) -> ReserveUse {
+        if !self.is_full() {
+            return ReserveUse::Nothing;
+        }
+        let origin = write_set.dot.origin;
+        let is_own = [self.writes.open_origin(), self.leading_origin()].contains(&Some(origin));
+        let is_certified_delete = origin.server_id == CERTIFIED_SERVER_ID && adds_no_data(write_set);
+        if is_own || is_certified_delete { ReserveUse::Deletes } else { ReserveUse::Replication }
+    }
+
+    /// Stops certification on a full disk, until there is space for this write set.
+    pub(super) fn stop_certifying(&mut self, write_set: &WriteSet, len: usize) {
+        let purpose = self.reserve_use(write_set);
+        if let Some(full) = &mut self.faults.full {
+            full.uncertified = Some((purpose, len));
+        }
     }
 
     /// Handles the result of committing a peer's write set of `len` bytes. A storage failure ends all writing, and a
@@ -113,7 +146,7 @@ impl<S: Storage> Replica<S> {
             full.is_replicating = false;
         } else {
             self.event(Event::DiskFull { reason: reason.clone() });
-            self.faults.full = Some(Full { reason, write_set_bytes, replicated_bytes: 0, is_replicating: false });
+            self.faults.full = Some(Full::new(reason, write_set_bytes, false));
         }
         self.replan(now);
     }
@@ -126,16 +159,24 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Resumes all writes, or else replication, if there is space for it.
+    /// Resumes all writes, or else replication and certification, if there is space.
     fn resume_with_space(&mut self) -> Result<(), StorageError> {
         let Some(full) = &mut self.faults.full else { return Ok(()) };
         self.storage.use_reserve(ReserveUse::Nothing);
         if self.storage.has_room(full.write_set_bytes, &self.frontier.heads)? {
             self.faults.full = None;
             self.event(Event::DiskHasRoom);
-        } else if !full.is_replicating && self.storage.has_reserve() {
-            self.storage.use_reserve(ReserveUse::Replication);
-            full.is_replicating = self.storage.has_room(full.replicated_bytes, &self.frontier.heads)?;
+        } else if self.storage.has_reserve() {
+            if !full.is_replicating {
+                self.storage.use_reserve(ReserveUse::Replication);
+                full.is_replicating = self.storage.has_room(full.replicated_bytes, &self.frontier.heads)?;
+            }
+            if let Some((purpose, len)) = full.uncertified {
+                self.storage.use_reserve(purpose);
+                if self.storage.has_room(len, &self.frontier.heads)? {
+                    full.uncertified = None;
+                }
+            }
         }
         Ok(())
     }

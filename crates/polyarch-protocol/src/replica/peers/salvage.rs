@@ -14,7 +14,7 @@ impl<S: Storage> Replica<S> {
     /// Applies those write sets, from a repair or from Raft, whose dependencies are applied.
     pub(in crate::replica) fn apply_if_due(&mut self, write_sets: &[Bytes], now: Now) {
         for bytes in write_sets {
-            if self.is_full() || self.has_failed() {
+            if self.is_too_full_to_certify() || self.has_failed() {
                 return;
             }
             // A write set of a newer version waits for an upgrade.
@@ -26,7 +26,7 @@ impl<S: Storage> Replica<S> {
             }
             let result = self.commit_remote(&write_set, bytes, now);
             if self.is_stopped_by(result, bytes.len(), now) {
-                return;
+                return self.stop_certifying(&write_set, bytes.len());
             }
         }
         self.take_waiting(now);

@@ -5,15 +5,10 @@ use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, SessionToken, seeded_bug};
 use super::Epoch;
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
-use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, Dependencies, WriteSet};
+use crate::replica::faults::adds_no_data;
 use crate::replica::{Now, Replica};
 use crate::storage::{Storage, StorageError};
-
-/// Whether a change is a delete, the receipt of one, or a change of the catalog such as a truncation.
-fn adds_no_data(change: &Change) -> bool {
-    change.effect.value().is_none() || [KeyspaceId::SYSTEM, KeyspaceId::RECEIPTS].contains(&change.keyspace)
-}
 
 impl<S: Storage> Replica<S> {
     /// Commits changes as a write set of this process's epoch.
@@ -32,7 +27,7 @@ impl<S: Storage> Replica<S> {
         if let Err(StorageError::Full(reason)) = &result
             && !self.is_full()
             && self.storage.has_reserve()
-            && write_set.changes.iter().all(adds_no_data)
+            && adds_no_data(&write_set)
         {
             self.event(Event::DiskFull { reason: reason.clone() });
             self.faults.open_reserve(reason.clone(), bytes.len());

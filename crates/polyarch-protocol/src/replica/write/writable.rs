@@ -18,9 +18,9 @@ impl<S: Storage> Replica<S> {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Like `check_change` for a certified keyspace, whose write sets arrive by replication.
+    /// Like `check_change` for a certified keyspace, whose write sets arrive from the voter.
     pub(in crate::replica) fn check_certified_change(&self, only_deletes: bool) -> Result<(), Refusal> {
-        self.check_change(only_deletes && !self.is_too_full_to_replicate())
+        self.check_change(only_deletes && !self.is_too_full_to_certify())
     }
 
     /// Whether this node can lead the voters. If every disk is full, certified deletes still need a leader.
