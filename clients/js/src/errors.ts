@@ -93,9 +93,9 @@ export class OutcomeUnknownError extends PolyarchError {
     }
 }
 
-/** Whether another node may accept the token. A node that does not hold a placement cannot verify its tokens. */
-export function isUnauthenticated(error: unknown): boolean {
-    return error instanceof RejectedError && error.status === 401;
+/** Whether another node may serve the request. A node that does not hold a placement cannot verify its tokens. */
+export function isMisdirected(error: unknown): boolean {
+    return error instanceof RejectedError && (error.status === 401 || error.status === 421);
 }
 
 /** The error for a node's problem, if the request had no earlier attempt with an unknown outcome. */
@@ -104,6 +104,6 @@ export function errorOf(problem: ProblemObject): PolyarchError {
     if (code === 'unreplicated') return new UnreplicatedError(detail);
     if (code === 'behind') return new SessionBehindError(code, `${detail}. \`newSession()\` continues without them`);
     if (status === 412) return new ConditionFailedError(problem);
-    if (status === 421 || status < 400 || status >= 500) return new UnavailableError(code, detail);
+    if (status < 400 || status >= 500) return new UnavailableError(code, detail);
     return new RejectedError(problem);
 }

@@ -2,7 +2,7 @@
 
 import { createParser, type EventSourceMessage } from 'eventsource-parser';
 import { type Data, keyOf, query, toBase64, valueOf } from './bytes.js';
-import { errorOf, isUnauthenticated, type PolyarchError, SessionBehindError, UnavailableError } from './errors.js';
+import { errorOf, isMisdirected, type PolyarchError, SessionBehindError, UnavailableError } from './errors.js';
 import { parse } from './json.js';
 import { clearer, type Node, type Turn } from './nodes.js';
 import type { Transport } from './transport.js';
@@ -120,7 +120,7 @@ async function* follow(transport: Transport, subscription: Subscription): AsyncG
                 if (subscription.signal?.aborted) return;
                 const isGap = hasCode(error, ['watch-gap']);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
-                else if (isUnauthenticated(error)) rejecting.add(turn.node);
+                else if (isMisdirected(error)) rejecting.add(turn.node);
                 else if (!isGap) throw error;
                 if (rejecting.size === nodes.count) throw error;
                 subscription.onRetry?.(error as PolyarchError);

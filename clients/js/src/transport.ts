@@ -1,6 +1,6 @@
 // Single requests, and reads that move to the next node.
 
-import { errorOf, isUnauthenticated, UnavailableError } from './errors.js';
+import { errorOf, isMisdirected, UnavailableError } from './errors.js';
 import { isObject, parse } from './json.js';
 import { clearer, type Node, type Nodes, type Turn } from './nodes.js';
 import type { Session } from './session.js';
@@ -54,7 +54,7 @@ export class Transport {
         return this.connection.nodes.turns(this.timeoutMs);
     }
 
-    /** Runs an attempt at each node in turn, while it throws `UnavailableError` or some node may accept the token. */
+    /** Runs an attempt at each node in turn, while it throws `UnavailableError` or another node may serve it. */
     async failOver<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
         let failure: UnavailableError | undefined;
         const rejecting = new Set<Node>();
@@ -63,7 +63,7 @@ export class Transport {
                 return await attempt(turn);
             } catch (error) {
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
-                else if (isUnauthenticated(error)) rejecting.add(turn.node);
+                else if (isMisdirected(error)) rejecting.add(turn.node);
                 else throw error;
                 if (rejecting.size === this.connection.nodes.count) throw error;
             }

@@ -306,6 +306,11 @@ describe('a client in a failing cluster', () => {
         const events = orders(token).watch();
         assert.equal((await events.next()).value.kind, 'ready');
         await events.return();
+        const misdirected = open(cluster.urls[0], { token, placement: 'eu' }).documents('orders');
+        const notHeld = { name: 'RejectedError', status: 421 };
+        await assert.rejects(misdirected.get('2'), notHeld);
+        await assert.rejects(misdirected.put('2', {}), notHeld);
+        await assert.rejects(misdirected.watch().next(), notHeld);
         await assert.rejects(orders('wrong').get('2'), { status: 401 });
         await assert.rejects(orders('wrong').watch().next(), { status: 401 });
         await assert.rejects(open(url, { ca }).documents('orders').get('1'), { code: 'unknown-keyspace' });
