@@ -27,41 +27,48 @@ export class Batch {
     }
 
     put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this {
+        this.#check(handle);
         return this.#edit(handle.putting(key, value, options));
     }
 
     patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, { ttl }: WriteOptions = {}): this {
+        this.#check(handle);
         return this.#edit({ ...handle.place(key), patch: parse(stringify(patch)), ttl });
     }
 
     save<T>(handle: Documents<T>, document: Document<T>, value = document.value, options?: WriteOptions): this {
+        this.#check(handle);
         return this.#edit(handle.saving(document, value, options));
     }
 
     delete(handle: Handle<unknown>, key: Data): this {
+        this.#check(handle);
         return this.#edit({ ...handle.place(key), delete: true });
     }
 
     increment(handle: Counters, key: Data, amount: number | bigint): this {
+        this.#check(handle);
         return this.#edit(handle.adding(key, amount));
     }
 
     add<T>(handle: Sets<T>, key: Data, ...elements: T[]): this {
+        this.#check(handle);
         return this.#edit(handle.changing(key, 'add_base64', elements));
     }
 
     remove<T>(handle: Sets<T>, key: Data, ...elements: T[]): this {
+        this.#check(handle);
         return this.#edit(handle.changing(key, 'remove_base64', elements));
     }
 
     requireAbsent(handle: Handle<unknown>, key: Data): this {
-        this.#checkOpen();
+        this.#check(handle);
         this.#conditions.push({ ...handle.place(key), absent: true });
         return this;
     }
 
     requireValue<T>(handle: Register<T, unknown>, key: Data, value: T): this {
-        this.#checkOpen();
+        this.#check(handle);
         this.#conditions.push(handle.putting(key, value));
         return this;
     }
@@ -75,9 +82,13 @@ export class Batch {
     }
 
     #edit(edit: EditInput | undefined): this {
-        this.#checkOpen();
         if (edit) this.#edits.push(edit);
         return this;
+    }
+
+    #check(handle: Handle<unknown>): void {
+        this.#checkOpen();
+        handle.checkClient(this.#transport);
     }
 
     #checkOpen(): void {

@@ -87,7 +87,7 @@ export class Client {
      */
     transaction<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
         return untilCertified(this.#transport, async () => {
-            const transaction = new Transaction();
+            const transaction = new Transaction(this.#transport);
             const result = await body(transaction);
             const batch = transaction.end();
             if (batch.edits.length > 0 || batch.conditions?.length) await commit(this.#transport, batch);

@@ -91,6 +91,16 @@ export abstract class Handle<R> {
         return { keyspace: this.keyspace, ...keyText(key) };
     }
 
+    /**
+     * The handle of another `connect` can belong to another cluster or placement.
+     * @internal
+     */
+    checkClient(transport: Transport): void {
+        if (transport.connection !== this.transport.connection) {
+            throw new TypeError('the handle belongs to another client');
+        }
+    }
+
     protected write(edit: EditInput): Promise<void> {
         return commit(this.transport, { edits: [edit] });
     }

@@ -1,14 +1,21 @@
 import { type Data, toBase64 } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import type { Handle, Register } from './handle.js';
+import type { Transport } from './transport.js';
 import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
 
 /** One attempt of a transaction in certified keyspaces. Its reads include its own writes. */
 export class Transaction {
+    readonly #transport: Transport;
     readonly #reads = new Map<string, Promise<ListedKey>>();
     readonly #conditions = new Map<string, ConditionInput>();
     readonly #edits = new Map<string, EditInput>();
     #hasEnded = false;
+
+    /** @internal */
+    constructor(transport: Transport) {
+        this.#transport = transport;
+    }
 
     async get<T, R>(handle: Register<T, R>, key: Data): Promise<R> {
         const id = this.#idOf(handle, key);
@@ -52,6 +59,7 @@ export class Transaction {
 
     #idOf(handle: Handle<unknown>, key: Data): string {
         if (this.#hasEnded) throw new TypeError('the transaction has ended; is an `await` missing in its function?');
+        handle.checkClient(this.#transport);
         return `${handle.keyspace} ${toBase64(key)}`;
     }
 }

@@ -93,6 +93,18 @@ describe('a client', () => {
         assert.equal(await db.counters('counter').get('once'), 1n);
     });
 
+    it('accepts in a batch or a transaction only the handles of the same `connect`', async () => {
+        const foreign = connect(cluster.urls, { placement: 'eu' }).documents('doc');
+        const refused = { name: 'TypeError', message: /another client/ };
+        assert.throws(() => db.batch().put(foreign, 'foreign', {}), refused);
+        assert.throws(() => db.batch().requireAbsent(foreign, 'foreign'), refused);
+        await assert.rejects(db.transaction((tx) => tx.get(foreign, 'foreign')), refused);
+        await assert.rejects(db.transaction((tx) => tx.put(foreign, 'foreign', {})), refused);
+        assert.equal((await docs.get('foreign')).exists, false);
+        await db.withOptions({ writeConcern: 1 }).batch().put(docs, 'foreign', {}).commit();
+        assert.equal((await docs.get('foreign')).exists, true);
+    });
+
     it('changes a conflicting field only after a resolver, also under the rule review', async () => {
         await db.createKeyspace('reviewed', 'doc');
         await db.addRule('reviewed', '/**', 'review');
