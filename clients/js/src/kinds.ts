@@ -6,7 +6,7 @@ import { OpenConflictError } from './errors.js';
 import { decodeAll, Handle, nameOf, Register, type WriteOptions } from './handle.js';
 import type { Transport } from './transport.js';
 import type { EditInput, ListedKey } from './wire.js';
-import { untilCertified } from './writes.js';
+import { hasCode, untilCertified } from './writes.js';
 
 /** An `lww` keyspace: of concurrent values, the latest wins. An absent key is `undefined`. */
 export class Values<T> extends Register<T, T | undefined> {
@@ -46,8 +46,13 @@ export class Sets<T> extends Handle<Set<T>> {
         this.#codec = codec;
     }
 
-    /** Reads a set of any size, in pages. */
+    /** Reads a set of any size. One read is atomic, so only a set that is too large for it is read in pages. */
     override async get(key: Data): Promise<Set<T>> {
+        try {
+            return await super.get(key);
+        } catch (error) {
+            if (!hasCode(error, ['document'])) throw error;
+        }
         const end = Uint8Array.from([...toBytes(key), 0]);
         for await (const [, elements] of this.scan({ prefix: key, end })) return elements;
         return new Set();

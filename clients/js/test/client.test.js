@@ -188,6 +188,15 @@ describe('a client', () => {
         const expected = [['page/a', large], ['page/ab', new Set(['x'])]];
         assert.deepEqual(await collect(sets.scan({ prefix: 'page/' })), expected);
         assert.deepEqual([await sets.get('page/a'), await sets.get('page/')], [large, new Set()]);
+        assert.ok(requests.at(-1).url.endsWith('/v1/read'), 'a set that fits in a response is read atomically');
+
+        const tooLarge = { type: 'urn:polyarch:problem:document', code: 'document', status: 422, detail: 'too large' };
+        const refusing = async (url, init) => {
+            return url.endsWith('/v1/read') ? Response.json(tooLarge, { status: 422 }) : fetch(url, init);
+        };
+        const options = { timeoutMs: DEADLINE_MS, session: db.sessionToken, fetch: refusing };
+        const paged = connect(cluster.urls, options).sets('set');
+        assert.deepEqual([await paged.get('page/a'), await paged.get('page/')], [large, new Set()]);
     });
 
     it('writes nothing of a batch whose condition fails', async () => {

@@ -6,7 +6,7 @@ import pytest
 from cluster import eventually
 
 import polyarch
-from polyarch._core import session, streams
+from polyarch._core import session, streams, wire
 
 
 def test_any_key_and_value_survives_a_read_a_scan_and_a_watch(db, key):
@@ -74,6 +74,19 @@ def test_scans_page_and_join_the_parts_of_a_set(db, key, monkeypatch):
             batch.add(sets, name, *elements)
     assert list(sets.scan(key)) == list(expected.items())
     assert [name for name, _ in sets.scan(start=f"{key}/3", end=f"{key}/6")] == list(expected)[2:5]
+
+
+def test_a_set_that_is_too_large_for_one_response_is_read_in_pages(db, key, monkeypatch):
+    def too_large(*_):
+        raise polyarch.Rejected("the set is too large for one response", "document", 422)
+
+    monkeypatch.setattr(wire, "read", too_large)
+    monkeypatch.setattr(streams, "PAGE_KEYS", 3)
+    sets = db.sets("set")
+    sets.add(f"{key}/a", *"abcdefgh")
+    sets.add(f"{key}/ab", "x")
+    assert sets.get(f"{key}/a") == set("abcdefgh")
+    assert sets.get(f"{key}/") == set()
 
 
 def test_a_batch_is_atomic(db, key):

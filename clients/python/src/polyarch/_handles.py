@@ -12,7 +12,7 @@ from ._core.codec import Codec, T
 from ._core.effects import Emit, Steps
 from ._core.streams import Event, Listing, LiveView, Watch
 from ._core.wire import Json, Key
-from ._errors import OpenConflict
+from ._errors import OpenConflict, Rejected
 from ._forms import Bound, F, Items, iteration, operation
 
 V = TypeVar("V")
@@ -140,6 +140,19 @@ class Sets(Handle[F, T, set[T]]):
     def remove(self, key: Key, *elements: T) -> Steps[None]:
         """Removes the elements atomically."""
         return self._write(key, {"remove_base64": self._elements(elements)})
+
+    def _read(self, key: Key) -> Steps[Json]:
+        """One read is atomic, so only a set that is too large for it is read in pages."""
+        try:
+            return (yield from super()._read(key))
+        except Rejected as error:
+            if error.code != "document":
+                raise
+        listing = Listing(self._scope, self.keyspace, key, "", wire.key_bytes(key) + b"\0")
+        items: list[Json] = []
+        while not listing.is_done:
+            items += yield from listing.next_page()
+        return items[0] if items else {"siblings": []}
 
     def _elements(self, elements: Iterable[T]) -> list[str]:
         return [base64.b64encode(self._codec.encode(element)).decode() for element in elements]
