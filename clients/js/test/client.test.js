@@ -93,6 +93,18 @@ describe('a client', () => {
         assert.equal(await db.counters('counter').get('once'), 1n);
     });
 
+    it('accepts in a batch or a transaction only the handles of the same `connect`', async () => {
+        const foreign = connect(cluster.urls, { placement: 'eu' }).documents('doc');
+        const refused = { name: 'TypeError', message: /another client/ };
+        assert.throws(() => db.batch().put(foreign, 'foreign', {}), refused);
+        assert.throws(() => db.batch().requireAbsent(foreign, 'foreign'), refused);
+        await assert.rejects(db.transaction((tx) => tx.get(foreign, 'foreign')), refused);
+        await assert.rejects(db.transaction((tx) => tx.put(foreign, 'foreign', {})), refused);
+        assert.equal((await docs.get('foreign')).exists, false);
+        await db.withOptions({ writeConcern: 1 }).batch().put(docs, 'foreign', {}).commit();
+        assert.equal((await docs.get('foreign')).exists, true);
+    });
+
     it('changes a conflicting field only after a resolver, also under the rule review', async () => {
         await db.createKeyspace('reviewed', 'doc');
         await db.addRule('reviewed', '/**', 'review');
@@ -176,6 +188,15 @@ describe('a client', () => {
         const expected = [['page/a', large], ['page/ab', new Set(['x'])]];
         assert.deepEqual(await collect(sets.scan({ prefix: 'page/' })), expected);
         assert.deepEqual([await sets.get('page/a'), await sets.get('page/')], [large, new Set()]);
+        assert.ok(requests.at(-1).url.endsWith('/v1/read'), 'a set that fits in a response is read atomically');
+
+        const tooLarge = { type: 'urn:polyarch:problem:document', code: 'document', status: 422, detail: 'too large' };
+        const refusing = async (url, init) => {
+            return url.endsWith('/v1/read') ? Response.json(tooLarge, { status: 422 }) : fetch(url, init);
+        };
+        const options = { timeoutMs: DEADLINE_MS, session: db.sessionToken, fetch: refusing };
+        const paged = connect(cluster.urls, options).sets('set');
+        assert.deepEqual([await paged.get('page/a'), await paged.get('page/')], [large, new Set()]);
     });
 
     it('writes nothing of a batch whose condition fails', async () => {
