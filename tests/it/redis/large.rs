@@ -32,9 +32,13 @@ fn large_transaction(prefix: &str, count: usize) -> String {
 }
 
 /// The write set, the request and the reply each exceed a frame.
-fn write_many_bytes(redis: &mut Redis) {
+fn write_many_bytes(cluster: &Cluster, server_id: u32, members: &[u32]) {
+    let mut redis = cluster.redis(server_id);
     let largest = "v".repeat(16 << 20);
-    redis.expect(&format!("MSET a {largest} b {largest}; STRLEN b"), "OK; 16777216");
+    redis.expect(&format!("MSET a {largest} b {largest}"), "OK");
+    // A read waits only a few seconds for a forwarded write to be replicated back.
+    cluster.wait_until_equal(members, WITHIN);
+    redis.expect("STRLEN b", "16777216");
     let replies = redis.run("MULTI; GETDEL a; GET b; EXEC");
     assert!(replies == format!("OK; QUEUED; QUEUED; [{largest} {largest}]"), "{replies:.400}");
 }
@@ -68,7 +72,7 @@ fn values_of_16_mib_reach_an_owner_and_its_peers_and_survive_a_restart_and_an_ex
     cluster.redis(1).expect("SET k v", "OK");
     cluster.at(1, "keyspace pin redis-0 1").ok();
     cluster.wait_until_equal(&[1, 2], WITHIN);
-    write_many_bytes(&mut cluster.redis(2));
+    write_many_bytes(&cluster, 2, &[1, 2]);
     cluster.wait_until_equal(&[1, 2], WITHIN);
     cluster.node(2).kill();
     cluster.node(2).serve();
@@ -99,7 +103,7 @@ fn a_large_bitmap_is_exported_and_imported_again() {
 #[test]
 fn values_of_16_mib_are_certified() {
     let (cluster, follower) = with_follower(SLOW_ELECTIONS);
-    write_many_bytes(&mut cluster.redis(follower));
+    write_many_bytes(&cluster, follower, &VOTERS);
     cluster.wait_until_equal(&VOTERS, WITHIN);
 }
 
