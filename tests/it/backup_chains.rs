@@ -170,6 +170,31 @@ fn the_flush_of_the_manual_is_undone_without_losing_later_writes() {
     assert!(aside.lines().count() == 1 && aside.contains("desk"), "{aside}");
 }
 
+#[test]
+fn a_merge_gives_its_deadline_only_to_the_keys_that_it_creates() {
+    const KEYS: [&str; 6] = ["hash", "set", "zset", "list", "stream", "text"];
+    let cluster = Cluster::start_with(1, &open_gateway());
+    cluster.decided(1, "certify voters 1").ok();
+    cluster.decided(1, "keyspace certify redis-1").ok();
+    for database in [0, 1] {
+        let mut redis = cluster.redis(1);
+        redis.expect(&format!("SELECT {database}; HSET hash a 1; SADD set a; ZADD zset 1 a"), "OK; 1; 1; 1");
+        redis.expect("XADD stream 1-1 a 1; XGROUP CREATE stream group 0; SET text a; HSET kept a 1", "1-1; OK; OK; 1");
+        // It needs several writes.
+        redis.expect(&format!("RPUSH list{}", " x".repeat(3_000)), "3000");
+        for key in KEYS.iter().chain(&["kept"]) {
+            redis.expect(&format!("PEXPIREAT {key} 99000000000000"), "1");
+        }
+        let file = cluster.at(1, &format!("export redis-{database}")).ok().stdout;
+        redis.expect("FLUSHDB; HSET kept b 2", "OK; 1");
+        run(&cluster, &format!("import redis-{database} - --merge"), &file).ok();
+        for key in KEYS {
+            redis.expect(&format!("PEXPIRETIME {key}"), "99000000000000");
+        }
+        redis.expect("LLEN list; XLEN stream; HMGET kept a b; TTL kept", "3000; 1; [1 2]; -1");
+    }
+}
+
 /// The commands of the manual's story, without the program's name, each with its output.
 fn story() -> Vec<(String, String)> {
     let section = MANUAL.split("\n## ").find(|section| section.starts_with("Undo a mistake")).unwrap();

@@ -62,6 +62,11 @@ impl Invocation {
         self.spec
     }
 
+    /// The command's name and its arguments.
+    pub fn words(&self) -> &[Bytes] {
+        &self.arguments
+    }
+
     pub(crate) fn arguments(&self) -> Arguments<'_> {
         Arguments { name: self.spec.name, all: &self.arguments, context: &self.context }
     }

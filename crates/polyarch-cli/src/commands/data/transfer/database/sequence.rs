@@ -218,7 +218,12 @@ impl Writer<'_> {
         if self.target.is_dry_run {
             return Ok(Outcome::Put);
         }
-        let replies = self.target.run(self.key, self.commands(chunk)).await?;
+        // Every chunk has the deadline, or else the next chunk would recreate an expired key without one.
+        let replies = if self.is_new {
+            self.target.run_with_deadline(self.key, self.commands(chunk)).await?
+        } else {
+            self.target.run(self.key, self.commands(chunk)).await?
+        };
         self.has_written = true;
         let is_list_gone = self.of == Type::List && replies == [Value::Integer(0)];
         if is_list_gone || replies.iter().any(|reply| matches!(reply, Value::Error(_) | Value::Null)) {
@@ -245,8 +250,6 @@ impl Writer<'_> {
             }
             commands.extend(chunk.iter().map(|item| stream::command(self.key, StreamItem::unpack(item))));
         }
-        // Every chunk repeats the deadline, or else the next chunk would recreate an expired key without one.
-        commands.extend(self.key.expire().filter(|_| self.is_new));
         commands
     }
 }

@@ -85,6 +85,26 @@ impl Target {
     pub(super) async fn run(&self, key: &Key, commands: Vec<Invocation>) -> Result<Vec<Value>, Error> {
         calls::run(&self.client, key.database, commands).await
     }
+
+    /// Runs commands that can create a collection, and sets its deadline in the same write. A merge leaves the deadline
+    /// of an existing key alone, because an application may have created that key since the import read it.
+    pub(super) async fn run_with_deadline(
+        &self,
+        key: &Key,
+        mut commands: Vec<Invocation>,
+    ) -> Result<Vec<Value>, Error> {
+        let Some(expire) = key.expire() else { return self.run(key, commands).await };
+        if !self.merges {
+            commands.push(expire);
+            return self.run(key, commands).await;
+        }
+        let script = calls::expire_if_created(&key.name, &commands, &expire);
+        let mut replies = self.run(key, vec![script]).await?;
+        match replies.pop() {
+            Some(Value::Array(replies)) => Ok(replies),
+            error => Ok(error.into_iter().collect()),
+        }
+    }
 }
 
 /// What an element counts towards [`CHUNK_BYTES`].
@@ -147,7 +167,7 @@ impl KeyWriter<'_> {
             self.replace(chunk).await?;
         } else if let Some(outcome) = self.merge(chunk).await? {
             return Ok(outcome);
-        } else if !self.write(self.put_with_deadline(chunk)).await? {
+        } else if !self.create(chunk).await? {
             return Ok(Outcome::Skipped);
         }
         // Applications can write between two chunks, so a merge compares each one.
@@ -203,6 +223,14 @@ impl KeyWriter<'_> {
         }))
     }
 
+    /// Writes a key that was absent. Returns false if a concurrent write of the key prevented that.
+    async fn create(&self, chunk: &[Element]) -> Result<bool, Error> {
+        if self.target.is_dry_run || self.of == Type::String {
+            return self.write(self.put(chunk)).await;
+        }
+        Ok(self.is_done(&self.target.run_with_deadline(self.key, self.put(chunk)).await?))
+    }
+
     /// Every chunk repeats the deadline, or else the next chunk would recreate an expired key without one.
     fn put_with_deadline(&self, chunk: &[Element]) -> Vec<Invocation> {
         self.put(chunk).into_iter().chain(self.key.expire().filter(|_| self.of != Type::String)).collect()
@@ -236,12 +264,15 @@ impl KeyWriter<'_> {
 
     /// Returns false if a concurrent write of the key prevented this one.
     async fn write(&self, commands: Vec<Invocation>) -> Result<bool, Error> {
+        Ok(self.target.is_dry_run || self.is_done(&self.target.run(self.key, commands).await?))
+    }
+
+    fn is_done(&self, replies: &[Value]) -> bool {
         let is_conditional = self.target.merges && self.of == Type::Hash;
-        let is_done = |reply: &Value| match reply {
+        replies.iter().all(|reply| match reply {
             Value::Integer(0) => !is_conditional,
             reply => matches!(reply, Value::Status(_) | Value::Integer(_)),
-        };
-        Ok(self.target.is_dry_run || self.target.run(self.key, commands).await?.iter().all(is_done))
+        })
     }
 }
 
