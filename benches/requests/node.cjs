@@ -1,0 +1,98 @@
+// A new node with a Redis gateway, which can run under callgrind.
+
+const { execFileSync, spawn } = require('node:child_process');
+const dgram = require('node:dgram');
+const { once } = require('node:events');
+const fs = require('node:fs');
+const os = require('node:os');
+const path = require('node:path');
+const { setTimeout: sleep } = require('node:timers/promises');
+
+const START_MS_MAX = 300_000;
+const GATEWAY = '[redis]\nlisten = "127.0.0.1:0"\nanonymous_role = "write"\n';
+
+/** @typedef {{ port: number, pid: number, directory: string }} Node */
+
+/** @returns {Promise<number>} */
+async function freeUdpPort() {
+    const socket = dgram.createSocket('udp4').bind(0, '127.0.0.1');
+    await once(socket, 'listening');
+    const { port } = socket.address();
+    socket.close();
+    return port;
+}
+
+/**
+ * @param {import('node:child_process').ChildProcess} server
+ * @param {string} log
+ * @returns {Promise<number>} The gateway's port, once the node has logged it.
+ */
+async function gatewayPort(server, log) {
+    const deadline = Date.now() + START_MS_MAX;
+    for (;;) {
+        const text = fs.readFileSync(log, 'utf8');
+        const port = /gateway=redis address=127\.0\.0\.1:(\d+)\s/.exec(text)?.[1];
+        if (port !== undefined) return Number(port);
+        const hasEnded = server.exitCode !== null || server.signalCode !== null;
+        if (hasEnded || Date.now() > deadline) throw new Error(`the node did not start:\n${text}`);
+        await sleep(100);
+    }
+}
+
+/**
+ * Starts a node, calls `use`, and removes the node.
+ * @template T
+ * @param {string} binary
+ * @param {string[]} wrapper The command that runs the binary, if any.
+ * @param {(node: Node) => Promise<T>} use
+ * @returns {Promise<T>}
+ */
+async function withNode(binary, wrapper, use) {
+    const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'polyarch-requests-'));
+    const options = { cwd: directory, stdio: 'pipe', env: { ...process.env, RUST_LOG: 'info' } };
+    const config = ['--config', 'node-1.toml'];
+    const port = String(await freeUdpPort());
+    try {
+        execFileSync(binary, ['certs', 'dev', '--nodes', '1', '--base-port', port, '--dir', '.'], options);
+        fs.appendFileSync(path.join(directory, 'node-1.toml'), GATEWAY);
+        execFileSync(binary, ['init', ...config], options);
+        const log = path.join(directory, 'node.log');
+        const output = fs.openSync(log, 'w');
+        const [program, ...words] = [...wrapper, binary, 'serve', ...config];
+        const server = spawn(program, words, { ...options, stdio: ['ignore', output, output] });
+        fs.closeSync(output);
+        await once(server, 'spawn');
+        const ended = once(server, 'exit');
+        try {
+            return await use({ port: await gatewayPort(server, log), pid: server.pid, directory });
+        } finally {
+            server.kill();
+            await ended;
+        }
+    } finally {
+        fs.rmSync(directory, { recursive: true });
+    }
+}
+
+/**
+ * Runs `prepare` and then `measured` against a new node under callgrind.
+ * @param {string} binary
+ * @param {(port: number) => Promise<void>} prepare
+ * @param {(port: number) => Promise<void>} measured
+ * @returns {Promise<string>} Callgrind's profile of all threads during `measured`.
+ */
+function profile(binary, prepare, measured) {
+    const callgrind = ['valgrind', '--tool=callgrind', '--callgrind-out-file=callgrind.out'];
+    return withNode(binary, callgrind, async ({ port, pid, directory }) => {
+        // The node's timers wake it soon, so vgdb needs no permission to trace it.
+        const target = [`--pid=${pid}`, '--max-invoke-ms=0'];
+        const control = (command) => execFileSync('vgdb', [...target, command], { stdio: 'pipe' });
+        await prepare(port);
+        control('zero');
+        await measured(port);
+        control('dump');
+        return fs.readFileSync(path.join(directory, 'callgrind.out.1'), 'utf8');
+    });
+}
+
+module.exports = { profile, withNode };
