@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Record, expiry};
-use polyarch_redis::{Source, SourcePage, Transaction};
+use polyarch_redis::{Part, Source, SourcePage, Transaction};
 
 use crate::model::digest::record_hash;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -47,6 +47,25 @@ pub struct Scanned {
     pub(crate) id: u64,
     /// `None` if the records could not be read.
     pub(crate) found: Option<Found>,
+    /// Only for [`Goal::Expired`].
+    pub(crate) outlook: Option<PageOutlook>,
+}
+
+/// What will become of some records if nothing is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Outlook {
+    /// When the first of them has garbage. It is 0 if one has some already.
+    pub(crate) due_ms: u64,
+    /// Whether they have only values and the markers of collections: no deadlines, marks or long names.
+    pub(crate) is_plain: bool,
+}
+
+/// The [`Outlook`] of one page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct PageOutlook {
+    pub(crate) keyspace: KeyspaceId,
+    pub(crate) outlook: Outlook,
+    pub(crate) is_last: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +75,17 @@ pub(crate) enum Found {
     Digest(u128),
     /// With the last key examined, as for `Keys`.
     Sizes(Vec<(Recency, u64)>, Option<RecordKey>),
+}
+
+impl Outlook {
+    /// That of no records.
+    pub(crate) const PLAIN: Self = Self { due_ms: expiry::NEVER, is_plain: true };
+
+    /// Includes further records.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.due_ms = self.due_ms.min(other.due_ms);
+        self.is_plain &= other.is_plain;
+    }
 }
 
 impl BackgroundScan {
@@ -69,10 +99,9 @@ impl BackgroundScan {
         let mut page = |after: Option<RecordKey>| self.page(after.as_ref(), &mut read);
         let found = match self.goal {
             Goal::Live => page(self.after.clone()).map(|page| keys(page, |_, record| !record.is_deleted())),
-            Goal::Expired(now_ms) if self.keyspace.is_redis() => page(self.after.clone())
-                .and_then(|page| redis_garbage(page, Elements(self.keyspace, &mut read), now_ms)),
             Goal::Expired(now_ms) => {
-                page(self.after.clone()).map(|page| keys(page, |_, record| !expiry::garbage(record, now_ms).is_empty()))
+                let (found, outlook) = self.find_garbage(&mut read, now_ms).unzip();
+                return Scanned { id: self.id, found, outlook };
             }
             Goal::Digest => digest(page).map(Found::Digest),
             Goal::Sizes(now_ms) => page(self.after.clone())
@@ -81,12 +110,34 @@ impl BackgroundScan {
                 keys(page, |key, head| Recency::of(key, head, now_ms).is_some_and(|recency| recency <= cutoff))
             }),
         };
-        Scanned { id: self.id, found }
+        Scanned { id: self.id, found, outlook: None }
     }
 
     /// The keyspace that is scanned.
     pub fn keyspace(&self) -> KeyspaceId {
         self.keyspace
+    }
+
+    fn find_garbage(
+        &self,
+        read: &mut impl FnMut(&RecordKey, ScanBudget) -> Option<ScanPage<Arc<Record>>>,
+        now_ms: u64,
+    ) -> Option<(Found, PageOutlook)> {
+        let (records, next) = self.page(self.after.as_ref(), read)?;
+        let outlooks = if self.keyspace.is_redis() {
+            redis_outlooks(&records, Elements(self.keyspace, read), now_ms)?
+        } else {
+            records.iter().map(|(_, record)| outlook_of(record, now_ms)).collect()
+        };
+        let mut page = PageOutlook { keyspace: self.keyspace, outlook: Outlook::PLAIN, is_last: next.is_none() };
+        let mut keys = Vec::new();
+        for ((key, _), outlook) in records.into_iter().zip(outlooks) {
+            page.outlook.add(outlook);
+            if outlook.due_ms == 0 {
+                keys.push(key);
+            }
+        }
+        Some((Found::Keys(keys, next), page))
     }
 
     fn page(
@@ -111,15 +162,25 @@ fn keys((records, next): Page, matches: impl Fn(&RecordKey, &Record) -> bool) ->
     Found::Keys(records.into_iter().filter(|(key, record)| matches(key, record)).map(|(key, _)| key).collect(), next)
 }
 
-fn redis_garbage((records, next): Page, elements: impl Source, now_ms: u64) -> Option<Found> {
-    let keys = Transaction::read_only(now_ms).with(elements, |database| {
-        let mut keys = Vec::new();
+fn outlook_of(record: &Record, now_ms: u64) -> Outlook {
+    if !record.has_expiry() {
+        return Outlook::PLAIN;
+    }
+    let due_ms = if expiry::garbage(record, now_ms).is_empty() { expiry::next_deadline(record, now_ms) } else { 0 };
+    Outlook { due_ms, is_plain: false }
+}
+
+fn redis_outlooks(records: &[(RecordKey, Arc<Record>)], elements: impl Source, now_ms: u64) -> Option<Vec<Outlook>> {
+    let is_plain_part = |part: Part| part.is_content() || matches!(part, Part::Marker(_));
+    let outlooks = Transaction::read_only(now_ms).with(elements, |database| {
+        let mut outlooks = Vec::with_capacity(records.len());
         for (key, record) in records {
-            keys.extend(database.has_garbage(key.key(), &record)?.then_some(key));
+            let is_plain = record.fields().iter().all(|field| Part::of(field.path()).is_some_and(is_plain_part));
+            outlooks.push(Outlook { due_ms: database.garbage_due_ms(key.key(), record)?, is_plain });
         }
-        Ok(keys)
+        Ok(outlooks)
     });
-    Some(Found::Keys(keys.ok()?, next))
+    outlooks.ok()
 }
 
 /// The hash fields and set members of a `redis` keyspace, for finding empty collections.

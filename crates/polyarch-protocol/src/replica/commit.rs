@@ -54,6 +54,7 @@ impl<S: Storage> Replica<S> {
             );
         }
         self.coordination.eviction.note_changes(&write_set.changes);
+        self.coordination.sweep.forecasts.note_changes(&write_set.changes, summary.absorbed > 0);
         self.conflicts.note_settled(&write_set.changes, &self.catalog);
         if let Some(key) = summary.many_siblings.clone() {
             let name = self.catalog.keyspaces().find(|(id, ..)| *id == key.keyspace());

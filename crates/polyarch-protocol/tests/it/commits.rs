@@ -145,6 +145,24 @@ fn a_delete_removes_a_value_that_has_expired_by_this_clock() {
 }
 
 #[test]
+fn a_keyspace_is_not_scanned_between_its_deadlines() {
+    let mut node = Node::upgraded();
+    for _ in 0..2 {
+        node.commit(with_ttl(put_of("l/k", "v"), "l/k", Some(60_000))).expect("it is writable");
+        node.run_ms(20_000);
+        node.scanned.clear();
+        node.run_ms(39_000);
+        assert_eq!(node.scanned, []);
+        node.run_ms(40_000);
+        assert!(node.record("l/k").is_empty());
+        node.scanned.clear();
+        node.put("l/lasting", "v").expect("it is writable");
+        node.run_ms(30_000);
+        assert_eq!(node.scanned, []);
+    }
+}
+
+#[test]
 fn the_sweep_waits_for_the_slowest_clock() {
     let mut cluster = Cluster::upgraded(2);
     cluster.nodes[1].commit(with_ttl(put_of("l/k", "v"), "l/k", Some(40_000))).expect("it is writable");

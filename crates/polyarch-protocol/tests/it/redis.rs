@@ -324,6 +324,45 @@ fn the_sweeper_keeps_what_an_unreachable_member_may_extend_or_increment() {
     assert_eq!(cluster.nodes.iter().map(records).sum::<usize>(), 0);
 }
 
+/// Lets 30 s pass, and returns how many pages of databases the sweeping node has scanned.
+fn pages_scanned(cluster: &mut Cluster) -> usize {
+    cluster.nodes[0].scanned.clear();
+    cluster.live_ms(30_000);
+    cluster.nodes[0].scanned.iter().filter(|keyspace| keyspace.is_redis()).count()
+}
+
+#[test]
+fn a_database_is_scanned_only_if_it_can_have_garbage() {
+    let mut cluster = Cluster::upgraded(2);
+    run(&mut cluster.nodes[1], [set("a", "v"), add("set", 0..2)]);
+    assert_eq!(pages_scanned(&mut cluster), 1);
+    run(&mut cluster.nodes[1], [set("a", "w"), set("b", "v"), add("set", 2..4)]);
+    assert_eq!(pages_scanned(&mut cluster), 0);
+    let before = records(&cluster.nodes[0]);
+
+    run(&mut cluster.nodes[1], [expire("a", 105_000)]);
+    assert_eq!([(); 2].map(|()| pages_scanned(&mut cluster)), [1, 0]);
+    cluster.crash(0);
+    assert_eq!(pages_scanned(&mut cluster), 1);
+    cluster.live_ms(60_000);
+    assert_eq!(records(&cluster.nodes[0]), before - 1);
+    assert_eq!(pages_scanned(&mut cluster), 0);
+}
+
+#[test]
+fn a_deadline_that_arrives_in_a_snapshot_is_swept() {
+    let mut cluster = Cluster::upgraded(2);
+    run(&mut cluster.nodes[1], [set("expiring", "v"), set("other", "v")]);
+    assert_eq!(pages_scanned(&mut cluster), 1);
+    cluster.isolate(&[1]);
+    run(&mut cluster.nodes[1], [expire("expiring", 20_000)]);
+    (0..100).for_each(|number| _ = run(&mut cluster.nodes[1], [set("other", &number.to_string())]));
+    cluster.cut_log(1);
+    cluster.heal();
+    cluster.live_ms(60_000);
+    assert_eq!((cluster.joins, records(&cluster.nodes[0])), (1, 1));
+}
+
 #[test]
 fn only_different_values_and_types_reach_the_ledger() {
     let mut cluster = Cluster::upgraded(2);

@@ -49,6 +49,8 @@ pub(crate) struct Node {
     pub(crate) syncs: bool,
     /// Whether background scans of its records succeed.
     pub(crate) scans: bool,
+    /// The keyspace of each background scan.
+    pub(crate) scanned: Vec<KeyspaceId>,
     pub(crate) feeds: BTreeMap<LinkId, Feed>,
     pub(crate) answers: BTreeMap<u64, Result<Response, Refusal>>,
     pub(crate) events: Vec<Event>,
@@ -81,6 +83,7 @@ impl Node {
             ticks: 0,
             syncs: true,
             scans: true,
+            scanned: Vec::new(),
             feeds: BTreeMap::new(),
             answers: BTreeMap::new(),
             events: Vec::new(),
@@ -150,6 +153,7 @@ impl Node {
                 }
                 Output::Voter(_) => {}
                 Output::Scan(scan) => {
+                    self.scanned.push(scan.keyspace());
                     let storage = self.replica.storage();
                     let scanned = scan.run(
                         |after, budget| {

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow::Continue;
 
 use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Record, Sibling};
 
 use crate::database::{Database, PAGE_RECORDS};
@@ -65,19 +66,31 @@ impl Database<'_> {
     /// # Errors
     /// If the source fails.
     pub fn has_garbage(&mut self, record_key: &[u8], record: &Record) -> Result<bool, Aborted> {
+        Ok(self.garbage_due_ms(record_key, record)? == 0)
+    }
+
+    /// When a stored record will [have garbage](Database::has_garbage) if nothing is written: 0 if it has some now, or a
+    /// later time than the transaction's, which can be [`NEVER`].
+    ///
+    /// # Errors
+    /// If the source fails.
+    pub fn garbage_due_ms(&mut self, record_key: &[u8], record: &Record) -> Result<u64, Aborted> {
         let is_permanent = |part: Option<Part>| part.is_none_or(Part::is_content);
         if record.fields().iter().all(|field| is_permanent(Part::of(field.path()))) {
-            return Ok(false);
+            return Ok(NEVER);
         }
         let mut draft = Draft::read_only(record.clone());
         draft.remove_unused_marks(|_| true);
         if draft.writes().next().is_some() {
-            return Ok(true);
+            return Ok(0);
         }
         if !Place::is_head(record_key) {
-            return Ok(false);
+            return Ok(NEVER);
         }
         let head = self.interpret(Bytes::copy_from_slice(record_key), draft)?;
-        Ok(self.is_unused(&head)? || head.timeline.horizon().is_some())
+        if self.is_unused(&head)? || head.timeline.horizon().is_some() {
+            return Ok(0);
+        }
+        Ok(head.stored_deadline_ms().min(head.timeline.next_horizon_ms(self.now_ms()).unwrap_or(NEVER)))
     }
 }

@@ -208,10 +208,12 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn take_scan_result(&mut self, scanned: Scanned, now: Now) {
         if self.coordination.sweep.awaits(scanned.id) {
+            self.coordination.sweep.forecasts.note_page(scanned.outlook);
             self.sweep_scanned(scanned.found, now);
         } else if self.coordination.eviction.awaits(scanned.id) {
             self.eviction_scanned(scanned.found, now);
         } else if self.coordination.certifier.databases_mut().is_some_and(|held| held.sweep.awaits(scanned.id)) {
+            self.coordination.sweep.forecasts.note_page(scanned.outlook);
             self.sweep_database_page(scanned.found, now);
         } else {
             self.report_scanned(&scanned, now);

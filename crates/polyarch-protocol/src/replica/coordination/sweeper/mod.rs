@@ -12,6 +12,7 @@
 //! [`steps`] has the whole replica, and carries that step out.
 
 mod age;
+mod forecasts;
 mod pace;
 mod steps;
 #[cfg(test)]
@@ -36,6 +37,7 @@ use crate::replica::write::receipts::{RECEIPT_MS, receipt_ms};
 use crate::replica::{CoordinationConfig, Now};
 use crate::replication::call::MemberReport;
 use age::Ages;
+use forecasts::Forecasts;
 use pace::Pace;
 
 /// How long the sweeper waits for the barrier, and for linked members to apply its previous deletes.
@@ -60,6 +62,8 @@ pub(in crate::replica) struct Sweep {
     /// Whether there may be receipts.
     has_receipts: bool,
     ages: Ages,
+    /// Also those of the certified databases, which the leader sweeps.
+    pub(in crate::replica) forecasts: Forecasts,
     /// The result of the current pass's last barrier.
     horizon: Option<Horizon>,
     /// What this node had applied when that barrier started.
@@ -165,6 +169,7 @@ impl Sweep {
 
     pub(super) fn follow_drops(&mut self, before: &Catalog, after: &Catalog) {
         self.dirty.extend(after.schema().dropped().filter(|id| before.schema().dropped_name(*id).is_none()));
+        self.forecasts.remove_dropped(after);
     }
 
     /// Notes the last change of a write set, which is where a receipt is.
@@ -172,10 +177,11 @@ impl Sweep {
         self.has_receipts |= last.is_some_and(|change| change.keyspace == KeyspaceId::RECEIPTS);
     }
 
-    /// A snapshot can bring receipts, and records of any dropped keyspace.
+    /// A snapshot can bring receipts, deadlines, and records of any dropped keyspace.
     pub(in crate::replica) fn note_snapshot(&mut self, catalog: &Catalog) {
         self.has_receipts = catalog.schema().supports(Feature::Idempotency);
         self.dirty.extend(catalog.schema().dropped());
+        self.forecasts.clear();
     }
 
     /// Whether a job would start if this node did the cluster's background work.
@@ -248,7 +254,7 @@ impl Sweeper<'_> {
         self.state.unlinked_ms = self.peers.established().next().is_none().then_some((since_ms, now.mono_ms));
     }
 
-    /// Begins a pass over the expiring keyspaces and the receipts, if the last one has ended long enough ago.
+    /// Begins a pass over the keyspaces that may have garbage and the receipts, if the last one has ended long enough ago.
     fn begin_pass_if_due(&mut self, now: Now) {
         let state = &mut *self.state;
         if state.job.is_none() && state.pass.is_empty() && now.mono_ms >= state.next_pass_ms {
@@ -257,7 +263,8 @@ impl Sweeper<'_> {
             let is_plain = |id: &KeyspaceId| {
                 !self.catalog.certification().certifies_database(*id) || seeded_bug("plain-sweep-of-certified")
             };
-            state.pass = self.catalog.schema().expiring().iter().copied().filter(is_plain).chain(receipts).collect();
+            let expiring = self.catalog.schema().expiring().iter().copied().filter(is_plain);
+            state.pass = expiring.filter(|id| state.forecasts.is_due(*id, self.wall_ms)).chain(receipts).collect();
             state.horizon = None;
             state.dirty.append(&mut state.failed);
             state.next_pass_ms = now.mono_ms + self.config.sweep_interval_ms;
@@ -310,7 +317,9 @@ impl Sweeper<'_> {
             }
             Range::Expiring => (job.keyspace, Bytes::new(), Goal::Expired(expired_by_ms)),
         };
-        Some(BackgroundScan { id, keyspace, prefix, after: job.after.clone(), goal })
+        let scan = BackgroundScan { id, keyspace, prefix, after: job.after.clone(), goal };
+        self.state.forecasts.note_scan(&scan);
+        Some(scan)
     }
 
     /// Takes the result of the job's scan, which is `None` if the records could not be read.

@@ -19,8 +19,11 @@ impl<S: Storage> Replica<S> {
         // An unfinished copy has no database's name. Its heads can precede their elements.
         let named = DatabaseId::all().filter(|database| database.is_certified(&self.catalog));
         let keyspaces = named.filter_map(|database| database.resolve(&self.catalog).ok().flatten());
-        databases.sweep.begin_pass_if_due(keyspaces, self.config.coordination.sweep_interval_ms, now.mono_ms);
+        let forecasts = &mut self.coordination.sweep.forecasts;
+        let due = keyspaces.filter(|keyspace| forecasts.is_due(*keyspace, time_ms));
+        databases.sweep.begin_pass_if_due(due, self.config.coordination.sweep_interval_ms, now.mono_ms);
         if let Some(scan) = databases.sweep.next_scan(id, self.frontier.heads.applied(), time_ms) {
+            forecasts.note_scan(&scan);
             self.output(Output::Scan(scan));
         }
     }

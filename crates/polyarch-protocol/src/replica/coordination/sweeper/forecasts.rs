@@ -1,0 +1,153 @@
+//! When each keyspace next has garbage, so that a keyspace without any is not scanned.
+//!
+//! A forecast is the result of a pass over all records. It is kept only in memory, and whatever could outdate it removes
+//! it. A keyspace without a forecast is scanned.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+use polyarch_crdt::expiry;
+use polyarch_redis::{Part, Place};
+
+use crate::background_scan::{BackgroundScan, Goal, Outlook, PageOutlook};
+use crate::cluster::catalog::Catalog;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::Change;
+
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Forecasts(BTreeMap<KeyspaceId, Forecast>);
+
+#[derive(Debug)]
+struct Forecast {
+    /// That of the pages so far.
+    outlook: Outlook,
+    /// Whether the pass has reached the end of the keyspace.
+    is_complete: bool,
+    /// Whether there have been plain changes since the pass began.
+    is_changed: bool,
+}
+
+impl Forecasts {
+    /// Whether a keyspace may have garbage at this time.
+    pub(in crate::replica) fn is_due(&self, keyspace: KeyspaceId, now_ms: u64) -> bool {
+        let Some(Forecast { outlook, is_complete, is_changed }) = self.0.get(&keyspace) else { return true };
+        // Even a plain change can bring a value under a stored deadline.
+        !is_complete || outlook.due_ms <= now_ms || (*is_changed && !outlook.is_plain)
+    }
+
+    /// Notes a scan that is about to be requested. It will see all changes so far, and may miss any later one.
+    pub(in crate::replica) fn note_scan(&mut self, scan: &BackgroundScan) {
+        if matches!(scan.goal, Goal::Expired(_)) && scan.after.is_none() {
+            self.0.insert(scan.keyspace, Forecast { outlook: Outlook::PLAIN, is_complete: false, is_changed: false });
+        }
+    }
+
+    /// Takes the result of a scan. A pass must skip no page.
+    pub(in crate::replica) fn note_page(&mut self, page: Option<PageOutlook>) {
+        if let Some(page) = page
+            && let Some(forecast) = self.0.get_mut(&page.keyspace)
+        {
+            forecast.outlook.add(page.outlook);
+            forecast.is_complete = page.is_last;
+        }
+    }
+
+    /// Follows a write set. `has_absorbed`: whether one of its puts was superseded before it arrived, and so only deletes.
+    pub(in crate::replica) fn note_changes(&mut self, changes: &[Change], has_absorbed: bool) {
+        let puts_element =
+            LazyCell::new(|| changes.iter().any(|change| is_put(change) && !Place::is_head(&change.key)));
+        for change in changes {
+            let Some(forecast) = self.0.get_mut(&change.keyspace) else { continue };
+            if !has_absorbed && is_plain(change, || *puts_element) {
+                forecast.is_changed = true;
+            } else {
+                self.0.remove(&change.keyspace);
+            }
+        }
+    }
+
+    /// For records that have changed without write sets.
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn remove_dropped(&mut self, catalog: &Catalog) {
+        self.0.retain(|keyspace, _| catalog.schema().dropped_name(*keyspace).is_none());
+    }
+}
+
+/// Whether a change leaves [plain](Outlook::is_plain) records plain and without garbage.
+fn is_plain(change: &Change, puts_element: impl FnOnce() -> bool) -> bool {
+    if !change.keyspace.is_redis() {
+        return change.field.as_str() != expiry::FIELD;
+    }
+    // Deletes at two sites can leave the head of an empty collection, and so can a marker that comes without an element.
+    match Part::of(&change.field).filter(|_| is_put(change)) {
+        Some(Part::Marker(_)) => puts_element(),
+        Some(part) => part.is_content(),
+        None => false,
+    }
+}
+
+fn is_put(change: &Change) -> bool {
+    change.effect.value().is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use polyarch_redis::SET;
+
+    use super::*;
+    use crate::model::write_set::Effect;
+
+    const TIMED: Outlook = Outlook { due_ms: 100, is_plain: false };
+
+    fn database() -> KeyspaceId {
+        KeyspaceId::derived_redis("redis-0", 0)
+    }
+
+    fn put(key: Bytes, part: Part) -> Change {
+        let effect = Effect::Put("v".into());
+        Change { keyspace: database(), key, field: part.path().into(), supersedes: Vec::new(), effect }
+    }
+
+    fn page(outlook: Outlook, is_last: bool) -> Option<PageOutlook> {
+        Some(PageOutlook { keyspace: database(), outlook, is_last })
+    }
+
+    /// After a pass of two pages, with a write set between them.
+    fn after_pass(first: Outlook, changes: &[Change], has_absorbed: bool) -> Forecasts {
+        let mut forecasts = Forecasts::default();
+        let goal = Goal::Expired(0);
+        forecasts.note_scan(&BackgroundScan { id: 1, keyspace: database(), prefix: Bytes::new(), after: None, goal });
+        forecasts.note_page(page(first, false));
+        assert!(forecasts.is_due(database(), 0), "the pass has not ended");
+        forecasts.note_changes(changes, has_absorbed);
+        forecasts.note_page(page(Outlook::PLAIN, true));
+        forecasts
+    }
+
+    #[test]
+    fn a_keyspace_with_deadlines_is_due_at_the_first_or_after_any_change() {
+        let unchanged = after_pass(TIMED, &[], false);
+        assert_eq!([99, 100].map(|now_ms| unchanged.is_due(database(), now_ms)), [false, true]);
+        assert!(after_pass(TIMED, &[put(Place::head(b"k"), Part::Value)], false).is_due(database(), 0));
+    }
+
+    #[test]
+    fn a_plain_keyspace_is_due_only_after_a_change_that_can_leave_garbage() {
+        let is_due = |changes: &[Change], has_absorbed| {
+            after_pass(Outlook::PLAIN, changes, has_absorbed).is_due(database(), 999)
+        };
+        let head = |part| put(Place::head(b"k"), part);
+        let member = put(Place::element(b"k", SET, b"m"), Part::Value);
+        assert!(!is_due(&[head(Part::Value)], false));
+        assert!(!is_due(&[head(Part::Marker(SET)), member.clone()], false));
+        assert!(is_due(&[head(Part::Value)], true));
+        assert!(is_due(&[head(Part::Marker(SET))], false));
+        assert!(is_due(&[head(Part::Value), head(Part::Ttl)], false));
+        assert!(is_due(&[head(Part::Marks)], false));
+        assert!(is_due(&[Change { effect: Effect::Delete, ..member }], false));
+    }
+}
