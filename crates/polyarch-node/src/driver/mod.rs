@@ -15,6 +15,7 @@ mod digest_scan;
 mod links;
 mod log_history;
 mod memory_alarm;
+mod prefetch;
 mod quorum;
 mod reclamation;
 mod recovery;
@@ -50,6 +51,7 @@ use digest_scan::DigestScan;
 pub(crate) use links::LinkTable;
 use log_history::LogHistory;
 use memory_alarm::MemoryAlarm;
+use prefetch::Prefetch;
 use reclamation::Reclamation;
 pub(crate) use recovery::RestartVotes;
 use recovery::StateRecovery;
@@ -80,6 +82,7 @@ pub(crate) struct Driver {
     salvage: SalvageReplay,
     digest_scan: DigestScan,
     background_scans: BackgroundScans,
+    prefetch: Prefetch,
     voter: Voter,
     availability_files: AvailabilityFiles,
 }
@@ -132,6 +135,7 @@ impl Driver {
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             digest_scan: DigestScan::default(),
             background_scans: BackgroundScans::default(),
+            prefetch: Prefetch::default(),
             availability_files,
         }
     }
@@ -182,6 +186,7 @@ impl Driver {
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.watch_state(&mut self.committer);
+        self.prefetch.tick(&self.committer);
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer);
         }
@@ -224,16 +229,33 @@ impl Driver {
     /// Takes a message and those that wait behind it; says whether the last was among them.
     fn take_group(&mut self, first: ToDriver) -> bool {
         let mut inputs = first.inputs();
-        let mut stop = self.take(first);
-        while inputs < GROUP_INPUTS_MAX
-            && let Ok(message) = self.inbox.try_recv()
-        {
-            inputs += message.inputs();
-            stop |= self.take(message);
+        let mut stop = false;
+        if self.prefetch.is_cold() {
+            let mut group = vec![first];
+            while let Some(message) = self.next_of_group(&mut inputs) {
+                group.push(message);
+            }
+            self.prefetch.read_ahead(&self.committer, &group);
+            for message in group {
+                stop |= self.take(message);
+            }
+        } else {
+            stop |= self.take(first);
+            while let Some(message) = self.next_of_group(&mut inputs) {
+                stop |= self.take(message);
+            }
         }
         // What the driver has answered by itself waits for no sync.
         self.outbox.flush();
         stop
+    }
+
+    /// A waiting message, unless the group is full. Adds its inputs to those of the group.
+    fn next_of_group(&self, inputs: &mut usize) -> Option<ToDriver> {
+        if *inputs >= GROUP_INPUTS_MAX {
+            return None;
+        }
+        self.inbox.try_recv().ok().inspect(|message| *inputs += message.inputs())
     }
 
     /// Takes one message; says whether it was the last.
@@ -406,6 +428,7 @@ impl Driver {
         self.voter.stop();
         self.digest_scan.stop();
         self.background_scans.stop();
+        self.prefetch.stop();
         self.snapshots.stop();
         self.retention.stop();
         self.reclamation.stop();

@@ -299,6 +299,11 @@ impl<S: Storage> Replica<S> {
         &self.durable.applied
     }
 
+    /// The number of write sets that this process has written or received.
+    pub fn applied_count(&self) -> u64 {
+        self.counters.written + self.counters.received
+    }
+
     /// The staged catalog. Each change creates a new value.
     pub fn catalog(&self) -> &Arc<Catalog> {
         &self.catalog

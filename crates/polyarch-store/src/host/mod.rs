@@ -5,8 +5,10 @@
 
 mod cpu_clock;
 mod descriptors;
+mod disk_reads;
 mod fault;
 
 pub use cpu_clock::{CpuClock, thread_cpu_time};
 pub use descriptors::{descriptor_limit, raise_descriptor_limit, raise_descriptor_limit_by};
+pub use disk_reads::thread_disk_read_bytes;
 pub use fault::HostFault;
