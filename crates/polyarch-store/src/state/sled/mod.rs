@@ -103,7 +103,8 @@ enum StoredValue {
 
 /// sled's handle, and its user's heartbeat.
 struct Handle {
-    tree: Tree,
+    /// Boxed, because it is large, and each read moves a handle out of the pool and back.
+    tree: Box<Tree>,
     beat: Beat,
 }
 
@@ -195,7 +196,8 @@ impl SledState {
         }
         let handles = self.handles();
         let idle = handles.idle.lock().pop();
-        let handle = idle.unwrap_or_else(|| Handle { tree: Tree::clone(&handles.db.lock()), beat: self.watch.beat() });
+        let new = || Handle { tree: Box::new(Tree::clone(&handles.db.lock())), beat: self.watch.beat() };
+        let handle = idle.unwrap_or_else(new);
         handle.beat.enter();
         let lent = BorrowedHandle { tree: &handle.tree, beat: &handle.beat, watch: &self.watch };
         let result = caught(|| work(&lent));
