@@ -31,13 +31,14 @@ impl CloseWatch {
     }
 
     /// Runs `work` to its end, because a client that has closed only its sending side still gets replies.
+    ///
+    /// The caller pins `work`, because the future of a command is large and each move would copy it.
     pub(crate) async fn during<T>(
         &mut self,
         stream: &Stream,
         retries: Option<Retries>,
-        work: impl Future<Output = T>,
+        mut work: Pin<&mut impl Future<Output = T>>,
     ) -> T {
-        let mut work = pin!(work);
         poll_fn(|context| {
             let progress = work.as_mut().poll(context);
             while progress.is_pending() && self.timer.as_mut().poll(context).is_ready() {

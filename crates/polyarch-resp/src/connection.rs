@@ -88,7 +88,7 @@ impl Connection<'_> {
                 Box::pin(self.resume()).await?;
             }
             let next = self.execute_input().await;
-            self.close_watch.during(&self.stream, self.session.retries(), self.session.collect_replies()).await;
+            self.close_watch.during(&self.stream, self.session.retries(), pin!(self.session.collect_replies())).await;
             if self.session.is_undecided() || self.session.is_orphaned() {
                 return self.close().await;
             }
@@ -129,7 +129,7 @@ impl Connection<'_> {
         if self.may_receive()
             && unconstrained(poll_fn(|context| Poll::Ready(self.poll_receive(context)))).await?.is_pending()
         {
-            self.close_watch.during(&self.stream, self.session.retries(), self.session.resume()).await;
+            self.close_watch.during(&self.stream, self.session.retries(), pin!(self.session.resume())).await;
         }
         Ok(())
     }
@@ -161,7 +161,8 @@ impl Connection<'_> {
             }
             self.session.receive_messages(PRECEDING_MESSAGE_BYTES_MAX)?;
             let retries = self.session.retries();
-            match self.close_watch.during(&self.stream, retries, self.session.execute(request)).await {
+            let next = self.close_watch.during(&self.stream, retries, pin!(self.session.execute(request))).await;
+            match next {
                 Next::Continue => self.account()?,
                 next => return Ok(next),
             }
