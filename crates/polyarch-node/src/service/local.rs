@@ -114,6 +114,23 @@ impl LocalConnection {
         self.submit(ClientRequest { id: 0, wait_ms: 0, token: None, request }).await
     }
 
+    /// [`send`](Self::send) for Redis commands that need not wait for the client's limits. It moves the request less often.
+    ///
+    /// # Errors
+    /// The request, which must then be passed to `send`.
+    #[doc(hidden)]
+    pub fn try_send(&self, mut request: Request) -> Result<PendingResponse, Box<Request>> {
+        let Request::Commands(commands) = &mut request else { return Err(Box::new(request)) };
+        commands.sync_invocations();
+        let permit = admissible_bytes(commands).and_then(|bytes| self.client.try_reserve(bytes));
+        let (Some(permit), Ok(slot)) = (permit, self.requests.try_reserve()) else { return Err(Box::new(request)) };
+        commands.allow_large(true);
+        let request = ClientRequest { id: 0, wait_ms: 0, token: None, request: RequestV3::Frozen(request) };
+        let (caller, response) = oneshot::channel();
+        slot.send((Received::Request(request, Some(permit)), caller));
+        Ok(PendingResponse(response))
+    }
+
     /// [`send`](Self::send) within a session: the request starts when the node has applied all that `token` names.
     ///
     /// Tokens come from responses of any node. If the node is still behind after `wait`, which counts as at most 60 s,

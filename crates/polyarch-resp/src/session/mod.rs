@@ -197,7 +197,7 @@ impl<'a> Session<'a> {
             Err(_) if [&b"post"[..], b"host:"].iter().any(|word| request[0].eq_ignore_ascii_case(word)) => {
                 Ok(Next::Close)
             }
-            Err(error) => Err(self.fail_transaction(&request, error).await),
+            Err(error) => Err(Box::pin(self.fail_transaction(&request, error)).await),
             // No error makes every library reconnect.
             Ok(spec) if self.must_fail_over(spec) => Ok(Next::Close),
             Ok(spec)
@@ -313,7 +313,12 @@ impl<'a> Session<'a> {
             self.reply(Ok(value));
             return Ok(());
         }
-        let response = self.node()?.send(request).await;
+        // The pipeline's task and the links' tasks must not wait for a long pipeline of commands.
+        tokio::task::coop::consume_budget().await;
+        let response = match self.node()?.try_send(request) {
+            Ok(response) => response,
+            Err(request) => Box::pin(self.node()?.send(*request)).await,
+        };
         self.replies.push_sent(response, layout, values_max);
         Ok(())
     }
