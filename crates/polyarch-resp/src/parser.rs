@@ -14,6 +14,8 @@ const HEADER_BYTES_MAX: usize = 32;
 const BULK_BYTES_MAX: usize = 48 << 20;
 /// The memory of an argument in addition to its length.
 const ARGUMENT_BYTES: usize = 64;
+/// The most arguments for which a request gets room before they arrive.
+const RESERVED_ARGUMENTS_MAX: usize = 32;
 
 /// The largest request that a [`Parser`] accepts.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +58,7 @@ pub enum ProtocolError {
     Quotes,
 }
 
-/// An incremental parser. It allocates only for bytes that have arrived.
+/// An incremental parser. Beyond a kilobyte, it allocates only for bytes that have arrived.
 #[derive(Debug, Default)]
 pub struct Parser {
     arguments: Vec<Bytes>,
@@ -106,6 +108,7 @@ impl Parser {
         let Some((count, end)) = header(input).map_err(|()| invalid())? else { return Ok(false) };
         self.missing =
             usize::try_from(count.max(0)).ok().filter(|count| *count <= limits.arguments_max).ok_or_else(invalid)?;
+        self.arguments = Vec::with_capacity(self.missing.min(RESERVED_ARGUMENTS_MAX));
         input.advance(end);
         Ok(true)
     }
@@ -153,6 +156,19 @@ pub(crate) fn memory_bytes(arguments: &[Bytes]) -> usize {
 
 /// The number after the type byte, and the length of the line. `None` if the line is incomplete.
 fn header(input: &[u8]) -> Result<Option<(i64, usize)>, ()> {
+    let digit = |byte: u8| i64::from(byte - b'0');
+    // Nearly all numbers are this short.
+    match *input {
+        [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => Ok(Some((digit(ones), 4))),
+        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => Ok(Some((10 * digit(tens) + digit(ones), 5))),
+        [_, hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Ok(Some((100 * digit(hundreds) + 10 * digit(tens) + digit(ones), 6)))
+        }
+        _ => any_header(input),
+    }
+}
+
+fn any_header(input: &[u8]) -> Result<Option<(i64, usize)>, ()> {
     match input.iter().take(HEADER_BYTES_MAX).position(|byte| *byte == b'\n') {
         Some(end) => Ok(Some((input[1..end].strip_suffix(b"\r").and_then(parse_integer).ok_or(())?, end + 1))),
         None if input.len() < HEADER_BYTES_MAX => Ok(None),
@@ -189,4 +205,19 @@ fn escape(rest: &mut &[u8]) -> Option<u8> {
         b'a' => 7,
         other => other,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_headers_follow_the_rules_of_all_others() {
+        let alphabet = b"019-/:\r\n";
+        for number in 0..alphabet.len().pow(5) {
+            let letters = (0..5).map(|place| alphabet[number / alphabet.len().pow(place) % alphabet.len()]);
+            let input: Vec<u8> = std::iter::once(b'$').chain(letters).collect();
+            assert_eq!(header(&input), any_header(&input), "{}", input.escape_ascii());
+        }
+    }
 }
