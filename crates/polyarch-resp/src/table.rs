@@ -116,10 +116,16 @@ pub(crate) static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     all
 });
 
+/// The [`prefix`] of each name in [`COMMANDS`]. A search compares these instead of the names.
+static PREFIXES: LazyLock<Vec<u64>> =
+    LazyLock::new(|| COMMANDS.iter().map(|spec| prefix(spec.name.as_bytes())).collect());
+
 impl Spec {
     pub(crate) fn named(name: &[u8]) -> Option<&'static Self> {
-        let at = COMMANDS.binary_search_by(|spec| spec.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase)));
-        at.ok().map(|at| &COMMANDS[at])
+        let wanted = prefix(name);
+        let first = PREFIXES.partition_point(|other| *other < wanted);
+        let count = PREFIXES[first..].iter().take_while(|other| **other == wanted).count();
+        COMMANDS[first..first + count].iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
     /// The command of a request, if the request has a valid number of arguments.
@@ -133,6 +139,15 @@ impl Spec {
         let spec = Self::named(&request[0]).ok_or_else(unknown)?;
         check_arity(spec.name, spec.arity, request.len()).map(|()| spec)
     }
+}
+
+/// The first eight bytes of a name in lower case, as a number that sorts like them.
+fn prefix(name: &[u8]) -> u64 {
+    let mut bytes = [0; 8];
+    for (lower, byte) in bytes.iter_mut().zip(name) {
+        *lower = byte.to_ascii_lowercase();
+    }
+    u64::from_be_bytes(bytes)
 }
 
 fn pubsub_commands() -> [Spec; 7] {
@@ -151,4 +166,20 @@ fn pubsub_commands() -> [Spec; 7] {
 
 const fn spec(name: &'static str, arity: i64, handler: Handler) -> Spec {
     Spec { name, arity, handler }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_found_by_its_whole_name_in_any_case() {
+        let found = |name: &str| Spec::named(name.as_bytes()).map(|spec| spec.name);
+        for spec in COMMANDS.iter() {
+            assert_eq!(found(spec.name), Some(spec.name));
+            assert_eq!(found(&spec.name.to_uppercase()), Some(spec.name));
+            assert_eq!(found(&format!("{}\0", spec.name)), None);
+        }
+        assert_eq!(["", "se", "polyarch", "~"].map(found), [None; 4]);
+    }
 }
