@@ -25,6 +25,17 @@ const BOUNDS: [Duration; 16] = [
     Duration::from_secs(10),
 ];
 
+/// The same in nanoseconds, which are faster to compare.
+const BOUNDS_NANOS: [u64; BOUNDS.len()] = {
+    let mut nanos = [0; BOUNDS.len()];
+    let mut at = 0;
+    while at < BOUNDS.len() {
+        nanos[at] = BOUNDS[at].as_nanos() as u64;
+        at += 1;
+    }
+    nanos
+};
+
 /// Latencies since the process started.
 ///
 /// A request is measured from when it is accepted until its response is ready. The earlier wait for its session token
@@ -46,10 +57,11 @@ pub(crate) struct Histogram {
 
 impl Histogram {
     pub(crate) fn note(&self, took: Duration) {
-        let bucket = BOUNDS.partition_point(|bound| *bound < took);
-        self.counts[bucket].fetch_add(1, Ordering::Relaxed);
         // This overflows after 584 years.
-        self.nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
+        let nanos = took.as_nanos() as u64;
+        let bucket = BOUNDS_NANOS.partition_point(|bound| *bound < nanos);
+        self.counts[bucket].fetch_add(1, Ordering::Relaxed);
+        self.nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
     /// The upper bound of each bucket in seconds, with the count of that bucket alone. The last bound is infinite.

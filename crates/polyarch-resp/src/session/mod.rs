@@ -216,7 +216,10 @@ impl<'a> Session<'a> {
             }
             Ok(spec) => self.run(spec, request).await,
         };
-        self.replies.monitor.publish(&self.client, self.queue.as_ref().map(Queue::len));
+        // A data command changes no setting of its connection.
+        if self.queue.is_some() || !known.is_some_and(|spec| matches!(spec.handler, Handler::Data(..))) {
+            self.replies.monitor.publish(&self.client, self.queue.as_ref().map(Queue::len));
+        }
         if self.replies.is_full() {
             self.collect_replies().await;
         }
