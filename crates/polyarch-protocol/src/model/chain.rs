@@ -7,6 +7,9 @@ use std::sync::Arc;
 use polyarch_crdt::{AppliedSet, Base, ClosedEpoch, Dot, Origin};
 use serde::{Deserialize, Serialize};
 
+/// Up to this many bytes are gathered and hashed in one call, which is faster than setting up a hasher.
+const GATHERED_BYTES_MAX: usize = 512;
+
 /// The BLAKE3 hash over an origin's write sets up to one of them: `hash(previous || bytes)`, starting with 32 zero
 /// bytes. Two nodes with the same hash have the same history of the origin.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -15,7 +18,14 @@ pub struct ChainHash(pub [u8; 32]);
 impl ChainHash {
     /// The hash after one more write set.
     pub fn extended(self, write_set: &[u8]) -> Self {
-        Self(*blake3::Hasher::new().update(&self.0).update(write_set).finalize().as_bytes())
+        let len = self.0.len() + write_set.len();
+        if len > GATHERED_BYTES_MAX {
+            return Self(*blake3::Hasher::new().update(&self.0).update(write_set).finalize().as_bytes());
+        }
+        let mut gathered = [0; GATHERED_BYTES_MAX];
+        gathered[..self.0.len()].copy_from_slice(&self.0);
+        gathered[self.0.len()..len].copy_from_slice(write_set);
+        Self(*blake3::hash(&gathered[..len]).as_bytes())
     }
 }
 
@@ -139,5 +149,20 @@ impl ChainHeads {
 impl From<&ClosedEpoch> for ChainHead {
     fn from(epoch: &ClosedEpoch) -> Self {
         Self { seq: epoch.last.seq, hash: ChainHash(epoch.chain) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_set_of_any_length_is_hashed_after_the_previous_hash() {
+        let previous = ChainHash([7; 32]);
+        for len in 0..2 * GATHERED_BYTES_MAX {
+            let write_set: Vec<u8> = (0..len).map(|at| at as u8).collect();
+            let whole = [&previous.0[..], &write_set[..]].concat();
+            assert_eq!(previous.extended(&write_set).0, *blake3::hash(&whole).as_bytes());
+        }
     }
 }
