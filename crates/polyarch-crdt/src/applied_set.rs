@@ -63,13 +63,21 @@ impl AppliedSet {
     /// # Panics
     /// If `dot` is not the next write set of its origin, because the set cannot represent a gap.
     pub fn add(&mut self, dot: Dot) {
+        if let Some(seq) = self.rest.dots.get_mut(&dot.origin)
+            && seq.checked_add(1) == Some(dot.seq)
+        {
+            *seq = dot.seq;
+            return;
+        }
         assert_eq!(Some(dot.seq), self.seq(dot.origin).checked_add(1), "{dot} is not the next write set of its origin");
         self.rest.dots.insert(dot.origin, dot.seq);
     }
 
     /// Adds all write sets of an origin up to `dot`.
     pub fn reach(&mut self, dot: Dot) {
-        if !self.includes(dot) {
+        if let Some(seq) = self.rest.dots.get_mut(&dot.origin) {
+            *seq = dot.seq.max(*seq);
+        } else if !self.includes(dot) {
             self.rest.dots.insert(dot.origin, dot.seq);
         }
     }

@@ -116,6 +116,10 @@ impl ChainHeads {
     /// When `dot` is not the next of its origin.
     pub fn extend(&mut self, dot: Dot, write_set: &[u8]) {
         self.applied.add(dot);
+        if let Some(head) = self.heads.get_mut(&dot.origin) {
+            *head = ChainHead { seq: dot.seq, hash: head.hash.extended(write_set) };
+            return;
+        }
         let hash = self.head(dot.origin).hash.extended(write_set);
         self.heads.insert(dot.origin, ChainHead { seq: dot.seq, hash });
     }
