@@ -7,6 +7,8 @@ use polyarch_protocol::RequestTag;
 use polyarch_protocol::client::{Refusal, Response};
 use tokio::sync::mpsc;
 
+const RESERVED_ANSWERS_MAX: usize = 64;
+
 /// A response on its way to a client's stream: the request's number on that stream, and the result.
 pub(crate) type Answer = (u64, Result<Response, Refusal>);
 
@@ -39,10 +41,13 @@ impl Outbox {
     }
 
     pub(crate) fn flush(&mut self) {
-        let answers = mem::take(&mut self.unsent);
-        if !answers.is_empty()
-            && let Some(stream) = self.streams.get(&self.last)
-        {
+        if self.unsent.is_empty() {
+            return;
+        }
+        // The next stream probably gets about as many, so its list need not grow step by step.
+        let next = Vec::with_capacity(self.unsent.len().min(RESERVED_ANSWERS_MAX));
+        let answers = mem::replace(&mut self.unsent, next);
+        if let Some(stream) = self.streams.get(&self.last) {
             // The client may have just disconnected.
             let _ = stream.send(answers);
         }

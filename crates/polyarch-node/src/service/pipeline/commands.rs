@@ -11,8 +11,9 @@ use crate::service::redis::{self, Attempt};
 impl<T: Transport> Pipeline<T> {
     /// Restricts the commands to what the client may read, before they start.
     pub(super) fn prepare_commands(&mut self, commands: &mut Commands) -> Result<(), Refusal> {
-        redis::restrict(commands, self.permissions.current())?;
-        self.service.prepare_scripts(commands, self.permissions.current());
+        let permissions = self.permissions.current();
+        redis::restrict(commands, permissions)?;
+        self.service.prepare_scripts(commands, permissions);
         self.has_watched_keys |= commands.uses_watch();
         Ok(())
     }

@@ -166,12 +166,15 @@ impl<T: Transport> Pipeline<T> {
     }
 
     fn admit(&mut self, received: Received) {
-        let (request, permit) = match received {
+        let (mut request, permit) = match received {
             Received::Request(request, permit) => (request, permit),
             Received::Rejected(id, refusal) => return self.reject(id, refusal),
         };
         let class = request.request.class();
-        let request = request.map(RequestV3::normalized);
+        // Redis commands have only one form, and the conversion would move them twice.
+        if !matches!(request.request, RequestV3::Frozen(Request::Commands(_))) {
+            request = request.map(RequestV3::normalized);
+        }
         if let Err(refusal) = self.service.authorize_v3(self.permissions.current(), &request.request) {
             if let Some(request) = request.request.frozen() {
                 self.audits.reject(request, &refusal);
