@@ -47,8 +47,9 @@ pub use index::Indexes;
 pub use invocation::Invocation;
 pub use records::cell::parse_integer;
 pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
-pub use records::draft::{Draft, Part};
+pub use records::draft::Draft;
 pub use records::name::{NAME_BYTES_MAX, is_long_name};
+pub use records::part::Part;
 pub use records::place::{Place, field_of_path, path_of_field};
 pub use scripts::{
     CheckOwner, Host, SCRIPT_MEMORY_BYTES_MAX, Script, ScriptGrants, ScriptRunner, ScriptTexts, Scripts, Stop,

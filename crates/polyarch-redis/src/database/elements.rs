@@ -6,10 +6,11 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use bytes::Bytes;
 
 use crate::database::{Database, Outcome, PAGE_RECORDS};
-use crate::records::draft::{CHANGE_BYTES, Draft, Part};
+use crate::records::draft::{CHANGE_BYTES, Draft};
 use crate::records::head::Head;
 use crate::records::horizon::Horizon;
 use crate::records::name::{is_long_name, stored_name};
+use crate::records::part::Part;
 use crate::{Aborted, CollectionType, CommandError, KeyType, Place};
 
 /// The visible elements of one type that a key has.

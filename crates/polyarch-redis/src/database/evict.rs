@@ -6,8 +6,9 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Origin, Record, Sibling};
 
 use crate::database::{Database, PAGE_RECORDS};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::head::{Clock, Head};
+use crate::records::part::Part;
 use crate::records::timeline::Timeline;
 use crate::{Aborted, KeyType, Place};
 

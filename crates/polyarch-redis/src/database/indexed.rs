@@ -9,8 +9,9 @@ use bytes::Bytes;
 use crate::database::elements::Elements;
 use crate::database::{Database, PAGE_RECORDS};
 use crate::index::{By, Coverage, Index, Indexes, Order};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::head::Head;
+use crate::records::part::Part;
 use crate::{Aborted, KeyType, Place};
 
 static NO_ELEMENTS: LazyLock<Order> = LazyLock::new(Order::default);

@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::database::elements::Elements;
 use crate::database::{Database, PAGE_RECORDS};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
+use crate::records::part::Part;
 use crate::types::as_text;
 use crate::{Aborted, CollectionType, KeyType, with_hidden_increments};
 

@@ -25,8 +25,9 @@ use polyarch_crdt::{Dot, Hlc, Origin, Record, lww};
 use crate::commands::publish::{Audience, ChannelMessage};
 use crate::database::elements::Elements;
 use crate::database::source::{Aborted, Erased, Held, Source};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::head::{Clock, Head};
+use crate::records::part::Part;
 use crate::records::timeline::Timeline;
 use crate::{
     COLLECTIONS, CollectionType, CommandError, ErrorReply, Flag, Indexes, Invocation, KeyType, Place, Value, glob,

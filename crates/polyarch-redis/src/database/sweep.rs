@@ -6,9 +6,10 @@ use bytes::Bytes;
 use polyarch_crdt::{Record, Sibling};
 
 use crate::database::{Database, PAGE_RECORDS};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::head::Head;
 use crate::records::horizon::hides;
+use crate::records::part::Part;
 use crate::{Aborted, Place};
 
 impl Database<'_> {

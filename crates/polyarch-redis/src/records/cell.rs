@@ -9,9 +9,10 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Sibling, lww};
 
 use crate::records::decimal::Decimal;
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::horizon::Horizon;
 use crate::records::hyperloglog::HyperLogLog;
+use crate::records::part::Part;
 use crate::records::totals::Amount;
 use crate::{CommandError, hides_increments};
 

@@ -9,8 +9,9 @@ use polyarch_crdt::{FieldPath, Record, Sibling, lww};
 
 use crate::parse_integer;
 use crate::records::decimal::Decimal;
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::hyperloglog::HyperLogLog;
+use crate::records::part::Part;
 
 /// Whether a record has increments that a read does not return. This never holds outside `redis` keyspaces.
 pub fn hides_increments(record: &Record) -> bool {

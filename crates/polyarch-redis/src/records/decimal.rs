@@ -9,7 +9,7 @@ use bigdecimal::{BigDecimal, RoundingMode};
 use serde::{Deserialize, Serialize};
 
 use crate::float::{FLOAT_BYTES_MAX, parse_float};
-use crate::records::draft::Part;
+use crate::records::part::Part;
 use crate::records::totals::Amount;
 
 /// Enough decimal places for the shortest form of every `f64`.

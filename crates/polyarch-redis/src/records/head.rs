@@ -16,9 +16,10 @@ use polyarch_crdt::lifetime::{CLOCK_OFFSET_MS_MAX, History};
 use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
 use crate::records::decimal::Decimal;
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
+use crate::records::part::Part;
 use crate::records::timeline::{Details, Subject, Timeline, Ttl, Writers};
 use crate::{CollectionType, KeyType};
 

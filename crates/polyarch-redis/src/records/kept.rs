@@ -3,8 +3,9 @@
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::{Dot, Sibling};
 
-use crate::records::draft::{Draft, Part, decode};
+use crate::records::draft::{Draft, decode};
 use crate::records::horizon::Bound;
+use crate::records::part::Part;
 
 /// A value of [`Part::Kept`]. It describes the string, total or marker with the same dot.
 #[derive(Debug, Clone, Copy)]

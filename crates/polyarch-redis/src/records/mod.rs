@@ -9,6 +9,7 @@ pub(crate) mod horizon;
 pub(crate) mod hyperloglog;
 mod kept;
 pub(crate) mod name;
+pub(crate) mod part;
 pub(crate) mod place;
 pub(crate) mod position;
 pub(crate) mod state;

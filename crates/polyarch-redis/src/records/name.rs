@@ -14,7 +14,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::CollectionType;
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
+use crate::records::part::Part;
 
 /// The most bytes of a key and the name of an element that a record key holds. Escaping can double them.
 pub const NAME_BYTES_MAX: usize = 32_766;

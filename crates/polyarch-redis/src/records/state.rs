@@ -8,7 +8,8 @@ use polyarch_crdt::append_encoded;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
+use crate::records::part::Part;
 
 /// The first byte of an item.
 const VERSION: u8 = 1;

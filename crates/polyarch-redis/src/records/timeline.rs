@@ -11,8 +11,9 @@ use polyarch_crdt::lifetime::{History, Lifetime};
 use polyarch_crdt::{Dot, Hlc, Sibling, seeded_bug};
 use serde::{Deserialize, Serialize};
 
-use crate::records::draft::{Draft, Part, decode};
+use crate::records::draft::{Draft, decode};
 use crate::records::horizon::{Bound, Horizon};
+use crate::records::part::Part;
 
 /// The most passed deadlines that a write leaves. An older one matters only if all of these turn out to be extended.
 const PASSED_MAX: usize = 4;

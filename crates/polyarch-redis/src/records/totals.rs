@@ -10,7 +10,8 @@ use polyarch_crdt::{Dot, Origin, Sibling, seeded_bug};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::records::draft::{Draft, Part, decode};
+use crate::records::draft::{Draft, decode};
+use crate::records::part::Part;
 
 /// A kind of number that has totals and marks of its own. Its sums must not depend on their order.
 pub(crate) trait Amount: Default + Serialize + DeserializeOwned {
