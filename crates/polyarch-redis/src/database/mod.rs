@@ -29,9 +29,7 @@ use crate::records::draft::Draft;
 use crate::records::head::{Clock, Head};
 use crate::records::part::Part;
 use crate::records::timeline::Timeline;
-use crate::{
-    COLLECTIONS, CollectionType, CommandError, ErrorReply, Flag, Indexes, Invocation, KeyType, Place, Value, glob,
-};
+use crate::{CollectionType, CommandError, ErrorReply, Flag, Indexes, Invocation, KeyType, Place, Value, glob};
 
 /// The most records that are requested from a [`Source`] at a time.
 pub(crate) const PAGE_RECORDS: usize = 512;
@@ -378,7 +376,7 @@ impl Database<'_> {
         let latest = |part: Part| lww(draft.get(part)).map(|one| (one.hlc, one.dot));
         let mut of = draft.has_value().then_some(KeyType::String);
         let mut written = latest(Part::Value);
-        for collection in COLLECTIONS {
+        for collection in draft.collections() {
             let marked = latest(Part::Marker(collection));
             if marked > written
                 && draft.is_marked(collection, horizon)

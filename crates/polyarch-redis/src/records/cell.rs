@@ -12,7 +12,7 @@ use crate::records::decimal::Decimal;
 use crate::records::draft::Draft;
 use crate::records::horizon::Horizon;
 use crate::records::hyperloglog::HyperLogLog;
-use crate::records::part::Part;
+use crate::records::part::{Part, Parts};
 use crate::records::totals::Amount;
 use crate::{CommandError, hides_increments};
 
@@ -20,6 +20,9 @@ impl Draft {
     /// A string is returned without the increments that cannot be added to it.
     pub(crate) fn value(&self) -> Option<Bytes> {
         let string = lww(self.get(Part::Value)).map(|latest| latest.value.clone());
+        if !self.has_any(Parts::INCREMENTS) {
+            return string;
+        }
         self.with_registers(string.as_deref()).or_else(|| self.with_totals(string.as_deref())).or(string)
     }
 
@@ -66,7 +69,7 @@ impl Draft {
     }
 
     pub(crate) fn reset(&mut self) {
-        if hides_increments(&self.record) {
+        if self.has_any(Parts::INCREMENTS) && hides_increments(&self.record) {
             // The conflict ledger records the values that one change supersedes together.
             let hidden: Vec<Dot> =
                 Part::INCREMENTS.iter().flat_map(|part| self.get(*part)).map(|one| one.dot).collect();
@@ -86,8 +89,10 @@ impl Draft {
         self.remove_if(Part::Value, &is_reset);
         self.remove_if(Part::State, &is_reset);
         self.remove_if(Part::Registers, &is_reset);
-        self.reset_totals::<i128>(&is_reset);
-        self.reset_totals::<Decimal>(&is_reset);
+        if self.has_any(Parts::INCREMENTS) {
+            self.reset_totals::<i128>(&is_reset);
+            self.reset_totals::<Decimal>(&is_reset);
+        }
         self.remove_unused_name();
     }
 

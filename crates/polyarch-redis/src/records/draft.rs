@@ -7,9 +7,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
+use crate::CollectionType;
 use crate::records::horizon::{Horizon, hides};
-use crate::records::part::Part;
-use crate::{COLLECTIONS, CollectionType};
+use crate::records::part::{Part, Parts};
 
 /// The timestamp of values that are not committed yet. They are later than all others.
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
@@ -27,14 +27,18 @@ pub struct Draft {
     pub(crate) record: Record,
     /// The dot of the transaction's own values.
     pub(crate) own: Dot,
-    superseded: SmallVec<[(Part, Dot); 2]>,
+    /// The parts of which `record` has values. Most lookups are of others, and need not compare paths.
+    present: Parts,
+    /// Each dot with its one part.
+    superseded: SmallVec<[(Parts, Dot); 2]>,
     /// Whether the change is a delete that may be committed ahead of the rest of its command.
     pub(crate) is_separable: bool,
 }
 
 impl Draft {
     pub(crate) fn new(record: Record, own: Dot) -> Self {
-        Self { record, own, superseded: SmallVec::new(), is_separable: false }
+        let present = Parts::of_record(&record);
+        Self { record, own, present, superseded: SmallVec::new(), is_separable: false }
     }
 
     pub(crate) fn read_only(record: Record) -> Self {
@@ -43,12 +47,15 @@ impl Draft {
 
     /// Whether the record had a part before the transaction.
     pub(crate) fn was_stored(&self, part: Part) -> bool {
-        self.get(part).iter().any(|one| one.dot != self.own) || self.superseded.iter().any(|(of, _)| *of == part)
+        self.get(part).iter().any(|one| one.dot != self.own) || self.superseded_parts().contains(part)
     }
 
     /// Whether an element has a value after a key's horizon.
     pub(crate) fn is_visible(&self, horizon: Option<&Horizon>) -> bool {
-        Part::CONTENT.into_iter().flat_map(|part| self.get(part)).any(|one| !hides(horizon, one))
+        match horizon {
+            Some(horizon) => self.values(Parts::CONTENT).any(|one| !horizon.covers(one)),
+            None => self.has_value(),
+        }
     }
 
     /// The markers of a head after its horizon. A marker is no earlier than its elements.
@@ -61,21 +68,41 @@ impl Draft {
         self.markers(of, horizon).any(|marker| !marker.value.starts_with(DORMANT))
     }
 
+    #[inline]
     pub(crate) fn get(&self, part: Part) -> &[Sibling] {
-        part.siblings(&self.record)
+        if !self.has(part) {
+            return &[];
+        }
+        match self.record.fields() {
+            [only] => only.siblings(),
+            _ => part.siblings(&self.record),
+        }
     }
 
+    /// The values of several parts.
+    pub(crate) fn values(&self, parts: Parts) -> impl Iterator<Item = &Sibling> {
+        self.present.intersection(parts).iter().flat_map(|part| self.get(part))
+    }
+
+    #[inline]
     pub(crate) fn has(&self, part: Part) -> bool {
-        !self.get(part).is_empty()
+        self.present.contains(part)
+    }
+
+    pub(crate) fn has_any(&self, parts: Parts) -> bool {
+        !self.present.intersection(parts).is_empty()
     }
 
     pub(crate) fn has_value(&self) -> bool {
-        Part::CONTENT.into_iter().any(|part| self.has(part))
+        self.has_any(Parts::CONTENT)
     }
 
     /// The types whose markers the record has.
     pub(crate) fn collections(&self) -> impl Iterator<Item = CollectionType> {
-        COLLECTIONS.into_iter().filter(|of| self.has(Part::Marker(*of)))
+        self.present.intersection(Parts::MARKERS).iter().filter_map(|part| match part {
+            Part::Marker(of) => Some(of),
+            _ => None,
+        })
     }
 
     /// The timestamps of the strings, totals and markers of other transactions.
@@ -85,7 +112,7 @@ impl Draft {
 
     /// The strings, totals and markers.
     pub(crate) fn written(&self) -> impl Iterator<Item = &Sibling> {
-        Part::CONTENT.into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
+        self.values(Parts::CONTENT.union(Parts::MARKERS))
     }
 
     /// The readable values of a part that holds structured data.
@@ -93,18 +120,32 @@ impl Draft {
         self.get(part).iter().filter_map(|sibling| Some((sibling, decode(sibling)?)))
     }
 
+    #[inline]
     pub(crate) fn remove_if(&mut self, part: Part, is_removed: impl Fn(&Sibling) -> bool) {
-        let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
-        if !dots.is_empty() {
-            self.record.retain_siblings(|path, one| path.as_str() != part.path() || !dots.contains(&one.dot));
-            self.superseded.extend(dots.into_iter().filter(|dot| *dot != self.own).map(|dot| (part, dot)));
+        if self.has(part) {
+            self.remove_present_if(part, &is_removed);
+        }
+    }
+
+    fn remove_present_if(&mut self, part: Part, is_removed: &dyn Fn(&Sibling) -> bool) {
+        let siblings = self.get(part);
+        let dots: SmallVec<[Dot; 2]> = siblings.iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        if dots.is_empty() {
+            return;
+        }
+        if dots.len() == siblings.len() {
+            self.present = self.present.difference(Parts::of(part));
+        }
+        self.record.retain_siblings(|path, one| !dots.contains(&one.dot) || path.as_str() != part.path());
+        for dot in dots {
+            self.name_as_superseded(part, dot);
         }
     }
 
     /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
     pub(crate) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
         if dot != self.own {
-            self.superseded.push((part, dot));
+            self.superseded.push((Parts::of(part), dot));
         }
     }
 
@@ -112,11 +153,18 @@ impl Draft {
         self.remove_if(part, |_| true);
     }
 
+    pub(crate) fn remove_all(&mut self, parts: Parts) {
+        for part in self.present.intersection(parts).iter() {
+            self.remove(part);
+        }
+    }
+
     /// Adds a value, which replaces only an earlier one of this transaction.
     pub(crate) fn put(&mut self, part: Part, value: Bytes) {
         let dot = self.own;
         self.remove_if(part, |one| one.dot == dot);
         self.record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
+        self.present = self.present.union(Parts::of(part));
     }
 
     pub(crate) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
@@ -126,17 +174,18 @@ impl Draft {
     }
 
     pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
-        // Most records of a large transaction are deletes of one part.
-        let has_puts = self.record.fields().iter().flat_map(|field| field.siblings()).any(|one| one.dot == self.own);
-        let may_be_changed = move |part: &Part| has_puts || self.superseded.iter().any(|(of, _)| of == part);
-        Part::all().filter(may_be_changed).filter_map(|part| {
+        self.present.union(self.superseded_parts()).iter().filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
             let mut supersedes: Vec<Dot> =
-                self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();
+                self.superseded.iter().filter(|(of, _)| of.contains(part)).map(|(_, dot)| *dot).collect();
             supersedes.sort_unstable();
             supersedes.dedup();
             (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })
         })
+    }
+
+    fn superseded_parts(&self) -> Parts {
+        self.superseded.iter().map(|(part, _)| *part).fold(Parts::default(), Parts::union)
     }
 
     /// An upper bound of the size of the changes in a write set.

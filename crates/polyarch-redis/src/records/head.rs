@@ -19,7 +19,7 @@ use crate::records::decimal::Decimal;
 use crate::records::draft::Draft;
 use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;
-use crate::records::part::Part;
+use crate::records::part::{Part, Parts};
 use crate::records::timeline::{Details, Subject, Timeline, Ttl, Writers};
 use crate::{CollectionType, KeyType};
 
@@ -128,7 +128,7 @@ impl Head {
 
     fn clear_values(&mut self) {
         self.draft.reset();
-        Part::markers().chain([Part::Kept]).for_each(|part| self.draft.remove(part));
+        self.draft.remove_all(Parts::MARKERS.union(Parts::of(Part::Kept)));
         self.of = None;
         self.deadline_ms = NEVER;
         self.inherited = Inherited::default();
@@ -268,7 +268,7 @@ impl Head {
 
     /// Those that no deadline removes before the whole key.
     fn totals_and_markers(&self) -> impl Iterator<Item = &Sibling> {
-        let all = Part::INCREMENTS.into_iter().chain(Part::markers()).flat_map(|part| self.draft.get(part));
+        let all = self.draft.values(Parts::INCREMENTS.union(Parts::MARKERS));
         all.filter(|one| !hides(self.timeline.ended(), one))
     }
 }

@@ -2,7 +2,7 @@
 
 use polyarch_crdt::{FieldPath, Record, Sibling};
 
-use crate::{COLLECTIONS, CollectionType, HASH, SET};
+use crate::{COLLECTIONS, CollectionType, HASH, LIST, SET, SORTED_SET, STREAM};
 
 /// A field of the records of a `redis` keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,31 +33,37 @@ pub enum Part {
     Name,
 }
 
+/// All parts, in the order of their changes in a write set.
+static ALL: [Part; 16] = [
+    Part::Value,
+    Part::Marker(HASH),
+    Part::Marker(SET),
+    Part::Marker(LIST),
+    Part::Marker(SORTED_SET),
+    Part::Marker(STREAM),
+    Part::Ttl,
+    Part::Passed,
+    Part::Kept,
+    Part::Marks,
+    Part::Totals,
+    Part::State,
+    Part::FloatMarks,
+    Part::Floats,
+    Part::Registers,
+    Part::Name,
+];
+
+/// A set of parts. It has one bit for each, in the order of their changes in a write set.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Parts(u32);
+
 impl Part {
     /// The parts that a read adds to the string of a cell.
     pub(crate) const INCREMENTS: [Self; 3] = [Self::Totals, Self::Floats, Self::Registers];
-    pub(super) const CONTENT: [Self; 5] = [Self::Value, Self::Totals, Self::State, Self::Floats, Self::Registers];
 
     /// Whether the part makes its key or element exist.
     pub fn is_content(self) -> bool {
-        Self::CONTENT.contains(&self)
-    }
-
-    /// In the order of their changes in a write set.
-    pub(super) fn all() -> impl Iterator<Item = Self> {
-        let others = [
-            Self::Ttl,
-            Self::Passed,
-            Self::Kept,
-            Self::Marks,
-            Self::Totals,
-            Self::State,
-            Self::FloatMarks,
-            Self::Floats,
-            Self::Registers,
-            Self::Name,
-        ];
-        [Self::Value].into_iter().chain(Self::markers()).chain(others)
+        Parts::CONTENT.contains(self)
     }
 
     /// The markers of all collections.
@@ -95,7 +101,20 @@ impl Part {
 
     /// The part with this path.
     pub fn of(path: &FieldPath) -> Option<Self> {
-        Self::all().find(|part| part.path() == path.as_str())
+        match path.as_str() {
+            "" => Some(Self::Value),
+            "ttl" => Some(Self::Ttl),
+            "passed" => Some(Self::Passed),
+            "kept" => Some(Self::Kept),
+            "marks" => Some(Self::Marks),
+            "totals" => Some(Self::Totals),
+            "state" => Some(Self::State),
+            "float-marks" => Some(Self::FloatMarks),
+            "floats" => Some(Self::Floats),
+            "registers" => Some(Self::Registers),
+            "name" => Some(Self::Name),
+            other => Self::markers().find(|marker| marker.path() == other),
+        }
     }
 
     /// The values of this part in a record.
@@ -103,5 +122,101 @@ impl Part {
         let path = self.path();
         let field = record.fields().iter().find(|field| field.path().as_str() == path);
         field.map_or(&[], |field| field.siblings())
+    }
+}
+
+impl Parts {
+    /// The parts that make a key or an element exist.
+    pub(crate) const CONTENT: Self = Self::of_kinds(&[Part::Value, Part::State]).union(Self::INCREMENTS);
+    pub(crate) const INCREMENTS: Self = Self::of_kinds(&Part::INCREMENTS);
+    pub(crate) const MARKERS: Self = Self(((1 << COLLECTIONS.len()) - 1) << 1);
+
+    /// The parts, where a marker stands for all markers. A constant cannot call a method of a type.
+    const fn of_kinds(parts: &[Part]) -> Self {
+        match parts {
+            [] => Self(0),
+            [first, rest @ ..] => Self::of_kind(*first).union(Self::of_kinds(rest)),
+        }
+    }
+
+    #[inline]
+    const fn of_kind(part: Part) -> Self {
+        let after_markers = match part {
+            Part::Value => return Self(1),
+            Part::Marker(_) => return Self::MARKERS,
+            Part::Ttl => 1,
+            Part::Passed => 2,
+            Part::Kept => 3,
+            Part::Marks => 4,
+            Part::Totals => 5,
+            Part::State => 6,
+            Part::FloatMarks => 7,
+            Part::Floats => 8,
+            Part::Registers => 9,
+            Part::Name => 10,
+        };
+        Self(1 << (COLLECTIONS.len() + after_markers))
+    }
+
+    /// The set of one part.
+    #[inline]
+    pub(crate) fn of(part: Part) -> Self {
+        match part {
+            Part::Marker(of) => Self(1 << (1 + of.position())),
+            other => Self::of_kind(other),
+        }
+    }
+
+    /// The parts of which a record has values.
+    pub(crate) fn of_record(record: &Record) -> Self {
+        let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
+        live.filter_map(|field| Part::of(field.path())).map(Self::of).fold(Self::default(), Self::union)
+    }
+
+    pub(crate) const fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    pub(crate) fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    pub(crate) fn difference(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    #[inline]
+    pub(crate) fn contains(self, part: Part) -> bool {
+        self.0 & Self::of(part).0 != 0
+    }
+
+    /// In the order of their changes in a write set.
+    pub(crate) fn iter(self) -> impl Iterator<Item = Part> {
+        let mut rest = self.0;
+        std::iter::from_fn(move || {
+            let part = ALL.get(rest.trailing_zeros() as usize)?;
+            rest &= rest - 1;
+            Some(*part)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_part_is_found_by_its_bit_and_by_its_path() {
+        for part in ALL {
+            assert!(Parts::of(part).iter().eq([part]), "{part:?}");
+            assert_eq!(Part::of(&part.path().into()), Some(part));
+        }
+        assert!(Parts::MARKERS.iter().eq(Part::markers()));
+        assert!(Parts::CONTENT.iter().eq([Part::Value, Part::Totals, Part::State, Part::Floats, Part::Registers]));
+        assert_eq!(Part::of(&"/other".into()), None);
     }
 }

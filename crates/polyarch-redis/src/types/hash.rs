@@ -13,6 +13,10 @@ impl Collection for Hash {
         "hash"
     }
 
+    fn position(&self) -> usize {
+        0
+    }
+
     fn marker_path(&self) -> &'static str {
         "/type"
     }

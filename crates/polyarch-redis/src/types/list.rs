@@ -12,6 +12,10 @@ impl Collection for List {
         "list"
     }
 
+    fn position(&self) -> usize {
+        2
+    }
+
     fn marker_path(&self) -> &'static str {
         "/type/set/list"
     }

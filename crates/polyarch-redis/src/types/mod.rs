@@ -32,6 +32,9 @@ pub trait Collection: Debug + Sync {
     /// The name that `TYPE` returns.
     fn name(&self) -> &'static str;
 
+    /// The type's index in [`COLLECTIONS`].
+    fn position(&self) -> usize;
+
     /// The path of the type's marker in a head. It extends the path of the previous type in [`COLLECTIONS`], so the ledger
     /// records concurrent types as it records concurrent shapes of a document.
     fn marker_path(&self) -> &'static str;

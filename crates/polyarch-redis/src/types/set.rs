@@ -10,6 +10,10 @@ impl Collection for Set {
         "set"
     }
 
+    fn position(&self) -> usize {
+        1
+    }
+
     fn marker_path(&self) -> &'static str {
         "/type/set"
     }

@@ -15,6 +15,10 @@ impl Collection for SortedSet {
         "zset"
     }
 
+    fn position(&self) -> usize {
+        3
+    }
+
     fn marker_path(&self) -> &'static str {
         "/type/set/list/zset"
     }

@@ -17,6 +17,10 @@ impl Collection for Stream {
         "stream"
     }
 
+    fn position(&self) -> usize {
+        4
+    }
+
     fn marker_path(&self) -> &'static str {
         "/type/set/list/zset/stream"
     }
