@@ -39,7 +39,7 @@ fn export(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
             if has_more {
                 return Ok(Break(()));
             }
-            bytes += element.len() + draft.record.encoded_bytes();
+            bytes += element.len() + draft.record().encoded_bytes();
             elements.push((element, draft.clone()));
             Ok(Continue(()))
         },

@@ -25,13 +25,13 @@ fn usage(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> {
     let key = &args.all[2];
     let head = db.head(key)?;
     let Some(of) = head.of else { return Ok(Value::Null) };
-    let head_bytes = key.len() + head.draft.record.encoded_bytes();
+    let head_bytes = key.len() + head.draft.record().encoded_bytes();
     let KeyType::Collection(of) = of else { return Ok(Value::count(head_bytes)) };
     let mut sampled = 0;
     let mut bytes = 0;
     db.visit_elements(head.elements(of), None, samples, |_, element, draft| {
         sampled += 1;
-        bytes += key.len() + element.len().min(NAME_BYTES_MAX) + draft.record.encoded_bytes();
+        bytes += key.len() + element.len().min(NAME_BYTES_MAX) + draft.record().encoded_bytes();
         Ok(if sampled < samples { Continue(()) } else { Break(()) })
     })?;
     if sampled == samples {

@@ -39,7 +39,7 @@ impl Database<'_> {
     pub fn evict(&mut self, key: &[u8], is_old: impl Fn(&Sibling) -> bool) -> Result<bool, Aborted> {
         let record_key = Place::head(key);
         let draft = self.draft(&record_key)?;
-        if last_write(&draft.record).is_none() || !values(&draft.record).all(is_old) {
+        if last_write(draft.record()).is_none() || !values(draft.record()).all(is_old) {
             return Ok(false);
         }
         let head = self.interpret(record_key, draft)?;
@@ -56,7 +56,7 @@ impl Database<'_> {
         let head = self.head(key)?;
         for of in head.draft.collections() {
             self.visit_records(head.elements(of), None, PAGE_RECORDS, |this, record_key, mut draft| {
-                if !values(&draft.record).all(&is_old) {
+                if !values(draft.record()).all(&is_old) {
                     return Ok(Continue(()));
                 }
                 draft.reset();

@@ -142,6 +142,7 @@ impl Database<'_> {
         };
         let can_postpone = !self.transaction.has_replaced_index;
         let page = self.source.scan_for_index(prefix, after.as_deref(), limit, can_postpone)?;
+        let dot = self.dot();
         let indexes = self.indexes();
         indexes.opened(prefix).coverage = match page.records.last() {
             Some((last, _)) if page.has_more => Coverage::UpTo(Bytes::copy_from_slice(&last[prefix.len()..])),
@@ -149,9 +150,9 @@ impl Database<'_> {
         };
         let mut records = Vec::with_capacity(page.records.len());
         for (record_key, record) in page.records {
-            let draft = Draft::read_only(record);
+            let draft = Draft::new(record, dot);
             indexes.set_stored(&record_key, &draft);
-            records.push((record_key, draft.record));
+            records.push((record_key, draft));
         }
         self.last_page = records;
         self.index_drafts(prefix, after.as_deref());

@@ -88,7 +88,7 @@ impl Database<'_> {
             let writes = [of.part()].into_iter().chain(Part::INCREMENTS).flat_map(|part| head.draft.get(part));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
-        let is_conflicting = with_hidden_increments(&head.draft.record).contested().next().is_some();
+        let is_conflicting = with_hidden_increments(head.draft.record()).contested().next().is_some();
         let expiry_dots = head.deadlines().map(|(sibling, _)| sibling.dot).collect();
         Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
     }
@@ -145,7 +145,7 @@ impl Database<'_> {
             if is_truncated {
                 return Ok(Break(()));
             }
-            bytes += element.len() + draft.record.encoded_bytes();
+            bytes += element.len() + draft.record().encoded_bytes();
             elements.push((all.stored_name(&element).into_owned().into(), draft.clone()));
             Ok(Continue(()))
         })?;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{Dot, Hlc, Origin, Record, lww};
+use polyarch_crdt::{Dot, Hlc, Origin, lww};
 
 use crate::commands::publish::{Audience, ChannelMessage};
 use crate::database::elements::Elements;
@@ -175,14 +175,14 @@ impl Transaction {
 
     /// The record key and the size of each changed record, in key order.
     pub fn held_records(&self) -> impl Iterator<Item = (&Bytes, usize)> {
-        self.drafts.iter().map(|(key, draft)| (key, key.len() + draft.record.encoded_bytes()))
+        self.drafts.iter().map(|(key, draft)| (key, key.len() + draft.record().encoded_bytes()))
     }
 
     fn hold(&mut self, record_key: Bytes, draft: Draft) {
         let key_bytes = record_key.len();
-        self.held_bytes += key_bytes + draft.record.encoded_bytes();
+        self.held_bytes += key_bytes + draft.record().encoded_bytes();
         if let Some(replaced) = self.drafts.insert(record_key, draft) {
-            self.held_bytes -= key_bytes + replaced.record.encoded_bytes();
+            self.held_bytes -= key_bytes + replaced.record().encoded_bytes();
         }
     }
 
@@ -197,7 +197,7 @@ pub struct Database<'a> {
     source: &'a mut dyn Source<Error = Aborted>,
     pub(crate) transaction: &'a mut Transaction,
     /// The stored records that were last read for an index, in key order. The command is likely to need them.
-    last_page: Vec<(Bytes, Record)>,
+    last_page: Vec<(Bytes, Draft)>,
 }
 
 /// Why a command ended early.
@@ -260,17 +260,17 @@ impl Database<'_> {
         self.source.check_held(self.transaction.held())?;
         match self.transaction.drafts.get(record_key) {
             Some(draft) => self.source.count_work(record_key.len()).map(|()| draft.clone()),
-            None => Ok(Draft::new(self.stored(record_key)?, self.transaction.dot)),
+            None => self.stored(record_key),
         }
     }
 
-    fn stored(&mut self, record_key: &[u8]) -> Result<Record, Aborted> {
+    fn stored(&mut self, record_key: &[u8]) -> Result<Draft, Aborted> {
         let Ok(at) = self.last_page.binary_search_by(|(key, _)| key[..].cmp(record_key)) else {
-            return self.source.get(record_key);
+            return Ok(Draft::new(self.source.get(record_key)?, self.transaction.dot));
         };
-        let (_, record) = &self.last_page[at];
-        self.source.count_work(record_key.len() + record.encoded_bytes())?;
-        Ok(record.clone())
+        let (_, draft) = &self.last_page[at];
+        self.source.count_work(record_key.len() + draft.record().encoded_bytes())?;
+        Ok(draft.clone())
     }
 
     pub(crate) fn store(&mut self, record_key: Bytes, mut draft: Draft) {
@@ -444,6 +444,8 @@ impl Database<'_> {
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
+
+    use polyarch_crdt::Record;
 
     use super::*;
     use crate::spec::{ONE, spec};

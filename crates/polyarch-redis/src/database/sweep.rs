@@ -22,7 +22,7 @@ impl Database<'_> {
     /// If the source fails.
     pub fn sweep(&mut self, record_key: Bytes, is_stable: impl Fn(&Sibling) -> bool) -> Result<(), Aborted> {
         let mut draft = self.draft(&record_key)?;
-        let is_settled = draft.record.fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
+        let is_settled = draft.record().fields().iter().flat_map(|field| field.siblings()).all(&is_stable);
         draft.remove_unused_marks(is_stable);
         if Place::is_head(&record_key) {
             let mut head = self.interpret(record_key.clone(), draft.clone())?;

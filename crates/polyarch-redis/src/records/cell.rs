@@ -69,7 +69,7 @@ impl Draft {
     }
 
     pub(crate) fn reset(&mut self) {
-        if self.has_any(Parts::INCREMENTS) && hides_increments(&self.record) {
+        if self.has_any(Parts::INCREMENTS) && hides_increments(self.record()) {
             // The conflict ledger records the values that one change supersedes together.
             let hidden: Vec<Dot> =
                 Part::INCREMENTS.iter().flat_map(|part| self.get(*part)).map(|one| one.dot).collect();
@@ -108,7 +108,7 @@ impl Draft {
     /// caller must set the value instead: a number is infinite, or a float total would reveal hidden integer totals.
     #[must_use]
     pub(crate) fn increment_to(&mut self, after: &[u8]) -> bool {
-        if !hides_increments(&self.record)
+        if !hides_increments(self.record())
             && let Some(before) = Decimal::parse(self.value().as_deref().unwrap_or(b"0"))
             && let Some(after) = Decimal::parse(after)
         {

@@ -1,5 +1,7 @@
 //! A record with the changes that a transaction has made to it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::{Dot, Hlc, Origin, Record, Sibling, append_encoded};
@@ -21,24 +23,34 @@ pub(crate) const DORMANT: &[u8] = b"hidden ";
 pub(crate) const CHANGE_BYTES: usize = 50;
 const DOT_BYTES: usize = 20;
 
-/// A record as a transaction sees it.
+/// A record as a transaction sees it. It is cheap to move, and a clone copies the record only when it changes it.
 #[derive(Debug, Clone)]
 pub struct Draft {
-    pub(crate) record: Record,
+    shared: Arc<Shared>,
     /// The dot of the transaction's own values.
     pub(crate) own: Dot,
-    /// The parts of which `record` has values. Most lookups are of others, and need not compare paths.
+    /// The parts of which the record has values. Most lookups are of others, and need not compare paths.
     present: Parts,
-    /// Each dot with its one part.
-    superseded: SmallVec<[(Parts, Dot); 2]>,
     /// Whether the change is a delete that may be committed ahead of the rest of its command.
     pub(crate) is_separable: bool,
+}
+
+#[derive(Debug, Clone)]
+struct Shared {
+    record: Record,
+    /// Each dot with its one part.
+    superseded: SmallVec<[(Parts, Dot); 2]>,
 }
 
 impl Draft {
     pub(crate) fn new(record: Record, own: Dot) -> Self {
         let present = Parts::of_record(&record);
-        Self { record, own, present, superseded: SmallVec::new(), is_separable: false }
+        let shared = Arc::new(Shared { record, superseded: SmallVec::new() });
+        Self { shared, own, present, is_separable: false }
+    }
+
+    pub(crate) fn record(&self) -> &Record {
+        &self.shared.record
     }
 
     pub(crate) fn read_only(record: Record) -> Self {
@@ -73,9 +85,9 @@ impl Draft {
         if !self.has(part) {
             return &[];
         }
-        match self.record.fields() {
+        match self.record().fields() {
             [only] => only.siblings(),
-            _ => part.siblings(&self.record),
+            _ => part.siblings(self.record()),
         }
     }
 
@@ -136,7 +148,8 @@ impl Draft {
         if dots.len() == siblings.len() {
             self.present = self.present.difference(Parts::of(part));
         }
-        self.record.retain_siblings(|path, one| !dots.contains(&one.dot) || path.as_str() != part.path());
+        let record = &mut Arc::make_mut(&mut self.shared).record;
+        record.retain_siblings(|path, one| !dots.contains(&one.dot) || path.as_str() != part.path());
         for dot in dots {
             self.name_as_superseded(part, dot);
         }
@@ -145,7 +158,7 @@ impl Draft {
     /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
     pub(crate) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
         if dot != self.own {
-            self.superseded.push((Parts::of(part), dot));
+            Arc::make_mut(&mut self.shared).superseded.push((Parts::of(part), dot));
         }
     }
 
@@ -163,7 +176,8 @@ impl Draft {
     pub(crate) fn put(&mut self, part: Part, value: Bytes) {
         let dot = self.own;
         self.remove_if(part, |one| one.dot == dot);
-        self.record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
+        let record = &mut Arc::make_mut(&mut self.shared).record;
+        record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
         self.present = self.present.union(Parts::of(part));
     }
 
@@ -177,7 +191,7 @@ impl Draft {
         self.present.union(self.superseded_parts()).iter().filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
             let mut supersedes: Vec<Dot> =
-                self.superseded.iter().filter(|(of, _)| of.contains(part)).map(|(_, dot)| *dot).collect();
+                self.shared.superseded.iter().filter(|(of, _)| of.contains(part)).map(|(_, dot)| *dot).collect();
             supersedes.sort_unstable();
             supersedes.dedup();
             (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })
@@ -185,7 +199,7 @@ impl Draft {
     }
 
     fn superseded_parts(&self) -> Parts {
-        self.superseded.iter().map(|(part, _)| *part).fold(Parts::default(), Parts::union)
+        self.shared.superseded.iter().map(|(part, _)| *part).fold(Parts::default(), Parts::union)
     }
 
     /// An upper bound of the size of the changes in a write set.
