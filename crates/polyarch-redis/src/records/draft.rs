@@ -181,6 +181,15 @@ impl Draft {
         self.present = self.present.union(Parts::of(part));
     }
 
+    /// Replaces all values of a part. Repeating it changes nothing, and so copies nothing.
+    pub(crate) fn replace(&mut self, part: Part, value: Bytes) {
+        let is_repeated = matches!(self.get(part), [only] if only.dot == self.own && only.value == value);
+        if !is_repeated {
+            self.remove(part);
+            self.put(part, value);
+        }
+    }
+
     pub(crate) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
         let mut bytes = vec![VERSION];
         append_encoded(value, &mut bytes);

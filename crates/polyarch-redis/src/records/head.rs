@@ -178,8 +178,7 @@ impl Head {
 
     /// Records the write of an element.
     pub(crate) fn mark_as(&mut self, of: CollectionType) {
-        self.draft.remove(Part::Marker(of));
-        self.draft.put(Part::Marker(of), Bytes::from_static(of.name().as_bytes()));
+        self.draft.replace(Part::Marker(of), Bytes::from_static(of.name().as_bytes()));
         self.of = Some(KeyType::Collection(of));
         self.keep_deadline();
     }
