@@ -38,10 +38,13 @@ impl<'a> Place<'a> {
     pub fn element(key: &[u8], of: CollectionType, element: &[u8]) -> Bytes {
         let mut bytes = Vec::with_capacity(key.len() + element.len() + 3);
         bytes.push(of.key_tag());
-        for byte in key {
-            bytes.push(*byte);
-            bytes.extend((*byte == 0).then_some(0xff));
+        let mut rest = key;
+        while let Some(zero) = memchr::memchr(0, rest) {
+            bytes.extend_from_slice(&rest[..=zero]);
+            bytes.push(0xff);
+            rest = &rest[zero + 1..];
         }
+        bytes.extend_from_slice(rest);
         bytes.extend_from_slice(&[0, of.key_terminator()]);
         bytes.extend_from_slice(element);
         bytes.into()
