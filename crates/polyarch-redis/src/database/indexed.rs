@@ -12,7 +12,7 @@ use crate::index::{By, Coverage, Index, Indexes, Order};
 use crate::records::draft::Draft;
 use crate::records::head::Head;
 use crate::records::part::Part;
-use crate::{Aborted, KeyType, Place};
+use crate::{Aborted, CollectionType, KeyType, Place};
 
 static NO_ELEMENTS: LazyLock<Order> = LazyLock::new(Order::default);
 
@@ -28,18 +28,27 @@ impl Database<'_> {
             return Ok(&NO_ELEMENTS);
         };
         self.source.prefer_index()?;
-        let prefix = head.elements(of).prefix();
-        let index = self.open_index(&prefix, head.elements(of));
+        let elements = head.elements(of);
+        let prefix = elements.prefix();
+        if !self.indexes().open_if_ranked(&prefix, elements.horizon) {
+            self.rank_all(head, of, &prefix)?;
+        }
+        Ok(self.indexes().opened(&prefix).order(by))
+    }
+
+    /// Opens the index of a collection, and adds all elements to it.
+    fn rank_all(&mut self, head: &Head, of: CollectionType, prefix: &Bytes) -> Result<(), Aborted> {
+        let index = self.open_index(prefix, head.elements(of));
         index.is_ranked = true;
         // A key without a stored marker has no stored elements.
         if index.coverage != Coverage::All && !head.draft.was_stored(Part::Marker(of)) {
             index.coverage = Coverage::All;
-            self.index_drafts(&prefix, None);
+            self.index_drafts(prefix, None);
         }
-        while self.indexes().opened(&prefix).coverage != Coverage::All {
-            self.extend_index(&prefix, PAGE_RECORDS)?;
+        while self.indexes().opened(prefix).coverage != Coverage::All {
+            self.extend_index(prefix, PAGE_RECORDS)?;
         }
-        Ok(self.indexes().opened(&prefix).order(by))
+        Ok(())
     }
 
     /// The number of elements, if an index of a reasonable size can provide it.

@@ -160,6 +160,13 @@ impl Indexes {
         is_replaced
     }
 
+    /// Opens an index only if it already has the ranks of all elements under this horizon, and returns whether it has.
+    pub(crate) fn open_if_ranked(&mut self, prefix: &[u8], horizon: Option<&Horizon>) -> bool {
+        let Some(index) = self.by_prefix.get_mut(prefix) else { return false };
+        index.used_tick = self.tick;
+        index.is_ranked && index.coverage == Coverage::All && index.horizon.as_ref() == horizon
+    }
+
     /// An index that this transaction has opened.
     pub(crate) fn opened(&mut self, prefix: &[u8]) -> &mut Index {
         self.by_prefix.get_mut(prefix).expect("indexes are evicted only between transactions")
