@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use indexset::BTreeSet;
+use smallvec::SmallVec;
 
 use super::Key;
 
@@ -43,11 +44,21 @@ impl Order {
 
     /// The ranks of the keys with a prefix.
     pub(crate) fn with_prefix(&self, prefix: &[u8]) -> Range<usize> {
-        let end = match prefix.iter().rposition(|byte| *byte != u8::MAX) {
-            Some(last) => self.rank(&[&prefix[..last], &[prefix[last] + 1]].concat()),
-            None => self.len(),
-        };
-        self.rank(prefix)..end
+        self.rank(prefix)..self.rank_after_prefix(prefix)
+    }
+
+    pub(crate) fn last_with_prefix(&self, prefix: &[u8]) -> Option<&Key> {
+        let rank = self.rank_after_prefix(prefix).checked_sub(1)?;
+        self.key(rank).filter(|key| key.starts_with(prefix))
+    }
+
+    /// The number of keys that are below a prefix or have it.
+    fn rank_after_prefix(&self, prefix: &[u8]) -> usize {
+        let Some(last) = prefix.iter().rposition(|byte| *byte != u8::MAX) else { return self.len() };
+        let mut next = SmallVec::<[u8; 64]>::from_slice(&prefix[..=last]);
+        next[last] += 1;
+        // Most streams have no groups, so their entries are last.
+        if self.0.last().is_none_or(|greatest| greatest[..] < next[..]) { self.len() } else { self.rank(&next) }
     }
 
     pub(crate) fn get(&self, rank: usize) -> Option<Bytes> {
@@ -102,6 +113,8 @@ mod tests {
             assert_eq!(order.find(&key).is_some(), model.get(rank) == Some(&key));
             assert_eq!(order.get(rank).as_deref(), model.get(rank).map(|key| &key[..]));
             assert_eq!(order.with_prefix(&key), rank..order.rank_after(&key));
+            let last = model.iter().rfind(|other| other[..3] == key[..3]);
+            assert_eq!(order.last_with_prefix(&key[..3]).map(|key| &key[..]), last.map(|key| &key[..]));
         }
         assert_eq!(order.len(), 0);
     }

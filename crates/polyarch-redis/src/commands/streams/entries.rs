@@ -81,7 +81,7 @@ pub(super) fn add(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value> 
     }
     let metadata = stream.metadata(db)?;
     let id = addition.id.after(metadata.last, db)?;
-    let excess = addition.trim.excess(db, &stream, Some(id))?;
+    let excess = addition.trim.excess(db, &stream, metadata, Some(id))?;
     stream.create_if_absent(db)?;
     let mut removed = remove_oldest(db, &stream, excess, args)?;
     if excess > stream.len {

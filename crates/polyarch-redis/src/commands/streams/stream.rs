@@ -115,8 +115,8 @@ impl Stream {
 
     /// Its last id is at least that of the last entry.
     pub(super) fn metadata(&self, db: &mut Database<'_>) -> Result<Metadata, Aborted> {
-        let top = self.ranks(db, &Ids::entries())?.next_back();
-        let last = top.map_or(Ok(Id::MIN), |rank| self.id_at(db, By::Element, rank))?;
+        let top = db.order(&self.head, By::Element)?.last_with_prefix(&Kind::Entry.prefix());
+        let last = top.map_or(Id::MIN, |entry| Id::at_end_of(entry));
         let least = Metadata { last, ..Metadata::default() };
         Ok(self.state(db, &Kind::Metadata.prefix())?.fold(least, Metadata::merge))
     }

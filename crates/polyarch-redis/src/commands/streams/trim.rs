@@ -3,6 +3,7 @@
 use super::stream::{Ids, Stream};
 use crate::database::{Database, Outcome};
 use crate::index::By;
+use crate::records::stream::Metadata;
 use crate::records::stream_id::Id;
 use crate::{Aborted, Arguments, ErrorReply, Value};
 
@@ -61,7 +62,13 @@ impl Trim {
     }
 
     /// The number of entries to remove from a stream that is about to receive the entry `new`.
-    pub(super) fn excess(&self, db: &mut Database<'_>, stream: &Stream, new: Option<Id>) -> Result<usize, Aborted> {
+    pub(super) fn excess(
+        &self,
+        db: &mut Database<'_>,
+        stream: &Stream,
+        metadata: Metadata,
+        new: Option<Id>,
+    ) -> Result<usize, Aborted> {
         let len = stream.len + usize::from(new.is_some());
         let kept = match self.threshold {
             None => len,
@@ -78,7 +85,7 @@ impl Trim {
         if excess == 0 || excess == len {
             return Ok(excess);
         }
-        let removed_of_first_block = stream.metadata(db)?.removed as usize % BLOCK_ENTRIES;
+        let removed_of_first_block = metadata.removed as usize % BLOCK_ENTRIES;
         Ok(excess.saturating_sub((removed_of_first_block + excess) % BLOCK_ENTRIES))
     }
 }
@@ -91,7 +98,7 @@ pub(super) fn trim(db: &mut Database<'_>, args: Arguments<'_>) -> Outcome<Value>
     trim.check(true)?;
     let mut stream = Stream::open(db, args.key())?;
     let metadata = stream.metadata(db)?;
-    let excess = trim.excess(db, &stream, None)?;
+    let excess = trim.excess(db, &stream, metadata, None)?;
     let removed = remove_oldest(db, &stream, excess, args)?;
     // Another client can delete the key between batches.
     if removed > 0 && stream.exists {
