@@ -17,6 +17,8 @@ use crate::records::part::{Part, Parts};
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
 const VERSION: u8 = 1;
+/// A buffer of this size holds most of them without growing.
+const ENCODED_BYTES_EXPECTED: usize = 32;
 /// What precedes the name of the type in the marker of a collection that stays hidden although the key is absent.
 pub(crate) const DORMANT: &[u8] = b"hidden ";
 /// Upper bounds of what a change and a superseded dot add to a write set.
@@ -191,7 +193,8 @@ impl Draft {
     }
 
     pub(crate) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
-        let mut bytes = vec![VERSION];
+        let mut bytes = Vec::with_capacity(ENCODED_BYTES_EXPECTED);
+        bytes.push(VERSION);
         append_encoded(value, &mut bytes);
         self.put(part, bytes.into());
     }

@@ -13,6 +13,8 @@ use crate::records::part::Part;
 
 /// The first byte of an item.
 const VERSION: u8 = 1;
+/// A buffer of this size holds most items without growing.
+const ITEM_BYTES_EXPECTED: usize = 96;
 
 impl Draft {
     /// The readable items of all siblings.
@@ -33,7 +35,8 @@ impl Draft {
 }
 
 pub(crate) fn encode_item(item: &impl Serialize) -> Bytes {
-    let mut bytes = vec![VERSION];
+    let mut bytes = Vec::with_capacity(ITEM_BYTES_EXPECTED);
+    bytes.push(VERSION);
     append_encoded(item, &mut bytes);
     bytes.into()
 }

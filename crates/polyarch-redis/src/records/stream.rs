@@ -38,7 +38,9 @@ pub(crate) enum Kind {
 impl Kind {
     /// An element, a sort key, or a prefix of either.
     pub(crate) fn key(self, names: &[&[u8]], rest: &[u8]) -> Vec<u8> {
-        let mut key = vec![self as u8];
+        let names_bytes: usize = names.iter().map(|name| size_of::<u32>() + name.len()).sum();
+        let mut key = Vec::with_capacity(1 + names_bytes + rest.len());
+        key.push(self as u8);
         for name in names {
             key.extend((name.len() as u32).to_be_bytes());
             key.extend_from_slice(name);
