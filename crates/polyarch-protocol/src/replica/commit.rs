@@ -37,8 +37,9 @@ impl<S: Storage> Replica<S> {
         let end = self.storage.append(bytes, &self.frontier.heads)?;
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;
-        // The indexes have followed this node's proposals already.
-        if self.leading_origin() != Some(write_set.dot.origin) && !seeded_bug("index-ignores-peers") {
+        // The indexes have followed this node's proposals and Redis transactions already.
+        let is_indexed = self.indexes.is_ahead() || self.leading_origin() == Some(write_set.dot.origin);
+        if !is_indexed && !seeded_bug("index-ignores-peers") {
             self.refresh_indexes(&write_set.changes);
         }
         self.durable.staged.push_back((end, write_set.dot));

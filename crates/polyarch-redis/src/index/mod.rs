@@ -4,7 +4,8 @@
 //! the first scan of a collection, and later commands read exact keys. It is never stored, sent or digested.
 //!
 //! A transaction changes an index as it runs, and marks each record that it has changed as *stale*. So does a committed
-//! write set. [`Indexes::refresh`] reads those records again, which also undoes a discarded transaction.
+//! write set. [`Indexes::refresh`] reads those records again, which also undoes a discarded transaction. After a
+//! committed one, [`Indexes::confirm`] saves the reads.
 
 mod collection;
 mod key;
@@ -36,6 +37,8 @@ pub struct Indexes {
     /// By the common prefix of the record keys of the elements.
     by_prefix: BTreeMap<Bytes, Index>,
     stale: BTreeSet<Bytes>,
+    /// Whether an index can differ from a stale record even if the transaction is committed.
+    needs_reads: bool,
     bytes: usize,
     index_bytes_max: usize,
     tick: u64,
@@ -50,7 +53,14 @@ impl Default for Indexes {
 impl Indexes {
     /// An empty cache. An index can exceed `index_bytes_max` only if commands need its ranks.
     pub fn new(index_bytes_max: usize) -> Self {
-        Self { by_prefix: BTreeMap::new(), stale: BTreeSet::new(), bytes: 0, index_bytes_max, tick: 0 }
+        Self {
+            by_prefix: BTreeMap::new(),
+            stale: BTreeSet::new(),
+            needs_reads: false,
+            bytes: 0,
+            index_bytes_max,
+            tick: 0,
+        }
     }
 
     /// An estimate of the memory in use.
@@ -60,8 +70,17 @@ impl Indexes {
 
     /// Marks a record as stale, if an index covers it.
     pub fn note_change(&mut self, record_key: &Bytes) {
-        if self.index_of(record_key).is_some() {
+        if index_of(&mut self.by_prefix, record_key).is_some() {
             self.stale.insert(record_key.clone());
+            self.needs_reads = true;
+        }
+    }
+
+    /// Replaces [`Indexes::note_change`] for a write set that has all changes of one complete transaction, and no others.
+    /// The transaction must have run on these indexes. [`Indexes::refresh`] must still follow.
+    pub fn confirm(&mut self) {
+        if !self.needs_reads && !self.stale.is_empty() {
+            self.stale.clear();
         }
     }
 
@@ -74,6 +93,7 @@ impl Indexes {
                 None => *self = Self::new(self.index_bytes_max),
             }
         }
+        self.needs_reads = false;
     }
 
     /// Advances the time, and evicts the least recently used indexes down to `bytes_max`. Those in use stay.
@@ -172,28 +192,22 @@ impl Indexes {
         self.by_prefix.get_mut(prefix).expect("indexes are evicted only between transactions")
     }
 
-    /// Applies a stored record. Returns whether its collection has an index.
-    pub(crate) fn set_stored(&mut self, record_key: &[u8], draft: &Draft) -> bool {
-        let Some((prefix_len, index)) = self.index_of(record_key) else { return false };
-        let before = index.bytes;
+    /// Applies a stored record. Returns the index of its collection, if there is one.
+    pub(crate) fn set_stored(&mut self, record_key: &[u8], draft: &Draft) -> Option<&Index> {
+        let (prefix_len, index) = index_of(&mut self.by_prefix, record_key)?;
+        self.bytes -= index.bytes;
         index.set(&record_key[prefix_len..], draft);
-        let after = index.bytes;
-        self.bytes = self.bytes + after - before;
-        true
+        self.bytes += index.bytes;
+        Some(index)
     }
 
     /// Applies a record that a transaction has changed.
     pub(crate) fn set_uncommitted(&mut self, record_key: &Bytes, draft: &Draft) {
-        if self.set_stored(record_key, draft) {
-            self.stale.insert(record_key.clone());
-        }
-    }
-
-    /// No prefix extends another, so only the nearest can match.
-    fn index_of(&mut self, record_key: &[u8]) -> Option<(usize, &mut Index)> {
-        let mut earlier = self.by_prefix.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(record_key)));
-        let (prefix, index) = earlier.next_back()?;
-        record_key.starts_with(prefix).then_some((prefix.len(), index))
+        let Some(index) = self.set_stored(record_key, draft) else { return };
+        // A horizon can hide a value once that has its timestamp.
+        let is_final = index.horizon.is_none() && draft.has_final_value();
+        self.needs_reads |= !is_final;
+        self.stale.insert(record_key.clone());
     }
 
     fn remove(&mut self, prefix: &[u8]) -> Option<Index> {
@@ -201,4 +215,11 @@ impl Indexes {
         self.bytes -= index.bytes;
         Some(index)
     }
+}
+
+/// The index of a record, with the length of its prefix. No prefix extends another, so only the nearest can match.
+fn index_of<'a>(by_prefix: &'a mut BTreeMap<Bytes, Index>, record_key: &[u8]) -> Option<(usize, &'a mut Index)> {
+    let mut earlier = by_prefix.range_mut::<[u8], _>((Bound::Unbounded, Bound::Included(record_key)));
+    let (prefix, index) = earlier.next_back()?;
+    record_key.starts_with(prefix).then_some((prefix.len(), index))
 }

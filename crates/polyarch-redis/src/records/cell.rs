@@ -26,6 +26,11 @@ impl Draft {
         self.with_registers(string.as_deref()).or_else(|| self.with_totals(string.as_deref())).or(string)
     }
 
+    /// Whether the commit cannot change the value: no timestamp decides among strings, and no write can be absorbed.
+    pub(crate) fn has_final_value(&self) -> bool {
+        self.get(Part::Value).len() <= 1 && self.record().absorb_len() == 0
+    }
+
     fn with_registers(&self, string: Option<&[u8]>) -> Option<Bytes> {
         let mut union = match (string, self.get(Part::Registers)) {
             (_, []) => return None,

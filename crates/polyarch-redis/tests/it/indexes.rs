@@ -100,6 +100,26 @@ fn a_delete_reads_each_record_of_a_small_hash_once() {
 }
 
 #[test]
+fn an_index_reads_a_changed_record_again_only_if_its_transaction_is_discarded() {
+    for (is_confirmed, expected_reads, expected_len) in [(true, 0, 3), (false, 2, 1)] {
+        let mut site = Site::new(1);
+        run(&mut site, "RPUSH k a");
+        site.transaction(NOW_MS).run(&mut site, &mut invocation("RPUSH k b c")).unwrap();
+        if is_confirmed {
+            site.indexes.confirm();
+        }
+        let mut reads = 0;
+        site.indexes.refresh(|key| {
+            reads += 1;
+            Some(site.records.get(key).cloned().unwrap_or_default())
+        });
+        assert_eq!(reads, expected_reads);
+        let len = site.transaction(NOW_MS).run(&mut site, &mut invocation("LLEN k")).unwrap();
+        assert_eq!(len, Value::Integer(expected_len));
+    }
+}
+
+#[test]
 fn the_marks_of_deleted_counters_are_not_read_again() {
     let mut writer = Site::new(1);
     let mut deleter = Site::new(2);
@@ -157,7 +177,7 @@ proptest! {
             }
             prop_assert!(indexed.writes().eq(scanning.writes()));
             if action != 3 {
-                site.commit(&indexed, now_ms);
+                site.commit_indexed(&indexed, now_ms);
             }
             site.refresh_indexes();
         }

@@ -65,7 +65,7 @@ impl Site {
         let mut transaction = self.transaction(now_ms);
         let execute = |command| transaction.run_typed(&mut *self, &command).unwrap();
         let replies = commands.into_iter().map(execute).collect();
-        self.commit(&transaction, now_ms);
+        self.commit_indexed(&transaction, now_ms);
         replies
     }
 
@@ -73,7 +73,7 @@ impl Site {
     pub(crate) fn invoke(&mut self, now_ms: u64, mut invocation: Invocation) -> Value {
         let mut transaction = self.transaction(now_ms);
         let value = transaction.run(&mut *self, &mut invocation).unwrap();
-        self.commit(&transaction, now_ms);
+        self.commit_indexed(&transaction, now_ms);
         value
     }
 
@@ -101,6 +101,15 @@ impl Site {
 
     pub(crate) fn commit(&mut self, transaction: &Transaction, now_ms: u64) {
         self.commit_changes(transaction.writes().map(|(key, write)| (key.clone(), write)).collect(), now_ms);
+    }
+
+    /// Commits a transaction that ran on the indexes, as the replica does.
+    pub(crate) fn commit_indexed(&mut self, transaction: &Transaction, now_ms: u64) {
+        let mut indexes = std::mem::take(&mut self.indexes);
+        self.commit(transaction, now_ms);
+        indexes.confirm();
+        self.indexes = indexes;
+        self.refresh_indexes();
     }
 
     pub(crate) fn commit_changes(&mut self, changes: Vec<(Bytes, FieldWrite)>, now_ms: u64) {

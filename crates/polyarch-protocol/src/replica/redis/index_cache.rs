@@ -22,11 +22,18 @@ pub(in crate::replica) struct IndexCache {
     by_keyspace: BTreeMap<KeyspaceId, Indexes>,
     bytes_max: usize,
     records_left: usize,
+    /// See [`Replica::commit_indexed`].
+    is_ahead: bool,
 }
 
 impl Default for IndexCache {
     fn default() -> Self {
-        Self { by_keyspace: BTreeMap::new(), bytes_max: INDEX_BYTES_DEFAULT, records_left: RECORDS_PER_TICK }
+        Self {
+            by_keyspace: BTreeMap::new(),
+            bytes_max: INDEX_BYTES_DEFAULT,
+            records_left: RECORDS_PER_TICK,
+            is_ahead: false,
+        }
     }
 }
 
@@ -42,6 +49,11 @@ impl IndexCache {
 
     pub(super) fn count_built(&mut self, records: usize) {
         self.records_left = self.records_left.saturating_sub(records);
+    }
+
+    /// Whether the indexes already have the changes of the write set that is being committed.
+    pub(in crate::replica) fn is_ahead(&self) -> bool {
+        self.is_ahead
     }
 
     /// Follows a write set that was applied or proposed. [`IndexCache::refresh`] must follow.
@@ -92,6 +104,18 @@ impl<S: Storage> Replica<S> {
     pub(in crate::replica) fn refresh_indexes(&mut self, changes: &[Change]) {
         self.indexes.note_changes(changes);
         self.indexes.refresh(&mut self.storage, self.coordination.proposals());
+    }
+
+    /// Calls `commit` for the changes of complete transactions that ran on the indexes, which need no second update. The
+    /// caller still refreshes them.
+    pub(super) fn commit_indexed<T, E>(&mut self, commit: impl FnOnce(&mut Self) -> Result<T, E>) -> Result<T, E> {
+        self.indexes.is_ahead = true;
+        let result = commit(self);
+        self.indexes.is_ahead = false;
+        if result.is_ok() {
+            self.indexes.by_keyspace.values_mut().for_each(Indexes::confirm);
+        }
+        result
     }
 
     /// Drops the indexes that include the proposals of a leadership that has ended.

@@ -168,7 +168,12 @@ impl<S: Storage> Replica<S> {
             changes = self.redis_changes(opened, now)?;
         }
         opened.iter_mut().for_each(|open| open.transaction.release_records());
-        let written = self.write_unwatched(changes, now)?;
+        // The transaction that creates a database has indexes of its own.
+        let written = if is_complete && opened.iter().all(|open| open.keyspace.is_some()) {
+            self.commit_indexed(|this| this.write_unwatched(changes, now))?
+        } else {
+            self.write_unwatched(changes, now)?
+        };
         opened.iter().for_each(|open| self.watches.note_modified(open.database, open.transaction.modified()));
         Ok(is_complete.then(|| request.replies(values, written)))
     }
