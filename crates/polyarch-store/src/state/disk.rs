@@ -1,4 +1,5 @@
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -6,11 +7,16 @@ use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 use serde::Deserialize;
 
+use super::filter::KeyFilter;
 #[cfg(feature = "fjall")]
 use super::fjall::FjallState;
 use super::sled::SledState;
 use super::{BatchEntry, Checkpoint, Pace, ScanBudget, ScanPage, ScanRange, StateError, StateStore, WeightVisitor};
 use crate::files::exists;
+
+/// The filter of sled's keys has this fraction of the size of the cache.
+const FILTER_DIVISOR: usize = 16;
+const FILTER_BYTES_MAX: usize = 256 << 20;
 
 /// The storage engine of a state store on disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -84,7 +90,11 @@ impl Default for StateConfig {
 }
 
 /// A [`StateStore`] on disk, with the backend that it was created with.
-pub struct DiskState(Box<dyn StateStore>);
+pub struct DiskState {
+    /// `None` for fjall, which has filters of its own.
+    filter: Option<KeyFilter>,
+    backend: Arc<dyn StateStore>,
+}
 
 impl DiskState {
     /// Opens or creates the state store in `dir`. May hang or panic on a damaged directory: see
@@ -100,9 +110,13 @@ impl DiskState {
             return Err(StateError::OtherBackend { found: backend, wanted });
         }
         match backend {
-            StateBackend::Sled => Ok(Self(Box::new(SledState::open(dir, config)?))),
+            StateBackend::Sled => {
+                let backend: Arc<dyn StateStore> = Arc::new(SledState::open(dir, config)?);
+                let filter_bytes = FILTER_BYTES_MAX.min(config.cache_bytes / FILTER_DIVISOR);
+                Ok(Self { filter: Some(KeyFilter::new(Arc::clone(&backend), filter_bytes)), backend })
+            }
             #[cfg(feature = "fjall")]
-            StateBackend::Fjall => Ok(Self(Box::new(FjallState::open(dir, config)?))),
+            StateBackend::Fjall => Ok(Self { filter: None, backend: Arc::new(FjallState::open(dir, config)?) }),
             #[cfg(not(feature = "fjall"))]
             StateBackend::Fjall => Err(StateError::NotBuilt(backend)),
         }
@@ -111,54 +125,60 @@ impl DiskState {
 
 impl StateStore for DiskState {
     fn get(&self, key: &RecordKey) -> Result<Option<Record>, StateError> {
-        self.0.get(key)
+        match &self.filter {
+            Some(filter) => filter.get(key),
+            None => self.backend.get(key),
+        }
     }
 
     fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError> {
-        self.0.scan(range, budget)
+        self.backend.scan(range, budget)
     }
 
     fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
-        self.0.weigh(range, visit)
+        self.backend.weigh(range, visit)
     }
 
     fn apply_sorted(&self, batch: Vec<BatchEntry>, checkpoint: &Checkpoint) -> Result<(), StateError> {
-        self.0.apply_sorted(batch, checkpoint)
+        match &self.filter {
+            Some(filter) => filter.apply_sorted(batch, checkpoint),
+            None => self.backend.apply_sorted(batch, checkpoint),
+        }
     }
 
     fn flush(&self) -> Result<(), StateError> {
-        self.0.flush()
+        self.backend.flush()
     }
 
     fn checkpoint(&self) -> Result<Option<Checkpoint>, StateError> {
-        self.0.checkpoint()
+        self.backend.checkpoint()
     }
 
     fn size(&self) -> Result<u64, StateError> {
-        self.0.size()
+        self.backend.size()
     }
 
     fn leaf_len(&self) -> usize {
-        self.0.leaf_len()
+        self.backend.leaf_len()
     }
 
     fn flush_bytes(&self) -> u64 {
-        self.0.flush_bytes()
+        self.backend.flush_bytes()
     }
 
     fn failure(&self) -> Option<StateError> {
-        self.0.failure()
+        self.backend.failure()
     }
 
     fn damage(&self) -> Option<String> {
-        self.0.damage()
+        self.backend.damage()
     }
 
     fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
-        self.0.check(pace)
+        self.backend.check(pace)
     }
 
     fn is_atomic(&self) -> bool {
-        self.0.is_atomic()
+        self.backend.is_atomic()
     }
 }

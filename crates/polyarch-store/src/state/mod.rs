@@ -13,6 +13,7 @@ mod checkpoint;
 mod copy;
 mod directory;
 mod disk;
+mod filter;
 #[cfg(feature = "fjall")]
 mod fjall;
 mod footprint;
