@@ -12,6 +12,7 @@ mod machine;
 mod meter;
 mod replies;
 pub mod rule;
+mod watchdog;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -49,6 +50,7 @@ impl Interpreter {
     ) -> Result<Value, Stop> {
         let mut machine = MACHINE.take().unwrap_or_else(|| Machine::new().expect("the sandbox is valid"));
         machine.meter.start(self.stopwatch);
+        machine.watchdog.arm(self.stopwatch.deadline());
         let result = machine.compile(source).and_then(|compiled| match compiled {
             Ok(function) => then(&machine, &function),
             Err(cause) => {
@@ -56,6 +58,7 @@ impl Interpreter {
                 Ok(Value::Error(ErrorReply::new(format_args!("Error compiling script (new function): {cause}"))))
             }
         });
+        machine.watchdog.disarm();
         let value = result.unwrap_or_else(|error| Value::Error(ErrorReply::new(machine.meter.explain(&error))));
         let stop = machine.meter.stopped();
         if machine.is_reusable() {

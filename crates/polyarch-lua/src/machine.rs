@@ -11,14 +11,14 @@ use crate::cache::sha1;
 use crate::libraries::{self, Settings};
 use crate::meter::{Meter, VALUE_WORK};
 use crate::replies::{self, FromScript, ToScript};
+use crate::watchdog::Watchdog;
 
-/// The instructions between two readings of the clock. They are few, because one can copy or compare megabytes.
-const INSTRUCTIONS_MAX: u32 = 4;
 /// A state is replaced when its compiled scripts and garbage, or the texts of the scripts, exceed this.
 const RETAINED_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) struct Machine {
     pub(crate) meter: Rc<Meter>,
+    pub(crate) watchdog: Watchdog,
     settings: Rc<Settings>,
     /// Comparing long texts is faster than hashing them.
     compiled: BTreeMap<Bytes, Function>,
@@ -40,10 +40,12 @@ impl Machine {
         let load = |source: &'static str| lua.load(source).set_name("=library");
         load(include_str!("libraries/standard.lua")).call::<()>(&native)?;
         let (compile, run) = load(include_str!("sandbox.lua")).call(&native)?;
-        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_MAX);
+        // The watchdog sets the interval for each script.
+        let triggers = HookTriggers::new().every_nth_instruction(1_000);
         let hooked = meter.clone();
         lua.set_global_hook(triggers, move |_, _| hooked.check().map(|()| VmState::Continue))?;
-        Ok(Self { meter, settings, compiled: BTreeMap::new(), source_bytes: 0, compile, run, lua })
+        let watchdog = Watchdog::new(&lua)?;
+        Ok(Self { meter, watchdog, settings, compiled: BTreeMap::new(), source_bytes: 0, compile, run, lua })
     }
 
     pub(crate) fn is_reusable(&self) -> bool {

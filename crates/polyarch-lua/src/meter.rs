@@ -32,6 +32,11 @@ impl Stopwatch {
         self.started.elapsed()
     }
 
+    /// The earliest end of the time limit. `None` if the clock cannot represent it.
+    pub(crate) fn deadline(self) -> Option<Instant> {
+        self.started.checked_add(self.time_max)
+    }
+
     /// The limit is on real time, because all other writes wait for the script, however little CPU time the host
     /// grants. A paused process must not fail short scripts, so a small share of the limit is guaranteed as CPU time.
     fn has_expired(self) -> bool {

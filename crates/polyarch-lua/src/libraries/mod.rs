@@ -14,6 +14,7 @@ use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, LuaString, Result, Table, Val
 
 use crate::cache::sha1;
 use crate::meter::{Meter, VALUE_WORK};
+use crate::watchdog::check_often;
 
 /// The deepest nesting of a decoded value or of JSON. Each level can take one of Lua's 200 nested native calls.
 const DEPTH_MAX: usize = 128;
@@ -97,7 +98,7 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
     structs::register(&native.nested("struct")?)?;
     errors::register(&native)?;
     native.add("search", patterns::search)?;
-    native.add("check_time", |context, ()| context.meter.check())?;
+    native.add("check_often", |context, ()| context.meter.check().and_then(|()| check_often(context.lua)))?;
     native.add("shift", shift)?;
     native.add("current_line", |context, ()| Ok(current_line(context.lua)))?;
     native.add("clock", |context, ()| Ok(context.meter.elapsed().as_secs_f64()))?;

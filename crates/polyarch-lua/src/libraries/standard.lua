@@ -191,10 +191,11 @@ end
 string.char, string.format = converting(string.char), converting(string.format)
 math.max, math.min = converting(math.max), converting(math.min)
 
--- Each coroutine counts its own instructions, so a tree of short ones would never reach a check.
+-- Each coroutine counts its own instructions, so a tree of short ones would never reach a check. The watchdog does not
+-- reach a coroutine either.
 local function starting(start)
   return function(body)
-    native.check_time()
+    native.check_often()
     return start(body)
   end
 end

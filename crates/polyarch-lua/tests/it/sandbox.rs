@@ -40,6 +40,20 @@ fn endless_work_is_stopped() {
     }
 }
 
+/// The loops end before the hook's regular turn, long after the limit.
+#[test]
+fn a_few_slow_instructions_are_stopped() {
+    let time_max = Duration::from_millis(100);
+    for step in ["if s < s then end", "s:upper()"] {
+        let body = format!("local s = ('\\0'):rep(8e6) for i = 1, 2000 do {step} end");
+        for source in with_catchers(&body) {
+            // The watchdog of this thread's state now sleeps until a later deadline.
+            assert_eq!(reply("return 1"), "1");
+            assert_eq!(run_within(time_max, &source), Err(Stop::Time(time_max)), "{source}");
+        }
+    }
+}
+
 #[test]
 fn no_other_limit_can_be_caught_either() {
     for (body, stop) in [
