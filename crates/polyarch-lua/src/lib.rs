@@ -7,11 +7,13 @@
 //! checking the time. Lua's own patterns, sorting and compiler have no such check, so they are replaced or wrapped.
 
 mod cache;
+mod calls;
 mod libraries;
 mod machine;
 mod meter;
 mod replies;
 pub mod rule;
+mod stack;
 mod watchdog;
 
 use std::cell::Cell;

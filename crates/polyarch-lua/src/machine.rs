@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, Result, StdLib, Table, Value as LuaValue, VmState};
-use polyarch_redis::{ErrorReply, Float, Host, SCRIPT_MEMORY_BYTES_MAX, Script, Stop, Value};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, Result, StdLib, Value as LuaValue, VmState};
+use polyarch_redis::{ErrorReply, Host, SCRIPT_MEMORY_BYTES_MAX, Script, Stop, Value};
 
 use crate::cache::sha1;
+use crate::calls::Calls;
 use crate::libraries::{self, Settings};
-use crate::meter::{Meter, VALUE_WORK};
-use crate::replies::{self, FromScript, ToScript};
+use crate::meter::Meter;
+use crate::replies::{self, FromScript};
 use crate::watchdog::Watchdog;
 
 /// A state is replaced when its compiled scripts and garbage, or the texts of the scripts, exceed this.
@@ -20,6 +21,7 @@ pub(crate) struct Machine {
     pub(crate) meter: Rc<Meter>,
     pub(crate) watchdog: Watchdog,
     settings: Rc<Settings>,
+    calls: Rc<Calls>,
     /// Comparing long texts is faster than hashing them.
     compiled: BTreeMap<Bytes, Function>,
     source_bytes: usize,
@@ -39,13 +41,14 @@ impl Machine {
         let native = libraries::native(&lua, &meter, &settings)?;
         let load = |source: &'static str| lua.load(source).set_name("=library");
         load(include_str!("libraries/standard.lua")).call::<()>(&native)?;
-        let (compile, run) = load(include_str!("sandbox.lua")).call(&native)?;
+        let (calls, functions) = Calls::new(&lua, meter.clone())?;
+        let (compile, run) = load(include_str!("sandbox.lua")).call((&native, functions))?;
         // The watchdog sets the interval for each script.
         let triggers = HookTriggers::new().every_nth_instruction(1_000);
         let hooked = meter.clone();
         lua.set_global_hook(triggers, move |_, _| hooked.check().map(|()| VmState::Continue))?;
         let watchdog = Watchdog::new(&lua)?;
-        Ok(Self { meter, watchdog, settings, compiled: BTreeMap::new(), source_bytes: 0, compile, run, lua })
+        Ok(Self { meter, watchdog, settings, calls, compiled: BTreeMap::new(), source_bytes: 0, compile, run, lua })
     }
 
     pub(crate) fn is_reusable(&self) -> bool {
@@ -72,47 +75,12 @@ impl Machine {
 
     pub(crate) fn run(&self, function: &Function, script: &Script<'_>, host: &mut dyn Host) -> Result<Value> {
         self.settings.reset(script.seed);
-        let converter = ToScript { lua: &self.lua, meter: &self.meter, is_resp3: false };
-        let keys = converter.strings(script.keys)?;
-        let arguments = converter.strings(script.arguments)?;
-        let (result, error, line): (LuaValue, Option<LuaString>, Option<usize>) = self.lua.scope(|scope| {
-            let call = scope.create_function_mut(|_, (words, count, protocol): (Table, usize, Option<u8>)| {
-                let reply = match (self.command(&words, count)?, protocol) {
-                    (Err(error), _) => Value::Error(error),
-                    (Ok(command), None) => {
-                        host.allows(command).map_or_else(Value::Error, |is| Value::Integer(is.into()))
-                    }
-                    (Ok(command), Some(_)) => host.call(command).map_err(|stop| self.meter.stop(stop))?,
-                };
-                let converted = ToScript { is_resp3: protocol == Some(3), ..converter }.convert(&reply)?;
-                Ok((converted, matches!(reply, Value::Error(_))))
-            })?;
-            self.run.call((function, call, keys, arguments))
-        })?;
+        let (result, error, line): (LuaValue, Option<LuaString>, Option<usize>) =
+            self.calls.during(script, host, || self.run.call(function))?;
         let Some(error) = error else { return FromScript::new(&self.meter).convert(&result, 0) };
         // A tail call leaves no line.
         let line = line.map_or("?".to_owned(), |line| line.to_string());
         let place = format!("script: {}, on @user_script:{line}.", sha1(script.source));
         Ok(Value::Error(ErrorReply::with_code(&replies::line(&error), place)))
-    }
-
-    /// The arguments of `redis.call`.
-    fn command(&self, words: &Table, count: usize) -> Result<std::result::Result<Vec<Bytes>, ErrorReply>> {
-        let mut command = Vec::with_capacity(count);
-        let mut bytes = 0;
-        for index in 1..=count {
-            let word = match words.raw_get(index)? {
-                LuaValue::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
-                LuaValue::Integer(number) => number.to_string().into(),
-                // Unlike `tostring`, this loses no digit.
-                LuaValue::Number(number) => Float::from(number).to_string().into(),
-                _ => return Ok(Err(ErrorReply::fixed("ERR Command arguments must be strings or integers"))),
-            };
-            bytes += word.len();
-            self.meter.check_message(bytes)?;
-            self.meter.count(VALUE_WORK)?;
-            command.push(word);
-        }
-        Ok(Ok(command))
     }
 }

@@ -1,10 +1,11 @@
 //! Conversions between Redis replies and Lua values. They never call a metamethod.
 
 use bytes::Bytes;
-use mlua::{IntoLua, Lua, LuaString, Result, Table, Value as LuaValue};
-use polyarch_redis::{ErrorReply, Value};
+use mlua::{LuaString, Result, Table, Value as LuaValue};
+use polyarch_redis::{ErrorReply, Stop, Value};
 
 use crate::meter::{Meter, VALUE_WORK};
+use crate::stack::Stack;
 
 /// Below the depth that [`Value::decode`] accepts.
 const DEPTH_MAX: usize = 30;
@@ -13,67 +14,93 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 /// What a value counts in addition to its length: its place in an array that grows by doubling.
 const ITEM_BYTES: usize = 2 * size_of::<Value>();
 
-/// Converts the reply to a command.
+/// Pushes the reply to a command. All methods can raise an error of Lua, so they own nothing.
 #[derive(Clone, Copy)]
 pub(crate) struct ToScript<'a> {
-    pub(crate) lua: &'a Lua,
+    pub(crate) stack: Stack<'a>,
     pub(crate) meter: &'a Meter,
     pub(crate) is_resp3: bool,
 }
 
 impl ToScript<'_> {
-    pub(crate) fn convert(self, value: &Value) -> Result<LuaValue> {
+    pub(crate) fn push(self, value: &Value) -> Result<()> {
+        let stack = self.stack;
         match value {
-            Value::Status(word) => self.tagged("ok", &**word),
-            Value::Error(error) => self.tagged("err", error.text()),
-            Value::Integer(number) => Ok(LuaValue::Number(*number as f64)),
-            Value::Bulk(bytes) => self.string(bytes),
-            Value::Text(text) => self.string(text.as_bytes()),
-            Value::Double(number) if self.is_resp3 => self.tagged("double", number.get()),
-            Value::Double(number) => self.string(number.to_string().as_bytes()),
-            Value::Map(items) | Value::Entries(items) if self.is_resp3 => self.keyed("map", items, 2),
-            Value::Set(items) if self.is_resp3 => self.keyed("set", items, 1),
-            Value::Pairs(items) if self.is_resp3 => self.sequence(items.chunks(2).map(|pair| self.array(pair))),
-            Value::Entries(items) => self.sequence(items.chunks(2).map(|pair| self.array(pair))),
-            Value::Array(items) | Value::Set(items) | Value::Map(items) | Value::Pairs(items) => self.array(items),
-            _ if self.is_resp3 => Ok(LuaValue::Nil),
-            _ => Ok(LuaValue::Boolean(false)),
+            Value::Status(word) => self.tagged("ok", || self.string(word.as_bytes()))?,
+            Value::Error(error) => self.tagged("err", || self.string(error.text().as_bytes()))?,
+            Value::Integer(number) => stack.push_number(*number as f64),
+            Value::Bulk(bytes) => stack.push_string(bytes),
+            Value::Text(text) => stack.push_string(text.as_bytes()),
+            Value::Double(number) if self.is_resp3 => self.tagged("double", || {
+                stack.push_number(number.get());
+                Ok(())
+            })?,
+            Value::Double(number) => stack.push_formatted(number),
+            Value::Map(items) | Value::Entries(items) if self.is_resp3 => {
+                self.tagged("map", || self.keyed(items, 2))?
+            }
+            Value::Set(items) if self.is_resp3 => self.tagged("set", || self.keyed(items, 1))?,
+            Value::Pairs(items) if self.is_resp3 => self.sequence(items.chunks(2), |pair| self.array(pair))?,
+            Value::Entries(items) => self.sequence(items.chunks(2), |pair| self.array(pair))?,
+            Value::Array(items) | Value::Set(items) | Value::Map(items) | Value::Pairs(items) => self.array(items)?,
+            _ if self.is_resp3 => stack.push_nil(),
+            _ => stack.push_boolean(false),
         }
+        Ok(())
     }
 
-    pub(crate) fn strings(self, items: &[Bytes]) -> Result<LuaValue> {
-        self.sequence(items.iter().map(|item| self.string(item)))
+    pub(crate) fn strings(self, items: &[Bytes]) -> Result<()> {
+        self.sequence(items.iter(), |item| self.string(item))
     }
 
-    fn string(self, bytes: &[u8]) -> Result<LuaValue> {
-        self.lua.create_string(bytes).map(LuaValue::String)
+    fn string(self, bytes: &[u8]) -> Result<()> {
+        self.stack.push_string(bytes);
+        Ok(())
     }
 
-    fn array(self, items: &[Value]) -> Result<LuaValue> {
-        self.sequence(items.iter().map(|item| self.convert(item)))
+    fn array(self, items: &[Value]) -> Result<()> {
+        self.sequence(items.iter(), |item| self.push(item))
     }
 
-    fn sequence(self, items: impl ExactSizeIterator<Item = Result<LuaValue>>) -> Result<LuaValue> {
-        let table = self.lua.create_table_with_capacity(items.len(), 0)?;
-        for (index, item) in items.enumerate() {
+    fn sequence<T: Copy>(self, items: impl ExactSizeIterator<Item = T>, push: impl Fn(T) -> Result<()>) -> Result<()> {
+        self.table(items.len())?;
+        for (index, item) in (1..).zip(items) {
             self.meter.count(VALUE_WORK)?;
-            table.raw_set(index + 1, item?)?;
+            push(item)?;
+            self.stack.set_item(index);
         }
-        Ok(LuaValue::Table(table))
+        Ok(())
     }
 
-    fn keyed(self, tag: &str, items: &[Value], width: usize) -> Result<LuaValue> {
-        let table = self.lua.create_table()?;
+    fn keyed(self, items: &[Value], width: usize) -> Result<()> {
+        self.table(0)?;
         for entry in items.chunks(width) {
             self.meter.count(VALUE_WORK)?;
-            let value = entry.get(1).map_or(Ok(LuaValue::Boolean(true)), |value| self.convert(value))?;
-            table.raw_set(self.convert(&entry[0])?, value)?;
+            self.push(&entry[0])?;
+            match entry.get(1) {
+                Some(value) => self.push(value)?,
+                None => self.stack.push_boolean(true),
+            }
+            self.stack.set_entry();
         }
-        self.tagged(tag, table)
+        Ok(())
     }
 
-    fn tagged(self, tag: &str, value: impl IntoLua) -> Result<LuaValue> {
-        self.lua.create_table_from([(tag, value)]).map(LuaValue::Table)
+    fn tagged(self, tag: &str, push: impl Fn() -> Result<()>) -> Result<()> {
+        self.table(0)?;
+        self.stack.push_string(tag.as_bytes());
+        push()?;
+        self.stack.set_entry();
+        Ok(())
+    }
+
+    /// Pushes a table, with room on the stack for a key and a value.
+    fn table(self, items: usize) -> Result<()> {
+        if !self.stack.reserve(3) {
+            return Err(self.meter.stop(Stop::Memory));
+        }
+        self.stack.push_table(items);
+        Ok(())
     }
 }
 

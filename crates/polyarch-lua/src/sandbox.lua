@@ -1,6 +1,6 @@
 -- The environment of scripts. All users share it, so a script must not be able to change any part of it.
 -- Returns the functions that compile and run a script.
-local native = ...
+local native, calls = ...
 local error, next, pcall, rawget, select, type = error, next, pcall, rawget, select, type
 local caught = native.caught
 
@@ -58,14 +58,6 @@ end
 
 -- The `redis` table
 
-local host, protocol
-
-local function ask(as_protocol, count, words)
-  local reply, failed = host(words, count, as_protocol)
-  if failed then error(reply) end
-  return reply
-end
-
 local function reply_of(tag, text)
   if type(text) ~= "string" then return { err = "ERR wrong number or type of arguments" } end
   return { [tag] = text }
@@ -77,9 +69,8 @@ local redis = {
   REDIS_VERSION = "7.2.4", REDIS_VERSION_NUM = 0x070204,
 }
 
-function redis.call(...) return ask(protocol, select("#", ...), { ... }) end
-function redis.pcall(...) return (host({ ... }, select("#", ...), protocol)) end
-function redis.acl_check_cmd(...) return ask(nil, select("#", ...), { ... }) == 1 end
+redis.call, redis.pcall, redis.acl_check_cmd = calls.call, calls.pcall, calls.acl_check_cmd
+
 function redis.status_reply(text) return reply_of("ok", text) end
 function redis.replicate_commands() return true end
 
@@ -100,7 +91,7 @@ end
 
 function redis.setresp(version)
   if version ~= 2 and version ~= 3 then error("RESP version must be 2 or 3.", 2) end
-  protocol = version
+  calls.set_protocol(version)
 end
 
 function redis.set_repl(flags)
@@ -187,9 +178,9 @@ local function note_line(cause)
 end
 
 -- Returns the script's result, or nil, an error and its line.
-local function run(script, call, keys, arguments)
-  host, protocol, line = call, 2, nil
-  globals.KEYS, globals.ARGV = keys, arguments
+local function run(script)
+  line = nil
+  globals.KEYS, globals.ARGV = calls.arguments()
   local ok, result = xpcall(script, note_line)
   if ok then return result end
   result = caught(result)

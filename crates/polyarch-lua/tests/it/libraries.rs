@@ -8,6 +8,10 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("KEYS[1], ARGV[1], 3.9, true, false, nil, 1", "k a 3 1 Null"),
         ("0.1 + 0.2 .. '', 2^53 .. ''", "0.3 9.007199254741e+15"),
         ("redis.call(2^53, 0.1, 1e300, -1/0)", "9007199254740992 0.1 1e+300 -inf"),
+        ("redis.call(2^62, -2^63, 7, '')", "4611686018427387904 -9223372036854775808 7 "),
+        ("redis.call('nested') and redis.call('typed')", "score 0.5 tags 3"),
+        ("redis.acl_check_cmd('get'), redis.pcall(true).err", "1 ERR Command arguments must be strings or integers"),
+        ("coroutine.wrap(function() return redis.call('a', 1) end)()", "a 1"),
         ("redis.pcall('fail').err, pcall(redis.call, 'fail')", "CODE cause Null CODE cause"),
         ("redis.error_reply('x'), {ok = 'a\\r\\nb'}", "-ERR x Status(\"a  b\")"),
         ("pcall(error, 'job failed: stack overflow')", "Null job failed: stack overflow"),
@@ -36,6 +40,8 @@ fn errors_name_their_cause_and_line() {
         ("return (", "-ERR Error compiling script"),
         ("redis.call('fail')", "-CODE cause script: "),
         ("\n\nredis.call({})", "on @user_script:3."),
+        ("\nreturn redis.call('fail')", "on @user_script:2."),
+        ("redis.acl_check_cmd('get', nil)", "must be strings or integers"),
         ("error('x')", "-ERR user_script:1: x"),
         ("\nreturn error('x')", "-ERR user_script:2: x"),
         ("local function f() error('x', 2) end\n\nf()", "-ERR user_script:3: x"),
@@ -53,6 +59,13 @@ fn errors_name_their_cause_and_line() {
     ] {
         assert_fails(source, cause);
     }
+}
+
+#[test]
+fn replies_have_the_types_of_resp3_until_the_script_ends() {
+    let source = "redis.setresp(3) local map = redis.call('typed').map return {map.score.double * 2, map.tags.set[3]}";
+    assert_eq!(reply(source), "1 1");
+    assert_eq!(reply("return redis.call('typed')[2]"), "0.5");
 }
 
 #[test]

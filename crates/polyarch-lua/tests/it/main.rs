@@ -4,11 +4,14 @@ mod libraries;
 mod sandbox;
 
 use std::cell::RefCell;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_lua::Interpreter;
 use polyarch_redis::{ErrorReply, Host, Script, Scripts, Stop, Value};
+
+static LARGE: LazyLock<Bytes> = LazyLock::new(|| vec![0; 1 << 20].into());
 
 struct Echo;
 
@@ -17,6 +20,11 @@ impl Host for Echo {
         match &*command[0] {
             b"abort" => Err(Stop::Host),
             b"fail" => Ok(Value::Error(ErrorReply::fixed("CODE cause"))),
+            b"large" => Ok(Value::Array((0..600).map(|cut| Value::Bulk(LARGE.slice(cut..))).collect())),
+            b"nested" => Ok((0..100).fold(Value::Integer(7), |inner, _| Value::Array(vec![inner]))),
+            b"typed" => {
+                Ok(Value::map([("score", Value::Double(0.5.into())), ("tags", Value::Set(vec![Value::Integer(3)]))]))
+            }
             b"forbidden" => panic!("a stopped script has called a command"),
             _ => Ok(Value::Array(command.into_iter().map(Value::Bulk).collect())),
         }

@@ -79,6 +79,18 @@ fn no_other_limit_can_be_caught_either() {
 }
 
 #[test]
+fn a_reply_counts_towards_the_memory_limit() {
+    assert_eq!(run("pcall(redis.call, 'large') redis.call('forbidden')"), Err(Stop::Memory));
+    assert_eq!(reply("return redis.call('ping')"), "ping");
+}
+
+#[test]
+#[should_panic(expected = "a stopped script has called a command")]
+fn a_script_cannot_catch_a_panic_of_its_host() {
+    drop(run("pcall(coroutine.wrap(function() redis.pcall('forbidden') end))"));
+}
+
+#[test]
 fn a_scripts_own_error_is_no_limit_whatever_its_message() {
     for message in ["stack overflow", "C stack overflow", "not enough memory", "error in error handling"] {
         for body in
