@@ -11,7 +11,7 @@ use crate::cache::sha1;
 use crate::calls::Calls;
 use crate::libraries::{self, Settings};
 use crate::meter::Meter;
-use crate::replies::{self, FromScript};
+use crate::replies::{self, FromScript, Tags};
 use crate::watchdog::Watchdog;
 
 /// A state is replaced when its compiled scripts and garbage, or the texts of the scripts, exceed this.
@@ -25,6 +25,7 @@ pub(crate) struct Machine {
     /// Comparing long texts is faster than hashing them.
     compiled: BTreeMap<Bytes, Function>,
     source_bytes: usize,
+    tags: Tags,
     compile: Function,
     run: Function,
     lua: Lua,
@@ -47,8 +48,20 @@ impl Machine {
         let triggers = HookTriggers::new().every_nth_instruction(1_000);
         let hooked = meter.clone();
         lua.set_global_hook(triggers, move |_, _| hooked.check().map(|()| VmState::Continue))?;
+        let tags = Tags::new(&lua)?;
         let watchdog = Watchdog::new(&lua)?;
-        Ok(Self { meter, watchdog, settings, calls, compiled: BTreeMap::new(), source_bytes: 0, compile, run, lua })
+        Ok(Self {
+            meter,
+            watchdog,
+            settings,
+            calls,
+            compiled: BTreeMap::new(),
+            source_bytes: 0,
+            tags,
+            compile,
+            run,
+            lua,
+        })
     }
 
     pub(crate) fn is_reusable(&self) -> bool {
@@ -77,7 +90,7 @@ impl Machine {
         self.settings.reset(script.seed);
         let (result, error, line): (LuaValue, Option<LuaString>, Option<usize>) =
             self.calls.during(script, host, || self.run.call(function))?;
-        let Some(error) = error else { return FromScript::new(&self.meter).convert(&result, 0) };
+        let Some(error) = error else { return FromScript::new(&self.meter, &self.tags).convert(&result, 0) };
         // A tail call leaves no line.
         let line = line.map_or("?".to_owned(), |line| line.to_string());
         let place = format!("script: {}, on @user_script:{line}.", sha1(script.source));

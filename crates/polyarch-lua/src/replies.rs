@@ -1,7 +1,7 @@
 //! Conversions between Redis replies and Lua values. They never call a metamethod.
 
 use bytes::Bytes;
-use mlua::{LuaString, Result, Table, Value as LuaValue};
+use mlua::{Lua, LuaString, Result, Table, Value as LuaValue};
 use polyarch_redis::{ErrorReply, Stop, Value};
 
 use crate::meter::{Meter, VALUE_WORK};
@@ -104,15 +104,27 @@ impl ToScript<'_> {
     }
 }
 
+/// The keys that make a table something other than an array, in the order of their precedence.
+pub(crate) struct Tags(Vec<(&'static str, LuaString)>);
+
+impl Tags {
+    pub(crate) fn new(lua: &Lua) -> Result<Self> {
+        let names = ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"];
+        let tags: Result<_> = names.into_iter().map(|name| lua.create_string(name).map(|key| (name, key))).collect();
+        tags.map(Self)
+    }
+}
+
 /// Converts the result of a script. A small table can refer to one value many times, so the size is counted.
 pub(crate) struct FromScript<'a> {
     meter: &'a Meter,
+    tags: &'a Tags,
     bytes: usize,
 }
 
 impl<'a> FromScript<'a> {
-    pub(crate) fn new(meter: &'a Meter) -> Self {
-        Self { meter, bytes: 0 }
+    pub(crate) fn new(meter: &'a Meter, tags: &'a Tags) -> Self {
+        Self { meter, tags, bytes: 0 }
     }
 
     pub(crate) fn convert(&mut self, value: &LuaValue, depth: usize) -> Result<Value> {
@@ -130,8 +142,9 @@ impl<'a> FromScript<'a> {
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<Value> {
         let mut items = Vec::new();
-        for tag in ["err", "ok", "double", "big_number", "verbatim_string", "map", "set"] {
-            return Ok(match (tag, table.raw_get(tag)?) {
+        let tags = self.tags;
+        for &(tag, ref key) in &tags.0 {
+            return Ok(match (tag, table.raw_get(key)?) {
                 ("err", LuaValue::String(text)) => Value::Error(ErrorReply::verbatim(line(self.counted(&text)?))),
                 ("ok", LuaValue::String(text)) => Value::Status(line(self.counted(&text)?).into()),
                 ("double", LuaValue::Integer(number)) => Value::Double((number as f64).into()),
