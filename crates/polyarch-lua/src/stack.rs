@@ -144,6 +144,11 @@ impl<'a> Stack<'a> {
         unsafe { ffi::lua_rawset(self.state, -3) };
     }
 
+    /// Moves the top value below the `values` that precede it.
+    pub(crate) fn move_below(self, values: c_int) {
+        unsafe { ffi::lua_insert(self.state, -values - 1) };
+    }
+
     /// Raises the top value as an error.
     pub(crate) fn raise(self) -> ! {
         unsafe { ffi::lua_error(self.state) }

@@ -1,14 +1,18 @@
 //! `cmsgpack`: MessagePack.
 
-use mlua::{Error, ExternalResult, LuaString, Result, Table, Value};
+use std::ffi::c_int;
+
+use mlua::{Error, ExternalResult, Result, Table, Value};
 use rmp::{Marker, decode, encode};
 
 use super::{Context, DEPTH_MAX, Library};
-use crate::meter::VALUE_WORK;
+use crate::meter::{Meter, VALUE_WORK};
+use crate::stack::{Argument, Stack};
 
 /// A table at this depth is packed as nil, as in Redis.
 const PACKED_DEPTH_MAX: usize = 16;
 
+#[expect(unsafe_code, reason = "the decoder works on Lua's stack")]
 pub(super) fn register(library: &Library<'_>) -> Result<()> {
     library.add("pack", |context, (values, count): (Table, usize)| {
         if count == 0 {
@@ -18,19 +22,11 @@ pub(super) fn register(library: &Library<'_>) -> Result<()> {
         (1..=count).try_for_each(|index| pack(context, &values.raw_get(index)?, 0, &mut output))?;
         context.string(&output)
     })?;
-    // The first result is the offset of the remaining bytes, or -1.
-    library.add("unpack_limit", |context, (bytes, limit, offset): (LuaString, usize, Option<usize>)| {
-        let bytes = bytes.as_bytes();
-        let mut input = bytes.get(offset.unwrap_or(0)..).ok_or_else(|| truncated(()))?;
-        let results = context.lua.create_table()?;
-        let mut count = 1;
-        while count <= limit && !input.is_empty() {
-            count += 1;
-            results.raw_set(count, unpack(context, &mut input, 0)?)?;
-        }
-        results.raw_set(1, if input.is_empty() { -1 } else { (bytes.len() - input.len()) as i64 })?;
-        Ok((results, count))
-    })
+    // SAFETY: both keep their input on the stack, reserve room for each value, and own nothing while they push one.
+    unsafe {
+        library.add_native("unpack", |stack, meter| unpack_values(stack, meter, &mut stack.string(1), usize::MAX))?;
+        library.add_native("unpack_limit", unpack_limit)
+    }
 }
 
 fn pack(context: Context<'_>, value: &Value, depth: usize, output: &mut Vec<u8>) -> Result<()> {
@@ -64,40 +60,99 @@ fn pack(context: Context<'_>, value: &Value, depth: usize, output: &mut Vec<u8>)
     }
 }
 
-fn unpack(context: Context<'_>, input: &mut &[u8], depth: usize) -> Result<Value> {
-    use Marker::*;
-    context.meter.count(VALUE_WORK)?;
+/// The first result is the offset of the remaining bytes, or -1.
+fn unpack_limit(stack: Stack<'_>, meter: &Meter) -> Result<c_int> {
+    let bytes = stack.string(1);
+    let limit = stack.number(2);
+    let offset = if matches!(stack.argument(3), Argument::Absent) { 0.0 } else { stack.number(3) };
+    if limit < 0.0 || offset < 0.0 {
+        return Err(Error::runtime("The limit and the offset must not be negative."));
+    }
+    let mut input = bytes.get(offset as usize..).ok_or_else(|| truncated(()))?;
+    let count = unpack_values(stack, meter, &mut input, limit as usize)?;
+    stack.push_number(if input.is_empty() { -1.0 } else { (bytes.len() - input.len()) as f64 });
+    stack.move_below(count);
+    Ok(count + 1)
+}
+
+/// Pushes up to `limit` values, and returns their number. There is room for one more.
+fn unpack_values(stack: Stack<'_>, meter: &Meter, input: &mut &[u8], limit: usize) -> Result<c_int> {
+    let mut count: c_int = 0;
+    while (count as usize) < limit && !input.is_empty() {
+        unpack(stack, meter, input, 0)?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// Pushes one value. Tables get no size in advance, because that would change their order and their length.
+fn unpack(stack: Stack<'_>, meter: &Meter, input: &mut &[u8], depth: usize) -> Result<()> {
+    meter.count(VALUE_WORK)?;
     if depth > DEPTH_MAX {
         return Err(Error::runtime(format!("The input is nested more than {DEPTH_MAX} levels deep.")));
     }
-    let string =
-        |len: u32, input: &mut &[u8]| context.string(input.split_off(..len as usize).ok_or_else(|| truncated(()))?);
+    if !stack.reserve(2) {
+        return Err(Error::runtime("too many results to unpack"));
+    }
+    let token = read_token(input)?;
+    match token {
+        Token::Nil => stack.push_nil(),
+        Token::Boolean(is) => stack.push_boolean(is),
+        Token::Number(number) => stack.push_number(number),
+        Token::String(bytes) => {
+            meter.check_length(bytes.len())?;
+            stack.push_string(bytes);
+        }
+        Token::Array(len) => {
+            stack.push_table(0);
+            for index in 1..=c_int::try_from(len).unwrap_or(c_int::MAX) {
+                unpack(stack, meter, input, depth + 1)?;
+                stack.set_item(index);
+            }
+        }
+        Token::Map(len) => {
+            stack.push_table(0);
+            for _ in 0..len {
+                unpack(stack, meter, input, depth + 1)?;
+                unpack(stack, meter, input, depth + 1)?;
+                stack.set_entry();
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A value, or the start of a table.
+#[derive(Clone, Copy)]
+enum Token<'a> {
+    Nil,
+    Boolean(bool),
+    Number(f64),
+    String(&'a [u8]),
+    Array(u32),
+    Map(u32),
+}
+
+fn read_token<'a>(input: &mut &'a [u8]) -> Result<Token<'a>> {
+    use Marker::*;
     match Marker::from_u8(*input.first().ok_or_else(|| truncated(()))?) {
-        Null => decode::read_nil(input).map(|()| Value::Nil).map_err(truncated),
-        True | False => decode::read_bool(input).map(Value::Boolean).map_err(truncated),
+        Null => decode::read_nil(input).map(|()| Token::Nil).map_err(truncated),
+        True | False => decode::read_bool(input).map(Token::Boolean).map_err(truncated),
         FixPos(_) | FixNeg(_) | U8 | U16 | U32 | U64 | I8 | I16 | I32 | I64 => {
-            decode::read_int(input).map(Value::Number).map_err(truncated)
+            decode::read_int(input).map(Token::Number).map_err(truncated)
         }
-        F32 => decode::read_f32(input).map(|number| Value::Number(number.into())).map_err(truncated),
-        F64 => decode::read_f64(input).map(Value::Number).map_err(truncated),
-        FixStr(_) | Str8 | Str16 | Str32 => string(decode::read_str_len(input).map_err(truncated)?, input),
-        Bin8 | Bin16 | Bin32 => string(decode::read_bin_len(input).map_err(truncated)?, input),
-        FixArray(_) | Array16 | Array32 => {
-            let table = context.lua.create_table()?;
-            for index in 1..=decode::read_array_len(input).map_err(truncated)? {
-                table.raw_set(index, unpack(context, input, depth + 1)?)?;
-            }
-            Ok(Value::Table(table))
-        }
-        FixMap(_) | Map16 | Map32 => {
-            let table = context.lua.create_table()?;
-            for _ in 0..decode::read_map_len(input).map_err(truncated)? {
-                table.raw_set(unpack(context, input, depth + 1)?, unpack(context, input, depth + 1)?)?;
-            }
-            Ok(Value::Table(table))
-        }
+        F32 => decode::read_f32(input).map(|number| Token::Number(number.into())).map_err(truncated),
+        F64 => decode::read_f64(input).map(Token::Number).map_err(truncated),
+        FixStr(_) | Str8 | Str16 | Str32 => read_string(decode::read_str_len(input).map_err(truncated)?, input),
+        Bin8 | Bin16 | Bin32 => read_string(decode::read_bin_len(input).map_err(truncated)?, input),
+        FixArray(_) | Array16 | Array32 => decode::read_array_len(input).map(Token::Array).map_err(truncated),
+        FixMap(_) | Map16 | Map32 => decode::read_map_len(input).map(Token::Map).map_err(truncated),
         _ => Err(Error::runtime("Bad data format in input.")),
     }
+}
+
+fn read_string<'a>(len: u32, input: &mut &'a [u8]) -> Result<Token<'a>> {
+    input.split_off(..len as usize).map(Token::String).ok_or_else(|| truncated(()))
 }
 
 fn truncated<E>(_: E) -> Error {

@@ -14,6 +14,7 @@ use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, LuaString, Result, Table, Val
 
 use crate::cache::sha1;
 use crate::meter::{Meter, VALUE_WORK};
+use crate::stack::{self, Native};
 use crate::watchdog::check_often;
 
 /// The deepest nesting of a decoded value or of JSON. Each level can take one of Lua's 200 nested native calls.
@@ -80,6 +81,18 @@ impl Library<'_> {
         let settings = self.settings.clone();
         let call = move |lua: &Lua, arguments| function(Context { lua, meter: &meter, settings: &settings }, arguments);
         self.table.raw_set(name, self.lua.create_function(call)?)
+    }
+
+    /// Adds a function that works on Lua's stack.
+    ///
+    /// # Safety
+    /// `native` must keep the contract of [`stack::function`].
+    #[expect(unsafe_code, reason = "the safe interface makes a protected call for each value")]
+    unsafe fn add_native(&self, name: &str, native: Native<Meter>) -> Result<()> {
+        self.lua.set_app_data(self.meter.clone());
+        // SAFETY: a state has one meter, which it now owns.
+        let function = unsafe { stack::function::<Meter>(self.lua, self.meter, native)? };
+        self.table.raw_set(name, function)
     }
 
     fn nested(&self, name: &str) -> Result<Self> {

@@ -218,6 +218,5 @@ end
 local bit, cmsgpack, struct = native.bit, native.cmsgpack, native.struct
 bit.band, bit.bor, bit.bxor = packing(bit.band), packing(bit.bor), packing(bit.bxor)
 struct.pack, struct.unpack = packing(struct.pack), unpacking(struct.unpack)
-cmsgpack.pack, cmsgpack.unpack_limit = packing(cmsgpack.pack), unpacking(cmsgpack.unpack_limit)
+cmsgpack.pack = packing(cmsgpack.pack)
 function cmsgpack.unpack_one(bytes, offset) return cmsgpack.unpack_limit(bytes, 1, offset) end
-function cmsgpack.unpack(bytes) return select(2, cmsgpack.unpack_limit(bytes, 8000)) end

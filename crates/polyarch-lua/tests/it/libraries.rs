@@ -26,6 +26,9 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("cmsgpack.pack({1, -200, 0.5, {a = true}}):byte(1, -1)", "148 1 209 255 56 202 63 0 0 0 129 161 97 195"),
         ("cmsgpack.unpack(cmsgpack.pack('a', {2^40, -1}))", "a 1099511627776 -1"),
         ("cmsgpack.unpack_one('\\1\\2\\3', 1)", "2 2"),
+        ("cmsgpack.unpack_limit('\\1\\2\\3', 5)", "-1 1 2 3"),
+        ("cmsgpack.unpack_limit('\\1', 0), select('#', cmsgpack.unpack(('\\192'):rep(7000)))", "0 7000"),
+        ("cmsgpack.unpack(('\\129\\1'):rep(128) .. '\\1') ~= nil", "1"),
         ("struct.pack('>H<!4i', 258, -2):byte(1, -1)", "1 2 0 0 254 255 255 255"),
         ("struct.unpack('dLc0sb', struct.pack('dLc0sb', 7, 2, 'ab', 'c', -1))", "7 ab c -1 22"),
         ("bit.bxor(1, 2, 7), bit.rshift(-1, 28), bit.tobit(2^31), bit.tohex(255, -4)", "4 15 -2147483648 00FF"),
@@ -55,6 +58,9 @@ fn errors_name_their_cause_and_line() {
         ("cmsgpack.unpack(('\\145'):rep(1e6))", "nested"),
         ("cmsgpack.unpack('\\221\\255\\255\\255\\255')", "Missing bytes"),
         ("cmsgpack.unpack('\\129\\192\\1')", "nil"),
+        ("cmsgpack.unpack(('\\1'):rep(9000))", "too many results"),
+        ("cmsgpack.unpack_one('\\1', -1)", "negative"),
+        ("cmsgpack.unpack({})", "string expected"),
         ("struct.unpack('i', 'a')", "too short"),
     ] {
         assert_fails(source, cause);
