@@ -8,6 +8,9 @@ use mlua::{Error, LuaString, Result, Table, Value};
 use super::{Context, DEPTH_MAX, Library};
 use crate::meter::VALUE_WORK;
 
+/// The bytes of a string that are encoded between two checks of the limits.
+const PIECE_BYTES: usize = 1_024;
+
 #[derive(Clone, Copy, Default)]
 pub(super) struct Options {
     encode_depth_max: Option<usize>,
@@ -21,7 +24,7 @@ pub(super) struct Options {
 pub(super) fn register(library: &Library<'_>) -> Result<()> {
     library.table.raw_set("null", Value::NULL)?;
     library.add("encode", |context, value: Value| {
-        let mut encoder = Encoder { context, options: context.settings.json.get(), output: Vec::new() };
+        let mut encoder = Encoder { context, options: context.settings.json.get(), output: Vec::with_capacity(256) };
         encoder.value(&value, 0)?;
         context.string(&encoder.output)
     })?;
@@ -90,18 +93,26 @@ impl Encoder<'_> {
         if let Some(digits @ 1..14) = self.options.digits {
             number = format!("{number:.*e}", digits - 1).parse().unwrap_or(number);
         }
+        // Lua prints 14 digits, and the sign of zero.
+        let integer = number as i64;
+        if number.abs() < 1e14 && (integer as f64).to_bits() == number.to_bits() {
+            return self.put(integer.to_string().as_bytes());
+        }
         self.put(&self.context.lua.convert::<LuaString>(number)?.as_bytes())
     }
 
     fn string(&mut self, text: &[u8]) -> Result<()> {
         self.put(b"\"")?;
-        for &byte in text {
-            match byte {
-                b'"' | b'\\' | b'/' => self.put(&[b'\\', byte]),
-                8..=10 | 12 | 13 => self.put(&[b'\\', b"btn_fr"[usize::from(byte - 8)]]),
-                0..32 | 127 => self.put(format!("\\u{byte:04x}").as_bytes()),
-                _ => self.put(&[byte]),
-            }?;
+        for piece in text.chunks(PIECE_BYTES) {
+            for &byte in piece {
+                match byte {
+                    b'"' | b'\\' | b'/' => self.output.extend_from_slice(&[b'\\', byte]),
+                    8..=10 | 12 | 13 => self.output.extend_from_slice(&[b'\\', b"btn_fr"[usize::from(byte - 8)]]),
+                    0..32 | 127 => self.output.extend_from_slice(format!("\\u{byte:04x}").as_bytes()),
+                    _ => self.output.push(byte),
+                }
+            }
+            self.count(piece.len())?;
         }
         self.put(b"\"")
     }
@@ -144,7 +155,11 @@ impl Encoder<'_> {
 
     fn put(&mut self, bytes: &[u8]) -> Result<()> {
         self.output.extend_from_slice(bytes);
-        self.context.meter.count(bytes.len())?;
+        self.count(bytes.len())
+    }
+
+    fn count(&self, bytes: usize) -> Result<()> {
+        self.context.meter.count(bytes)?;
         self.context.meter.check_length(self.output.len())
     }
 }

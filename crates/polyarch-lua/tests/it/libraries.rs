@@ -22,6 +22,8 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("cjson.new().decode(cjson.new().new().encode({7})), cjson.new().null == cjson.null", "7 1"),
         ("cjson.encode({1.5, 'a/\\n\\1', {}, {k = cjson.null}})", r#"[1.5,"a\/\n\u0001",{},{"k":null}]"#),
         (r#"cjson.decode(' {"a": [1e2, "\\u00e9", true]}').a"#, "100 é 1"),
+        ("cjson.encode({0, -7, 1e14 - 1, 1e14, tonumber('-0')})", "[0,-7,99999999999999,1e+14,-0]"),
+        ("cjson.encode(('a/'):rep(2000)) == '\"' .. ('a\\\\/'):rep(2000) .. '\"'", "1"),
         ("cjson.decode(cjson.encode('\\255')):byte()", "255"),
         ("cmsgpack.pack({1, -200, 0.5, {a = true}}):byte(1, -1)", "148 1 209 255 56 202 63 0 0 0 129 161 97 195"),
         ("cmsgpack.unpack(cmsgpack.pack('a', {2^40, -1}))", "a 1099511627776 -1"),
