@@ -215,8 +215,7 @@ local function unpacking(source)
   end
 end
 
-local bit, cmsgpack, struct = native.bit, native.cmsgpack, native.struct
-bit.band, bit.bor, bit.bxor = packing(bit.band), packing(bit.bor), packing(bit.bxor)
+local cmsgpack, struct = native.cmsgpack, native.struct
 struct.pack, struct.unpack = packing(struct.pack), unpacking(struct.unpack)
 cmsgpack.pack = packing(cmsgpack.pack)
 function cmsgpack.unpack_one(bytes, offset) return cmsgpack.unpack_limit(bytes, 1, offset) end

@@ -63,6 +63,8 @@ fn errors_name_their_cause_and_line() {
         ("cmsgpack.unpack(('\\1'):rep(9000))", "too many results"),
         ("cmsgpack.unpack_one('\\1', -1)", "negative"),
         ("cmsgpack.unpack({})", "string expected"),
+        ("bit.band(1, {})", "number expected"),
+        ("bit.bxor()", "number expected"),
         ("struct.unpack('i', 'a')", "too short"),
     ] {
         assert_fails(source, cause);

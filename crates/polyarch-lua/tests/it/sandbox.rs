@@ -30,6 +30,7 @@ fn endless_work_is_stopped() {
         "local t = {} for i = 1, 25 do t = {t, t, t, t} end cmsgpack.pack(t)",
         "local t = {} for i = 1, 25 do t = {t, t, t, t} end cjson.encode(t)",
         "local t, s = {}, ('0'):rep(4e6) for i = 1, 7000 do t[i] = s end math.max(unpack(t))",
+        "local t, s = {}, ('0'):rep(4e6) for i = 1, 7000 do t[i] = s end bit.bor(unpack(t))",
         "local w, g = coroutine.wrap, function() end
          for i = 1, 60 do local h = g g = function() w(h)() w(h)() end end g()",
         &slow_to_compile,
