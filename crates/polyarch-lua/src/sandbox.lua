@@ -36,6 +36,17 @@ end
 table.insert = unless_read_only(table.insert)
 getmetatable("").__metatable = no_metatable
 
+-- Merge rules do not get this fast path, because it would change the steps that they count.
+local gsub, replace_all = string.gsub, native.replace_all
+
+function string.gsub(text, pattern, replacement, count_max)
+  if type(text) == "string" and type(pattern) == "string" and type(replacement) == "string" and not count_max then
+    local replaced, count = replace_all(text, pattern, replacement)
+    if replaced then return replaced, count end
+  end
+  return gsub(text, pattern, replacement, count_max)
+end
+
 -- Errors. `caught` raises an error again if the script has reached a limit.
 
 local function checked(ok, ...)

@@ -111,6 +111,7 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
     structs::register(&native.nested("struct")?)?;
     errors::register(&native)?;
     native.add("search", patterns::search)?;
+    native.add("replace_all", patterns::replace_all)?;
     native.add("check_often", |context, ()| context.meter.check().and_then(|()| check_often(context.lua)))?;
     native.add("shift", shift)?;
     native.add("current_line", |context, ()| Ok(current_line(context.lua)))?;

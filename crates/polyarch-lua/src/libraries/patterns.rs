@@ -4,7 +4,7 @@ use mlua::{Error, LuaString, MultiValue, Result, Value};
 use polyarch_redis::Stop;
 
 use super::Context;
-use crate::meter::Meter;
+use crate::meter::{Meter, STRING_BYTES_MAX};
 
 const CAPTURES_MAX: usize = 32;
 /// The most repetitions in a pattern that have alternatives left.
@@ -21,7 +21,7 @@ pub(super) fn search(
         from_end @ ..0 => text.len().saturating_add_signed(from_end),
         start => start.unsigned_abs().saturating_sub(1).min(text.len()),
     };
-    let is_plain = is_plain || !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte));
+    let is_plain = is_plain || is_literal(&pattern);
     let anchored = pattern.strip_prefix(b"^").filter(|_| !is_plain);
     let mut matcher = Matcher { meter: context.meter, text: &text, marks: Vec::new(), choices: Vec::new() };
     for first in start..=if anchored.is_some() { start } else { text.len() } {
@@ -40,6 +40,48 @@ pub(super) fn search(
         return [number(first + 1), number(end)].into_iter().chain(captures).collect();
     }
     Ok([Value::Nil].into_iter().collect())
+}
+
+/// The fast path of `string.gsub`: the new text, and the number of matches. It returns no text for an anchor, a capture,
+/// a `%` in the replacement, or a long result, which must count towards Lua's memory.
+pub(super) fn replace_all(
+    context: Context<'_>,
+    (text, pattern, replacement): (LuaString, LuaString, LuaString),
+) -> Result<(Value, usize)> {
+    let text = text.as_bytes();
+    let pattern = pattern.as_bytes();
+    let replacement = replacement.as_bytes();
+    if pattern.starts_with(b"^") || replacement.contains(&b'%') {
+        return Ok((Value::Nil, 0));
+    }
+    let is_plain = is_literal(&pattern);
+    let mut matcher = Matcher { meter: context.meter, text: &text, marks: Vec::new(), choices: Vec::new() };
+    let mut output: Vec<u8> = Vec::new();
+    let mut count = 0;
+    let mut at = 0;
+    while at <= text.len() {
+        let end = if is_plain { matcher.literal(at, &pattern)? } else { matcher.run(at, &pattern)? };
+        if !matcher.marks.is_empty() || output.len() + replacement.len() >= STRING_BYTES_MAX {
+            return Ok((Value::Nil, 0));
+        }
+        if end.is_some() {
+            matcher.choices.clear();
+            context.meter.count(replacement.len())?;
+            output.extend_from_slice(&replacement);
+            count += 1;
+        }
+        if let Some(end) = end.filter(|end| *end > at) {
+            at = end;
+        } else {
+            output.extend(text.get(at));
+            at += 1;
+        }
+    }
+    Ok((context.string(&output)?, count))
+}
+
+fn is_literal(pattern: &[u8]) -> bool {
+    !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte))
 }
 
 /// A parenthesis of the pattern.

@@ -39,6 +39,7 @@ for round = 1, 5000 do
     -- The original ignores an unfinished capture that it does not use, and rejects `)` in an otherwise plain text.
     pcall(all_matches, text, pattern) and pcall(string.match, text, pattern) and not pattern:find("^[^(]*%)")
       and shown(pcall(string.gsub, text, pattern, replacements[round % #replacements + 1], round % 6))
+      .. shown(pcall(string.gsub, text, pattern, "<>"))
       .. shown(true, text:match(pattern)) .. all_matches(text, pattern) or "invalid",
     shown(true, table.remove(list, pick(8))), shown(true, unpack(list, pick(3))),
   }, "|")
