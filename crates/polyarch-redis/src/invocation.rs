@@ -141,6 +141,13 @@ impl Invocation {
         }
     }
 
+    /// Replaces an argument on which the flags do not depend.
+    pub(crate) fn set_argument(&mut self, index: usize, value: Bytes) {
+        if let Some(argument) = self.arguments.get_mut(index) {
+            *argument = value;
+        }
+    }
+
     /// Lets a [blocking](Flag::Blocks) command return [`Value::Blocked`](crate::Value::Blocked) instead of nil.
     pub fn allow_blocking(&mut self) {
         self.context.can_block = true;

@@ -3,7 +3,7 @@
 use super::access::add_user;
 use super::{WITHIN, cluster, each};
 use crate::certified::group::{SLOW_ELECTIONS, VOTERS, certified};
-use crate::support::gateways;
+use crate::support::{eventually, gateways};
 
 /// Runs its arguments as a command.
 const CALL: &str = "return(redis.call(unpack(ARGV)))";
@@ -81,6 +81,29 @@ fn a_script_runs_at_the_owner_of_its_declared_keys() {
     redis.rejects(&format!("EVALSHA {sha} 1 n INCR b"), "member 1 owns it");
     redis.rejects(&format!("EVALSHA {sha} 0 INCR n"), "member 2 owns it");
     redis.rejects(&format!("EVALSHA {sha} 1 n GET p"), "NOPERM");
+}
+
+#[test]
+fn a_forwarded_script_runs_once_after_its_owner_has_restarted() {
+    let mut cluster = cluster(2);
+    let mut redis = cluster.redis(1);
+    redis.expect("SET n 0", "OK");
+    cluster.at(1, "ranges set redis-0 a..z=2").ok();
+    cluster.wait_until_equal(&[1, 2], WITHIN);
+    // A short text would always be sent.
+    let source = format!("{CALL}--{}", "x".repeat(1_000));
+    let sha = redis.run(&format!("SCRIPT LOAD {source}"));
+    let increments = format!("EVALSHA {sha} 1 n INCR n; EVAL {source} 1 n INCR n; EVALSHA {sha} 1 n INCR n");
+    redis.expect(&increments, "1; 2; 3");
+    cluster.redis(2).expect("SCRIPT FLUSH", "OK");
+    redis.expect(&increments, "4; 5; 6");
+
+    cluster.node(2).stop();
+    cluster.node(2).serve();
+    // A short script shows that the owner is reachable and confirmed.
+    let read = format!("EVAL {CALL} 1 n GET n");
+    eventually("the owner", WITHIN, || (redis.run(&read) == "6").then_some(()));
+    redis.expect(&increments, "7; 8; 9");
 }
 
 /// Together, the scripts run for longer than the timeouts of an election and of a link.

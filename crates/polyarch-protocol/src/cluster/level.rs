@@ -114,6 +114,8 @@ pub enum Feature {
     StoredRules,
     /// The report of a flush in the reply of a script, which an older member could not decode.
     FlushReports,
+    /// Forwarded scripts that have a hash instead of their text, which an older member could not decode.
+    ScriptHashes,
 }
 
 impl Feature {
@@ -160,6 +162,7 @@ impl Feature {
             Self::NumbersByValue => (Level::V5, "comparing the numbers of a document by value"),
             Self::StoredRules => (Level::V5, "a stored merge rule"),
             Self::FlushReports => (Level::V5, "the report of a flush in a script"),
+            Self::ScriptHashes => (Level::V5, "forwarding a script by its hash"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

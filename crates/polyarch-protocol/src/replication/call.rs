@@ -61,6 +61,8 @@ pub enum CallBody {
     },
     /// The sender's driver has stalled for this many milliseconds, and is not stuck. It has no response.
     Stalled(u32),
+    /// The response to [`CallBody::Forward`] if the recipient is missing the text of a script. No request has run.
+    ScriptMissing,
 }
 
 impl CallBody {
@@ -83,7 +85,9 @@ impl Call {
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
-            CallBody::Reach { report: Report::NodeOfLevel5, .. } | CallBody::Stalled(_) => PeerVersion::V5,
+            CallBody::Reach { report: Report::NodeOfLevel5, .. } | CallBody::Stalled(_) | CallBody::ScriptMissing => {
+                PeerVersion::V5
+            }
             CallBody::Reach { report: Report::NodeOfLevel4, .. } => PeerVersion::V4,
             _ => PeerVersion::V3,
         }

@@ -5,6 +5,7 @@
 
 mod calls;
 mod cursors;
+mod hashed;
 mod prepare;
 
 use std::collections::BTreeMap;
@@ -147,7 +148,7 @@ impl ScriptRunner {
     ) -> Result<Result<Value, Stop>, Aborted> {
         let arguments = invocation.arguments();
         let result = match invocation.context.script.as_deref() {
-            None => Ok(Value::Error(NO_INTERPRETER)),
+            None | Some(Prepared::Hashed { .. }) => Ok(Value::Error(NO_INTERPRETER)),
             Some(Prepared::Reply(encoded)) => Ok(Value::decode(encoded).unwrap_or(Value::Error(NO_INTERPRETER))),
             Some(Prepared::Load(source)) => self.interpreter.load(source),
             Some(Prepared::Run { cached, is_read_only, grants }) => {

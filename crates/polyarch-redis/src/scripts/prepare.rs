@@ -50,6 +50,12 @@ pub(crate) enum Prepared {
         is_read_only: bool,
         grants: ScriptGrants,
     },
+    /// A run on its way to a member that has got its text before.
+    Hashed {
+        hash: [u8; 32],
+        is_read_only: bool,
+        grants: ScriptGrants,
+    },
 }
 
 impl Invocation {

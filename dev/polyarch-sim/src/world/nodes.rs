@@ -708,9 +708,11 @@ impl World {
             PeerMessage::Call(call) => {
                 let named = match &call.body {
                     _ if call.from != server_id => None,
-                    CallBody::Forward(_) | CallBody::Forwarded(_) | CallBody::Raft { .. } | CallBody::Stalled(_) => {
-                        None
-                    }
+                    CallBody::Forward(_)
+                    | CallBody::Forwarded(_)
+                    | CallBody::Raft { .. }
+                    | CallBody::Stalled(_)
+                    | CallBody::ScriptMissing => None,
                     CallBody::Reach { set, .. } => Some(set),
                     CallBody::Reached(report) => report.as_ref().map(|report| &report.applied),
                 };

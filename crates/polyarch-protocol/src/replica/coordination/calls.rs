@@ -105,8 +105,10 @@ impl<S: Storage> Replica<S> {
             // The node measures stalls, and calls `postpone_deadlines`.
             CallBody::Stalled(_) => {}
             // A response to an earlier process of this server, whose ids this process uses again.
-            CallBody::Reached(_) | CallBody::Forwarded(_) if caller != self.config.boot_id => {}
+            CallBody::Reached(_) | CallBody::Forwarded(_) | CallBody::ScriptMissing
+                if caller != self.config.boot_id => {}
             CallBody::Forwarded(results) => self.take_results(from, id, &results, now),
+            CallBody::ScriptMissing => self.repeat_with_texts(from, id, now),
             CallBody::Reached(None) => self.coordination.concerns.acknowledge(from, id),
             CallBody::Reached(Some(report)) => {
                 if !self.take_voter_clock(from, id, report.clock_ms, now) {

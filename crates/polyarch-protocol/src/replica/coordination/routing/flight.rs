@@ -1,11 +1,13 @@
 //! The sending end of forwarding.
 //!
-//! A group is sent once. If its response does not arrive, the outcome is unknown, and the requests never run on the
-//! forwarding node instead. A member never forwards a forwarded request: it returns [`Refusal::NotOwner`], and the
-//! forwarding node routes the request again when it has applied that member's boundaries.
+//! A group is sent once, unless its recipient reports that it has not run. If its response does not arrive, the outcome
+//! is unknown, and the requests never run on the forwarding node instead. A member never forwards a forwarded request: it
+//! returns [`Refusal::NotOwner`], and the forwarding node routes the request again when it has applied that member's
+//! boundaries.
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, seeded_bug};
+use polyarch_redis::Flag;
 
 use super::streams::{Queued, Rejections, Stream};
 use super::{Router, Routing, Target, session_of};
@@ -123,6 +125,23 @@ impl Flight {
 }
 
 impl Router<'_> {
+    /// Like [`encode_request`], but without the texts of scripts that the member `abbreviates_for` has got before.
+    pub(super) fn encode_for_group(
+        &mut self,
+        queued: &Queued,
+        abbreviates_for: Option<u32>,
+        now: Now,
+    ) -> Result<Bytes, Refusal> {
+        match (&queued.submission.work, abbreviates_for) {
+            (Work::Commands(request), Some(to)) if request.has(Flag::Script) => {
+                let mut request = request.clone();
+                self.state.script_texts.abbreviate(&mut request, to);
+                encode_work(queued, &Work::Commands(request), now)
+            }
+            _ => encode_request(queued, now),
+        }
+    }
+
     /// Adds a request that [`encode_request`] has accepted.
     pub(super) fn add_to_group(&mut self, group: &mut Group, queued: Queued, encoded: Bytes, target: &Target) {
         group.message.after.join(&target.after);
@@ -192,6 +211,21 @@ impl Router<'_> {
 }
 
 impl Routing {
+    /// Ends a flight whose recipient ran none of its requests because it is missing the text of a script. Returns the
+    /// stream that has to send them again.
+    pub(super) fn recall(&mut self, from: u32, id: u64) -> Option<StreamId> {
+        let is_awaited = |flight: &Flight| flight.id == id && flight.to == from;
+        let (stream_id, stream) =
+            self.streams.iter_mut().find(|(_, stream)| stream.flight.as_ref().is_some_and(is_awaited))?;
+        let flight = stream.flight.take()?;
+        flight.requests.into_iter().rev().for_each(|queued| stream.queue.push_front(queued));
+        if let Some(batch) = &mut stream.batch {
+            batch.recall_copy();
+        }
+        stream.needs_texts = true;
+        Some(*stream_id)
+    }
+
     /// Ends the flight that a response belongs to, and queues the requests again that the member did not run. Returns
     /// `None` for a late or invalid response.
     pub(super) fn arrive(&mut self, from: u32, id: u64, body: &[u8], now: Now) -> Option<Arrival> {
@@ -236,6 +270,10 @@ impl Routing {
 
 /// Encodes a request for a group. The owner's timeout ends early enough for its response to arrive.
 pub(super) fn encode_request(queued: &Queued, now: Now) -> Result<Bytes, Refusal> {
+    encode_work(queued, &queued.submission.work, now)
+}
+
+fn encode_work(queued: &Queued, work: &Work, now: Now) -> Result<Bytes, Refusal> {
     let remaining_ms = queued.deadline_ms.saturating_sub(now.mono_ms);
     let timeout_ms = u32::try_from(remaining_ms - remaining_ms / 5).unwrap_or(u32::MAX);
     let wait_ms = match queued.submission.wait_ms {
@@ -244,8 +282,8 @@ pub(super) fn encode_request(queued: &Queued, now: Now) -> Result<Bytes, Refusal
             u32::try_from(queued.reach_until_ms.saturating_sub(now.mono_ms)).unwrap_or(u32::MAX).min(timeout_ms).max(1)
         }
     };
-    let encoded = forward::encode(&(&queued.submission.client, timeout_ms, wait_ms, &queued.submission.work));
-    if let Work::Commands(request) = &queued.submission.work {
+    let encoded = forward::encode(&(&queued.submission.client, timeout_ms, wait_ms, work));
+    if let Work::Commands(request) = work {
         check_commands(request, encoded.len())?;
     } else if encoded.len() > REQUEST_BYTES_MAX {
         return Err(Refusal::WriteTooLong { len: encoded.len() as u64, max: REQUEST_BYTES_MAX as u64 });

@@ -7,6 +7,7 @@ mod batches;
 mod budget;
 mod flight;
 mod route;
+mod script_texts;
 mod served;
 mod steps;
 mod streams;
@@ -30,6 +31,7 @@ use crate::replica::{ReplicaConfig, StreamId};
 use batches::Batches;
 use budget::Budget;
 pub(super) use route::{Route, Target};
+use script_texts::ScriptTexts;
 use served::Served;
 pub(super) use streams::Queued;
 use streams::Stream;
@@ -43,6 +45,7 @@ pub(in crate::replica) struct Routing {
     budget: Budget,
     served: Served,
     batches: Batches,
+    script_texts: ScriptTexts,
     counts: BTreeMap<KeyspaceId, RoutingCounts>,
 }
 
@@ -105,6 +108,7 @@ impl Routing {
             }
         }
         self.batches.validate(self.streams.values().filter(|stream| stream.batch.is_some()).count())?;
+        self.script_texts.validate()?;
         self.served.validate()
     }
 }

@@ -33,6 +33,13 @@ struct ServedGroup {
     results: BTreeMap<usize, Result<Response, Refusal>>,
 }
 
+/// Why no request of a group runs.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Unaccepted {
+    Invalid,
+    ScriptMissing,
+}
+
 impl Served {
     pub(super) fn contains(&self, group: u64) -> bool {
         self.groups.contains_key(&group)
@@ -50,12 +57,25 @@ impl Served {
 }
 
 impl Router<'_> {
-    /// Makes a forwarded group a stream. Returns that stream and the requests that cannot enter it, or `None` if the
-    /// group is invalid.
-    pub(super) fn accept_group(&mut self, caller: Caller, body: &[u8], now: Now) -> Option<(StreamId, Rejections)> {
-        let ForwardedGroup { after, requests } =
-            forward::decode(body).filter(|group: &ForwardedGroup<&[u8]>| !group.requests.is_empty())?;
+    /// Makes a forwarded group a stream. Returns that stream and the requests that cannot enter it.
+    pub(super) fn accept_group(
+        &mut self,
+        caller: Caller,
+        body: &[u8],
+        now: Now,
+    ) -> Result<(StreamId, Rejections), Unaccepted> {
+        let ForwardedGroup { after, requests } = forward::decode(body)
+            .filter(|group: &ForwardedGroup<&[u8]>| !group.requests.is_empty())
+            .ok_or(Unaccepted::Invalid)?;
         let group = self.ids.next();
+        let decode = |(index, encoded)| decode_request(Requester::Member { group, index }, encoded, now);
+        let mut requests: Vec<Option<Queued>> = requests.into_iter().enumerate().map(decode).collect();
+        for queued in requests.iter_mut().flatten() {
+            if !self.restore_scripts(&mut queued.submission.work, caller.server_id) {
+                return Err(Unaccepted::ScriptMissing);
+            }
+        }
+
         let bytes = body.len().clamp(SERVED_BYTES_MIN, SERVED_BYTES_MAX / 4);
         let served = &mut self.state.served;
         let is_full = served.bytes > SERVED_BYTES_MAX;
@@ -65,9 +85,9 @@ impl Router<'_> {
         let awaited = Some(after).filter(|_| !seeded_bug("owner-ignores-session"));
         let mut stream = Stream { awaited, ..Stream::default() };
         let mut rejections = Vec::new();
-        for (index, encoded) in requests.into_iter().enumerate() {
+        for (index, decoded) in requests.into_iter().enumerate() {
             let tag = Requester::Member { group, index };
-            let Some(mut queued) = decode_request(tag, encoded, now) else {
+            let Some(mut queued) = decoded else {
                 rejections.push((tag, Refusal::Malformed("the forwarded request is invalid".to_owned())));
                 continue;
             };
@@ -78,7 +98,7 @@ impl Router<'_> {
             }
         }
         self.state.keep_stream(StreamId::Group(group), stream);
-        Some((StreamId::Group(group), rejections))
+        Ok((StreamId::Group(group), rejections))
     }
 
     /// Keeps the result of a forwarded request. Returns the response to its group when that is complete.

@@ -31,6 +31,8 @@ pub(super) struct Stream {
     pub(super) batch: Option<OpenBatch>,
     /// What this node must apply before the next request.
     pub(super) awaited: Option<AppliedSet>,
+    /// Whether its next message has the texts of all its scripts, because a recipient was missing one.
+    pub(super) needs_texts: bool,
 }
 
 /// A request in a stream.

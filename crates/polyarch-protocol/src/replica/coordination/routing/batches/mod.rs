@@ -136,6 +136,12 @@ impl OpenBatch {
         now.mono_ms >= self.retry_ms
     }
 
+    /// Records that the leader could not read the latest copy. That copy does not count as an attempt.
+    pub(super) fn recall_copy(&mut self) {
+        self.is_unanswered = false;
+        self.has_copy = self.is_uncertain;
+    }
+
     /// Takes the response to the latest copy, which is `None` if it is malformed. `session_of` returns what the client of a
     /// request had seen before.
     pub(super) fn arrive(
@@ -253,12 +259,16 @@ impl Router<'_> {
         batch.has_copy = false;
     }
 
-    /// Encodes the next copy of a batch as the only request of a forwarded group.
-    pub(super) fn next_copy(&mut self, batch: &mut OpenBatch, timeout_ms: u64) -> Bytes {
+    /// Encodes the next copy of a batch as the only request of a forwarded group. It omits the texts of scripts that the
+    /// member `abbreviates_for` has got before.
+    pub(super) fn next_copy(&mut self, batch: &mut OpenBatch, timeout_ms: u64, abbreviates_for: Option<u32>) -> Bytes {
         batch.is_uncertain |= std::mem::replace(&mut batch.is_unanswered, true);
         batch.has_copy = true;
-        let requests: Vec<_> =
+        let mut requests: Vec<_> =
             batch.requests.iter().map(|(queued, watch)| (commands_of(queued).clone(), *watch)).collect();
+        if let Some(to) = abbreviates_for {
+            requests.iter_mut().for_each(|(request, _)| self.state.script_texts.abbreviate(request, to));
+        }
         // A late copy of a `WATCH` would revive a watch that was aborted.
         let has_effects = requests.iter().any(|(request, _)| request.writes() || request.uses_watch());
         let copy = Batch {

@@ -36,7 +36,7 @@ impl Node {
     }
 
     fn send(&mut self, batch: &mut OpenBatch) -> Batch {
-        match forward::decode::<(String, u32, u32, Work)>(&self.router().next_copy(batch, 100)) {
+        match forward::decode::<(String, u32, u32, Work)>(&self.router().next_copy(batch, 100, None)) {
             Some((.., Work::Batch(copy))) => copy,
             other => panic!("{other:?}"),
         }

@@ -104,7 +104,8 @@ impl<S: Storage> Replica<S> {
             return true;
         };
         let Some((to, leader_dot)) = reachable.filter(|_| batch.is_due(now)) else { return false };
-        let copy = self.router().next_copy(batch, timeout_ms);
+        let abbreviates_for = self.router().may_abbreviate(&mut stream.needs_texts, to).then_some(to);
+        let copy = self.router().next_copy(batch, timeout_ms, abbreviates_for);
         let flight = self.router().flight_to_leader(to, copy.len(), now.mono_ms + timeout_ms);
         let id = stream.flight.insert(flight).id;
         let body = forward::encode(&ForwardedGroup { after: [leader_dot].into_iter().collect(), requests: vec![copy] });

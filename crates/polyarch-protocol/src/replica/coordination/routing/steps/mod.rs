@@ -5,8 +5,9 @@ mod batches;
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
 
-use super::flight::{Arrival, Departure, Group, encode_request};
+use super::flight::{Arrival, Departure, Group};
 use super::route::{self, Needs};
+use super::served::Unaccepted;
 use super::streams::{Rejections, Stream};
 use super::{Queued, Route, Router, Target};
 use crate::api::conflict::{ReviewAction, ReviewRequest};
@@ -215,14 +216,17 @@ impl<S: Storage> Replica<S> {
     /// Sends `first`, and the requests after it that have the same target and write concern.
     fn forward(&mut self, stream: &mut Stream, first: Queued, target: &Target, now: Now) {
         let mut group = Group::new(&first, target);
-        match encode_request(&first, now) {
+        let to = target.server_id;
+        let abbreviates_for = self.router().may_abbreviate(&mut stream.needs_texts, to).then_some(to);
+        let encoded = self.router().encode_for_group(&first, abbreviates_for, now);
+        match encoded {
             Ok(encoded) => self.router().add_to_group(&mut group, first, encoded, target),
             Err(refusal) => return self.reject(&first, refusal),
         }
         while let Some(next) = stream.queue.pop_front_if(|next| group.has_room_for(next)) {
             if let Route::Forward(target) = self.route(&next, now)
                 && group.goes_to(&target)
-                && let Ok(encoded) = encode_request(&next, now)
+                && let Ok(encoded) = self.router().encode_for_group(&next, abbreviates_for, now)
             {
                 self.router().add_to_group(&mut group, next, encoded, &target);
             } else {
@@ -249,14 +253,25 @@ impl<S: Storage> Replica<S> {
         self.advance_stream(stream, now);
     }
 
+    /// Sends a group or a batch again, whose recipient is missing the text of a script.
+    pub(in crate::replica::coordination) fn repeat_with_texts(&mut self, from: u32, id: u64, now: Now) {
+        if let Some(stream) = self.coordination.routing.recall(from, id) {
+            self.advance_stream(stream, now);
+        }
+    }
+
     /// Runs a group that another member has forwarded.
     pub(in crate::replica::coordination) fn serve_group(&mut self, caller: Caller, body: Bytes, now: Now) {
         let accepted = self.router().accept_group(caller, &body, now);
         // A large request needs the memory.
         drop(body);
-        if let Some((stream, rejections)) = accepted {
-            self.reject_all(rejections);
-            self.advance_stream(stream, now);
+        match accepted {
+            Ok((stream, rejections)) => {
+                self.reject_all(rejections);
+                self.advance_stream(stream, now);
+            }
+            Err(Unaccepted::ScriptMissing) => self.reply(caller, CallBody::ScriptMissing),
+            Err(Unaccepted::Invalid) => {}
         }
     }
 
