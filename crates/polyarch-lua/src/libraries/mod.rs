@@ -14,6 +14,8 @@ use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, LuaString, Result, Table, Val
 
 use crate::cache::sha1;
 use crate::meter::{Meter, VALUE_WORK};
+use crate::stack::{self, Native};
+use crate::watchdog::check_often;
 
 /// The deepest nesting of a decoded value or of JSON. Each level can take one of Lua's 200 nested native calls.
 const DEPTH_MAX: usize = 128;
@@ -81,6 +83,18 @@ impl Library<'_> {
         self.table.raw_set(name, self.lua.create_function(call)?)
     }
 
+    /// Adds a function that works on Lua's stack.
+    ///
+    /// # Safety
+    /// `native` must keep the contract of [`stack::function`].
+    #[expect(unsafe_code, reason = "the safe interface makes a protected call for each value")]
+    unsafe fn add_native(&self, name: &str, native: Native<Meter>) -> Result<()> {
+        self.lua.set_app_data(self.meter.clone());
+        // SAFETY: a state has one meter, which it now owns.
+        let function = unsafe { stack::function::<Meter>(self.lua, self.meter, native)? };
+        self.table.raw_set(name, function)
+    }
+
     fn nested(&self, name: &str) -> Result<Self> {
         let table = self.lua.create_table()?;
         self.table.raw_set(name, &table)?;
@@ -97,7 +111,8 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
     structs::register(&native.nested("struct")?)?;
     errors::register(&native)?;
     native.add("search", patterns::search)?;
-    native.add("check_time", |context, ()| context.meter.check())?;
+    native.add("replace_all", patterns::replace_all)?;
+    native.add("check_often", |context, ()| context.meter.check().and_then(|()| check_often(context.lua)))?;
     native.add("shift", shift)?;
     native.add("current_line", |context, ()| Ok(current_line(context.lua)))?;
     native.add("clock", |context, ()| Ok(context.meter.elapsed().as_secs_f64()))?;

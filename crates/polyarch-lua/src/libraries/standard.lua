@@ -191,10 +191,11 @@ end
 string.char, string.format = converting(string.char), converting(string.format)
 math.max, math.min = converting(math.max), converting(math.min)
 
--- Each coroutine counts its own instructions, so a tree of short ones would never reach a check.
+-- Each coroutine counts its own instructions, so a tree of short ones would never reach a check. The watchdog does not
+-- reach a coroutine either.
 local function starting(start)
   return function(body)
-    native.check_time()
+    native.check_often()
     return start(body)
   end
 end
@@ -214,9 +215,7 @@ local function unpacking(source)
   end
 end
 
-local bit, cmsgpack, struct = native.bit, native.cmsgpack, native.struct
-bit.band, bit.bor, bit.bxor = packing(bit.band), packing(bit.bor), packing(bit.bxor)
+local cmsgpack, struct = native.cmsgpack, native.struct
 struct.pack, struct.unpack = packing(struct.pack), unpacking(struct.unpack)
-cmsgpack.pack, cmsgpack.unpack_limit = packing(cmsgpack.pack), unpacking(cmsgpack.unpack_limit)
+cmsgpack.pack = packing(cmsgpack.pack)
 function cmsgpack.unpack_one(bytes, offset) return cmsgpack.unpack_limit(bytes, 1, offset) end
-function cmsgpack.unpack(bytes) return select(2, cmsgpack.unpack_limit(bytes, 8000)) end

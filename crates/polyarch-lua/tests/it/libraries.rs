@@ -8,6 +8,10 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("KEYS[1], ARGV[1], 3.9, true, false, nil, 1", "k a 3 1 Null"),
         ("0.1 + 0.2 .. '', 2^53 .. ''", "0.3 9.007199254741e+15"),
         ("redis.call(2^53, 0.1, 1e300, -1/0)", "9007199254740992 0.1 1e+300 -inf"),
+        ("redis.call(2^62, -2^63, 7, '')", "4611686018427387904 -9223372036854775808 7 "),
+        ("redis.call('nested') and redis.call('typed')", "score 0.5 tags 3"),
+        ("redis.acl_check_cmd('get'), redis.pcall(true).err", "1 ERR Command arguments must be strings or integers"),
+        ("coroutine.wrap(function() return redis.call('a', 1) end)()", "a 1"),
         ("redis.pcall('fail').err, pcall(redis.call, 'fail')", "CODE cause Null CODE cause"),
         ("redis.error_reply('x'), {ok = 'a\\r\\nb'}", "-ERR x Status(\"a  b\")"),
         ("pcall(error, 'job failed: stack overflow')", "Null job failed: stack overflow"),
@@ -18,10 +22,15 @@ fn expressions_have_the_values_that_they_have_in_redis() {
         ("cjson.new().decode(cjson.new().new().encode({7})), cjson.new().null == cjson.null", "7 1"),
         ("cjson.encode({1.5, 'a/\\n\\1', {}, {k = cjson.null}})", r#"[1.5,"a\/\n\u0001",{},{"k":null}]"#),
         (r#"cjson.decode(' {"a": [1e2, "\\u00e9", true]}').a"#, "100 é 1"),
+        ("cjson.encode({0, -7, 1e14 - 1, 1e14, tonumber('-0')})", "[0,-7,99999999999999,1e+14,-0]"),
+        ("cjson.encode(('a/'):rep(2000)) == '\"' .. ('a\\\\/'):rep(2000) .. '\"'", "1"),
         ("cjson.decode(cjson.encode('\\255')):byte()", "255"),
         ("cmsgpack.pack({1, -200, 0.5, {a = true}}):byte(1, -1)", "148 1 209 255 56 202 63 0 0 0 129 161 97 195"),
         ("cmsgpack.unpack(cmsgpack.pack('a', {2^40, -1}))", "a 1099511627776 -1"),
         ("cmsgpack.unpack_one('\\1\\2\\3', 1)", "2 2"),
+        ("cmsgpack.unpack_limit('\\1\\2\\3', 5)", "-1 1 2 3"),
+        ("cmsgpack.unpack_limit('\\1', 0), select('#', cmsgpack.unpack(('\\192'):rep(7000)))", "0 7000"),
+        ("cmsgpack.unpack(('\\129\\1'):rep(128) .. '\\1') ~= nil", "1"),
         ("struct.pack('>H<!4i', 258, -2):byte(1, -1)", "1 2 0 0 254 255 255 255"),
         ("struct.unpack('dLc0sb', struct.pack('dLc0sb', 7, 2, 'ab', 'c', -1))", "7 ab c -1 22"),
         ("bit.bxor(1, 2, 7), bit.rshift(-1, 28), bit.tobit(2^31), bit.tohex(255, -4)", "4 15 -2147483648 00FF"),
@@ -36,6 +45,8 @@ fn errors_name_their_cause_and_line() {
         ("return (", "-ERR Error compiling script"),
         ("redis.call('fail')", "-CODE cause script: "),
         ("\n\nredis.call({})", "on @user_script:3."),
+        ("\nreturn redis.call('fail')", "on @user_script:2."),
+        ("redis.acl_check_cmd('get', nil)", "must be strings or integers"),
         ("error('x')", "-ERR user_script:1: x"),
         ("\nreturn error('x')", "-ERR user_script:2: x"),
         ("local function f() error('x', 2) end\n\nf()", "-ERR user_script:3: x"),
@@ -49,10 +60,22 @@ fn errors_name_their_cause_and_line() {
         ("cmsgpack.unpack(('\\145'):rep(1e6))", "nested"),
         ("cmsgpack.unpack('\\221\\255\\255\\255\\255')", "Missing bytes"),
         ("cmsgpack.unpack('\\129\\192\\1')", "nil"),
+        ("cmsgpack.unpack(('\\1'):rep(9000))", "too many results"),
+        ("cmsgpack.unpack_one('\\1', -1)", "negative"),
+        ("cmsgpack.unpack({})", "string expected"),
+        ("bit.band(1, {})", "number expected"),
+        ("bit.bxor()", "number expected"),
         ("struct.unpack('i', 'a')", "too short"),
     ] {
         assert_fails(source, cause);
     }
+}
+
+#[test]
+fn replies_have_the_types_of_resp3_until_the_script_ends() {
+    let source = "redis.setresp(3) local map = redis.call('typed').map return {map.score.double * 2, map.tags.set[3]}";
+    assert_eq!(reply(source), "1 1");
+    assert_eq!(reply("return redis.call('typed')[2]"), "0.5");
 }
 
 #[test]

@@ -30,12 +30,27 @@ fn endless_work_is_stopped() {
         "local t = {} for i = 1, 25 do t = {t, t, t, t} end cmsgpack.pack(t)",
         "local t = {} for i = 1, 25 do t = {t, t, t, t} end cjson.encode(t)",
         "local t, s = {}, ('0'):rep(4e6) for i = 1, 7000 do t[i] = s end math.max(unpack(t))",
+        "local t, s = {}, ('0'):rep(4e6) for i = 1, 7000 do t[i] = s end bit.bor(unpack(t))",
         "local w, g = coroutine.wrap, function() end
          for i = 1, 60 do local h = g g = function() w(h)() w(h)() end end g()",
         &slow_to_compile,
     ] {
         for source in with_catchers(body) {
             assert_eq!(run_within(time_max, &source), Err(Stop::Time(time_max)), "{source:.200}");
+        }
+    }
+}
+
+/// The loops end before the hook's regular turn, long after the limit.
+#[test]
+fn a_few_slow_instructions_are_stopped() {
+    let time_max = Duration::from_millis(100);
+    for step in ["if s < s then end", "s:upper()"] {
+        let body = format!("local s = ('\\0'):rep(8e6) for i = 1, 2000 do {step} end");
+        for source in with_catchers(&body) {
+            // The watchdog of this thread's state now sleeps until a later deadline.
+            assert_eq!(reply("return 1"), "1");
+            assert_eq!(run_within(time_max, &source), Err(Stop::Time(time_max)), "{source}");
         }
     }
 }
@@ -62,6 +77,18 @@ fn no_other_limit_can_be_caught_either() {
     assert_eq!(run("local s = 'a' while true do s = s .. s end"), Err(Stop::Memory));
     assert_eq!(run("local t = ('a'):rep(1e6) for i = 1, 25 do t = {t, t} end return t"), Err(Stop::Length));
     assert_eq!(reply("return 1"), "1");
+}
+
+#[test]
+fn a_reply_counts_towards_the_memory_limit() {
+    assert_eq!(run("pcall(redis.call, 'large') redis.call('forbidden')"), Err(Stop::Memory));
+    assert_eq!(reply("return redis.call('ping')"), "ping");
+}
+
+#[test]
+#[should_panic(expected = "a stopped script has called a command")]
+fn a_script_cannot_catch_a_panic_of_its_host() {
+    drop(run("pcall(coroutine.wrap(function() redis.pcall('forbidden') end))"));
 }
 
 #[test]
