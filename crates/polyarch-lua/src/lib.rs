@@ -7,11 +7,14 @@
 //! checking the time. Lua's own patterns, sorting and compiler have no such check, so they are replaced or wrapped.
 
 mod cache;
+mod calls;
 mod libraries;
 mod machine;
 mod meter;
 mod replies;
 pub mod rule;
+mod stack;
+mod watchdog;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -49,6 +52,7 @@ impl Interpreter {
     ) -> Result<Value, Stop> {
         let mut machine = MACHINE.take().unwrap_or_else(|| Machine::new().expect("the sandbox is valid"));
         machine.meter.start(self.stopwatch);
+        machine.watchdog.arm(self.stopwatch.deadline());
         let result = machine.compile(source).and_then(|compiled| match compiled {
             Ok(function) => then(&machine, &function),
             Err(cause) => {
@@ -56,6 +60,7 @@ impl Interpreter {
                 Ok(Value::Error(ErrorReply::new(format_args!("Error compiling script (new function): {cause}"))))
             }
         });
+        machine.watchdog.disarm();
         let value = result.unwrap_or_else(|error| Value::Error(ErrorReply::new(machine.meter.explain(&error))));
         let stop = machine.meter.stopped();
         if machine.is_reusable() {

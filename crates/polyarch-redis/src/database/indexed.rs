@@ -9,9 +9,10 @@ use bytes::Bytes;
 use crate::database::elements::Elements;
 use crate::database::{Database, PAGE_RECORDS};
 use crate::index::{By, Coverage, Index, Indexes, Order};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::head::Head;
-use crate::{Aborted, KeyType, Place};
+use crate::records::part::Part;
+use crate::{Aborted, CollectionType, KeyType, Place};
 
 static NO_ELEMENTS: LazyLock<Order> = LazyLock::new(Order::default);
 
@@ -27,18 +28,27 @@ impl Database<'_> {
             return Ok(&NO_ELEMENTS);
         };
         self.source.prefer_index()?;
-        let prefix = head.elements(of).prefix();
-        let index = self.open_index(&prefix, head.elements(of));
+        let elements = head.elements(of);
+        let prefix = elements.prefix();
+        if !self.indexes().open_if_ranked(&prefix, elements.horizon) {
+            self.rank_all(head, of, &prefix)?;
+        }
+        Ok(self.indexes().opened(&prefix).order(by))
+    }
+
+    /// Opens the index of a collection, and adds all elements to it.
+    fn rank_all(&mut self, head: &Head, of: CollectionType, prefix: &Bytes) -> Result<(), Aborted> {
+        let index = self.open_index(prefix, head.elements(of));
         index.is_ranked = true;
         // A key without a stored marker has no stored elements.
         if index.coverage != Coverage::All && !head.draft.was_stored(Part::Marker(of)) {
             index.coverage = Coverage::All;
-            self.index_drafts(&prefix, None);
+            self.index_drafts(prefix, None);
         }
-        while self.indexes().opened(&prefix).coverage != Coverage::All {
-            self.extend_index(&prefix, PAGE_RECORDS)?;
+        while self.indexes().opened(prefix).coverage != Coverage::All {
+            self.extend_index(prefix, PAGE_RECORDS)?;
         }
-        Ok(self.indexes().opened(&prefix).order(by))
+        Ok(())
     }
 
     /// The number of elements, if an index of a reasonable size can provide it.
@@ -141,6 +151,7 @@ impl Database<'_> {
         };
         let can_postpone = !self.transaction.has_replaced_index;
         let page = self.source.scan_for_index(prefix, after.as_deref(), limit, can_postpone)?;
+        let dot = self.dot();
         let indexes = self.indexes();
         indexes.opened(prefix).coverage = match page.records.last() {
             Some((last, _)) if page.has_more => Coverage::UpTo(Bytes::copy_from_slice(&last[prefix.len()..])),
@@ -148,9 +159,9 @@ impl Database<'_> {
         };
         let mut records = Vec::with_capacity(page.records.len());
         for (record_key, record) in page.records {
-            let draft = Draft::read_only(record);
+            let draft = Draft::new(record, dot);
             indexes.set_stored(&record_key, &draft);
-            records.push((record_key, draft.record));
+            records.push((record_key, draft));
         }
         self.last_page = records;
         self.index_drafts(prefix, after.as_deref());

@@ -9,7 +9,8 @@ use serde_json::json;
 
 use crate::database::elements::Elements;
 use crate::database::{Database, PAGE_RECORDS};
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
+use crate::records::part::Part;
 use crate::types::as_text;
 use crate::{Aborted, CollectionType, KeyType, with_hidden_increments};
 
@@ -87,7 +88,7 @@ impl Database<'_> {
             let writes = [of.part()].into_iter().chain(Part::INCREMENTS).flat_map(|part| head.draft.get(part));
             record.add_siblings(&FieldPath::opaque(), writes.map(|one| with_value(one, value.clone())));
         }
-        let is_conflicting = with_hidden_increments(&head.draft.record).contested().next().is_some();
+        let is_conflicting = with_hidden_increments(head.draft.record()).contested().next().is_some();
         let expiry_dots = head.deadlines().map(|(sibling, _)| sibling.dot).collect();
         Ok(Summary { of: head.of, record, is_conflicting, expiry_dots })
     }
@@ -144,7 +145,7 @@ impl Database<'_> {
             if is_truncated {
                 return Ok(Break(()));
             }
-            bytes += element.len() + draft.record.encoded_bytes();
+            bytes += element.len() + draft.record().encoded_bytes();
             elements.push((all.stored_name(&element).into_owned().into(), draft.clone()));
             Ok(Continue(()))
         })?;

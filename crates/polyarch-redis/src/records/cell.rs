@@ -9,9 +9,10 @@ use bytes::Bytes;
 use polyarch_crdt::{Dot, Hlc, Sibling, lww};
 
 use crate::records::decimal::Decimal;
-use crate::records::draft::{Draft, Part};
+use crate::records::draft::Draft;
 use crate::records::horizon::Horizon;
 use crate::records::hyperloglog::HyperLogLog;
+use crate::records::part::{Part, Parts};
 use crate::records::totals::Amount;
 use crate::{CommandError, hides_increments};
 
@@ -19,7 +20,15 @@ impl Draft {
     /// A string is returned without the increments that cannot be added to it.
     pub(crate) fn value(&self) -> Option<Bytes> {
         let string = lww(self.get(Part::Value)).map(|latest| latest.value.clone());
+        if !self.has_any(Parts::INCREMENTS) {
+            return string;
+        }
         self.with_registers(string.as_deref()).or_else(|| self.with_totals(string.as_deref())).or(string)
+    }
+
+    /// Whether the commit cannot change the value: no timestamp decides among strings, and no write can be absorbed.
+    pub(crate) fn has_final_value(&self) -> bool {
+        self.get(Part::Value).len() <= 1 && self.record().absorb_len() == 0
     }
 
     fn with_registers(&self, string: Option<&[u8]>) -> Option<Bytes> {
@@ -65,7 +74,7 @@ impl Draft {
     }
 
     pub(crate) fn reset(&mut self) {
-        if hides_increments(&self.record) {
+        if self.has_any(Parts::INCREMENTS) && hides_increments(self.record()) {
             // The conflict ledger records the values that one change supersedes together.
             let hidden: Vec<Dot> =
                 Part::INCREMENTS.iter().flat_map(|part| self.get(*part)).map(|one| one.dot).collect();
@@ -85,8 +94,10 @@ impl Draft {
         self.remove_if(Part::Value, &is_reset);
         self.remove_if(Part::State, &is_reset);
         self.remove_if(Part::Registers, &is_reset);
-        self.reset_totals::<i128>(&is_reset);
-        self.reset_totals::<Decimal>(&is_reset);
+        if self.has_any(Parts::INCREMENTS) {
+            self.reset_totals::<i128>(&is_reset);
+            self.reset_totals::<Decimal>(&is_reset);
+        }
         self.remove_unused_name();
     }
 
@@ -102,7 +113,7 @@ impl Draft {
     /// caller must set the value instead: a number is infinite, or a float total would reveal hidden integer totals.
     #[must_use]
     pub(crate) fn increment_to(&mut self, after: &[u8]) -> bool {
-        if !hides_increments(&self.record)
+        if !hides_increments(self.record())
             && let Some(before) = Decimal::parse(self.value().as_deref().unwrap_or(b"0"))
             && let Some(after) = Decimal::parse(after)
         {

@@ -1,141 +1,58 @@
 //! A record with the changes that a transaction has made to it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use polyarch_crdt::document::FieldWrite;
-use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, append_encoded};
+use polyarch_crdt::{Dot, Hlc, Origin, Record, Sibling, append_encoded};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
+use crate::CollectionType;
 use crate::records::horizon::{Horizon, hides};
-use crate::{COLLECTIONS, CollectionType, HASH, SET};
+use crate::records::part::{Part, Parts};
 
 /// The timestamp of values that are not committed yet. They are later than all others.
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
 const VERSION: u8 = 1;
+/// A buffer of this size holds most of them without growing.
+const ENCODED_BYTES_EXPECTED: usize = 32;
 /// What precedes the name of the type in the marker of a collection that stays hidden although the key is absent.
 pub(crate) const DORMANT: &[u8] = b"hidden ";
 /// Upper bounds of what a change and a superseded dot add to a write set.
 pub(crate) const CHANGE_BYTES: usize = 50;
 const DOT_BYTES: usize = 20;
 
-/// A field of the records of a `redis` keyspace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    /// A string, or the empty value of a set member.
-    Value,
-    /// The marker of a collection.
-    Marker(CollectionType),
-    /// Deadlines.
-    Ttl,
-    /// Deadlines that have passed, and hide the values that were written before them. Only 0.4 writes it.
-    Passed,
-    /// The deadline under which the string, total or marker with the same dot was written, and the time.
-    Kept,
-    /// The totals that a `SET` or `DEL` has reset.
-    Marks,
-    /// The sum of each origin's increments.
-    Totals,
-    /// Data of an element that its type merges when it reads it. Concurrent values are no conflict.
-    State,
-    /// The float totals that a `SET` or `DEL` has reset.
-    FloatMarks,
-    /// The sum of each origin's float increments.
-    Floats,
-    /// HyperLogLogs, of which a read returns the union.
-    Registers,
-    /// The whole name of a [long](crate::is_long_name) field or member.
-    Name,
-}
-
-impl Part {
-    /// The parts that a read adds to the string of a cell.
-    pub(crate) const INCREMENTS: [Self; 3] = [Self::Totals, Self::Floats, Self::Registers];
-    const CONTENT: [Self; 5] = [Self::Value, Self::Totals, Self::State, Self::Floats, Self::Registers];
-
-    /// Whether the part makes its key or element exist.
-    pub fn is_content(self) -> bool {
-        Self::CONTENT.contains(&self)
-    }
-
-    /// In the order of their changes in a write set.
-    fn all() -> impl Iterator<Item = Self> {
-        let others = [
-            Self::Ttl,
-            Self::Passed,
-            Self::Kept,
-            Self::Marks,
-            Self::Totals,
-            Self::State,
-            Self::FloatMarks,
-            Self::Floats,
-            Self::Registers,
-            Self::Name,
-        ];
-        [Self::Value].into_iter().chain(Self::markers()).chain(others)
-    }
-
-    /// The markers of all collections.
-    pub fn markers() -> impl Iterator<Item = Self> {
-        COLLECTIONS.into_iter().map(Self::Marker)
-    }
-
-    /// The field's path.
-    pub fn path(self) -> &'static str {
-        match self {
-            Self::Value => "",
-            Self::Marker(of) => of.marker_path(),
-            Self::Ttl => "ttl",
-            Self::Passed => "passed",
-            Self::Kept => "kept",
-            Self::Marks => "marks",
-            Self::Totals => "totals",
-            Self::State => "state",
-            Self::FloatMarks => "float-marks",
-            Self::Floats => "floats",
-            Self::Registers => "registers",
-            Self::Name => "name",
-        }
-    }
-
-    /// Whether release 0.3 does not know this part.
-    pub fn needs_level_4(self) -> bool {
-        match self {
-            Self::Marker(of) => of != HASH && of != SET,
-            Self::State | Self::FloatMarks | Self::Floats | Self::Registers | Self::Name => true,
-            // No transaction adds passed deadlines.
-            Self::Value | Self::Ttl | Self::Passed | Self::Kept | Self::Marks | Self::Totals => false,
-        }
-    }
-
-    /// The part with this path.
-    pub fn of(path: &FieldPath) -> Option<Self> {
-        Self::all().find(|part| part.path() == path.as_str())
-    }
-
-    /// The values of this part in a record.
-    pub(crate) fn siblings(self, record: &Record) -> &[Sibling] {
-        let path = self.path();
-        let field = record.fields().iter().find(|field| field.path().as_str() == path);
-        field.map_or(&[], |field| field.siblings())
-    }
-}
-
-/// A record as a transaction sees it.
+/// A record as a transaction sees it. It is cheap to move, and a clone copies the record only when it changes it.
 #[derive(Debug, Clone)]
 pub struct Draft {
-    pub(crate) record: Record,
+    shared: Arc<Shared>,
     /// The dot of the transaction's own values.
     pub(crate) own: Dot,
-    superseded: SmallVec<[(Part, Dot); 2]>,
+    /// The parts of which the record has values. Most lookups are of others, and need not compare paths.
+    present: Parts,
     /// Whether the change is a delete that may be committed ahead of the rest of its command.
     pub(crate) is_separable: bool,
 }
 
+#[derive(Debug, Clone)]
+struct Shared {
+    record: Record,
+    /// Each dot with its one part.
+    superseded: SmallVec<[(Parts, Dot); 2]>,
+}
+
 impl Draft {
     pub(crate) fn new(record: Record, own: Dot) -> Self {
-        Self { record, own, superseded: SmallVec::new(), is_separable: false }
+        let present = Parts::of_record(&record);
+        let shared = Arc::new(Shared { record, superseded: SmallVec::new() });
+        Self { shared, own, present, is_separable: false }
+    }
+
+    pub(crate) fn record(&self) -> &Record {
+        &self.shared.record
     }
 
     pub(crate) fn read_only(record: Record) -> Self {
@@ -144,12 +61,15 @@ impl Draft {
 
     /// Whether the record had a part before the transaction.
     pub(crate) fn was_stored(&self, part: Part) -> bool {
-        self.get(part).iter().any(|one| one.dot != self.own) || self.superseded.iter().any(|(of, _)| *of == part)
+        self.get(part).iter().any(|one| one.dot != self.own) || self.superseded_parts().contains(part)
     }
 
     /// Whether an element has a value after a key's horizon.
     pub(crate) fn is_visible(&self, horizon: Option<&Horizon>) -> bool {
-        Part::CONTENT.into_iter().flat_map(|part| self.get(part)).any(|one| !hides(horizon, one))
+        match horizon {
+            Some(horizon) => self.values(Parts::CONTENT).any(|one| !horizon.covers(one)),
+            None => self.has_value(),
+        }
     }
 
     /// The markers of a head after its horizon. A marker is no earlier than its elements.
@@ -162,21 +82,41 @@ impl Draft {
         self.markers(of, horizon).any(|marker| !marker.value.starts_with(DORMANT))
     }
 
+    #[inline]
     pub(crate) fn get(&self, part: Part) -> &[Sibling] {
-        part.siblings(&self.record)
+        if !self.has(part) {
+            return &[];
+        }
+        match self.record().fields() {
+            [only] => only.siblings(),
+            _ => part.siblings(self.record()),
+        }
     }
 
+    /// The values of several parts.
+    pub(crate) fn values(&self, parts: Parts) -> impl Iterator<Item = &Sibling> {
+        self.present.intersection(parts).iter().flat_map(|part| self.get(part))
+    }
+
+    #[inline]
     pub(crate) fn has(&self, part: Part) -> bool {
-        !self.get(part).is_empty()
+        self.present.contains(part)
+    }
+
+    pub(crate) fn has_any(&self, parts: Parts) -> bool {
+        !self.present.intersection(parts).is_empty()
     }
 
     pub(crate) fn has_value(&self) -> bool {
-        Part::CONTENT.into_iter().any(|part| self.has(part))
+        self.has_any(Parts::CONTENT)
     }
 
     /// The types whose markers the record has.
     pub(crate) fn collections(&self) -> impl Iterator<Item = CollectionType> {
-        COLLECTIONS.into_iter().filter(|of| self.has(Part::Marker(*of)))
+        self.present.intersection(Parts::MARKERS).iter().filter_map(|part| match part {
+            Part::Marker(of) => Some(of),
+            _ => None,
+        })
     }
 
     /// The timestamps of the strings, totals and markers of other transactions.
@@ -186,7 +126,7 @@ impl Draft {
 
     /// The strings, totals and markers.
     pub(crate) fn written(&self) -> impl Iterator<Item = &Sibling> {
-        Part::CONTENT.into_iter().chain(Part::markers()).flat_map(|part| self.get(part))
+        self.values(Parts::CONTENT.union(Parts::MARKERS))
     }
 
     /// The readable values of a part that holds structured data.
@@ -194,18 +134,33 @@ impl Draft {
         self.get(part).iter().filter_map(|sibling| Some((sibling, decode(sibling)?)))
     }
 
+    #[inline]
     pub(crate) fn remove_if(&mut self, part: Part, is_removed: impl Fn(&Sibling) -> bool) {
-        let dots: SmallVec<[Dot; 2]> = self.get(part).iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
-        if !dots.is_empty() {
-            self.record.retain_siblings(|path, one| path.as_str() != part.path() || !dots.contains(&one.dot));
-            self.superseded.extend(dots.into_iter().filter(|dot| *dot != self.own).map(|dot| (part, dot)));
+        if self.has(part) {
+            self.remove_present_if(part, &is_removed);
+        }
+    }
+
+    fn remove_present_if(&mut self, part: Part, is_removed: &dyn Fn(&Sibling) -> bool) {
+        let siblings = self.get(part);
+        let dots: SmallVec<[Dot; 2]> = siblings.iter().filter(|one| is_removed(one)).map(|one| one.dot).collect();
+        if dots.is_empty() {
+            return;
+        }
+        if dots.len() == siblings.len() {
+            self.present = self.present.difference(Parts::of(part));
+        }
+        let record = &mut Arc::make_mut(&mut self.shared).record;
+        record.retain_siblings(|path, one| !dots.contains(&one.dot) || path.as_str() != part.path());
+        for dot in dots {
+            self.name_as_superseded(part, dot);
         }
     }
 
     /// Lists a dot among those that the change of a part supersedes, though the part has no value with it.
     pub(crate) fn name_as_superseded(&mut self, part: Part, dot: Dot) {
         if dot != self.own {
-            self.superseded.push((part, dot));
+            Arc::make_mut(&mut self.shared).superseded.push((Parts::of(part), dot));
         }
     }
 
@@ -213,31 +168,50 @@ impl Draft {
         self.remove_if(part, |_| true);
     }
 
+    pub(crate) fn remove_all(&mut self, parts: Parts) {
+        for part in self.present.intersection(parts).iter() {
+            self.remove(part);
+        }
+    }
+
     /// Adds a value, which replaces only an earlier one of this transaction.
     pub(crate) fn put(&mut self, part: Part, value: Bytes) {
         let dot = self.own;
         self.remove_if(part, |one| one.dot == dot);
-        self.record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
+        let record = &mut Arc::make_mut(&mut self.shared).record;
+        record.add_siblings(&part.path().into(), [Sibling { dot, hlc: UNCOMMITTED, value }]);
+        self.present = self.present.union(Parts::of(part));
+    }
+
+    /// Replaces all values of a part. Repeating it changes nothing, and so copies nothing.
+    pub(crate) fn replace(&mut self, part: Part, value: Bytes) {
+        let is_repeated = matches!(self.get(part), [only] if only.dot == self.own && only.value == value);
+        if !is_repeated {
+            self.remove(part);
+            self.put(part, value);
+        }
     }
 
     pub(crate) fn put_encoded(&mut self, part: Part, value: &impl Serialize) {
-        let mut bytes = vec![VERSION];
+        let mut bytes = Vec::with_capacity(ENCODED_BYTES_EXPECTED);
+        bytes.push(VERSION);
         append_encoded(value, &mut bytes);
         self.put(part, bytes.into());
     }
 
     pub(crate) fn writes(&self) -> impl Iterator<Item = FieldWrite> {
-        // Most records of a large transaction are deletes of one part.
-        let has_puts = self.record.fields().iter().flat_map(|field| field.siblings()).any(|one| one.dot == self.own);
-        let may_be_changed = move |part: &Part| has_puts || self.superseded.iter().any(|(of, _)| of == part);
-        Part::all().filter(may_be_changed).filter_map(|part| {
+        self.present.union(self.superseded_parts()).iter().filter_map(|part| {
             let put = self.get(part).iter().find(|one| one.dot == self.own).map(|one| one.value.clone());
             let mut supersedes: Vec<Dot> =
-                self.superseded.iter().filter(|(of, _)| *of == part).map(|(_, dot)| *dot).collect();
+                self.shared.superseded.iter().filter(|(of, _)| of.contains(part)).map(|(_, dot)| *dot).collect();
             supersedes.sort_unstable();
             supersedes.dedup();
             (put.is_some() || !supersedes.is_empty()).then(|| FieldWrite { path: part.path().into(), supersedes, put })
         })
+    }
+
+    fn superseded_parts(&self) -> Parts {
+        self.shared.superseded.iter().map(|(part, _)| *part).fold(Parts::default(), Parts::union)
     }
 
     /// An upper bound of the size of the changes in a write set.
