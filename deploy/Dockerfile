@@ -3,10 +3,12 @@
 #   docker build -f deploy/Dockerfile -t polyarch .
 
 FROM docker.io/library/rust:1.95-bookworm AS build
+# For the training of the profile-guided build.
+RUN rustup component add llvm-tools && apt-get update && apt-get install -y --no-install-recommends curl redis-tools
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo build --locked --profile dist && cp target/dist/polyarch /polyarch
+    deploy/build-dist.sh && cp target/dist/polyarch /polyarch
 
 # The Compose file and the chart need a shell and coreutils.
 FROM docker.io/library/debian:bookworm-slim

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the Debian package and prints its path. Needs cargo-deb, and dpkg-dev for the library dependencies.
 #
-#   deploy/build-deb.sh           builds the `dist` binary and packages it
+#   deploy/build-deb.sh           builds the binary with build-dist.sh and packages it
 #   deploy/build-deb.sh BINARY    packages an existing binary, with fast compression
 set -euo pipefail
 
@@ -12,10 +12,7 @@ fi
 binary=${1:+$(realpath "$1")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=${CARGO_TARGET_DIR:-target}
-if [ -z "$binary" ]; then
-    cargo build --locked --profile dist
-    binary=$target/dist/polyarch
-fi
+[ -n "$binary" ] || binary=$(deploy/build-dist.sh)
 
 # cargo-deb takes the binary and the generated files from the release folder of a target directory.
 staging=$(mktemp -d)

@@ -26,6 +26,10 @@ cp "$2" "$root/built"
 printf '#!/bin/sh\ntest "$*" = "build --locked --profile dist" && install -D /built target/dist/polyarch\n' \
     > "$root/usr/local/bin/cargo"
 chmod +x "$root/usr/local/bin/cargo"
+# Nothing is installed, so deploy/build-dist.sh falls back to that command.
+for program in apt-get rustc rustup; do
+    ln -s /bin/true "$root/usr/local/bin/$program"
+done
 buildah commit --quiet "$base" "${bases[0]}"
 
 # The real cargo must accept what .dockerignore leaves of the workspace, and no key may be in it.
