@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Compares Polyarch with Redis, Valkey, MariaDB Galera and etcd on this machine. All systems get the same number of
-# connections and the same durability. They take turns for each load, so that a slow period of the machine affects all.
+# Compares Polyarch with Redis, Valkey, Kvrocks, CouchDB, MariaDB Galera and etcd on this machine. All systems get the same
+# number of connections and the same durability. They take turns for each load, so that a slow period affects all.
 set -euo pipefail
 export LC_ALL=C PATH="$PATH:/usr/sbin"
 
@@ -11,18 +11,22 @@ Usage: benches/compare.sh [OPTIONS]
   --rounds N         measurements of each load; the table has the medians, and the range of
                      each ratio [default: 3]
   --seconds S        approximate duration of each measurement [default: 10]
-  --checkpoints N    extend writes to Polyarch and Redis so that they include N checkpoints,
-                     to at most N × 3 minutes [default: 1]
+  --checkpoints N    continue writes to Polyarch, Redis and Valkey until they include N
+                     checkpoints, for at most N × 3 minutes [default: 1]
+  --checkpoint-mib N the log between two checkpoints [default: 32]
   --sustained        the same as --seconds 60 --checkpoints 2
   --load LOAD        operation, clients and pipeline, such as 'set 64 1', each number at
                      most 256; can be repeated
                      [default: set and get, each with '1 1', '16 1', '64 1' and '16 16';
-                     lpush, zadd and script with '64 1'; 'jobs 16 1']
+                     lpush, zadd and script with '64 1'; 'jobs 16 1'; 'documents 64 1']
   --system NAME      compare Redis only with this system; can be repeated
   --durability MODE  sync (appendfsync always) or interval (everysec) [default: sync]
   --polyarch FILE    the binary [default: target/dist/polyarch]
-  --install          first install the missing programs, and build the default binary; needs
-                     root on Debian, and micromamba if that Debian has no Valkey
+  --results FILE     also append each measurement to this file, as a line of JSON
+  --install          first install the missing programs, and build the default binary with
+                     deploy/build-dist.sh; needs root on Debian, and micromamba for Kvrocks,
+                     CouchDB and Valkey
+  --install-only     install the missing programs, and exit
 
 Operations:
 
@@ -31,10 +35,13 @@ Operations:
   zadd         one sorted set
   script       a rate limiter in Lua
   jobs         BullMQ, with as many producers and concurrent jobs as clients; no pipeline
+  documents    new JSON documents over HTTP; no pipeline. CouchDB takes the place of Redis, and
+               only polyarch and polyarch-3 are compared with it
 
 Systems:
 
   valkey       one Valkey
+  kvrocks      one Kvrocks; runs no jobs
   polyarch     one node, under redis-benchmark
   redis-3      Redis with two replicas
   polyarch-3   three nodes, under redis-benchmark
@@ -48,7 +55,7 @@ Systems:
 The last five run only set and get. The last three run only set with a pipeline of 1, and only
 with sync. Without --install, a default system or load whose programs are missing is skipped.
 
-A round of all loads takes about 45 minutes, during which nothing else should run. Progress goes to
+A round of all loads can take an hour, during which nothing else should run. Progress goes to
 stderr, and the table to stdout. CPU time is per operation, summed over all servers. The data is
 stored in TMPDIR, which must be on a disk.
 
@@ -62,22 +69,24 @@ value_bytes=100
 # Polyarch writes a checkpoint, and Redis rewrites its log, after this much log. It is less than either default, so that a
 # measurement includes that work.
 checkpoint_mib=32
-# A write adds its value and at least 40 more bytes to either log.
-checkpoint_writes=$(((checkpoint_mib << 20) / (value_bytes + 40)))
 checkpoint_seconds_max=180
 
 rounds=3
 seconds=10
 checkpoints_min=1
 durability=sync
-polyarch=$here/../target/dist/polyarch
+polyarch_default=${CARGO_TARGET_DIR:-$here/../target}/dist/polyarch
+polyarch=$polyarch_default
 installs=
+results=
 loads=()
 systems=()
 
 declare -A labels=(
     [redis]='Redis'
     [valkey]='Valkey'
+    [kvrocks]='Kvrocks'
+    [couchdb]='CouchDB with 2 replicas'
     [polyarch]='Polyarch, 1 node'
     [redis-3]='Redis with 2 replicas'
     [polyarch-3]='Polyarch, 3 nodes'
@@ -96,6 +105,7 @@ declare -A labels=(
     source "$here/compare/programs.sh"
     source "$here/compare/servers.sh"
     source "$here/compare/resp.sh"
+    source "$here/compare/documents.sh"
     source "$here/compare/galera.sh"
     source "$here/compare/etcd.sh"
 }
@@ -129,33 +139,70 @@ await_checkpoint() {
     if have "is_idle_$1"; then wait_for "is_idle_$1"; fi
 }
 
-# count_requests OPERATION CLIENTS PIPELINE: the length of a measurement, given `per_s` and `checkpoints` of a short run.
+# count_requests CLIENTS PIPELINE SECONDS: the requests that fill this time at the rate `per_s`.
 count_requests() {
-    local rate=${per_s%.*} least=0
-    if [[ $1 != get && $1 != jobs && $checkpoints -ge 0 ]]; then
-        least=$((rate * checkpoint_seconds_max))
-        least=$((checkpoints_min * (least < checkpoint_writes ? least : checkpoint_writes)))
-    fi
-    echo "$((((rate * seconds > least ? rate * seconds : least) / ($2 * $3) + 1) * $2 * $3))"
+    echo "$(((${per_s%.*} * $3 / ($1 * $2) + 1) * $1 * $2))"
+}
+
+# needs_checkpoints NAME OPERATION
+needs_checkpoints() {
+    [[ $checkpoints_min -gt 0 && $2 != get ]] && have "checkpoints_$1"
+}
+
+# warm_up NAME OPERATION CLIENTS PIPELINE: also sets `per_s`.
+warm_up() {
+    local requests=$((2000 + 50 * $3 * $4))
+    [[ $2 != jobs && $2 != documents ]] || requests=$((10 * $3))
+    "load_$1" "${@:2}" "$requests"
+    "load_$1" "${@:2}" "$(count_requests "$3" "$4" 1)"
+}
+
+# start_log_cycle NAME: writes until a checkpoint, so that a measurement pays only for the log that it has written.
+start_log_cycle() {
+    local before first=0 step=5000 begun=$SECONDS
+    before=$(count_checkpoints "$1")
+    while [ "$(count_checkpoints "$1")" -eq "$before" ]; do
+        [ $((SECONDS - begun)) -lt "$checkpoint_seconds_max" ] || fail "$1 wrote no checkpoint"
+        set_keys "$first" "$step"
+        first=$(((first + step) % keys))
+        await_checkpoint "$1"
+    done
+}
+
+# repeat_load NAME OPERATION CLIENTS PIPELINE CHECKPOINTS: runs the load once, and again until the system has counted
+# CHECKPOINTS. Sets the totals `requests` and `load_seconds`, and the highest `p99_ms`.
+repeat_load() {
+    local step p99_ms_max=0 deadline=$((SECONDS + checkpoints_min * checkpoint_seconds_max))
+    step=$(count_requests "$3" "$4" "$seconds")
+    requests=0
+    load_seconds=0
+    while :; do
+        "load_$1" "$2" "$3" "$4" "$step"
+        requests=$((requests + step))
+        load_seconds=$(calculate '%.4f' "$load_seconds + $step / $per_s")
+        p99_ms_max=$(calculate '%.3f' "($p99_ms > $p99_ms_max ? $p99_ms : $p99_ms_max)")
+        needs_checkpoints "$1" "$2" || break
+        [[ $(count_checkpoints "$1") -lt $5 && $SECONDS -lt $deadline ]] || break
+    done
+    p99_ms=$p99_ms_max
 }
 
 # measure_servers NAME NODES OPERATION CLIENTS PIPELINE: time and CPU time run until all nodes have all writes.
 measure_servers() {
-    local requests before loaded
+    local requests load_seconds before loaded
     prepare
+    documents=0
     "start_$1" "$2"
-    # A short run warms up, and shows how many requests fill the time.
-    "load_$1" "${@:3}" "$((2000 + 50 * $4 * $5))"
-    "load_$1" "${@:3}" "$(calculate '%d' "$per_s + $4 * $5")"
+    warm_up "$1" "${@:3}"
+    if needs_checkpoints "$1" "$3"; then start_log_cycle "$1"; fi
     "settle_$1"
     await_checkpoint "$1"
     checkpoints=$(count_checkpoints "$1")
-    requests=$(count_requests "${@:3}")
     before=$(ticks)
-    "load_$1" "${@:3}" "$requests"
+    repeat_load "$1" "${@:3}" "$((checkpoints + checkpoints_min))"
     loaded=$EPOCHREALTIME
     "settle_$1"
-    per_s=$(calculate '%.1f' "$requests / ($requests / $per_s + $EPOCHREALTIME - $loaded)")
+    per_s=$(calculate '%.1f' "$requests / ($load_seconds + $EPOCHREALTIME - $loaded)")
     await_checkpoint "$1"
     cpu_us=$(calculate '%.2f' "($(ticks) - $before) / $(getconf CLK_TCK) / $requests * 1e6")
     [ "$checkpoints" -lt 0 ] || checkpoints=$(($(count_checkpoints "$1") - checkpoints))
@@ -164,8 +211,16 @@ measure_servers() {
 
 # measure_native WORKLOAD CLIENTS PIPELINE CONNECTIONS: `polyarch bench` starts its own nodes, and measures in the same way.
 measure_native() {
+    local requests least=0 limit
     load_native "$@" --seconds 1 --warm-up 0
-    load_native "$@" --requests "$(count_requests "$@")" --warm-up 1
+    requests=$(count_requests "$2" "$3" "$seconds")
+    if [ "$1" != get ]; then
+        # A write adds its value and at least 40 more bytes to the log.
+        least=$(((checkpoint_mib << 20) / (value_bytes + 40)))
+        limit=$(count_requests "$2" "$3" "$checkpoint_seconds_max")
+        least=$((checkpoints_min * (least < limit ? least : limit)))
+    fi
+    load_native "$@" --requests "$((requests > least ? requests : least))" --warm-up 1
 }
 
 # load_native WORKLOAD CLIENTS PIPELINE CONNECTIONS OPTION...
@@ -180,7 +235,13 @@ load_native() {
 
 # applies SYSTEM OPERATION CLIENTS PIPELINE
 applies() {
+    if [ "$2" = documents ]; then
+        [[ $1 == couchdb || $1 == polyarch || $1 == polyarch-3 ]]
+        return
+    fi
     case $1 in
+        couchdb) false ;;
+        kvrocks) [ "$2" != jobs ] ;;
         certified-3) [ "$durability" = sync ] ;;
         native) [[ $2 == [gs]et ]] ;;
         multiplexed) [[ $2 == [gs]et && $3 -gt 1 ]] ;;
@@ -189,18 +250,36 @@ applies() {
     esac
 }
 
-# measure SYSTEM OPERATION CLIENTS PIPELINE: Redis must come first.
+# measure SYSTEM OPERATION CLIENTS PIPELINE: the baseline, Redis or CouchDB, must come first.
 measure() {
+    local ratio
     case $1 in
-        redis | valkey | polyarch) measure_servers "$1" 1 "${@:2}" ;;
-        redis-3 | polyarch-3 | certified-3 | galera | etcd) measure_servers "${1%-3}" 3 "${@:2}" ;;
+        redis | valkey | kvrocks | polyarch) measure_servers "$1" 1 "${@:2}" ;;
+        redis-3 | polyarch-3 | certified-3 | couchdb | galera | etcd) measure_servers "${1%-3}" 3 "${@:2}" ;;
         native) measure_native "${2/set/put}" "$3" "$4" "$3" ;;
         multiplexed) measure_native "${2/set/put}" "$3" "$4" "$((($3 + 15) / 16))" ;;
         certified) measure_native certified "$3" "$4" "$3" ;;
     esac
-    [ "$1" != redis ] || redis_per_s=$per_s
+    [[ $1 != redis && $1 != couchdb ]] || baseline_per_s=$per_s
+    ratio=$(calculate '%.4f' "$per_s / $baseline_per_s")
     printf '%s %s × %s, %s: %.0f/s\n' "${@:2}" "$1" "$per_s" >&2
-    echo "$per_s $(calculate '%.4f' "$per_s / $redis_per_s") $p99_ms $cpu_us $checkpoints" >> "$directory/$*"
+    echo "$per_s $ratio $p99_ms $cpu_us $checkpoints" >> "$directory/$*"
+    [ -z "$results" ] || record_measurement "${*:2}" "${labels[$1]}"
+}
+
+# record_measurement LOAD LABEL: in the format that report/results.py describes.
+record_measurement() {
+    echo "[$per_s, $ratio, $p99_ms, $cpu_us, $checkpoints]" | jq --compact-output --arg load "$1" --arg name "$2" '
+        {table: "comparison", row: [$load, $name], values: {
+            per_s: .[0], ratio: .[1], p99_ms: .[2], cpu_us: .[3], checkpoints: (if .[4] < 0 then null else .[4] end)}}' \
+        >> "$results"
+}
+
+record_versions() {
+    local name
+    for name in "${systems[@]}" "${loads[@]%% *}"; do
+        version_of "$name"
+    done | jq --raw-input --compact-output '{table: "versions", row: [.], values: {}}' >> "$results"
 }
 
 # median FILE COLUMN FORMAT: nothing for a negative number.
@@ -219,7 +298,7 @@ range() {
 
 table() {
     local load system file
-    printf '| operation, clients × pipeline | system | operations/s | relative to Redis | p99, ms | CPU, µs | checkpoints |\n'
+    printf '| operation, clients × pipeline | system | operations/s | relative rate | p99, ms | CPU, µs | checkpoints |\n'
     printf '|---|---|---:|---:|---:|---:|---:|\n'
     for load in "${loads[@]}"; do
         for system in "${systems[@]}"; do
@@ -234,6 +313,11 @@ table() {
 
 while [ $# -gt 0 ]; do
     case $1 in
+        --checkpoint-mib)
+            [[ ${2-} =~ ^[1-9][0-9]{0,2}$ ]] || fail '--checkpoint-mib takes a number from 1 to 999'
+            checkpoint_mib=$2
+            shift
+            ;;
         --rounds | --seconds)
             [[ ${2-} =~ ^[1-9][0-9]{0,3}$ ]] || fail "$1 takes a number from 1 to 9999"
             if [ "$1" = --rounds ]; then rounds=$2; else seconds=$2; fi
@@ -249,16 +333,18 @@ while [ $# -gt 0 ]; do
             seconds=60
             ;;
         --load)
-            [[ ${2-} =~ ^(set|get|lpush|zadd|script|jobs)( [1-9][0-9]{0,3}){2}$ ]] \
-                || fail "--load takes set, get, lpush, zadd, script or jobs and two numbers, such as 'set 64 1'"
+            [[ ${2-} =~ ^(set|get|lpush|zadd|script|jobs|documents)( [1-9][0-9]{0,3}){2}$ ]] \
+                || fail "--load takes set, get, lpush, zadd, script, jobs or documents and two numbers, such as 'set 64 1'"
             read -ra words <<< "$2"
             ((words[1] <= 256 && words[2] <= 256)) || fail '--load takes at most 256 clients and a pipeline of 256'
-            [[ $2 != jobs* || ${words[2]} == 1 ]] || fail 'jobs has no pipeline, so its last number must be 1'
+            [[ ! $2 =~ ^(jobs|documents) || ${words[2]} == 1 ]] \
+                || fail "${words[0]} has no pipeline, so its last number must be 1"
             [[ " ${loads[*]} " == *" $2 "* ]] || loads+=("$2")
             shift
             ;;
         --system)
-            [[ ${2-} =~ ^[a-z3-]+$ && $2 != redis && -v labels[$2] ]] || fail '--system takes a name that --help lists'
+            [[ ${2-} =~ ^[a-z3-]+$ && $2 != redis && $2 != couchdb && -v labels[$2] ]] \
+                || fail '--system takes a name that --help lists'
             [[ " ${systems[*]} " == *" $2 "* ]] || systems+=("$2")
             shift
             ;;
@@ -272,7 +358,13 @@ while [ $# -gt 0 ]; do
             polyarch=$(realpath --canonicalize-missing -- "$2")
             shift
             ;;
+        --results)
+            [ -n "${2-}" ] || fail '--results takes a file'
+            results=$2
+            shift
+            ;;
         --install) installs=1 ;;
+        --install-only) installs=only ;;
         -h | --help)
             usage
             exit
@@ -282,14 +374,14 @@ while [ $# -gt 0 ]; do
     shift
 done
 
-default_loads=({set,get}' '{'1 1','16 1','64 1','16 16'} {lpush,zadd,script}' 64 1' 'jobs 16 1')
-default_systems=(valkey polyarch redis-3 polyarch-3 certified-3 native multiplexed certified galera etcd)
+default_loads=({set,get}' '{'1 1','16 1','64 1','16 16'} {lpush,zadd,script}' 64 1' 'jobs 16 1' 'documents 64 1')
+default_systems=(valkey kvrocks polyarch redis-3 polyarch-3 certified-3 native multiplexed certified galera etcd)
 if [ -n "$installs" ]; then
     wanted=("${loads[@]:-${default_loads[@]}}")
+    [[ ${wanted[*]} != *documents* ]] || install_missing couchdb
     install_missing redis "${systems[@]:-${default_systems[@]}}" "${wanted[@]%% *}"
-    if [ "$polyarch" = "$here/../target/dist/polyarch" ]; then
-        cargo build --locked --profile dist --manifest-path "$here/../Cargo.toml"
-    fi
+    [ "$installs" != only ] || exit 0
+    if [ "$polyarch" = "$polyarch_default" ]; then "$here/../deploy/build-dist.sh" > /dev/null; fi
 fi
 if [ ${#loads[@]} -eq 0 ]; then
     for load in "${default_loads[@]}"; do
@@ -301,13 +393,14 @@ if [ ${#systems[@]} -eq 0 ]; then
         if is_installed "$system"; then systems+=("$system"); else echo "skipping $system: not installed" >&2; fi
     done
 fi
+[[ ${loads[*]} != *documents* ]] || systems=(couchdb "${systems[@]}")
 systems=(redis "${systems[@]}")
 for name in "${systems[@]}" "${loads[@]%% *}"; do
     is_installed "$name" || fail "the programs for $name are missing; pass --install, or install ${packages[$name]}"
 done
-[ -e "$polyarch" ] || fail "'$polyarch' does not exist; run cargo build --profile dist, or pass --polyarch"
+[ -e "$polyarch" ] || fail "'$polyarch' does not exist; run deploy/build-dist.sh, or pass --polyarch"
 [[ $("$polyarch" --version 2> /dev/null) == 'polyarch '* ]] \
-    || fail "'$polyarch' is not a Polyarch binary; run cargo build --profile dist"
+    || fail "'$polyarch' is not a Polyarch binary; run deploy/build-dist.sh"
 
 directory=$(mktemp -d -t polyarch-compare-XXXXXX)
 data=$directory/data
@@ -321,6 +414,7 @@ if [[ $(stat --file-system --format %T "$directory") =~ ^(tmpfs|ramfs)$ ]]; then
     echo "warning: $directory is in memory, where a sync costs nothing; set TMPDIR to a directory on a disk" >&2
 fi
 
+[ -z "$results" ] || record_versions
 for ((round = 1; round <= rounds; round++)); do
     printf 'round %d of %d\n' "$round" "$rounds" >&2
     for load in "${loads[@]}"; do

@@ -3,14 +3,18 @@
 
 # Programs that Debian does not have.
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$here/../target}/tools/compare")
-export PATH="$PATH:$tools/valkey/bin" NODE_PATH=$tools/node_modules
+export PATH="$PATH:$tools/valkey/bin:$tools/kvrocks/bin" NODE_PATH=$tools/node_modules
+couchdb_home=$tools/couchdb/lib/couchdb
 
 declare -A packages=(
     [redis]='redis-server redis-tools jq'
     [galera]='mariadb-server sysbench'
     [etcd]='etcd-server etcd-client nghttp2-client'
     [valkey]='valkey-server'
+    [kvrocks]='kvrocks'
+    [couchdb]='couchdb'
     [jobs]='nodejs npm'
+    [documents]='curl'
 )
 
 # is_installed SYSTEM|OPERATION
@@ -18,9 +22,33 @@ is_installed() {
     case $1 in
         redis) have redis-server redis-cli redis-benchmark jq ;;
         valkey) have valkey-server ;;
+        kvrocks) have kvrocks ;;
+        couchdb) [ -x "$couchdb_home/bin/couchdb" ] ;;
+        documents) have curl && is_installed couchdb ;;
         galera) have mariadbd sysbench && [ -e /usr/lib/galera/libgalera_smm.so ] ;;
         etcd) have etcd etcdctl h2load ;;
         jobs) have node && [ -d "$NODE_PATH/bullmq" ] ;;
+    esac
+}
+
+# version_of SYSTEM|OPERATION: the name and version of its program, or nothing if that is Polyarch.
+version_of() {
+    case $1 in
+        redis) redis-server --version | sed 's/.* v=\([^ ]*\).*/Redis \1/' ;;
+        valkey) valkey-server --version | sed 's/.* v=\([^ ]*\).*/Valkey \1/' ;;
+        kvrocks) kvrocks --version | sed 's/.*version \([^ ]*\).*/Kvrocks \1/' ;;
+        couchdb) sed 's/.* /CouchDB /' "$couchdb_home/releases/start_erl.data" ;;
+        galera) mariadbd --version | sed 's/.* Ver \([0-9.]*\).*/MariaDB \1/' ;;
+        etcd) etcd --version | sed -n 's/^etcd Version:/etcd/p' ;;
+        jobs) jq --raw-output '"BullMQ " + .version' "$NODE_PATH/bullmq/package.json" ;;
+    esac
+}
+
+is_from_conda() {
+    case $1 in
+        kvrocks | couchdb) true ;;
+        valkey) ! apt-cache show valkey-server > /dev/null 2>&1 ;;
+        *) false ;;
     esac
 }
 
@@ -31,9 +59,9 @@ install_missing() {
         ! is_installed "$name" || continue
         apt-get update -qq
         read -ra names <<< "${packages[$name]}"
-        if [ "$name" = valkey ] && ! apt-cache show valkey-server > /dev/null 2>&1; then
-            have micromamba || fail 'this Debian has no Valkey; install micromamba, which fetches it from conda-forge'
-            micromamba create --quiet --yes --prefix "$tools/valkey" --channel conda-forge valkey-server
+        if is_from_conda "$name"; then
+            have micromamba || fail "this Debian has no $name; install micromamba, which fetches it from conda-forge"
+            micromamba create --quiet --yes --prefix "$tools/$name" --override-channels --channel conda-forge "${names[@]}"
         elif [ "$name" != jobs ] || ! have node npm; then
             DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${names[@]}"
         fi

@@ -1,4 +1,4 @@
-# Redis, Valkey and Polyarch under redis-benchmark or BullMQ. Sourced by compare.sh.
+# Redis, Valkey, Kvrocks and Polyarch under redis-benchmark or BullMQ. Sourced by compare.sh.
 # shellcheck shell=bash
 
 # A rate limiter with a fixed window.
@@ -7,14 +7,14 @@ limiter='local n = redis.call("INCR", KEYS[1]) if n == 1 then redis.call("EXPIRE
 # start_redis NODES [PROGRAM]: a primary on `port`, and its replicas.
 start_redis() {
     local node primary=() fsync=always
-    # The threshold includes the data that the last rewrite stored.
+    # The threshold includes the data that the last rewrite stored, whose size is known only without compression.
     local rewrite_bytes=$(((checkpoint_mib << 20) + keys * (value_bytes + 20)))
     [ "$durability" = sync ] || fsync=everysec
     for ((node = 0; node < $1; node++)); do
         mkdir "$data/$node"
         serve "$node" "${2:-redis-server}" --port "$((port + node))" --bind 127.0.0.1 --dir "$data/$node" --save '' \
             --appendonly yes --appendfsync "$fsync" --auto-aof-rewrite-min-size "$rewrite_bytes" \
-            --repl-diskless-sync-delay 0 "${primary[@]}"
+            --rdbcompression no --repl-diskless-sync-delay 0 "${primary[@]}"
         wait_for redis-cli -p "$((port + node))" ping
         primary=(--replicaof 127.0.0.1 "$port")
     done
@@ -23,8 +23,17 @@ start_redis() {
 
 start_valkey() { start_redis "$1" valkey-server; }
 
+start_kvrocks() {
+    local sync=yes
+    [ "$durability" = sync ] || sync=no
+    serve 0 kvrocks --port "$port" --bind 127.0.0.1 --dir "$data/0" --log-dir stdout --rocksdb.write_options.sync "$sync"
+    wait_for redis-cli -p "$port" ping
+    set_keys 0 "$keys"
+}
+
 start_polyarch() {
     start_nodes "$1"
+    "$polyarch" keyspace create jobs --kind doc --profile "$data/client.toml" --node "127.0.0.1:$port" > /dev/null
     fill_resp
 }
 
@@ -37,11 +46,12 @@ start_certified() {
     fill_resp
 }
 
-# start_nodes NODES: node 1 has its gateway on `port`.
+# start_nodes NODES: node 1 serves Redis on `port`, and HTTP on the next port.
 start_nodes() {
     local node
     "$polyarch" certs dev --quiet --nodes "$1" --base-port "$port" --dir "$data"
     printf '\n[redis]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$port" >> "$data/node-1.toml"
+    printf '\n[http]\nlisten = "127.0.0.1:%d"\nanonymous_role = "write"\n' "$((port + 1))" >> "$data/node-1.toml"
     "$polyarch" init --config "$data/node-1.toml" > "$data/init.log" 2>&1
     for ((node = 1; node <= $1; node++)); do
         printf '\n[storage]\ndurability = "%s"\ncheckpoint_log_mib = %d\n' "$durability" "$checkpoint_mib" \
@@ -55,7 +65,14 @@ start_nodes() {
 # Writes every key that redis-benchmark uses.
 fill_resp() {
     wait_for is_replicated
-    seq -f "SET key:%012g $(value)" 0 "$((keys - 1))" | redis-cli -p "$port" --pipe > /dev/null
+    set_keys 0 "$keys"
+}
+
+# set_keys FIRST COUNT: in commands of 100 keys, because Kvrocks syncs each command. COUNT is a multiple of 100.
+set_keys() {
+    seq -f "key:%012g $(value)" "$1" "$(($1 + $2 - 1))" \
+        | awk '{ printf "%s %s%s", NR % 100 == 1 ? "MSET" : "", $0, NR % 100 == 0 ? "\n" : "" }' \
+        | redis-cli -p "$port" --pipe > /dev/null
 }
 
 is_replicated() {
@@ -74,6 +91,10 @@ load_redis() {
             read -r per_s p99_ms < "$data/result"
             return
             ;;
+        documents)
+            put_documents "http://127.0.0.1:$((port + 1))/v1/keyspaces/jobs/keys" "$2" "$4"
+            return
+            ;;
     esac
     run redis-benchmark -h 127.0.0.1 -p "$port" -c "$2" -P "$3" -n "$4" -r "$keys" -d "$value_bytes" --csv "${command[@]}" \
         > "$data/result"
@@ -81,10 +102,12 @@ load_redis() {
 }
 
 load_valkey() { load_redis "$@"; }
+load_kvrocks() { load_redis "$@"; }
 load_polyarch() { load_redis "$@"; }
 load_certified() { load_redis "$@"; }
 settle_redis() { wait_for is_replicated; }
 settle_valkey() { wait_for is_replicated; }
+settle_kvrocks() { :; }
 settle_polyarch() { wait_for is_replicated; }
 settle_certified() { wait_for is_replicated; }
 checkpoints_valkey() { checkpoints_redis; }
