@@ -23,6 +23,7 @@ pub(crate) mod gateways;
 pub(crate) mod history;
 pub(crate) mod http;
 mod image;
+pub(crate) mod measured;
 pub(crate) mod placements;
 pub(crate) mod programs;
 pub(crate) mod records;
@@ -87,7 +88,7 @@ impl Cluster {
 
     /// Like `start`, with `settings` (TOML, sections only) appended to each node's configuration.
     pub(crate) fn start_with(nodes: u32, settings: &str) -> Self {
-        Self::start_of(Path::new(BINARY), nodes, settings)
+        Self::start_of(&measured::binary(), nodes, settings)
     }
 
     /// Like `start_with`, with another binary than the one under test.
@@ -113,7 +114,7 @@ impl Cluster {
 
     /// Creates the certificates, configurations and profile of a cluster, without initializing or starting a node.
     pub(crate) fn prepare(nodes: u32) -> Self {
-        Self::prepare_of(Path::new(BINARY), nodes)
+        Self::prepare_of(&measured::binary(), nodes)
     }
 
     /// Like `prepare`, with another binary than the one under test.
@@ -589,7 +590,7 @@ fn poll<T>(within: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
 
 /// A command for the binary, without the environment variables that would change its behaviour.
 pub(crate) fn command() -> Command {
-    command_of(Path::new(BINARY))
+    command_of(&measured::binary())
 }
 
 fn command_of(binary: &Path) -> Command {

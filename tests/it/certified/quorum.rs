@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::certified::group::{FAST_ELECTIONS, VOTERS, certified, despite_elections, other_voters};
 use crate::coordination::ring::{ALL, WITHIN};
 use crate::support::http;
+use crate::support::measured::print_result;
 use crate::support::{eventually, gateways};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,6 +96,6 @@ async fn commits_resume_after_the_leader_is_killed() {
     cluster.node(leader).kill();
     let killed = Instant::now();
     despite_elections(async || client.put("accounts", "b", "after").await).await.unwrap();
-    println!("commits resumed {:.2?} after the leader was killed", killed.elapsed());
+    print_result("failover", &["the leader is killed"], &json!({"seconds": killed.elapsed().as_secs_f64()}));
     assert_eq!([cluster.read(other, "a"), cluster.read(other, "b")], ["before", "after"]);
 }

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use serde_json::json;
+
+use crate::support::measured::print_result;
 use crate::wan::links::{BRANCH, Link, SATELLITE};
 use crate::wan::relay::Site;
 use crate::wan::sites::{ARRIVES_WITHIN, Sites};
@@ -31,11 +34,8 @@ fn megabytes_per_day(link: Link, settings: &str) -> f64 {
     let (before, links_lost) = (bytes(), sites.events(2, "is down"));
     std::thread::sleep(OBSERVED);
     let megabytes = (bytes() - before) as f64 / OBSERVED.as_secs_f64() * 86_400.0 / 1e6;
-    println!(
-        "{}: idle, {} settings: {megabytes:.1} MB a day",
-        link.name,
-        if settings.is_empty() { "default" } else { "metered" }
-    );
+    let kind = if settings.is_empty() { "default" } else { "metered" };
+    print_result("idle-links", &[link.name, kind], &json!({"mb_per_day": megabytes}));
     assert_eq!(sites.events(2, "is down"), links_lost, "{}: the link was lost", link.name);
     sites.assert_no_alarm_was_raised();
     megabytes

@@ -5,6 +5,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::support::eventually;
+use crate::support::measured::print_result;
 use crate::support::writers::Rng;
 use crate::wan::links::{BRANCH, INTERCONTINENTAL, Link, MOBILE, REORDERING_MOBILE, SATELLITE, SLOW_BRANCH};
 use crate::wan::sites::{ARRIVES_WITHIN, SMALL_SEGMENTS, Sites, Transfer, noise, records};
@@ -63,7 +64,8 @@ fn everything_arrives(link: Link, sizes: Sizes) {
     let report = |what: &str, transfer: Transfer| {
         let Transfer { took, overhead, bytes_per_second } = transfer;
         let percent = bytes_per_second * 0.8 / link.kbit_per_second as f64;
-        println!("{}: {what}: {took:.1?}, {percent:.0} % of the rate, {overhead:.2} bytes per byte", link.name);
+        let values = json!({"seconds": took.as_secs_f64(), "percent": percent, "overhead": overhead});
+        print_result("transfers", &[link.name, what], &values);
         // Reordering makes QUIC repeat packets that were not lost.
         assert!(overhead < 3.0 || link.reorders, "{}: the {what} was sent repeatedly: {transfer:?}", link.name);
     };

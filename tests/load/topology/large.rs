@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use polyarch_client::KeyspaceKind;
+use serde_json::json;
 
+use crate::support::measured::print_result;
 use crate::support::writers::{Pace, Rng, Writers};
 use crate::support::{Cluster, cpu_seconds, eventually};
 use crate::topology::watch::Watch;
@@ -58,7 +60,7 @@ async fn a_star_of_64_settles_after_its_hub_is_killed() {
     let killed = Instant::now();
     cluster.node(1).kill();
     of_live.until_shaped("star:1,2", SETTLED_WITHIN).await;
-    println!("the star has a new hub after {:.1?}", killed.elapsed());
+    print_result("sites", &["a star of 64 gets a new hub"], &json!({"seconds": killed.elapsed().as_secs_f64()}));
     let history = writers.finish().await;
     until_equal(&of_live).await;
 
@@ -92,7 +94,9 @@ async fn writes_in_a_mesh_of_32_cause_little_control_traffic() {
     until_equal(&watch).await;
     let after = spent(&mut cluster, &watch).await;
     let bytes = after.0 - before.0;
-    println!("100 writes in {:.1?}: {bytes} bytes, {:.1} CPU seconds", since.elapsed(), after.1 - before.1);
+    let seconds = since.elapsed().as_secs_f64();
+    let values = json!({"seconds": seconds, "cpu_seconds": after.1 - before.1, "sent_mb": bytes as f64 / 1e6});
+    print_result("sites", &["a mesh of 32 replicates 100 writes"], &values);
     // Each write set crosses 31 links. Heartbeats add to that with time, and not with each write.
     let heartbeats = 32 * 31 * since.elapsed().as_secs().max(1);
     assert!(bytes < 100 * 31 * 1_000 + heartbeats * 600, "{bytes} bytes");
