@@ -1,0 +1,35 @@
+"""Rewrites the tables of docs/benchmarks.md and the README's chart from the results of benches/measure.sh."""
+
+import argparse
+import sys
+from pathlib import Path
+
+from chart import render_chart
+from results import Results
+from tables import fill_page
+
+ROOT = Path(__file__).resolve().parents[2]
+
+
+def render_files(results: Results) -> dict[str, str]:
+    files = {"docs/benchmarks.svg": render_chart(results)}
+    for page in ["README.md", "docs/benchmarks.md"]:
+        files[page] = fill_page((ROOT / page).read_text(encoding="utf-8"), results)
+    return files
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python3 -B benches/report", description=__doc__)
+    default = ROOT / "benches/results.jsonl"
+    parser.add_argument("results", nargs="?", type=Path, default=default, help="default: benches/results.jsonl")
+    path = parser.parse_args().results
+    try:
+        files = render_files(Results(path.read_text(encoding="utf-8")))
+    except (OSError, ValueError) as error:
+        sys.exit(f"error: {path}: {error}; no file was changed")
+    for name, text in files.items():
+        (ROOT / name).write_text(text, encoding="utf-8")
+        print(f"wrote {name}")
+
+
+main()

@@ -1,0 +1,152 @@
+"""The generated parts of the pages, as Markdown."""
+
+import re
+from dataclasses import dataclass
+
+from results import Results, Row
+
+
+@dataclass(frozen=True)
+class Column:
+    key: str
+    header: str
+    decimals: int = 0
+    shows_range: bool = False
+
+
+@dataclass(frozen=True)
+class Table:
+    name_headers: list[str]
+    columns: list[Column]
+    is_sorted: bool = False
+    """For rows that are measured concurrently, and so arrive in any order."""
+
+
+COMPARISON = Table(
+    ["load", "system"],
+    [
+        Column("per_s", "operations/s"),
+        Column("ratio", "relative rate", 2, shows_range=True),
+        Column("p99_ms", "p99, ms", 1),
+        Column("cpu_us", "CPU, µs"),
+        Column("checkpoints", "checkpoints"),
+    ],
+)
+
+TABLES = {
+    "writes": COMPARISON,
+    "commands": COMPARISON,
+    "queues": COMPARISON,
+    "documents": COMPARISON,
+    "lag": Table(
+        ["other writers"],
+        [
+            Column("acked_p50_ms", "acknowledged, p50, ms", 2),
+            Column("visible_p50_ms", "visible, p50, ms", 2),
+            Column("visible_p99_ms", "visible, p99, ms", 2),
+        ],
+    ),
+    "recovery": Table(
+        ["case"],
+        [
+            Column("listening_seconds", "listening after, s", 1),
+            Column("equal_seconds", "equal after, s", 1),
+            Column("cpu_seconds", "CPU, s", 1),
+            Column("received_mb", "received, MB", 1),
+        ],
+    ),
+    "failover": Table(["case"], [Column("seconds", "commits resume after, s", 1, shows_range=True)]),
+    "growth": Table(
+        ["backend", "records"],
+        [
+            Column("put_per_s", "puts/s"),
+            Column("put_cpu_us", "CPU per put, µs"),
+            Column("checkpoints", "checkpoints"),
+            Column("get_per_s", "gets/s"),
+            Column("get_cpu_us", "CPU per get, µs"),
+            Column("memory_mib", "memory, MiB"),
+            Column("state_mib", "state store, MiB"),
+        ],
+    ),
+    "sites": Table(
+        ["case"],
+        [Column("seconds", "time, s", 1), Column("cpu_seconds", "CPU, s", 1), Column("sent_mb", "traffic, MB", 1)],
+        is_sorted=True,
+    ),
+    "placements": Table(
+        ["clients use"],
+        [
+            Column("per_s", "writes/s"),
+            Column("cpu_us", "CPU, µs"),
+            Column("memory_mib", "memory, MiB"),
+            Column("threads", "threads"),
+        ],
+    ),
+    "transfers": Table(
+        ["link", "transfer"],
+        [
+            Column("seconds", "time, s", 1),
+            Column("percent", "share of the link's rate, %"),
+            Column("overhead", "bytes sent per byte", 2),
+        ],
+        is_sorted=True,
+    ),
+    "idle-links": Table(["link", "settings"], [Column("mb_per_day", "MB a day", 1)], is_sorted=True),
+}
+
+BLOCK = re.compile(r"(<!-- results: (\S+) -->\n).*?(<!-- end -->)", re.DOTALL)
+
+
+def fill_page(page: str, results: Results) -> str:
+    """Replaces the text between each `<!-- results: NAME -->` and the next `<!-- end -->`."""
+    return BLOCK.sub(lambda block: f"{block[1]}\n{render_block(block[2], results)}\n\n{block[3]}", page)
+
+
+def render_block(name: str, results: Results) -> str:
+    if name == "setup":
+        return render_setup(results)
+    if name == "chart":
+        return f"![Throughput relative to Redis and CouchDB: {results.describe_build()}](docs/benchmarks.svg)"
+    return render_table(TABLES[name], results.rows(name))
+
+
+def render_setup(results: Results) -> str:
+    setup = results.setup()
+    machine = f"{setup['cores']} cores ({setup['cpu']}), {setup['memory_gib']} GiB of memory and {setup['file_system']}"
+    versions = ", ".join(sorted((row.names[0] for row in results.rows("versions")), key=str.lower))
+    lines = [
+        f"- **Build:** {results.describe_build()}, measured on {setup['date']}.",
+        f"- **Machine:** {machine}.",
+        f"- **Other systems:** {versions}.",
+    ]
+    return "\n".join(lines)
+
+
+def render_table(table: Table, rows: list[Row]) -> str:
+    if table.is_sorted:
+        rows = sorted(rows, key=lambda row: row.names)
+    lines = [
+        render_line(table.name_headers + [column.header for column in table.columns]),
+        "|" + "---|" * len(table.name_headers) + "---:|" * len(table.columns),
+    ]
+    for row in rows:
+        names = [f"{int(name):,}" if name.isdigit() else name for name in row.names]
+        lines.append(render_line(names + [render_cell(column, row) for column in table.columns]))
+    return "\n".join(lines)
+
+
+def render_line(cells: list[str]) -> str:
+    return f"| {' | '.join(cells)} |"
+
+
+def render_cell(column: Column, row: Row) -> str:
+    samples = row.samples[column.key]
+    if not samples:
+        return "n/a"
+    spec = f",.{column.decimals}f"
+    median = format(row.median(column.key), spec)
+    least = format(min(samples), spec)
+    greatest = format(max(samples), spec)
+    if column.shows_range and least != greatest:
+        return f"{median} ({least}–{greatest})"
+    return median
