@@ -32,8 +32,10 @@ pub trait Collection: Debug + Sync {
     /// The name that `TYPE` returns.
     fn name(&self) -> &'static str;
 
-    /// The type's index in [`COLLECTIONS`].
-    fn position(&self) -> usize;
+    /// The index of the equal type in [`COLLECTIONS`], or 0 if there is none. The types there save the search.
+    fn position(&self) -> usize {
+        COLLECTIONS.iter().position(|of| of.key_tag() == self.key_tag()).unwrap_or(0)
+    }
 
     /// The path of the type's marker in a head. It extends the path of the previous type in [`COLLECTIONS`], so the ledger
     /// records concurrent types as it records concurrent shapes of a document.
