@@ -175,7 +175,10 @@ impl StateStore for DiskState {
     }
 
     fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
-        self.backend.check(pace)
+        match &self.filter {
+            Some(filter) => filter.check(pace),
+            None => self.backend.check(pace),
+        }
     }
 
     fn is_atomic(&self) -> bool {

@@ -18,7 +18,7 @@ use polyarch_crdt::Record;
 use polyarch_protocol::RecordKey;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{BatchEntry, Checkpoint, ScanRange, StateError, StateStore};
+use super::{BatchEntry, Checkpoint, Pace, ScanRange, StateError, StateStore};
 
 /// The lookups of absent keys after which the filter is built.
 const MISSES_BEFORE_BUILD: u64 = 4_096;
@@ -45,7 +45,8 @@ struct Shared {
     bloom: RwLock<Option<Bloom>>,
     /// Held during a batch.
     writing: Mutex<()>,
-    is_closed: AtomicBool,
+    /// Whether the backend is closing or damaged. A running scan then ends, and no other starts.
+    forbids_scans: AtomicBool,
 }
 
 /// Each key sets four bits of one word.
@@ -66,7 +67,7 @@ impl KeyFilter {
             words: (bytes_max / size_of::<u64>()).max(1),
             bloom: RwLock::new(None),
             writing: Mutex::new(()),
-            is_closed: AtomicBool::new(false),
+            forbids_scans: AtomicBool::new(false),
         };
         Self { shared: Arc::new(shared), misses: AtomicU64::new(0), builder: Mutex::new(None) }
     }
@@ -102,11 +103,23 @@ impl KeyFilter {
         self.shared.backend.apply_sorted(batch, checkpoint)
     }
 
+    /// See [`StateStore::check`]. A finding leaves sled in use, but a scan that reads the damage would stop it.
+    pub(super) fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
+        let checked = self.shared.backend.check(pace);
+        if checked.as_ref().is_err_and(StateError::is_damage) {
+            self.shared.forbids_scans.store(true, Ordering::Relaxed);
+        }
+        checked
+    }
+
     fn excludes(&self, key: &RecordKey) -> bool {
         self.shared.bloom.read().as_ref().is_some_and(|bloom| bloom.is_complete && !bloom.may_contain(key))
     }
 
     fn start_build(&self) {
+        if self.shared.forbids_scans.load(Ordering::Relaxed) {
+            return;
+        }
         let mut builder = self.builder.lock();
         if let Some(previous) = builder.take() {
             // Its filter was complete, so it has nothing more to do.
@@ -123,7 +136,7 @@ impl KeyFilter {
 /// The backend must be closed when its owner is dropped, because its directory may then be removed or opened again.
 impl Drop for KeyFilter {
     fn drop(&mut self) {
-        self.shared.is_closed.store(true, Ordering::Relaxed);
+        self.shared.forbids_scans.store(true, Ordering::Relaxed);
         let Some(builder) = self.builder.get_mut().take() else { return };
         while !builder.is_finished() {
             // A failed backend is never closed, and its scan may never end.
@@ -148,7 +161,7 @@ impl Shared {
         let mut is_stopped = false;
         // The backend reports its own failure.
         let scanned = self.backend.weigh(&self.range, &mut |key, _| {
-            is_stopped = keys_left == 0 || self.is_closed.load(Ordering::Relaxed);
+            is_stopped = keys_left == 0 || self.forbids_scans.load(Ordering::Relaxed);
             if is_stopped {
                 return ControlFlow::Break(());
             }
@@ -197,6 +210,7 @@ impl Bloom {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::ops::Range;
 
     use bytes::Bytes;
@@ -267,6 +281,18 @@ mod tests {
         let backend = Arc::downgrade(&filter.shared.backend);
         drop(filter);
         assert_eq!(backend.strong_count(), 0, "the scan does not keep the backend open");
+    }
+
+    #[test]
+    fn no_scan_starts_after_a_check_has_found_damage() {
+        let dir = tempfile::tempdir().unwrap();
+        let filter = KeyFilter::new(Arc::new(SledState::open(dir.path(), &StateConfig::default()).unwrap()), 1_024);
+        write(&filter, 0..100, true);
+        fs::remove_file(dir.path().join("durability_cookie")).unwrap();
+        assert!(filter.check(&mut || Ok(())).unwrap_err().is_damage());
+        look_up_absent_keys(&filter);
+        assert!(filter.builder.lock().is_none());
+        assert!(finds_all(&filter, 0..100));
     }
 
     #[test]
