@@ -62,12 +62,12 @@ resp() {
         "${@:4}" > /dev/null
 }
 
-# train_jobs NODE DATABASE JOBS
+# train_jobs NODE DATABASE JOBS: each node has its own queue, because one that lags would repeat the ids of another.
 train_jobs() {
     local hash
     hash=$(redis-cli -p "$((port + $1))" -x script load < "$here/train-job.lua")
-    resp "$@" EVALSHA "$hash" 1 queue: add '{"number": __rand_int__}'
-    resp "$@" EVALSHA "$hash" 1 queue: work ''
+    resp "$@" EVALSHA "$hash" 1 "queue:$1:" add '{"number": __rand_int__}'
+    resp "$@" EVALSHA "$hash" 1 "queue:$1:" work ''
 }
 
 train_redis() {
