@@ -41,6 +41,8 @@ esac
 
 [ -z "${CARGO_TARGET_DIR-}" ] || CARGO_TARGET_DIR=$(realpath --canonicalize-missing "$CARGO_TARGET_DIR")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+# A developer's setting would override the profile, and an incremental build is optimized less.
+export CARGO_INCREMENTAL=0
 target=${CARGO_TARGET_DIR:-$PWD/target}
 pgo=$target/pgo
 binary=$target/dist/polyarch
