@@ -25,7 +25,7 @@ Each finished round is kept in target/benchmarks, under the binary's hash, so th
 continues an interrupted run. When all sections have results, the script writes
 benches/results.jsonl, and runs benches/report.
 
-Allow 45 minutes on two cores, during which nothing else should run. The sections recovery, sites
+Allow 70 minutes on two cores, during which nothing else should run. The sections recovery, sites
 and links also compile the test harness; their nodes run the given binary. The data is stored in
 TMPDIR, which must be on a disk. Needs jq, redis-benchmark and Python 3.11 or newer.
 END
