@@ -7,12 +7,12 @@ use polyarch_client::{Action, Batch, Check, Client, Edit, KeyspaceKind, Supersed
 use polyarch_protocol::limits::{Limits, wire};
 
 use super::decoder::Charset;
-use super::idempotency::IdempotencyArguments;
 use super::open_conflicts::note_unresolved_among;
 use super::rejected_change::locate;
 use super::text::{self, kind_of};
+use super::write_flags::WriteArguments;
 use crate::commands::print_written;
-use crate::connection::{ConnectionArguments, SessionArguments};
+use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::duplicates::check_unique_names;
 use crate::json::input::{BatchLine, BatchStep, Deadline};
@@ -55,12 +55,7 @@ pub(crate) struct BatchCommand {
     #[arg(long)]
     local: bool,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 /// A step and its place in the input.
@@ -75,13 +70,13 @@ impl BatchCommand {
         let place = PathOrStdio::from(self.file.as_os_str());
         let (changes, name) = (read_changes(&place)?, place.name());
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             check_arrays(&session, &changes, &name).await?;
             check_names(&session, &changes, &name).await?;
             let batch = if self.local { session.batch().local() } else { session.batch() };
             let batch = changes.iter().map(|change| &change.step).fold(batch, add_step);
-            match self.idempotency.add_to(batch).commit().await {
-                Ok(written) => print_written(&written, self.json)?,
+            match self.write.commit(batch).await {
+                Ok(written) => print_written(&written, self.write.json)?,
                 Err(error) => {
                     return Err(match locate(&error, &session, &changes).await {
                         Some(place) => Failure::from(error).after(format_args!("{name}, {place}")),

@@ -7,11 +7,11 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use super::conditions::ConditionArguments;
-use super::idempotency::IdempotencyArguments;
 use super::record::{Seen, key_not_found, not_empty};
 use super::text::kind_of;
-use crate::commands::{confirm_deletion, print_written, spinner};
-use crate::connection::{Connection, ConnectionArguments, SessionArguments};
+use super::write_flags::WriteArguments;
+use crate::commands::{confirm_deletion, spinner};
+use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
 use crate::json::DeletedObject;
 use crate::terminal::{Output, counted, note};
@@ -51,12 +51,7 @@ pub(crate) struct Delete {
     #[command(flatten)]
     conditions: ConditionArguments,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 impl Delete {
@@ -66,16 +61,15 @@ impl Delete {
         };
         let (supersede, conditions) = (self.seen.supersede(false)?, self.conditions.parse()?);
         connection.run(async |connection| {
-            let batch = self.session.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
-            let written = conditions.add_to(self.idempotency.add_to(batch), &self.keyspace, key).commit().await?;
-            print_written(&written, self.json)?;
+            let batch = self.write.session(&connection.client)?.batch().delete_with(&self.keyspace, key, supersede);
+            let written = self.write.commit_and_print(conditions.add_to(batch, &self.keyspace, key)).await?;
             written.dot.map(|_| ()).ok_or_else(|| key_not_found(&self.keyspace, key))
         })
     }
 
     async fn delete_prefix(&self, connection: &Connection) -> Result<(), Failure> {
         let prefix = self.prefix.as_deref().expect("either a key or a prefix is required").as_bytes();
-        let session = self.session.session(&connection.bulk_client())?;
+        let session = self.write.session(&connection.bulk_client())?;
         if prefix.is_empty() && !self.yes {
             kind_of(&session, &self.keyspace).await?;
             confirm_deletion("an empty prefix deletes every key of", &self.keyspace).await?;
@@ -88,7 +82,7 @@ impl Delete {
             0 => Failure::from(error),
             _ => Failure::from(error).after(format_args!("stopped after deleting {}", counted(so_far, "key"))),
         })?;
-        if !self.json {
+        if !self.write.json {
             note(&format!("deleted {}", counted(deleted, "key")));
             return Ok(());
         }

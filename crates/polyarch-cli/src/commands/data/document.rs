@@ -8,11 +8,10 @@ use clap::Args;
 use polyarch_client::{ExplainedField, FieldOutcome, KeyspaceKind, SiblingView};
 
 use super::conditions::ConditionArguments;
-use super::idempotency::IdempotencyArguments;
 use super::open_conflicts::note_unresolved;
 use super::record::{RecordPlace, value_of};
 use super::text::is_redis;
-use crate::commands::print_written;
+use super::write_flags::WriteArguments;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::json::ExplanationObject;
@@ -38,12 +37,7 @@ pub(crate) struct Patch {
     #[command(flatten)]
     conditions: ConditionArguments,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 /// Show the writes behind a key's value, their concurrent values, and the merge rule applied
@@ -89,12 +83,7 @@ pub(crate) struct Elements {
     #[arg(required = true, allow_negative_numbers = true)]
     elements: Vec<OsString>,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 /// Add to a counter
@@ -120,28 +109,20 @@ pub(crate) struct Increment {
     #[command(flatten)]
     conditions: ConditionArguments,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 impl Patch {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         let (patch, conditions) = (super::text::decoded(value_of(&self.patch)?)?, self.conditions.parse()?);
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
             let mut batch = session.batch().patch(keyspace, key, patch);
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(keyspace, key, ttl);
             }
-            print_written(
-                &conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?,
-                self.json,
-            )?;
+            self.write.commit_and_print(conditions.add_to(batch, keyspace, key)).await?;
             note_unresolved(&session, keyspace, key).await;
             Ok(())
         })
@@ -151,17 +132,19 @@ impl Patch {
 impl Elements {
     pub(crate) fn add(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             let batch = session.batch().add(&self.place.keyspace, self.place.key(), self.elements());
-            print_written(&self.idempotency.add_to(batch).commit().await?, self.json)
+            self.write.commit_and_print(batch).await?;
+            Ok(())
         })
     }
 
     pub(crate) fn remove(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             let batch = session.batch().remove(&self.place.keyspace, self.place.key(), self.elements());
-            print_written(&self.idempotency.add_to(batch).commit().await?, self.json)
+            self.write.commit_and_print(batch).await?;
+            Ok(())
         })
     }
 
@@ -175,8 +158,9 @@ impl Increment {
         let conditions = self.conditions.parse()?;
         connection.run(async |connection| {
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
-            let batch = self.session.session(&connection.client)?.batch().increment(keyspace, key, self.amount);
-            print_written(&conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?, self.json)
+            let batch = self.write.session(&connection.client)?.batch().increment(keyspace, key, self.amount);
+            self.write.commit_and_print(conditions.add_to(batch, keyspace, key)).await?;
+            Ok(())
         })
     }
 }

@@ -5,9 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use polyarch_client::Lifetime;
 
-use super::idempotency::IdempotencyArguments;
 use super::record::RecordPlace;
-use crate::commands::print_written;
+use super::write_flags::WriteArguments;
 use crate::connection::{ConnectionArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::json::LifetimeObject;
@@ -29,12 +28,7 @@ pub(crate) struct Expire {
     #[arg(value_name = "TIME", value_parser = parse_duration)]
     ttl: Duration,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 /// Remove the deadline of a key
@@ -50,12 +44,7 @@ pub(crate) struct Persist {
     #[command(flatten)]
     place: RecordPlace,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 /// Print the time until a key expires
@@ -81,10 +70,9 @@ pub(crate) struct Ttl {
 impl Expire {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             let batch = session.batch().expire(&self.place.keyspace, self.place.key(), self.ttl);
-            let written = self.idempotency.add_to(batch).commit().await?;
-            print_written(&written, self.json)?;
+            let written = self.write.commit_and_print(batch).await?;
             written.dot.map(|_| ()).ok_or_else(|| self.place.not_found())
         })
     }
@@ -93,10 +81,9 @@ impl Expire {
 impl Persist {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
-            let written = self.idempotency.add_to(session.batch().persist(keyspace, key)).commit().await?;
-            print_written(&written, self.json)?;
+            let written = self.write.commit_and_print(session.batch().persist(keyspace, key)).await?;
             match written.dot.is_none() && session.ttl(keyspace, key).await? == Lifetime::Absent {
                 true => Err(self.place.not_found()),
                 false => Ok(()),

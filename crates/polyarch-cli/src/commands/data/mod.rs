@@ -24,3 +24,4 @@ mod state;
 pub(crate) mod text;
 pub(crate) mod transfer;
 pub(crate) mod watch;
+mod write_flags;

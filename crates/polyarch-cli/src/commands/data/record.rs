@@ -13,10 +13,9 @@ use polyarch_protocol::limits::wire;
 
 use super::conditions::ConditionArguments;
 use super::context::parse_context;
-use super::idempotency::IdempotencyArguments;
 use super::open_conflicts;
+use super::write_flags::WriteArguments;
 use crate::advice::VALUE_LIMIT;
-use crate::commands::print_written;
 use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments, parse_duration};
 use crate::failure::Failure;
 use crate::json::RecordObject;
@@ -93,12 +92,7 @@ pub(crate) struct Put {
     #[command(flatten)]
     conditions: ConditionArguments,
     #[command(flatten)]
-    idempotency: IdempotencyArguments,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
-    #[command(flatten)]
-    session: SessionArguments,
+    write: WriteArguments,
 }
 
 /// The keyspace and key of a record.
@@ -198,17 +192,14 @@ impl Put {
         let (supersede, conditions) = (self.seen.supersede(self.nothing_seen)?, self.conditions.parse()?);
         let value = value_of(&self.value)?;
         connection.run(async |connection| {
-            let session = self.session.session(&connection.client)?;
+            let session = self.write.session(&connection.client)?;
             let value = super::text::value_for(&session, &self.place.keyspace, value).await?;
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
             let mut batch = session.batch().put_with(keyspace, key, value, supersede);
             if let Some(ttl) = self.ttl {
                 batch = batch.expire(keyspace, key, ttl);
             }
-            print_written(
-                &conditions.add_to(self.idempotency.add_to(batch), keyspace, key).commit().await?,
-                self.json,
-            )?;
+            self.write.commit_and_print(conditions.add_to(batch, keyspace, key)).await?;
             if self.seen.context.is_some() {
                 open_conflicts::note_unresolved_among(&session, &[(keyspace.as_str(), key)]).await;
             }
