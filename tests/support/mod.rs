@@ -431,9 +431,7 @@ impl ClusterNode {
     /// Kills the process with SIGKILL, like a crash.
     pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
-            // It may have exited already.
-            let _ = process.kill();
-            let _ = process.wait();
+            programs::kill(&mut process);
         }
     }
 

@@ -1,7 +1,28 @@
-//! Other processes: the shell and signals. Neither needs a program on the `PATH`.
+//! Other processes: the shell, signals and curl. Only curl must be on the `PATH`.
+
+use std::process::{Child, Command};
 
 /// The POSIX shell, at the path that `system(3)` uses. Scripts may run its built-in commands and coreutils.
 pub(crate) const SHELL: &str = "/bin/sh";
+
+/// A curl command that prints errors but no progress, and ignores `.curlrc` and proxies. A test that runs it needs
+/// `#[ignore]`.
+pub(crate) fn curl() -> Command {
+    let mut curl = Command::new("curl");
+    // `--disable` has an effect only as the first argument.
+    curl.args(["--disable", "--silent", "--show-error", "--noproxy", "*", "--max-time", "90"]);
+    curl
+}
+
+/// Kills a child process with SIGKILL, like a crash, and waits for its end. The process may have exited already.
+#[track_caller]
+pub(crate) fn kill(process: &mut Child) {
+    let result = process.kill().and_then(|()| process.wait());
+    // Destructors call this function, and a second panic would abort all tests.
+    if !std::thread::panicking() {
+        result.expect("a child process can be killed");
+    }
+}
 
 /// Sends a signal, named without SIG, to a process that the test has started.
 #[track_caller]

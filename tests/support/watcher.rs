@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{Cluster, command, eventually};
+use super::{Cluster, command, eventually, programs};
 
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -54,9 +54,7 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        programs::kill(&mut self.process);
     }
 }
 

@@ -5,7 +5,7 @@ use std::process::{Child, Command};
 use crate::certified::group::{SLOW_ELECTIONS, VOTERS, certified, other_voters};
 use crate::coordination::ring::WITHIN;
 use crate::ownership::load::Load;
-use crate::support::eventually;
+use crate::support::{eventually, programs};
 
 /// Delays each sync of a process, until it is dropped.
 struct SlowDisk(Child);
@@ -22,8 +22,7 @@ impl SlowDisk {
 impl Drop for SlowDisk {
     fn drop(&mut self) {
         // It ends by itself with its process.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        programs::kill(&mut self.0);
     }
 }
 

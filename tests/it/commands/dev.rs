@@ -10,7 +10,7 @@ use polyarch_cli::ReservedPorts;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::support::programs::send_signal;
+use crate::support::programs::{self, send_signal};
 use crate::support::{EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish, http};
 
 /// An empty working directory, and ports for the clusters in it.
@@ -107,9 +107,7 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        programs::kill(&mut self.child);
     }
 }
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::coordination::ring::{ALL, WITHIN, ring};
 use crate::support::writers::{Rng, Writers};
-use crate::support::{command, eventually};
+use crate::support::{command, eventually, programs};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quiesce_under_load_proves_that_all_members_are_equal() {
@@ -55,7 +55,7 @@ fn writes_resume_at_the_time_limit_if_the_command_is_killed() {
     quiesce.env("POLYARCH_PROFILE", cluster.profile()).args(["quiesce", "k", "--for", "4s"]).stdout(Stdio::null());
     let mut process = quiesce.spawn().expect("the binary starts");
     let until_ms = eventually("the quiesce", WITHIN, || cluster.status(3)?["quiesces"][0]["until_ms"].as_u64());
-    process.kill().and_then(|()| process.wait()).expect("it is a child");
+    programs::kill(&mut process);
     for id in [3, 1, 2, 4] {
         eventually("writes to resume", WITHIN, || (cluster.at(id, "put k a v").code == Some(0)).then_some(()));
         assert!(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() >= u128::from(until_ms));

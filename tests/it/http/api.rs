@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::support::{Cluster, EQUAL_MAX, finish, gateways, http};
+use crate::support::{Cluster, EQUAL_MAX, finish, gateways, http, programs};
 
 /// A cluster with an administrator, and one keyspace of each kind under the kind's name.
 pub(crate) struct Sites {
@@ -123,8 +123,8 @@ impl Api {
     }
 
     fn curl(&self, path: &str) -> Command {
-        let mut curl = Command::new("curl");
-        curl.args(["-q", "-sSgN", "--noproxy", "*", "--max-time", "90", "-H", "Expect:"]).args(&self.curl_options);
+        let mut curl = programs::curl();
+        curl.args(["--globoff", "--no-buffer", "-H", "Expect:"]).args(&self.curl_options);
         curl.args(self.headers().into_iter().flat_map(|header| ["-H", header]));
         curl.arg(format!("{}{path}", self.url));
         curl
@@ -175,8 +175,7 @@ impl Read for CurlOutput {
 
 impl Drop for CurlOutput {
     fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        programs::kill(&mut self.0);
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::http::api::{Api, Sites};
 use crate::http::changes::Events;
-use crate::support::{START_MAX, eventually, finish};
+use crate::support::{START_MAX, eventually, finish, programs};
 
 const PAGE: &str = include_str!("../../../docs/http.md");
 const KEY: &str = "/keyspaces/lww/keys/a%2F..%2Fb";
@@ -73,8 +73,7 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        let _ = self.nginx.kill();
-        let _ = self.nginx.wait();
+        programs::kill(&mut self.nginx);
     }
 }
 

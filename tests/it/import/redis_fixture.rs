@@ -6,7 +6,7 @@ use polyarch_cli::ReservedPorts;
 use redis::{Connection, FromRedisValue};
 use tempfile::TempDir;
 
-use crate::support::{Cluster, Finished, START_MAX, eventually, finish, gateways};
+use crate::support::{Cluster, Finished, START_MAX, eventually, finish, gateways, programs};
 
 pub(crate) const PASSWORD: &str = "hunter-7f3a";
 
@@ -85,6 +85,6 @@ impl RedisServer {
 
 impl Drop for RedisServer {
     fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
+        programs::kill(&mut self.process);
     }
 }

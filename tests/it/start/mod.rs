@@ -13,7 +13,7 @@ use std::process::{Child, Command, Stdio};
 use polyarch_cli::ReservedPorts;
 use tempfile::TempDir;
 
-use crate::support::{Finished, START_MAX, command, eventually, finish};
+use crate::support::{Finished, START_MAX, command, eventually, finish, programs};
 
 /// Replicas that differ only in their ordinal and their ports.
 struct Replicas {
@@ -111,8 +111,7 @@ impl Replicas {
 
     fn kill(&mut self, id: u32) {
         let mut child = self.running.remove(&id).unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        programs::kill(&mut child);
     }
 
     /// Leaves what a new volume has.
@@ -158,8 +157,8 @@ impl Replicas {
     }
 
     fn curl(&self) -> Command {
-        let mut curl = Command::new("curl");
-        curl.args(["--silent", "--show-error", "--noproxy", "*", "--cacert"]).arg(self.path("certs/ca.pem"));
+        let mut curl = programs::curl();
+        curl.arg("--cacert").arg(self.path("certs/ca.pem"));
         curl
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use polyarch_client::{Client, KeyspaceKind, MemberStatus, NodeAddress, Profile};
 
 use crate::support::writers::{Rng, Writers};
-use crate::support::{Cluster, command, eventually};
+use crate::support::{Cluster, command, eventually, programs};
 use crate::topology::watch::{Statuses, Watch};
 use crate::topology::{EQUAL_WITHIN, assert_nothing_lost, cluster_with_keyspace, turn};
 
@@ -208,9 +208,7 @@ impl Twin {
 
 impl Drop for Twin {
     fn drop(&mut self) {
-        // It may have exited already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        programs::kill(&mut self.0);
     }
 }
 

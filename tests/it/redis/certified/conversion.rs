@@ -18,7 +18,7 @@ use crate::client_protocols::call_on_protocol_2;
 use crate::coordination::ring::ALL;
 use crate::redis::{WITHIN, each};
 use crate::support::redis::Redis;
-use crate::support::{Cluster, command, eventually};
+use crate::support::{Cluster, command, eventually, programs};
 
 /// The member that is no voter.
 const NON_VOTER: u32 = 4;
@@ -277,8 +277,7 @@ impl Conversion {
 
 impl Drop for Conversion {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        programs::kill(&mut self.process);
     }
 }
 
