@@ -30,8 +30,8 @@ use polyarch_protocol::{Frontier, LogPosition, RecordKey};
 
 use crate::files::{Files, is_full};
 use crate::ledger::SortedRuns;
-use crate::ledger::retention::{Extent, LedgerBounds, LedgerWatch, Pruned, Pruning};
-use crate::marks::{CHECKPOINT, write_mark};
+use crate::ledger::retention::{Extent, LedgerBounds, PruneSchedule, Pruned, Pruning};
+use crate::markers::{CHECKPOINT, write_mark};
 use crate::memtable::published::Published;
 use crate::memtable::{Generation, newest_first};
 use crate::pins::Pins;
@@ -127,7 +127,7 @@ pub(crate) struct Checkpointer<S> {
     // The number of further checkpoints that are due regardless of writes.
     requested: u8,
     // Set by the first review.
-    ledger: Option<LedgerWatch>,
+    ledger: Option<PruneSchedule>,
     // The buffer of the last spill's runs (a few MiB), which the next spill reuses. A checkpoint frees it.
     runs_memory: Vec<u8>,
 }
@@ -176,7 +176,7 @@ impl<S: StateStore> Checkpointer<S> {
     /// See [`Store::review_ledger`](crate::Store::review_ledger).
     pub(crate) fn review_ledger(&mut self, now_ms: u64) {
         let Some(bounds) = self.config.ledger else { return };
-        let ledger = self.ledger.get_or_insert_with(|| LedgerWatch::new(bounds, now_ms));
+        let ledger = self.ledger.get_or_insert_with(|| PruneSchedule::new(bounds, now_ms));
         if ledger.review(self.published.memtable.settled_extent(), now_ms) {
             // Retry a failed checkpoint even if there are no writes.
             self.retry_at_log_bytes = 0;
@@ -201,7 +201,7 @@ impl<S: StateStore> Checkpointer<S> {
         // more than the rest of the ledger.
         let much_in_memory = bytes + ledger_bytes.saturating_sub(bytes_max / 2) >= bytes_max;
         let much_in_log = self.log_bytes >= self.config.log_bytes_max;
-        let much_in_ledger = self.ledger.as_ref().is_some_and(LedgerWatch::is_due);
+        let much_in_ledger = self.ledger.as_ref().is_some_and(PruneSchedule::is_due);
         let may_begin = self.log_bytes >= self.retry_at_log_bytes;
         self.is_full() || (much_in_memory || much_in_log || much_in_ledger || !self.is_idle()) && may_begin
     }

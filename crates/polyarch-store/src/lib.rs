@@ -18,7 +18,7 @@ mod config;
 mod ledger;
 mod lock;
 mod maintenance;
-mod marks;
+mod markers;
 mod open;
 mod pins;
 #[cfg(feature = "seeded-bugs")]
@@ -47,7 +47,7 @@ pub use maintenance::usage::DiskUsage;
 pub use maintenance::verify::{
     DumpError, LogEntry, Problem, VerifyConfig, VerifyError, VerifyReport, chain_heads, dump, verify, verify_parts,
 };
-pub use marks::MarkError;
+pub use markers::MarkError;
 pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;

@@ -34,7 +34,7 @@ use crate::files::{Files, is_full};
 use crate::host::HostFault;
 use crate::lock::LockError;
 use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
-use crate::marks::{MarkError, is_unfinished};
+use crate::markers::{MarkError, is_unfinished};
 use crate::memtable::staged::StagedRecords;
 use crate::pins::Pins;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};

@@ -32,7 +32,7 @@ use crate::files::{Directory, Files};
 use crate::lock::DirectoryLock;
 use crate::log::check_thread::{LogCheckThread, LogFinding};
 use crate::log::{Log, LogCheck, LogError, LogReader, SegmentSummary, Survey};
-use crate::marks::{LOG_BEGINS, read_log_begins, read_mark, write_log_begins};
+use crate::markers::{LOG_BEGINS, read_log_begins, read_mark, write_log_begins};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{StagedRecords, storage_error};
 use crate::open::{

@@ -91,7 +91,7 @@ impl Extent {
 
 /// Decides which checkpoints prune the ledger.
 #[derive(Debug)]
-pub(crate) struct LedgerWatch {
+pub(crate) struct PruneSchedule {
     bounds: LedgerBounds,
     /// The time of the last review, because a store has no clock.
     now_ms: u64,
@@ -108,7 +108,7 @@ pub(crate) struct LedgerWatch {
     is_due: bool,
 }
 
-impl LedgerWatch {
+impl PruneSchedule {
     pub(crate) fn new(bounds: LedgerBounds, now_ms: u64) -> Self {
         Self {
             bounds,
@@ -329,13 +329,13 @@ mod tests {
 
     #[test]
     fn a_sweep_without_disk_space_is_retried_after_a_delay() {
-        let mut watch = LedgerWatch::new(LedgerBounds { bytes_max: 1, age_max: Duration::MAX }, 0);
+        let mut schedule = PruneSchedule::new(LedgerBounds { bytes_max: 1, age_max: Duration::MAX }, 0);
         let sweep = Sweep { before_ms: 1, range: ScanRange::settled(), ledger_bytes: 9, heaviest_bytes: 9 };
         let nothing = Extent::default();
-        watch.finish(nothing, Some(Pruned { kept: Some(nothing), unfinished: Some(sweep), ..Pruned::default() }));
-        assert!(!watch.review(nothing, DUE_EVERY_MS - 1) && watch.pruning(nothing).is_none());
-        assert!(watch.review(nothing, DUE_EVERY_MS));
-        assert!(matches!(watch.pruning(nothing), Some(Pruning::Weigh { .. })));
+        schedule.finish(nothing, Some(Pruned { kept: Some(nothing), unfinished: Some(sweep), ..Pruned::default() }));
+        assert!(!schedule.review(nothing, DUE_EVERY_MS - 1) && schedule.pruning(nothing).is_none());
+        assert!(schedule.review(nothing, DUE_EVERY_MS));
+        assert!(matches!(schedule.pruning(nothing), Some(Pruning::Weigh { .. })));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 use super::error::LogError;
 use super::reader::Published;
-use super::walk::{Segment, Step, Walk};
+use super::scan::{LogScan, Segment, Step};
 use crate::files::Files;
 
 /// The bytes of frames between two calls of the callback that can stop the check.
@@ -75,10 +75,10 @@ impl<F: Files> LogCheck<F> {
         checked: &mut LogChecked,
         may_continue: &mut impl FnMut() -> bool,
     ) -> Result<(), LogError> {
-        let mut walk = Walk::new(self.files.clone(), pair.to_vec(), self.salt, None, None, None)?;
+        let mut scan = LogScan::new(self.files.clone(), pair.to_vec(), self.salt, None, None, None)?;
         let mut pause_at = checked.bytes + PAUSE_BYTES;
         loop {
-            match walk.step()? {
+            match scan.step()? {
                 Step::Segment(segment) if segment.number == pair[0].number => {}
                 Step::Segment(_) | Step::End(_) => return Ok(()),
                 Step::Frame(frame) => checked.bytes += frame.end.offset - frame.at.offset,

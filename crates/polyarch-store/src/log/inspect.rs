@@ -2,7 +2,7 @@ use bytes::Bytes;
 use polyarch_protocol::{ChainHeads, LogPosition};
 
 use super::error::LogError;
-use super::walk::{Frame, Segment, SegmentHeaders, Step, Walk, read_headers};
+use super::scan::{Frame, LogScan, Segment, SegmentHeaders, Step, read_headers};
 use crate::files::Files;
 
 /// A read-only iterator over all segments and frames of a log that no process has open.
@@ -10,7 +10,7 @@ use crate::files::Files;
 /// The iterator ends after [`Inspected::End`] or after the first error. For a damaged log, the error names the first
 /// damaged position, by the same rules as [`Log::open`](super::Log::open).
 pub struct LogInspection<F: Files> {
-    walk: Option<Walk<F>>,
+    scan: Option<LogScan<F>>,
     unborn: Option<u64>,
 }
 
@@ -58,25 +58,25 @@ impl<F: Files> LogInspection<F> {
     /// # Errors
     /// When a segment is missing, its header damaged or of a newer version, or the disk fails.
     pub fn new(files: F, known_synced: Option<LogPosition>) -> Result<Self, LogError> {
-        let (walk, unborn) = match read_headers(&files, known_synced)? {
+        let (scan, unborn) = match read_headers(&files, known_synced)? {
             SegmentHeaders::Blank { .. } => (None, None),
             SegmentHeaders::Segments { segments, salt, unborn } => {
-                (Some(Walk::new(files, segments, salt, unborn, known_synced, None)?), unborn)
+                (Some(LogScan::new(files, segments, salt, unborn, known_synced, None)?), unborn)
             }
         };
-        Ok(Self { walk, unborn })
+        Ok(Self { scan, unborn })
     }
 
     /// The next item; `None` after the end.
     fn step(&mut self) -> Result<Option<Inspected>, LogError> {
-        let Some(walk) = &mut self.walk else { return Ok(None) };
-        let end = match walk.step()? {
+        let Some(scan) = &mut self.scan else { return Ok(None) };
+        let end = match scan.step()? {
             Step::Segment(segment) => return Ok(Some(segment.into())),
             Step::Frame(frame) => return Ok(Some(frame.into())),
             Step::End(end) => end,
         };
-        let unsynced_bytes = walk.window().last_byte_from(end.at.offset)? - end.at.offset;
-        self.walk = None;
+        let unsynced_bytes = scan.window().last_byte_from(end.at.offset)? - end.at.offset;
+        self.scan = None;
         Ok(Some(Inspected::End { at: end.at, known_synced: end.synced, unsynced_bytes, unborn_segment: self.unborn }))
     }
 }
@@ -87,7 +87,7 @@ impl<F: Files> Iterator for LogInspection<F> {
     fn next(&mut self) -> Option<Self::Item> {
         let found = self.step();
         if found.is_err() {
-            self.walk = None;
+            self.scan = None;
         }
         found.transpose()
     }

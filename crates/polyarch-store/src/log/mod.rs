@@ -43,9 +43,9 @@ mod inspect;
 mod reader;
 mod recovery;
 mod salvage;
+mod scan;
 #[cfg(test)]
 mod tests;
-mod walk;
 
 use std::io;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ use crate::files::{Directory, Files, LogFile};
 use current_segment::CurrentSegment;
 use format::{SegmentHeader, encode_frame, frame_bytes, segment_name};
 use reader::{Mark, Published, PublishedSegment};
-use walk::Segment;
+use scan::Segment;
 
 /// A staging buffer that has grown beyond this is freed after its sync.
 const STAGING_BYTES_KEPT: usize = 4 << 20;

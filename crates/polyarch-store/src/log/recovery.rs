@@ -7,7 +7,7 @@ use polyarch_protocol::{ChainHeads, LogPosition};
 use super::error::LogError;
 use super::format::{SegmentHeader, segment_name};
 use super::reader::{Mark, Published, PublishedSegment, Tail};
-use super::walk::{LogEnd, Segment, SegmentHeaders, Step, Walk, Window, read_headers};
+use super::scan::{LogEnd, LogScan, Segment, SegmentHeaders, Step, Window, read_headers};
 use super::{CurrentSegment, Log, LogConfig};
 use crate::files::{Files, LogFile};
 
@@ -47,7 +47,7 @@ enum Found<F: Files> {
         file_exists: bool,
     },
     Log {
-        walk: Box<Walk<F>>,
+        scan: Box<LogScan<F>>,
         end: LogEnd,
         salt: u32,
         unborn: Option<u64>,
@@ -60,14 +60,14 @@ impl<F: Files> Survey<F> {
         let found = match read_headers(&files, known_synced)? {
             SegmentHeaders::Blank { file } => Found::Blank { file_exists: file },
             SegmentHeaders::Segments { segments, salt, unborn } => {
-                let mut walk = Walk::new(files.clone(), segments, salt, unborn, known_synced, known_synced)?;
-                walk.skip_invalid(config.ends_late());
+                let mut scan = LogScan::new(files.clone(), segments, salt, unborn, known_synced, known_synced)?;
+                scan.skip_invalid(config.ends_late());
                 let end = loop {
-                    if let Step::End(end) = walk.step()? {
+                    if let Step::End(end) = scan.step()? {
                         break end;
                     }
                 };
-                Found::Log { walk: Box::new(walk), end, salt, unborn }
+                Found::Log { scan: Box::new(scan), end, salt, unborn }
             }
         };
         Ok(Self { files, config, found })
@@ -81,7 +81,7 @@ impl<F: Files> Survey<F> {
                 Err(LogError::Lost { end: LogPosition::default(), synced })
             }
             Found::Blank { .. } => Ok(()),
-            Found::Log { walk, .. } => check_begins(walk.first_segment(), begins),
+            Found::Log { scan, .. } => check_begins(scan.first_segment(), begins),
         }
     }
 
@@ -101,26 +101,26 @@ impl<F: Files> Survey<F> {
     pub(crate) fn begins_with_nothing(&self) -> bool {
         match &self.found {
             Found::Blank { .. } => true,
-            Found::Log { walk, .. } => walk.segments()[0].heads.applied().is_empty(),
+            Found::Log { scan, .. } => scan.segments()[0].heads.applied().is_empty(),
         }
     }
 
     /// The position of the first snapshot gap that `is_wanted` accepts, given its position and the chain heads after
     /// it.
     pub(crate) fn boundary(&self, is_wanted: impl Fn(LogPosition, &ChainHeads) -> bool) -> Option<LogPosition> {
-        let Found::Log { walk, .. } = &self.found else { return None };
+        let Found::Log { scan, .. } = &self.found else { return None };
         let is_boundary = |pair: &&[Segment]| {
             let is_joined = pair[1].previous == pair[0].start() && pair[0].heads != pair[1].heads;
             is_joined && is_wanted(pair[1].start(), &pair[1].heads)
         };
-        walk.segments().windows(2).find(is_boundary).map(|pair| pair[1].start())
+        scan.segments().windows(2).find(is_boundary).map(|pair| pair[1].start())
     }
 
     /// Repairs the end of the log or creates a new log, and opens it.
     pub(crate) fn resume(self) -> Result<(Log<F>, Recovery), LogError> {
         match self.found {
             Found::Blank { file_exists } => begin(self.files, self.config, file_exists),
-            Found::Log { walk, end, salt, unborn } => resume(self.files, self.config, *walk, &end, salt, unborn),
+            Found::Log { scan, end, salt, unborn } => resume(self.files, self.config, *scan, &end, salt, unborn),
         }
     }
 }
@@ -183,7 +183,7 @@ pub(super) fn begin_after<F: Files>(
 fn resume<F: Files>(
     files: F,
     config: LogConfig,
-    mut walk: Walk<F>,
+    mut scan: LogScan<F>,
     end: &LogEnd,
     salt: u32,
     unborn: Option<u64>,
@@ -193,7 +193,7 @@ fn resume<F: Files>(
     }
     let name = segment_name(end.at.segment);
     let file = files.open(&name).map_err(LogError::io("open", &name))?;
-    let window = walk.window();
+    let window = scan.window();
     let allocated = window.len();
     let discarded_bytes = window.last_byte_from(end.at.offset)? - end.at.offset;
     let rewritten_bytes = match config.skips_recovery_sync() {
@@ -203,8 +203,8 @@ fn resume<F: Files>(
     files.sync_directory().map_err(LogError::io("sync the directory with", &name))?;
 
     let current = CurrentSegment { number: end.at.segment, file, allocated };
-    let unread = walk.skipped_segments().to_vec();
-    let segments = walk.into_segments();
+    let unread = scan.skipped_segments().to_vec();
+    let segments = scan.into_segments();
     let recovery = Recovery {
         first_segment: segments[0].number,
         end: end.at,

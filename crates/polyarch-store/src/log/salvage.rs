@@ -17,7 +17,7 @@ use super::error::LogError;
 use super::format::{
     ALIGNMENT, FRAME_HEADER_BYTES, FrameHeader, HeaderError, SEGMENT_HEADER_BYTES, SegmentHeader, salt_of, segment_name,
 };
-use super::walk::{Window, segment_numbers};
+use super::scan::{Window, segment_numbers};
 use crate::files::{Files, LogFile};
 
 /// How much of a log was intact.

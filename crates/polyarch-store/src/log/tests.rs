@@ -3,7 +3,7 @@
 mod check;
 mod crashes;
 mod hostile;
-mod life;
+mod model;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,7 +18,7 @@ use super::format::{
 use super::*;
 use crate::files::simulated::SimulatedDisk;
 use crate::files::{Directory, Files};
-use life::{Life, small_config};
+use model::{ModelledLog, small_config};
 
 const ORIGIN: Origin = Origin::new(3, 0x9f2c_01ab);
 
@@ -107,11 +107,11 @@ fn names_of_segments_have_one_form() {
 #[test]
 fn a_group_costs_one_write_and_one_sync() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, LogConfig::default(), None).unwrap();
+    let mut modelled = ModelledLog::open(&disk, LogConfig::default(), None).unwrap();
     let before = disk.counts();
-    life.append_group(64, 170);
-    life.log.sync().unwrap();
-    life.log.sync().unwrap();
+    modelled.append_group(64, 170);
+    modelled.log.sync().unwrap();
+    modelled.log.sync().unwrap();
     let after = disk.counts();
     assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
     assert_eq!(after.directory_syncs, before.directory_syncs);
@@ -120,14 +120,14 @@ fn a_group_costs_one_write_and_one_sync() {
 #[test]
 fn readers_see_what_is_durable_and_no_more() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    let reader = life.log.reader();
-    let start = life.log.durable_end();
-    life.append_group(3, 100);
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    let reader = modelled.log.reader();
+    let start = modelled.log.durable_end();
+    modelled.append_group(3, 100);
     assert_eq!(reader.read(start, usize::MAX).unwrap().write_sets, Vec::<Bytes>::new());
     assert_eq!(reader.durable_end(), start);
-    assert_ne!(life.log.staged_end(), start);
-    let end = life.log.sync().unwrap();
+    assert_ne!(modelled.log.staged_end(), start);
+    let end = modelled.log.sync().unwrap();
     let batch = reader.read(start, usize::MAX).unwrap();
     assert_eq!((batch.write_sets.len(), batch.next), (3, end));
     assert_eq!(reader.read(end, 1).unwrap().write_sets.len(), 0);
@@ -141,24 +141,24 @@ fn reads_from_memory_and_from_files_are_equal_across_segments() {
     for tail_bytes_max in [0, 1, 500, 4_000, 1 << 20] {
         let disk = SimulatedDisk::new(1, 512);
         let config = LogConfig { tail_bytes_max, ..small_config() };
-        let mut life = Life::open(&disk, config, None).unwrap();
+        let mut modelled = ModelledLog::open(&disk, config, None).unwrap();
         for group in 0..40 {
-            life.append_group(group % 5 + 1, 90 + 37 * group);
-            life.log.sync().unwrap();
+            modelled.append_group(group % 5 + 1, 90 + 37 * group);
+            modelled.log.sync().unwrap();
         }
-        assert!(life.log.segments().len() > 5);
-        life.check_all_reads();
+        assert!(modelled.log.segments().len() > 5);
+        modelled.check_all_reads();
     }
 }
 
 #[test]
 fn a_batch_ends_when_it_has_passed_its_limit_and_holds_at_least_one() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    let start = life.log.durable_end();
-    life.append_group(10, 100);
-    life.log.sync().unwrap();
-    let reader = life.log.reader();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    let start = modelled.log.durable_end();
+    modelled.append_group(10, 100);
+    modelled.log.sync().unwrap();
+    let reader = modelled.log.reader();
     for (bytes_max, count) in [(0, 1), (1, 1), (100, 1), (101, 2), (250, 3), (5_000, 10)] {
         assert_eq!(reader.read(start, bytes_max).unwrap().write_sets.len(), count, "{bytes_max}");
     }
@@ -167,17 +167,17 @@ fn a_batch_ends_when_it_has_passed_its_limit_and_holds_at_least_one() {
 #[test]
 fn a_frame_longer_than_a_segment_has_one_to_itself() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(1, 10);
-    life.append_group(1, 3 << 20);
-    life.append_group(1, 10);
-    life.log.sync().unwrap();
-    let segments = life.log.segments();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(1, 10);
+    modelled.append_group(1, 3 << 20);
+    modelled.append_group(1, 10);
+    modelled.log.sync().unwrap();
+    let segments = modelled.log.segments();
     assert_eq!(segments.len(), 3);
     assert!(segments[1].end.offset > small_config().segment_bytes);
-    life.check_all_reads();
+    modelled.check_all_reads();
     disk.crash();
-    life.reopen(None).unwrap().check_all_reads();
+    modelled.reopen(None).unwrap().check_all_reads();
 }
 
 #[test]
@@ -196,25 +196,25 @@ fn a_write_set_of_invalid_length_is_rejected() {
 fn a_seek_point_has_the_chain_heads_before_it() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { mark_bytes: 600, marks_max: 7, ..small_config() };
-    let mut life = Life::open(&disk, config, None).unwrap();
+    let mut modelled = ModelledLog::open(&disk, config, None).unwrap();
     for _ in 0..200 {
-        life.append_group(1, 100);
-        life.log.sync().unwrap();
+        modelled.append_group(1, 100);
+        modelled.log.sync().unwrap();
     }
-    let reader = life.log.reader();
+    let reader = modelled.log.reader();
     let mut marks = BTreeSet::new();
     for seq in 0..=200 {
-        let applied: AppliedSet = (seq > 0).then(|| Dot::new(life::ORIGIN, seq)).into_iter().collect();
+        let applied: AppliedSet = (seq > 0).then(|| Dot::new(model::ORIGIN, seq)).into_iter().collect();
         let mark = reader.last_mark(&|heads| applied.includes_all(heads.applied())).unwrap();
-        assert_eq!(mark.position, life.position_after(mark.heads.applied().write_sets()));
+        assert_eq!(mark.position, modelled.position_after(mark.heads.applied().write_sets()));
         assert!(mark.heads.applied().write_sets() <= seq);
         marks.insert(mark.position);
     }
-    let segments = life.log.segments();
+    let segments = modelled.log.segments();
     assert_eq!(marks.len(), segments.len() + 7);
 
     let second = segments[1].start;
-    life.log.remove_segments_before(second).unwrap();
+    modelled.log.remove_segments_before(second).unwrap();
     assert_eq!(reader.last_mark(&|heads| heads.applied().is_empty()), None);
     let applied = segments[1].heads.applied();
     let mark = reader.last_mark(&|heads| applied.includes_all(heads.applied())).unwrap();
@@ -224,30 +224,30 @@ fn a_seek_point_has_the_chain_heads_before_it() {
 #[test]
 fn seek_points_of_staged_frames_are_not_returned() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(100, 100);
-    let reader = life.log.reader();
-    assert_eq!(reader.last_mark(&|_| true).unwrap().position, life.log.durable_end());
-    life.log.sync().unwrap();
-    assert_eq!(reader.last_mark(&|_| true).unwrap().position.segment, life.log.durable_end().segment);
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(100, 100);
+    let reader = modelled.log.reader();
+    assert_eq!(reader.last_mark(&|_| true).unwrap().position, modelled.log.durable_end());
+    modelled.log.sync().unwrap();
+    assert_eq!(reader.last_mark(&|_| true).unwrap().position.segment, modelled.log.durable_end().segment);
 }
 
 #[test]
 fn segments_are_removed_oldest_first_and_the_last_stays() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(200, 100);
-    life.log.sync().unwrap();
-    let segments = life.log.segments();
-    let reader = life.log.reader();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(200, 100);
+    modelled.log.sync().unwrap();
+    let segments = modelled.log.segments();
+    let reader = modelled.log.reader();
     let inside = position(3, segments[2].start.offset + 8);
-    assert_eq!(life.log.remove_segments_before(inside).unwrap(), [1, 2]);
-    assert_eq!(life.log.segments(), segments[2..]);
+    assert_eq!(modelled.log.remove_segments_before(inside).unwrap(), [1, 2]);
+    assert_eq!(modelled.log.segments(), segments[2..]);
     assert_eq!(reader.read(segments[0].start, 1), Err(LogReadError::Removed(1)));
-    assert_eq!(life.log.remove_segments_before(segments[2].end).unwrap(), [3]);
-    let end = life.log.durable_end();
-    assert!(!life.log.remove_segments_before(end).unwrap().contains(&end.segment));
-    assert_eq!(life.log.segments().len(), 1);
+    assert_eq!(modelled.log.remove_segments_before(segments[2].end).unwrap(), [3]);
+    let end = modelled.log.durable_end();
+    assert!(!modelled.log.remove_segments_before(end).unwrap().contains(&end.segment));
+    assert_eq!(modelled.log.segments().len(), 1);
     disk.crash();
     assert_eq!(open(&disk).segments(), segments[segments.len() - 1..]);
 }
@@ -255,33 +255,33 @@ fn segments_are_removed_oldest_first_and_the_last_stays() {
 #[test]
 fn the_end_of_a_removed_segment_is_the_start_of_the_next() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(100, 100);
-    life.log.sync().unwrap();
-    let end = life.log.segments()[1].end;
-    life.log.remove_segments_before(end).unwrap();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(100, 100);
+    modelled.log.sync().unwrap();
+    let end = modelled.log.segments()[1].end;
+    modelled.log.remove_segments_before(end).unwrap();
     let mut ends = Vec::new();
-    let replayed: Result<(), LogReadError> = life.log.replay(end, |end, _| {
+    let replayed: Result<(), LogReadError> = modelled.log.replay(end, |end, _| {
         ends.push(end);
         Ok(())
     });
     replayed.unwrap();
     assert_eq!(ends.first().map(|end| end.segment), Some(3));
-    assert_eq!(ends.last(), Some(&life.log.durable_end()));
+    assert_eq!(ends.last(), Some(&modelled.log.durable_end()));
     disk.crash();
     let (log, _) = Log::open(disk, small_config(), Some(end)).unwrap();
-    assert_eq!(log.durable_end(), life.log.durable_end());
+    assert_eq!(log.durable_end(), modelled.log.durable_end());
 }
 
 #[test]
 fn position_zero_is_the_beginning_while_the_first_segment_exists() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(100, 100);
-    life.log.sync().unwrap();
-    let reader = life.log.reader();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(100, 100);
+    modelled.log.sync().unwrap();
+    let reader = modelled.log.reader();
     assert_eq!(reader.read(LogPosition::default(), usize::MAX).unwrap().write_sets.len(), 100);
-    life.log.remove_segments_before(position(2, 0)).unwrap();
+    modelled.log.remove_segments_before(position(2, 0)).unwrap();
     assert_eq!(reader.read(LogPosition::default(), 1), Err(LogReadError::Removed(0)));
 }
 
@@ -290,21 +290,21 @@ fn after_a_failed_sync_or_write_the_log_accepts_no_more_writes() {
     let faults: [fn(&SimulatedDisk); 2] = [|disk| disk.fail_sync_after(0), |disk| disk.fail_write_after(0)];
     for fault in faults {
         let disk = SimulatedDisk::new(1, 512);
-        let mut life = Life::open(&disk, small_config(), None).unwrap();
-        life.append_group(5, 100);
-        let end = life.log.sync().unwrap();
-        life.append_group(50, 100);
+        let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+        modelled.append_group(5, 100);
+        let end = modelled.log.sync().unwrap();
+        modelled.append_group(50, 100);
         fault(&disk);
-        assert!(matches!(life.log.sync(), Err(LogError::Write { .. })));
+        assert!(matches!(modelled.log.sync(), Err(LogError::Write { .. })));
         let counts = disk.counts();
         let heads = ChainHeads::default();
-        assert!(matches!(life.log.append(b"more", &heads), Err(LogError::Poisoned(_))));
-        assert!(matches!(life.log.has_room(1, &heads), Err(LogError::Poisoned(_))));
-        assert!(matches!(life.log.sync(), Err(LogError::Poisoned(_))));
-        assert!(matches!(life.log.remove_segments_before(end), Err(LogError::Poisoned(_))));
+        assert!(matches!(modelled.log.append(b"more", &heads), Err(LogError::Poisoned(_))));
+        assert!(matches!(modelled.log.has_room(1, &heads), Err(LogError::Poisoned(_))));
+        assert!(matches!(modelled.log.sync(), Err(LogError::Poisoned(_))));
+        assert!(matches!(modelled.log.remove_segments_before(end), Err(LogError::Poisoned(_))));
         assert_eq!(disk.counts(), counts, "nothing is tried again");
-        assert_eq!((life.log.durable_end(), life.log.reader().durable_end()), (end, end));
-        assert_eq!(life.log.reader().read(end, usize::MAX).unwrap().write_sets.len(), 0);
+        assert_eq!((modelled.log.durable_end(), modelled.log.reader().durable_end()), (end, end));
+        assert_eq!(modelled.log.reader().read(end, usize::MAX).unwrap().write_sets.len(), 0);
     }
 }
 
@@ -317,29 +317,29 @@ fn used(disk: &SimulatedDisk) -> u64 {
 fn a_full_disk_rejects_new_writes_and_puts_no_data_at_risk() {
     for spare in (0..4_000).step_by(150) {
         let disk = SimulatedDisk::new(spare, 512);
-        let mut life = Life::open(&disk, small_config(), None).unwrap();
-        life.append_group(5, 100);
+        let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+        modelled.append_group(5, 100);
         disk.set_space(Some(used(&disk) + spare));
         let full = loop {
-            if let Err(error) = life.append(100) {
+            if let Err(error) = modelled.append(100) {
                 break error;
             }
         };
         assert!(matches!(full, LogError::Full { .. }), "{full}");
-        let (staged, changes) = (life.log.staged_end(), disk.counts());
-        assert!(matches!(life.append(100), Err(LogError::Full { .. })));
-        assert_eq!((life.log.staged_end(), disk.counts().syncs), (staged, changes.syncs));
-        assert!(!life.log.has_room(100, &ChainHeads::default()).unwrap());
-        assert_eq!(life.log.sync().unwrap(), staged, "what is staged has its room");
-        life.check_all_reads();
+        let (staged, changes) = (modelled.log.staged_end(), disk.counts());
+        assert!(matches!(modelled.append(100), Err(LogError::Full { .. })));
+        assert_eq!((modelled.log.staged_end(), disk.counts().syncs), (staged, changes.syncs));
+        assert!(!modelled.log.has_room(100, &ChainHeads::default()).unwrap());
+        assert_eq!(modelled.log.sync().unwrap(), staged, "what is staged has its room");
+        modelled.check_all_reads();
 
         disk.set_space(None);
-        assert!(life.log.has_room(100, &ChainHeads::default()).unwrap());
-        life.append_group(40, 100);
-        life.log.sync().unwrap();
-        life.check_all_reads();
+        assert!(modelled.log.has_room(100, &ChainHeads::default()).unwrap());
+        modelled.append_group(40, 100);
+        modelled.log.sync().unwrap();
+        modelled.check_all_reads();
         disk.crash();
-        life.reopen(None).unwrap().check_all_reads();
+        modelled.reopen(None).unwrap().check_all_reads();
     }
 }
 
@@ -347,19 +347,19 @@ fn a_full_disk_rejects_new_writes_and_puts_no_data_at_risk() {
 fn a_log_recovers_from_a_crash_on_a_full_disk() {
     for seed in 0..100 {
         let disk = SimulatedDisk::new(seed, 512);
-        let mut life = Life::open(&disk, small_config(), None).unwrap();
-        life.append_group(20 + seed as usize % 10, 100);
-        life.log.sync().unwrap();
+        let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+        modelled.append_group(20 + seed as usize % 10, 100);
+        modelled.log.sync().unwrap();
         disk.set_space(Some(used(&disk) + seed * 37));
-        while life.append(100).is_ok() {}
+        while modelled.append(100).is_ok() {}
         disk.crash();
         // The data that an open rewrites needs no additional space.
-        let mut life = life.reopen(None).unwrap();
-        while life.append(100).is_ok() {}
+        let mut modelled = modelled.reopen(None).unwrap();
+        while modelled.append(100).is_ok() {}
         disk.set_space(None);
-        life.append_group(30, 100);
-        life.log.sync().unwrap();
-        life.reopen(None).unwrap().check_all_reads();
+        modelled.append_group(30, 100);
+        modelled.log.sync().unwrap();
+        modelled.reopen(None).unwrap().check_all_reads();
     }
 }
 
@@ -367,33 +367,33 @@ fn a_log_recovers_from_a_crash_on_a_full_disk() {
 fn the_log_leaves_the_reserve_free() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { reserve_bytes: 5_000, ..small_config() };
-    let mut life = Life::open(&disk, config, None).unwrap();
+    let mut modelled = ModelledLog::open(&disk, config, None).unwrap();
     disk.set_space(Some(used(&disk) + 20_000));
-    while life.append(100).is_ok() {}
+    while modelled.append(100).is_ok() {}
     let free = disk.free_bytes().unwrap();
     assert!((5_000..5_300).contains(&free), "{free}");
-    assert!(!life.log.has_room(100, &ChainHeads::default()).unwrap());
+    assert!(!modelled.log.has_room(100, &ChainHeads::default()).unwrap());
     // Removing segments needs no free space. Every member has their contents, so no reader needs them.
-    let end = life.log.sync().unwrap();
-    life.log.remove_segments_before(end).unwrap();
-    life.append_group(10, 100);
+    let end = modelled.log.sync().unwrap();
+    modelled.log.remove_segments_before(end).unwrap();
+    modelled.append_group(10, 100);
     assert!(disk.free_bytes().unwrap() >= 5_000);
-    life.log.sync().unwrap();
+    modelled.log.sync().unwrap();
 }
 
 #[test]
 fn a_sync_neither_creates_nor_extends_a_file() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
     for group in 1..60 {
-        life.append_group(group, 90);
+        modelled.append_group(group, 90);
         let before = used(&disk);
         disk.set_space(Some(0));
-        life.log.sync().unwrap();
+        modelled.log.sync().unwrap();
         disk.set_space(None);
         assert_eq!(used(&disk), before);
     }
-    life.check_all_reads();
+    modelled.check_all_reads();
 }
 
 #[test]
@@ -412,9 +412,9 @@ fn a_log_of_another_version_is_left_alone() {
 #[test]
 fn a_partially_written_header_is_not_mistaken_for_another_version() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(30, 100);
-    let end = life.log.sync().unwrap();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(30, 100);
+    let end = modelled.log.sync().unwrap();
     let next = format::segment_name(end.segment + 1);
     let mut header = disk.contents(&format::segment_name(end.segment)).unwrap();
     header.truncate(11);
@@ -423,25 +423,25 @@ fn a_partially_written_header_is_not_mistaken_for_another_version() {
     disk.damage(&next, |bytes| bytes.clone_from(&header));
     let inspected = LogInspection::new(disk.clone(), None).unwrap().last().unwrap().unwrap();
     assert!(matches!(inspected, Inspected::End { unborn_segment: Some(number), .. } if number == end.segment + 1));
-    let life = life.reopen(None).unwrap();
-    assert_eq!((life.recovery.removed_segment, life.log.durable_end()), (Some(end.segment + 1), end));
+    let modelled = modelled.reopen(None).unwrap();
+    assert_eq!((modelled.recovery.removed_segment, modelled.log.durable_end()), (Some(end.segment + 1), end));
 }
 
 #[test]
 fn a_small_segment_allocates_no_more_than_its_size() {
     let disk = SimulatedDisk::new(1, 512);
     let config = LogConfig { segment_bytes: 10_000, ..LogConfig::default() };
-    let mut life = Life::open(&disk, config, None).unwrap();
+    let mut modelled = ModelledLog::open(&disk, config, None).unwrap();
     for _ in 0..30 {
-        life.append_group(10, 100);
-        life.log.sync().unwrap();
+        modelled.append_group(10, 100);
+        modelled.log.sync().unwrap();
     }
     let lengths: Vec<usize> = disk.list().unwrap().iter().map(|name| disk.contents(name).unwrap().len()).collect();
     assert!(lengths.len() > 3 && lengths.iter().all(|length| *length == 10_000), "{lengths:?}");
     // A frame that is longer than a segment has one of its own.
-    life.append(20_000).unwrap();
-    life.log.sync().unwrap();
-    life.check_all_reads();
+    modelled.append(20_000).unwrap();
+    modelled.log.sync().unwrap();
+    modelled.check_all_reads();
 }
 
 #[test]
@@ -450,10 +450,10 @@ fn other_files_in_the_directory_are_left_alone() {
     for name in ["checkpoint.toml", "1.log", "0000000007.log.bak"] {
         disk.damage(name, |bytes| bytes.extend(b"something"));
     }
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(100, 100);
-    life.log.sync().unwrap();
-    life.reopen(None).unwrap().check_all_reads();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(100, 100);
+    modelled.log.sync().unwrap();
+    modelled.reopen(None).unwrap().check_all_reads();
     assert_eq!(disk.contents("1.log").as_deref(), Some(&b"something"[..]));
 }
 
@@ -461,23 +461,23 @@ fn other_files_in_the_directory_are_left_alone() {
 fn the_salt_stays_with_the_log() {
     let disk = SimulatedDisk::new(1, 512);
     let salted = |salt| LogConfig { salt, ..small_config() };
-    let mut life = Life::open(&disk, salted(77), None).unwrap();
-    life.append_group(50, 100);
-    life.log.sync().unwrap();
-    let mut life = Life::reopen_with(life, salted(78), None).unwrap();
-    life.append_group(50, 100);
-    life.log.sync().unwrap();
-    life.reopen(None).unwrap().check_all_reads();
+    let mut modelled = ModelledLog::open(&disk, salted(77), None).unwrap();
+    modelled.append_group(50, 100);
+    modelled.log.sync().unwrap();
+    let mut modelled = ModelledLog::reopen_with(modelled, salted(78), None).unwrap();
+    modelled.append_group(50, 100);
+    modelled.log.sync().unwrap();
+    modelled.reopen(None).unwrap().check_all_reads();
 }
 
 #[test]
 fn an_inspection_reports_everything_and_changes_nothing() {
     let disk = SimulatedDisk::new(1, 512);
     assert_eq!(LogInspection::new(disk.clone(), None).unwrap().count(), 0);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.append_group(60, 100);
-    let end = life.log.sync().unwrap();
-    let segments = life.log.segments();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.append_group(60, 100);
+    let end = modelled.log.sync().unwrap();
+    let segments = modelled.log.segments();
     let counts = disk.counts();
     let found: Vec<_> = LogInspection::new(disk.clone(), Some(end)).unwrap().map(Result::unwrap).collect();
     assert_eq!(disk.counts(), counts);
@@ -502,8 +502,8 @@ fn an_inspection_reports_everything_and_changes_nothing() {
 #[test]
 fn a_reader_follows_the_appender_from_another_thread() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    let (reader, mut next) = (life.log.reader(), life.log.durable_end());
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    let (reader, mut next) = (modelled.log.reader(), modelled.log.durable_end());
     let read = std::thread::scope(|scope| {
         let follower = scope.spawn(move || {
             let mut read = Vec::new();
@@ -515,12 +515,12 @@ fn a_reader_follows_the_appender_from_another_thread() {
             read
         });
         for _ in 0..200 {
-            life.append_group(10, 100);
-            life.log.sync().unwrap();
+            modelled.append_group(10, 100);
+            modelled.log.sync().unwrap();
         }
         follower.join().unwrap()
     });
-    assert!(read.iter().eq(life.frames.iter().map(|(_, write_set)| write_set)));
+    assert!(read.iter().eq(modelled.frames.iter().map(|(_, write_set)| write_set)));
 }
 
 #[test]
@@ -535,19 +535,19 @@ fn it_works_in_a_real_directory() -> io::Result<()> {
     let files = Directory::open(temporary.path().join("log"))?;
     let config =
         LogConfig { segment_bytes: 64 << 10, allocate_bytes: 16 << 10, tail_bytes_max: 10_000, ..LogConfig::default() };
-    let mut life = Life::open(&files, config.clone(), None).unwrap();
+    let mut modelled = ModelledLog::open(&files, config.clone(), None).unwrap();
     for _ in 0..20 {
-        life.append_group(64, 170);
-        life.log.sync().unwrap();
+        modelled.append_group(64, 170);
+        modelled.log.sync().unwrap();
     }
-    life.check_all_reads();
-    let end = life.log.durable_end();
-    let mut life = life.reopen(Some(end)).unwrap();
-    assert_eq!(life.log.durable_end(), end);
-    life.append_group(64, 170);
-    let end = life.log.sync().unwrap();
-    life.check_all_reads();
-    life.log.remove_segments_before(end).unwrap();
+    modelled.check_all_reads();
+    let end = modelled.log.durable_end();
+    let mut modelled = modelled.reopen(Some(end)).unwrap();
+    assert_eq!(modelled.log.durable_end(), end);
+    modelled.append_group(64, 170);
+    let end = modelled.log.sync().unwrap();
+    modelled.check_all_reads();
+    modelled.log.remove_segments_before(end).unwrap();
     assert_eq!(files.list()?, [format::segment_name(end.segment)]);
     assert_eq!(Log::open(files.clone(), config, Some(end)).unwrap().0.durable_end(), end);
 

@@ -14,7 +14,7 @@ use polyarch_protocol::{ChainHeads, LogPosition, LogReadError, LogSource};
 
 use crate::files::{Directory, Files};
 use crate::log::{Log, LogConfig, LogError, LogInspection, LogReader};
-use crate::marks::{read_mark, write_mark};
+use crate::markers::{read_mark, write_mark};
 
 /// The salvage's directory within a data directory.
 pub(crate) const SALVAGE: &str = "salvage";

@@ -22,7 +22,7 @@ mod layout;
 mod memory;
 mod run_files;
 mod sled;
-mod watch;
+mod watchdog;
 
 use std::borrow::{Borrow, Cow};
 use std::collections::BTreeSet;

@@ -10,7 +10,7 @@ use super::Store;
 use crate::checkpointer::Checkpointer;
 use crate::files::{Files, is_full};
 use crate::log::LogError;
-use crate::marks::{CHECKPOINT, write_mark};
+use crate::markers::{CHECKPOINT, write_mark};
 use crate::snapshot::merge::{Adopted, JoinError, JoinJob, Joined, RetiredState};
 use crate::snapshot::{SnapshotError, SnapshotReceiver};
 use crate::state::{StateError, StateStore};

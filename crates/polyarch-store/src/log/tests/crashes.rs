@@ -7,7 +7,7 @@ use bytes::Bytes;
 use polyarch_protocol::LogPosition;
 use proptest::prelude::*;
 
-use super::life::{Life, small_config};
+use super::model::{ModelledLog, small_config};
 use crate::files::simulated::{SimulatedDisk, SplitMix64};
 use crate::log::{LogConfig, LogError};
 
@@ -55,26 +55,26 @@ impl CrashTest {
 
     fn run(mut self, lives: u64) -> Result<(), Broken> {
         for _ in 0..lives {
-            let life = self.open()?;
-            self.live(life);
+            let modelled = self.open()?;
+            self.live(modelled);
             self.end_life();
         }
-        let life = self.open()?;
-        life.check_all_reads();
+        let modelled = self.open()?;
+        modelled.check_all_reads();
         let twice = self.open()?;
-        match twice.frames == life.frames && twice.recovery.discarded_bytes == 0 {
+        match twice.frames == modelled.frames && twice.recovery.discarded_bytes == 0 {
             true => Ok(()),
-            false => Err(format!("opened twice, {:?} is not {:?}", twice.recovery, life.recovery)),
+            false => Err(format!("opened twice, {:?} is not {:?}", twice.recovery, modelled.recovery)),
         }
     }
 
     /// Opens the log, possibly after attempts that a power failure interrupts, and compares it with the model.
-    fn open(&mut self) -> Result<Life<SimulatedDisk>, Broken> {
+    fn open(&mut self) -> Result<ModelledLog<SimulatedDisk>, Broken> {
         while self.random.below(4) == 0 {
             self.disk.stop_after(self.random.below(8));
-            let opened = Life::open(&self.disk, self.config.clone(), self.known_synced);
-            if let Ok(life) = &opened {
-                self.compare(life)?;
+            let opened = ModelledLog::open(&self.disk, self.config.clone(), self.known_synced);
+            if let Ok(modelled) = &opened {
+                self.compare(modelled)?;
             }
             if let Err(error @ (LogError::Damaged(_) | LogError::Version { .. })) = opened {
                 return Err(error.to_string());
@@ -83,18 +83,19 @@ impl CrashTest {
         }
         self.disk.restart();
         self.lives += 1;
-        let life = Life::open(&self.disk, self.config.clone(), self.known_synced).map_err(|error| error.to_string())?;
-        self.compare(&life)?;
-        Ok(life.numbered(self.lives))
+        let modelled =
+            ModelledLog::open(&self.disk, self.config.clone(), self.known_synced).map_err(|error| error.to_string())?;
+        self.compare(&modelled)?;
+        Ok(modelled.numbered(self.lives))
     }
 
-    fn compare(&mut self, life: &Life<SimulatedDisk>) -> Result<(), Broken> {
-        let first = &life.log.segments()[0];
+    fn compare(&mut self, modelled: &ModelledLog<SimulatedDisk>) -> Result<(), Broken> {
+        let first = &modelled.log.segments()[0];
         if first.number > self.kept.segment.max(1) {
             return Err(format!("segment {} is the first, {} was to be kept", first.number, self.kept));
         }
         self.durable.retain(|(end, _)| end.segment >= first.number);
-        let (held, owed) = (&life.frames, self.durable.len());
+        let (held, owed) = (&modelled.frames, self.durable.len());
         if held.len() < owed || held[..owed] != self.durable {
             return Err(format!("durable was {:?}, the log holds {:?}", self.durable.last(), held.last()));
         }
@@ -108,7 +109,7 @@ impl CrashTest {
     }
 
     /// Appends, syncs and removes until something fails or the step limit is reached.
-    fn live(&mut self, mut life: Life<SimulatedDisk>) {
+    fn live(&mut self, mut modelled: ModelledLog<SimulatedDisk>) {
         let fault = self.random.below(6);
         match fault {
             0 => self.disk.stop_after(self.random.below(60)),
@@ -120,8 +121,8 @@ impl CrashTest {
         for _ in 0..self.random.below(30) {
             // With frames of equal length, old and new frames begin at the same offsets.
             let bytes = if self.random.below(4) > 0 { 60 } else { self.random.below(900) as usize };
-            let appended = (0..self.random.below(12)).try_for_each(|_| life.append(bytes));
-            self.staged = life.frames[self.durable.len()..].to_vec();
+            let appended = (0..self.random.below(12)).try_for_each(|_| modelled.append(bytes));
+            self.staged = modelled.frames[self.durable.len()..].to_vec();
             match appended {
                 Err(LogError::Full { .. }) if self.random.below(4) == 0 => self.disk.set_space(None),
                 Ok(()) | Err(LogError::Full { .. }) => {}
@@ -130,24 +131,24 @@ impl CrashTest {
             if self.random.below(8) == 0 {
                 break;
             }
-            let synced = life.log.sync();
+            let synced = modelled.log.sync();
             assert!(synced.is_ok() || fault != DISK_FULL, "{synced:?} on a disk that is only full");
             let Ok(end) = synced else { break };
             self.durable.append(&mut self.staged);
             if self.random.below(6) == 0 {
                 self.known_synced = Some(end);
             }
-            if self.random.below(10) == 0 && !self.remove(&mut life, end) {
+            if self.random.below(10) == 0 && !self.remove(&mut modelled, end) {
                 break;
             }
         }
         self.disk.set_space(None);
     }
 
-    fn remove(&mut self, life: &mut Life<SimulatedDisk>, end: LogPosition) -> bool {
+    fn remove(&mut self, modelled: &mut ModelledLog<SimulatedDisk>, end: LogPosition) -> bool {
         self.kept =
             LogPosition { segment: end.segment.saturating_sub(self.random.below(3)).max(self.kept.segment), offset: 0 };
-        life.log.remove_segments_before(self.kept).is_ok()
+        modelled.log.remove_segments_before(self.kept).is_ok()
     }
 
     fn end_life(&mut self) {
@@ -180,22 +181,22 @@ fn a_crash_at_any_moment_of_an_opening_loses_nothing() {
         for moment in 0..12 {
             let disk = SimulatedDisk::new(seed, 512);
             disk.stop_after(moment);
-            drop(Life::open(&disk, small_config(), None));
+            drop(ModelledLog::open(&disk, small_config(), None));
             disk.crash();
-            let mut life = Life::open(&disk, small_config(), None).unwrap();
-            assert_eq!(life.frames, []);
-            life.append_group(10, 100);
-            life.log.sync().unwrap();
-            let durable = life.frames.clone();
-            life.append_group(30, 100);
+            let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+            assert_eq!(modelled.frames, []);
+            modelled.append_group(10, 100);
+            modelled.log.sync().unwrap();
+            let durable = modelled.frames.clone();
+            modelled.append_group(30, 100);
             disk.stop_after(seed % 7);
-            drop(life.log.sync());
+            drop(modelled.log.sync());
             disk.crash();
             disk.stop_after(moment);
-            drop(Life::open(&disk, small_config(), None));
+            drop(ModelledLog::open(&disk, small_config(), None));
             disk.crash();
-            let again = Life::open(&disk, small_config(), None).unwrap();
-            assert!(again.frames.starts_with(&durable) && life.frames.starts_with(&again.frames));
+            let again = ModelledLog::open(&disk, small_config(), None).unwrap();
+            assert!(again.frames.starts_with(&durable) && modelled.frames.starts_with(&again.frames));
         }
     }
 }

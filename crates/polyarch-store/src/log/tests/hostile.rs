@@ -6,20 +6,20 @@ use bytes::Bytes;
 use polyarch_protocol::{ChainHeads, LogPosition, LogReadError, LogSource};
 use proptest::prelude::*;
 
-use super::life::{Life, small_config};
+use super::model::{ModelledLog, small_config};
 use crate::files::simulated::SimulatedDisk;
 use crate::log::format::{SEGMENT_HEADER_BYTES, encode_frame, segment_name};
 use crate::log::{Log, LogError, LogInspection, salvage};
 
 /// A log of several segments, all of it synced.
-fn written(seed: u64) -> (SimulatedDisk, Life<SimulatedDisk>) {
+fn written(seed: u64) -> (SimulatedDisk, ModelledLog<SimulatedDisk>) {
     let disk = SimulatedDisk::new(seed, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
     for group in 0..30 {
-        life.append_group(1 + (seed as usize + group) % 5, 60 + group);
-        life.log.sync().unwrap();
+        modelled.append_group(1 + (seed as usize + group) % 5, 60 + group);
+        modelled.log.sync().unwrap();
     }
-    (disk, life)
+    (disk, modelled)
 }
 
 /// The contents of an opened log. An error of the reader counts as an error.
@@ -83,12 +83,12 @@ proptest! {
     /// With a checkpoint at the end, no change to the files causes silent data loss.
     #[test]
     fn data_known_as_synced_is_returned_or_reported_missing(seed in 0..8u64, mutations in prop::collection::vec(mutations(), 1..4)) {
-        let (disk, life) = written(seed);
+        let (disk, modelled) = written(seed);
         mutations.iter().for_each(|mutation| mutation.apply(&disk));
         // Missing leading segments may have been removed on purpose. Only the store's marker file records that.
-        if let Ok(frames) = opened(&disk, Some(life.log.durable_end())) {
-            prop_assert!(life.frames.ends_with(&frames));
-            let segments_lost = life.frames.len() != frames.len();
+        if let Ok(frames) = opened(&disk, Some(modelled.log.durable_end())) {
+            prop_assert!(modelled.frames.ends_with(&frames));
+            let segments_lost = modelled.frames.len() != frames.len();
             prop_assert!(!segments_lost || mutations.iter().any(|m| matches!(m, Mutation::Lose(_))));
         }
     }
@@ -96,14 +96,14 @@ proptest! {
     /// Without a checkpoint the log is allowed to end early, but never contains data that was not written.
     #[test]
     fn a_damaged_log_opens_as_a_part_of_itself_or_not(seed in 0..8u64, mutations in prop::collection::vec(mutations(), 1..4)) {
-        let (disk, life) = written(seed);
+        let (disk, modelled) = written(seed);
         mutations.iter().for_each(|mutation| mutation.apply(&disk));
         let inspected: Result<Vec<_>, _> = LogInspection::new(disk.clone(), None).and_then(Iterator::collect);
         let frames = opened(&disk, None);
         prop_assert_eq!(inspected.is_ok(), frames.is_ok());
         if let Ok(frames) = frames {
-            let begins = frames.first().and_then(|first| life.frames.iter().position(|frame| frame == first));
-            prop_assert!(frames.is_empty() || life.frames[begins.unwrap()..].starts_with(&frames));
+            let begins = frames.first().and_then(|first| modelled.frames.iter().position(|frame| frame == first));
+            prop_assert!(frames.is_empty() || modelled.frames[begins.unwrap()..].starts_with(&frames));
             prop_assert_eq!(opened(&disk, None), Ok(frames));
         }
     }
@@ -123,13 +123,13 @@ proptest! {
 /// Flips each bit of each synced frame before the last group. Later frames prove that it was synced.
 #[test]
 fn a_flipped_bit_before_the_last_group_is_always_damage() {
-    let (disk, life) = written(3);
-    let last_group = life.frames[life.frames.len() - 6].0;
+    let (disk, modelled) = written(3);
+    let last_group = modelled.frames[modelled.frames.len() - 6].0;
     let names: Vec<_> = (1..=last_group.segment).map(segment_name).collect();
     let originals: Vec<_> = names.iter().map(|name| disk.contents(name).unwrap()).collect();
     for (index, name) in names.iter().enumerate() {
         let number = index as u64 + 1;
-        let end = life.log.segments()[index].end.offset.min(if number == last_group.segment {
+        let end = modelled.log.segments()[index].end.offset.min(if number == last_group.segment {
             last_group.offset
         } else {
             u64::MAX
@@ -138,7 +138,7 @@ fn a_flipped_bit_before_the_last_group_is_always_damage() {
             disk.damage(name, |bytes| bytes[at] ^= 1 << (at % 8));
             match opened(&disk, None) {
                 // The bit is in the padding after a write set or header, which has no meaning.
-                Ok(frames) => assert_eq!(frames, life.frames, "{name} byte {at}"),
+                Ok(frames) => assert_eq!(frames, modelled.frames, "{name} byte {at}"),
                 Err(error) => assert!(error.contains("damaged") || error.contains("version"), "{error}"),
             }
             disk.damage(name, |bytes| bytes.clone_from(&originals[index]));
@@ -156,8 +156,8 @@ fn a_missing_segment_is_damage() {
 
 #[test]
 fn a_lost_end_is_damage_when_the_checkpoint_knows_of_it() {
-    let (disk, life) = written(1);
-    let end = life.log.durable_end();
+    let (disk, modelled) = written(1);
+    let end = modelled.log.durable_end();
     let last = segment_name(end.segment);
     disk.damage(&last, |bytes| bytes[end.offset as usize - 20] ^= 1);
     let before = disk.contents(&last);
@@ -183,8 +183,8 @@ fn a_lost_end_is_damage_when_the_checkpoint_knows_of_it() {
 #[test]
 fn a_value_that_looks_like_a_frame_is_no_evidence() {
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    let at = life.log.durable_end();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    let at = modelled.log.durable_end();
     let claims = LogPosition { segment: 9, offset: 8 };
     let forge = |salt| {
         let mut value = vec![0; 8];
@@ -192,35 +192,35 @@ fn a_value_that_looks_like_a_frame_is_no_evidence() {
         encode_frame(&mut value, b"forged", inner, claims, 0, salt);
         value
     };
-    life.log.append(&forge(0), &Default::default()).unwrap();
-    life.log.sync().unwrap();
+    modelled.log.append(&forge(0), &Default::default()).unwrap();
+    modelled.log.sync().unwrap();
     let torn = |bytes: &mut Vec<u8>| bytes[at.offset as usize] ^= 1;
     disk.damage(&segment_name(1), torn);
     assert_eq!(opened(&disk, None), Ok(Vec::new()));
 
     // With the correct salt the value would be trusted, which is why the salt exists.
     let disk = SimulatedDisk::new(1, 512);
-    let mut life = Life::open(&disk, small_config(), None).unwrap();
-    life.log.append(&forge(small_config().salt), &Default::default()).unwrap();
-    life.log.sync().unwrap();
+    let mut modelled = ModelledLog::open(&disk, small_config(), None).unwrap();
+    modelled.log.append(&forge(small_config().salt), &Default::default()).unwrap();
+    modelled.log.sync().unwrap();
     disk.damage(&segment_name(1), torn);
     assert!(opened(&disk, None).is_err());
 }
 
 #[test]
 fn a_reader_reports_where_a_file_is_damaged() {
-    let (disk, life) = written(1);
-    let segments = life.log.segments();
+    let (disk, modelled) = written(1);
+    let segments = modelled.log.segments();
     let at = segments[1].start;
     disk.damage(&segment_name(2), |bytes| bytes[at.offset as usize + 45] ^= 1);
-    let reader = life.log.reader();
+    let reader = modelled.log.reader();
     let read = reader.read(at, 1);
     assert!(matches!(read, Err(LogReadError::Damaged { position, .. }) if position == at), "{read:?}");
     // The frames before the damage are returned first.
     let batch = reader.read(segments[0].start, usize::MAX).unwrap();
     assert!(!batch.write_sets.is_empty());
     assert!(reader.read(batch.next, 1).is_err());
-    let told = || life.log.published.lock().damage_logged.iter().copied().collect::<Vec<_>>();
+    let told = || modelled.log.published.lock().damage_logged.iter().copied().collect::<Vec<_>>();
     assert_eq!(told(), [at], "it is logged once");
     disk.lose(&segment_name(1));
     assert!(matches!(reader.read(segments[0].start, 1), Err(LogReadError::Damaged { .. })));

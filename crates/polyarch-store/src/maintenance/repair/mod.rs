@@ -34,7 +34,7 @@ use crate::host::HostFault;
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{LogError, LogSalvaged};
 use crate::maintenance::salvage::SALVAGE;
-use crate::marks::{CHECKPOINT, LOG_BEGINS, READY, REPAIR, is_unfinished};
+use crate::markers::{CHECKPOINT, LOG_BEGINS, READY, REPAIR, is_unfinished};
 use crate::state::{Checkpoint, STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::LOG;
 pub use rebuild::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};

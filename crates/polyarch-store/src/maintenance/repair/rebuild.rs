@@ -12,7 +12,7 @@ use super::{Parting, RepairError, RepairReport};
 use crate::files::Files;
 use crate::log::{Log, LogConfig, LogSalvaged, salvage};
 use crate::maintenance::salvage::{SALVAGE, SalvageWriter};
-use crate::marks::{CHECKPOINT, LOG_BEGINS, write_log_begins, write_mark};
+use crate::markers::{CHECKPOINT, LOG_BEGINS, write_log_begins, write_mark};
 use crate::open::would_recur;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest};
 use crate::store::LOG;

@@ -8,7 +8,7 @@ use polyarch_protocol::{ChainHead, LogPosition, WriteSet};
 use super::{VerifyError, existing};
 use crate::lock::DirectoryLock;
 use crate::log::{Inspected, LogError, LogInspection};
-use crate::marks::read_mark;
+use crate::markers::read_mark;
 
 /// A write set in a log, for inspection.
 #[derive(Debug, Clone, PartialEq, Eq)]

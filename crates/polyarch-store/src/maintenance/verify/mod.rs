@@ -24,7 +24,7 @@ use crate::files::{Directory, Files};
 use crate::host::HostFault;
 use crate::lock::{DirectoryLock, LockError};
 use crate::maintenance::salvage::{SALVAGE, Salvage};
-use crate::marks::{self, CHECKPOINT, MarkError, read_log_begins, read_mark};
+use crate::markers::{self, CHECKPOINT, MarkError, read_log_begins, read_mark};
 use crate::snapshot::{INCOMING, SnapshotError, SnapshotProgress, inspect};
 use crate::state::{STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::{LOG, SNAPSHOT, StoreFiles};
@@ -175,7 +175,7 @@ pub fn verify(directory: &Path, config: &VerifyConfig) -> Result<VerifyReport, V
         let what = format!("{what}; `polyarch repair` keeps the intact write sets");
         report.problems.push(Problem { place: "salvage".into(), what });
     }
-    if marks::is_unfinished(directory).map_err(|source| unreadable(marks::REPAIR, source))? {
+    if markers::is_unfinished(directory).map_err(|source| unreadable(markers::REPAIR, source))? {
         let what = "it was interrupted; run `polyarch repair` again to complete it";
         report.problems.insert(0, Problem { place: "repair".into(), what: what.into() });
     }

@@ -55,7 +55,7 @@ use crate::state::directory::caught;
 use crate::state::health::Health;
 use crate::state::layout::{Layout, RECORD_PREFIX};
 use crate::state::run_files::{Pointer, RUNS, RunFiles, RunWriter, is_long_run, is_of_a_run};
-use crate::state::watch::{Beat, Watch};
+use crate::state::watchdog::{Beat, Watchdog};
 use crate::state::{
     BatchEntry, Checkpoint, Pace, ScanBudget, ScanPage, ScanRange, StateConfig, StateError, StateStore, WeightVisitor,
 };
@@ -87,7 +87,7 @@ pub(super) struct SledState {
     /// Whether some run files may be unused, because runs were removed or a crash left unreferenced files.
     may_reclaim: AtomicBool,
     health: Health,
-    watch: Arc<Watch>,
+    watchdog: Arc<Watchdog>,
 }
 
 struct Handles {
@@ -113,13 +113,13 @@ struct Handle {
 struct BorrowedHandle<'a> {
     tree: &'a Tree,
     beat: &'a Beat,
-    watch: &'a Watch,
+    watchdog: &'a Watchdog,
 }
 
 impl BorrowedHandle<'_> {
     /// Begins a step, which is an operation on one or a few records.
     fn step(&self) -> &Tree {
-        self.watch.step(self.beat);
+        self.watchdog.step(self.beat);
         self.tree
     }
 
@@ -183,7 +183,7 @@ impl SledState {
             may_reclaim: AtomicBool::new(true),
             handles: Some(Handles { db: Mutex::new(db), idle: Mutex::default() }),
             health: Health::of(dir),
-            watch: Watch::begin(dir.to_path_buf(), config.open_timeout),
+            watchdog: Watchdog::begin(dir.to_path_buf(), config.open_timeout),
         })
     }
 
@@ -191,15 +191,15 @@ impl SledState {
     /// open.
     fn with_tree<T>(&self, work: impl FnOnce(&BorrowedHandle<'_>) -> Result<T, StateError>) -> Result<T, StateError> {
         self.health.check_read()?;
-        if self.watch.is_stuck() {
-            return Err(StateError::Hung(self.watch.timeout()));
+        if self.watchdog.is_stuck() {
+            return Err(StateError::Hung(self.watchdog.timeout()));
         }
         let handles = self.handles();
         let idle = handles.idle.lock().pop();
-        let new = || Handle { tree: Box::new(Tree::clone(&handles.db.lock())), beat: self.watch.beat() };
+        let new = || Handle { tree: Box::new(Tree::clone(&handles.db.lock())), beat: self.watchdog.beat() };
         let handle = idle.unwrap_or_else(new);
         handle.beat.enter();
-        let lent = BorrowedHandle { tree: &handle.tree, beat: &handle.beat, watch: &self.watch };
+        let lent = BorrowedHandle { tree: &handle.tree, beat: &handle.beat, watchdog: &self.watchdog };
         let result = caught(|| work(&lent));
         handle.beat.leave();
         handles.idle.lock().push(handle);
@@ -376,7 +376,7 @@ impl StateStore for SledState {
     }
 
     fn failure(&self) -> Option<StateError> {
-        let hung = || self.watch.is_stuck().then(|| StateError::Hung(self.watch.timeout()));
+        let hung = || self.watchdog.is_stuck().then(|| StateError::Hung(self.watchdog.timeout()));
         self.health.check_write().err().or_else(hung)
     }
 
@@ -396,7 +396,7 @@ impl StateStore for SledState {
 impl Drop for SledState {
     fn drop(&mut self) {
         let handles = self.handles.take();
-        if self.health.has_failed() || self.watch.is_stuck() {
+        if self.health.has_failed() || self.watchdog.is_stuck() {
             // The last handle would flush, and abort the process when that fails.
             mem::forget(handles);
             return;

@@ -270,7 +270,7 @@ pub(crate) struct LogEnd {
 }
 
 /// A scan of the frames of a log.
-pub(crate) struct Walk<F: Files> {
+pub(crate) struct LogScan<F: Files> {
     files: F,
     segments: Vec<Segment>,
     salt: u32,
@@ -289,7 +289,7 @@ pub(crate) struct Walk<F: Files> {
     leap: bool,
 }
 
-impl<F: Files> Walk<F> {
+impl<F: Files> LogScan<F> {
     /// Begins at the start of the segment that holds `from`, or of the first.
     pub(crate) fn new(
         files: F,

@@ -23,7 +23,7 @@ pub(super) fn small_config() -> LogConfig {
 }
 
 /// One process with a log, and the frames that it appended, saw reported as durable, and must find again.
-pub(super) struct Life<F: Files> {
+pub(super) struct ModelledLog<F: Files> {
     pub(super) log: Log<F>,
     pub(super) recovery: Recovery,
     files: F,
@@ -38,10 +38,10 @@ pub(super) struct Life<F: Files> {
     forgotten: u64,
 }
 
-impl<F: Files> Life<F> {
+impl<F: Files> ModelledLog<F> {
     pub(super) fn open(files: &F, config: LogConfig, known_synced: Option<LogPosition>) -> Result<Self, LogError> {
         let (log, recovery) = Log::open(files.clone(), config.clone(), known_synced)?;
-        let mut life = Self {
+        let mut modelled = Self {
             start: log.segments()[0].start,
             heads: ChainHeads::clone(&log.segments()[0].heads),
             forgotten: log.segments()[0].heads.applied().write_sets(),
@@ -52,13 +52,13 @@ impl<F: Files> Life<F> {
             number: 0,
             frames: Vec::new(),
         };
-        life.frames = life.replayed().expect("what an opened log holds can be read");
-        for (_, write_set) in &life.frames {
-            let seq = life.heads.applied().seq(ORIGIN) + 1;
-            life.heads.extend(Dot::new(ORIGIN, seq), write_set);
+        modelled.frames = modelled.replayed().expect("what an opened log holds can be read");
+        for (_, write_set) in &modelled.frames {
+            let seq = modelled.heads.applied().seq(ORIGIN) + 1;
+            modelled.heads.extend(Dot::new(ORIGIN, seq), write_set);
         }
-        assert_eq!(life.recovery.end, life.log.durable_end());
-        Ok(life)
+        assert_eq!(modelled.recovery.end, modelled.log.durable_end());
+        Ok(modelled)
     }
 
     pub(super) fn reopen(self, known_synced: Option<LogPosition>) -> Result<Self, LogError> {
@@ -67,9 +67,9 @@ impl<F: Files> Life<F> {
     }
 
     pub(super) fn reopen_with(self, config: LogConfig, known_synced: Option<LogPosition>) -> Result<Self, LogError> {
-        let mut life = Self::open(&self.files, config, known_synced)?;
-        life.number = self.number + 1;
-        Ok(life)
+        let mut modelled = Self::open(&self.files, config, known_synced)?;
+        modelled.number = self.number + 1;
+        Ok(modelled)
     }
 
     /// Sets the process number, so that it writes different bytes.

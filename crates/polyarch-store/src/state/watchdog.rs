@@ -1,3 +1,5 @@
+//! The detection of reads of a state store that never end.
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -14,7 +16,7 @@ use crate::host::CpuClock;
 /// A thread counts ticks. Each step records the tick at which it began, and its end. A step that lasts several ticks is
 /// stuck. It cannot be cancelled, but later operations are rejected. The state store is marked as damaged only if the
 /// step also keeps using the CPU: a step that waits has met a stalled disk.
-pub(super) struct Watch {
+pub(super) struct Watchdog {
     dir: PathBuf,
     timeout: Duration,
     /// At least 1.
@@ -53,18 +55,18 @@ const STEP_CPU_MIN: Duration = Duration::from_secs(1);
 /// The approximate number of ticks that a step may take.
 const TICKS_MAX: u64 = 8;
 
-impl Watch {
+impl Watchdog {
     /// Watches the state store in `dir` until the watchdog is dropped. If no thread can be started, nothing is watched.
     pub(super) fn begin(dir: PathBuf, timeout: Duration) -> Arc<Self> {
         let (tick, beats, is_stuck) = (AtomicU64::new(1), Mutex::default(), AtomicBool::new(false));
-        let watch = Arc::new(Self { dir, timeout, tick, beats, is_stuck });
-        let watched = Arc::downgrade(&watch);
+        let watchdog = Arc::new(Self { dir, timeout, tick, beats, is_stuck });
+        let watched = Arc::downgrade(&watchdog);
         let spawned = thread::Builder::new().name("state-watch".into()).spawn(move || {
             let pause = timeout / TICKS_MAX as u32;
             loop {
                 thread::sleep(pause);
                 match watched.upgrade() {
-                    Some(watch) if watch.count_tick() => {}
+                    Some(watchdog) if watchdog.count_tick() => {}
                     _ => return,
                 }
             }
@@ -72,7 +74,7 @@ impl Watch {
         if let Err(error) = spawned {
             tracing::warn!(%error, "cannot start the state store's watchdog thread");
         }
-        watch
+        watchdog
     }
 
     pub(super) fn is_stuck(&self) -> bool {
@@ -151,28 +153,28 @@ mod tests {
     #[test]
     fn a_step_that_waits_is_stuck_but_no_damage() {
         let dir = tempfile::tempdir().unwrap();
-        let watch = Watch::begin(dir.path().into(), Duration::from_secs(3_600));
-        let (idle, stepping) = (watch.beat(), watch.beat());
-        watch.step(&idle);
+        let watchdog = Watchdog::begin(dir.path().into(), Duration::from_secs(3_600));
+        let (idle, stepping) = (watchdog.beat(), watchdog.beat());
+        watchdog.step(&idle);
         idle.leave();
         stepping.enter();
         for _ in 0..20 * TICKS_MAX {
-            watch.step(&stepping);
-            watch.count_tick();
+            watchdog.step(&stepping);
+            watchdog.count_tick();
         }
-        assert!(!watch.is_stuck());
-        assert!((0..=TICKS_MAX).all(|_| watch.count_tick()));
-        assert!(watch.is_stuck() && !dir.path().join("DAMAGED").exists());
+        assert!(!watchdog.is_stuck());
+        assert!((0..=TICKS_MAX).all(|_| watchdog.count_tick()));
+        assert!(watchdog.is_stuck() && !dir.path().join("DAMAGED").exists());
     }
 
     #[test]
     #[cfg(target_os = "linux")]
     fn a_step_that_loops_is_damage() {
         let dir = tempfile::tempdir().unwrap();
-        let watch = Watch::begin(dir.path().into(), Duration::from_millis(100));
-        let (beat, started) = (watch.beat(), std::time::Instant::now());
+        let watchdog = Watchdog::begin(dir.path().into(), Duration::from_millis(100));
+        let (beat, started) = (watchdog.beat(), std::time::Instant::now());
         beat.enter();
-        watch.step(&beat);
+        watchdog.step(&beat);
         while !dir.path().join("DAMAGED").exists() {
             assert!(started.elapsed() < Duration::from_secs(120), "the loop is not found");
         }
