@@ -143,7 +143,7 @@ impl Checkpoints {
     }
 
     /// Logs once that the state store has failed. Either a reader or a checkpoint may have found the failure.
-    pub(super) fn watch_state(&mut self, committer: &mut Committer) {
+    pub(super) fn log_state_failure(&mut self, committer: &mut Committer) {
         let alarm =
             committer.replica.storage().state_failure().map(|error| Event::StateFailed { reason: error.to_string() });
         if let (None, Some(alarm)) = (&self.state_alarm, &alarm) {

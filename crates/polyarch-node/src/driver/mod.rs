@@ -157,7 +157,7 @@ impl Driver {
             stalls.begin_round();
             match received {
                 Ok(message) => {
-                    if self.take_group(message) {
+                    if self.handle_group(message) {
                         return self.stop();
                     }
                 }
@@ -166,11 +166,11 @@ impl Driver {
             }
             // A write that wakes an idle node does not wait for what a tick has to do.
             self.flush();
-            if self.to_tick().is_zero() {
+            if self.until_tick().is_zero() {
                 self.tick();
                 self.flush();
             }
-            if self.to_script_turn().is_zero() {
+            if self.until_script_turn().is_zero() {
                 self.committer.handle(Input::ScriptTurn);
                 self.flush();
             }
@@ -185,7 +185,7 @@ impl Driver {
         self.links.note_round_trips(&mut self.committer.replica);
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
-        self.checkpoints.watch_state(&mut self.committer);
+        self.checkpoints.log_state_failure(&mut self.committer);
         self.prefetch.tick(&self.committer);
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer);
@@ -206,28 +206,28 @@ impl Driver {
         if self.salvage.is_due(&self.committer) {
             return Duration::ZERO;
         }
-        let to_tick = self.to_tick().min(self.to_script_turn());
+        let until_tick = self.until_tick().min(self.until_script_turn());
         match self.committer.durability {
             Durability::Interval if self.committer.is_staged() && !self.committer.failed => {
-                to_tick.min(self.sync_interval.saturating_sub(self.committer.synced.elapsed()))
+                until_tick.min(self.sync_interval.saturating_sub(self.committer.synced.elapsed()))
             }
-            _ => to_tick,
+            _ => until_tick,
         }
     }
 
     /// How long until the replica is to be told that time has passed.
-    fn to_tick(&self) -> Duration {
+    fn until_tick(&self) -> Duration {
         Duration::from_millis(self.committer.replica.tick_due_ms()).saturating_sub(self.committer.started.elapsed())
     }
 
     /// How long until waiting scripts may run.
-    fn to_script_turn(&self) -> Duration {
+    fn until_script_turn(&self) -> Duration {
         let Some(due_ms) = self.committer.replica.script_turn_due_ms() else { return Duration::MAX };
         Duration::from_millis(due_ms).saturating_sub(self.committer.started.elapsed())
     }
 
     /// Takes a message and those that wait behind it; says whether the last was among them.
-    fn take_group(&mut self, first: ToDriver) -> bool {
+    fn handle_group(&mut self, first: ToDriver) -> bool {
         let mut inputs = first.inputs();
         let mut stop = false;
         if self.prefetch.is_cold() {
@@ -237,12 +237,12 @@ impl Driver {
             }
             self.prefetch.read_ahead(&self.committer, &group);
             for message in group {
-                stop |= self.take(message);
+                stop |= self.handle(message);
             }
         } else {
-            stop |= self.take(first);
+            stop |= self.handle(first);
             while let Some(message) = self.next_of_group(&mut inputs) {
-                stop |= self.take(message);
+                stop |= self.handle(message);
             }
         }
         // What the driver has answered by itself waits for no sync.
@@ -259,7 +259,7 @@ impl Driver {
     }
 
     /// Takes one message; says whether it was the last.
-    fn take(&mut self, message: ToDriver) -> bool {
+    fn handle(&mut self, message: ToDriver) -> bool {
         match message {
             ToDriver::Input(input) => self.committer.handle(*input),
             ToDriver::Requests(inputs) => self.committer.handle_all(inputs),

@@ -14,13 +14,13 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::walks::{Walk, Walks};
+use super::resumable::{ResumableSnapshot, ResumableSnapshots};
 use crate::channels::{Pinned, ToDriver, ToDriverSender};
 use crate::view::View;
 use crate::{CompressionConfig, LogReader, random_u128};
 
 /// The most concurrent snapshot scans. A member that is rejected retries.
-pub(super) const WALKS_MAX: usize = 4;
+pub(super) const SNAPSHOTS_MAX: usize = 4;
 /// Parts that are read before they are sent.
 const PARTS_AHEAD: usize = 4;
 /// How long a client may read nothing before its transfer is abandoned.
@@ -38,7 +38,7 @@ pub(crate) struct Donor {
     compression: CompressionConfig,
     /// One permit for each transfer that may run.
     transfers: Arc<Semaphore>,
-    walks: Arc<Walks>,
+    snapshots: Arc<ResumableSnapshots>,
 }
 
 impl Donor {
@@ -50,8 +50,8 @@ impl Donor {
         server_id: u32,
         compression: CompressionConfig,
     ) -> Self {
-        let (transfers, walks) = (Arc::new(Semaphore::new(WALKS_MAX)), Arc::default());
-        Self { view, log, driver, cluster_id, server_id, compression, transfers, walks }
+        let (transfers, snapshots) = (Arc::new(Semaphore::new(SNAPSHOTS_MAX)), Arc::default());
+        Self { view, log, driver, cluster_id, server_id, compression, transfers, snapshots }
     }
 
     /// Serves a snapshot request on the stream that it arrived on. `to` describes the receiver, for the log.
@@ -61,26 +61,26 @@ impl Donor {
             Err(error) => return give_up(&mut writer, error.to_string()).await,
         };
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
-            return give_up(&mut writer, format!("the donor is already sending {WALKS_MAX} snapshots")).await;
+            return give_up(&mut writer, format!("the donor is already sending {SNAPSHOTS_MAX} snapshots")).await;
         };
-        let (walk, mut source) = match self.walk(request).await {
-            Ok(walk) => walk,
+        let (snapshot, mut source) = match self.resume_or_begin(request).await {
+            Ok(snapshot) => snapshot,
             Err(reason) => return give_up(&mut writer, reason).await,
         };
-        let id = walk.begin.id;
+        let id = snapshot.begin.id;
         info!(%to, %id, "sending a snapshot");
         let compresses = accepts_compression && self.compression.applies_to(writer.connection().remote_address());
         let donor = self.clone();
-        let scanned = walk.clone();
+        let scanned = snapshot.clone();
         match send(&mut writer, move |parts| donor.read(&scanned, &mut source, parts, compresses)).await {
             Ok(records) => {
                 info!(%to, %id, records, "sent a snapshot");
-                self.walks.release(id);
+                self.snapshots.release(id);
             }
             Err(reason) => {
                 warn!(%to, %id, %reason, "a snapshot transfer was interrupted");
                 writer.reset(CloseCode::NONE);
-                self.walks.hold(walk);
+                self.snapshots.hold(snapshot);
             }
         }
     }
@@ -88,7 +88,7 @@ impl Donor {
     /// Serves a client's request for an incremental backup, as [`Donor::serve`] does for a full one.
     pub(crate) async fn serve_increment(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String) {
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
-            return give_up(&mut writer, format!("the donor is already sending {WALKS_MAX} snapshots")).await;
+            return give_up(&mut writer, format!("the donor is already sending {SNAPSHOTS_MAX} snapshots")).await;
         };
         let mut source = match self.increment(frame).await {
             Ok(source) => source,
@@ -124,17 +124,20 @@ impl Donor {
     }
 
     /// The requested scan, if it is still held, or else a new scan.
-    async fn walk(&self, request: SnapshotFetch) -> Result<(Arc<Walk>, SnapshotSource), String> {
-        if let Some((walk, resume)) = self.walks.resume(&request).zip(request.resume) {
-            let source = SnapshotSource::resumed(walk.begin.clone(), walk.pin.position(), resume.keys);
-            return Ok((walk, source.without_log(request.log_held)));
+    async fn resume_or_begin(
+        &self,
+        request: SnapshotFetch,
+    ) -> Result<(Arc<ResumableSnapshot>, SnapshotSource), String> {
+        if let Some((snapshot, resume)) = self.snapshots.resume(&request).zip(request.resume) {
+            let source = SnapshotSource::resumed(snapshot.begin.clone(), snapshot.pin.position(), resume.keys);
+            return Ok((snapshot, source.without_log(request.log_held)));
         }
         let Pinned { pin } = self.pin().await?;
         let start = pin.start().outline();
         let id = SnapshotId(random_u128());
         let begin = SnapshotBegin { id, cluster_id: self.cluster_id, donor: self.server_id, start };
         let source = SnapshotSource::new(begin.clone(), pin.position());
-        Ok((self.walks.begin(begin, pin), source))
+        Ok((self.snapshots.begin(begin, pin), source))
     }
 
     /// Whether the member on this link has sent its hello and was accepted.
@@ -153,7 +156,7 @@ impl Donor {
 
     fn read(
         &self,
-        walk: &Walk,
+        snapshot: &ResumableSnapshot,
         source: &mut SnapshotSource,
         parts: &mpsc::Sender<Vec<u8>>,
         compresses: bool,
@@ -161,7 +164,7 @@ impl Donor {
         let published_end = || self.view.published().position;
         let records = DonorRecords { records: &self.view.records, log: &self.log, published_end };
         loop {
-            if !walk.pin.is_valid() {
+            if !snapshot.pin.is_valid() {
                 return Err("the donor merged another snapshot during the transfer".to_owned());
             }
             match source.poll(&records) {

@@ -2,7 +2,7 @@
 
 mod donor;
 mod receiver;
-mod walks;
+mod resumable;
 
 pub(crate) use donor::{Donor, give_up};
 pub(crate) use receiver::{Fetch, SnapshotProgress};

@@ -9,7 +9,7 @@ use polyarch_protocol::{SnapshotBegin, SnapshotFetch, SnapshotId};
 use polyarch_store::Pin;
 use tokio::time::{Instant, sleep};
 
-use super::donor::WALKS_MAX;
+use super::donor::SNAPSHOTS_MAX;
 
 /// How long an interrupted snapshot is kept for its receiver.
 const HOLD: Duration = Duration::from_secs(600);
@@ -17,7 +17,7 @@ const HOLD: Duration = Duration::from_secs(600);
 const NO_PROGRESS_MAX: Duration = Duration::from_secs(3_600);
 
 /// One snapshot, over all transfers of it.
-pub(super) struct Walk {
+pub(super) struct ResumableSnapshot {
     pub(super) begin: SnapshotBegin,
     pub(super) pin: Pin,
     /// The last request, and when the receiver first resumed from that point.
@@ -26,58 +26,62 @@ pub(super) struct Walk {
 
 /// The snapshots that are being sent or were interrupted.
 #[derive(Default)]
-pub(super) struct Walks {
+pub(super) struct ResumableSnapshots {
     /// Includes those that are being sent: a receiver may resume before this node notices that the connection is lost.
-    all: Mutex<Vec<Weak<Walk>>>,
+    all: Mutex<Vec<Weak<ResumableSnapshot>>>,
     /// Interrupted snapshots with their expiry, oldest first.
-    held: Mutex<VecDeque<(Arc<Walk>, Instant)>>,
+    held: Mutex<VecDeque<(Arc<ResumableSnapshot>, Instant)>>,
 }
 
-impl Walks {
-    pub(super) fn begin(&self, begin: SnapshotBegin, pin: Pin) -> Arc<Walk> {
-        let walk = Arc::new(Walk { begin, pin, progress: Mutex::new((SnapshotFetch::default(), Instant::now())) });
+impl ResumableSnapshots {
+    pub(super) fn begin(&self, begin: SnapshotBegin, pin: Pin) -> Arc<ResumableSnapshot> {
+        let snapshot = Arc::new(ResumableSnapshot {
+            begin,
+            pin,
+            progress: Mutex::new((SnapshotFetch::default(), Instant::now())),
+        });
         let mut all = self.all.lock();
-        all.retain(|walk| walk.strong_count() > 0);
-        all.push(Arc::downgrade(&walk));
-        walk
+        all.retain(|snapshot| snapshot.strong_count() > 0);
+        all.push(Arc::downgrade(&snapshot));
+        snapshot
     }
 
     /// The snapshot that a request resumes, if it is still available.
-    pub(super) fn resume(&self, request: &SnapshotFetch) -> Option<Arc<Walk>> {
+    pub(super) fn resume(&self, request: &SnapshotFetch) -> Option<Arc<ResumableSnapshot>> {
         let id = request.resume.as_ref()?.id;
-        let walk = self.all.lock().iter().filter_map(Weak::upgrade).find(|walk| walk.begin.id == id)?;
+        let snapshot = self.all.lock().iter().filter_map(Weak::upgrade).find(|snapshot| snapshot.begin.id == id)?;
         self.release(id);
-        let mut progress = walk.progress.lock();
+        let mut progress = snapshot.progress.lock();
         if progress.0 != *request {
             *progress = (request.clone(), Instant::now());
         }
-        let is_usable = walk.pin.is_valid() && progress.1.elapsed() < NO_PROGRESS_MAX;
+        let is_usable = snapshot.pin.is_valid() && progress.1.elapsed() < NO_PROGRESS_MAX;
         drop(progress);
-        is_usable.then_some(walk)
+        is_usable.then_some(snapshot)
     }
 
     /// Keeps an interrupted snapshot for [`HOLD`].
-    pub(super) fn hold(self: &Arc<Self>, walk: Arc<Walk>) {
-        self.release(walk.begin.id);
-        if !walk.pin.is_valid() {
+    pub(super) fn hold(self: &Arc<Self>, snapshot: Arc<ResumableSnapshot>) {
+        self.release(snapshot.begin.id);
+        if !snapshot.pin.is_valid() {
             return;
         }
         let mut held = self.held.lock();
-        if held.len() >= WALKS_MAX {
+        if held.len() >= SNAPSHOTS_MAX {
             held.pop_front();
         }
-        held.push_back((walk, Instant::now() + HOLD));
+        held.push_back((snapshot, Instant::now() + HOLD));
         // A weak reference, so that the timer does not keep a stopping node's store open.
-        let walks = Arc::downgrade(self);
+        let snapshots = Arc::downgrade(self);
         tokio::spawn(async move {
             sleep(HOLD).await;
-            if let Some(walks) = walks.upgrade() {
-                walks.held.lock().retain(|(_, expiry)| *expiry > Instant::now());
+            if let Some(snapshots) = snapshots.upgrade() {
+                snapshots.held.lock().retain(|(_, expiry)| *expiry > Instant::now());
             }
         });
     }
 
     pub(super) fn release(&self, id: SnapshotId) {
-        self.held.lock().retain(|(walk, _)| walk.begin.id != id);
+        self.held.lock().retain(|(snapshot, _)| snapshot.begin.id != id);
     }
 }
