@@ -7,8 +7,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, KEYSPACE};
-use super::draw::{Generator, random_bytes};
 use super::figures::{LagFigures, LatencyFigures};
+use super::generator::{Generator, random_bytes};
 use super::load::{Clients, nanoseconds, new_histogram};
 use super::plan::{Point, Probes};
 use super::progress::Progress;

@@ -13,8 +13,8 @@ use polyarch_client::{Client, Supersede};
 use tokio::task::JoinSet;
 
 use super::cluster::{Cluster, KEYSPACE, MV_KEYSPACE};
-use super::draw::{Generator, random_bytes};
 use super::figures::LoadFigures;
+use super::generator::{Generator, random_bytes};
 use super::plan::{BATCH_KEYS, End, Fill, Placement, Point, Workload, name_of};
 use super::progress::{Progress, outcome};
 use crate::failure::Failure;

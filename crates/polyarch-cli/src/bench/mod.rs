@@ -9,11 +9,11 @@
 //! - `process`: the CPU time, memory and disk use of a process.
 //! - `figures`: the results. `report` prints them as text, and `chart` draws them.
 
-mod arrivals;
+mod catch_up;
 mod chart;
 mod cluster;
-mod draw;
 mod figures;
+mod generator;
 mod idle;
 mod lag;
 mod load;
@@ -281,8 +281,8 @@ async fn measure(cluster: &mut Cluster, plan: &[Step]) -> Result<Report, Failure
             Step::Fill(fill) => load::fill(cluster, fill).await?,
             Step::Load(point) => report.runs.push(load::measure(cluster, point).await?),
             Step::Lag(probes) => report.lags.push(lag::measure(cluster, probes).await?),
-            Step::CatchUp(missed) => report.catch_up = Some(arrivals::catch_up(cluster, missed).await?),
-            Step::Bootstrap(records) => report.bootstrap = Some(arrivals::bootstrap(cluster, *records).await?),
+            Step::CatchUp(missed) => report.catch_up = Some(catch_up::catch_up(cluster, missed).await?),
+            Step::Bootstrap(records) => report.bootstrap = Some(catch_up::bootstrap(cluster, *records).await?),
             Step::Idle(rest) => report.idle = Some(idle::measure(cluster, rest).await?),
         }
     }

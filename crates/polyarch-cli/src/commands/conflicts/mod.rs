@@ -3,9 +3,9 @@
 //! A conflict has the same name on every node, `KEYSPACE/KEY`. Within a document, `--field` selects a field. A
 //! conflict's values are identified by the GTIDs of their writes.
 
+mod conflict_read;
 pub(crate) mod doctor;
 mod list;
-mod reading;
 mod resolve;
 pub(crate) mod review;
 mod show;
@@ -24,7 +24,7 @@ use polyarch_client::{
     Client, ConflictOrder, ConflictQuery, ConflictState, ConflictView, Dot, FieldPath, ReviewAction, ReviewRequest,
 };
 
-pub(crate) use self::reading::{Reading, written_by};
+pub(crate) use self::conflict_read::{ConflictRead, written_by};
 
 use self::list::List;
 use self::resolve::Resolve;

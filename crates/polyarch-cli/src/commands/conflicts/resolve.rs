@@ -6,7 +6,7 @@ use clap::Args;
 use polyarch_client::{Action, Client, Dot, ExplainedField, FieldEdit, FieldPath, Written};
 use polyarch_crdt::document;
 
-use super::{Reading, Which, parse_field, written_by};
+use super::{ConflictRead, Which, parse_field, written_by};
 use crate::commands::data::record::value_of;
 use crate::commands::data::text;
 use crate::commands::print_written;
@@ -64,8 +64,8 @@ impl Resolve {
     pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
         let Self { which: Which { id, json }, decision, field } = self;
         let session = client.session();
-        let reading = Reading::of(&session, &id).await?;
-        let contested = reading.contested(field.as_ref());
+        let read = ConflictRead::of(&session, &id).await?;
+        let contested = read.contested(field.as_ref());
         if contested.is_empty() {
             let within = if field.is_some() { "that field of " } else { "" };
             return Err(Failure::not_found(format_args!("{within}`{id}` has no unresolved conflict on this node"))
@@ -74,10 +74,10 @@ impl Resolve {
                      superseded value",
                 ));
         }
-        let written = decision.write(&reading, &contested, field).await?;
+        let written = decision.write(&read, &contested, field).await?;
         print_written(&written, json)?;
         // The write has succeeded, even if this read fails.
-        if Reading::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
+        if ConflictRead::of(&session, &id).await.is_ok_and(|after| after.is_open()) {
             note(&format!("`{id}` is still in conflict; `polyarch conflicts show` lists the values"));
         }
         Ok(())
@@ -87,31 +87,31 @@ impl Resolve {
 impl Decision {
     async fn write(
         self,
-        reading: &Reading<'_>,
+        read: &ConflictRead<'_>,
         contested: &[&ExplainedField],
         field: Option<FieldPath>,
     ) -> Result<Written, Failure> {
         let edits = match self {
             Self { sibling: Some(dot), .. } => chosen(contested, dot)?,
             Self { patch: Some(patch), .. } => {
-                return Ok(reading.resolve(Action::Patch(text::decoded(value_of(&patch)?)?.into())).await?);
+                return Ok(read.resolve(Action::Patch(text::decoded(value_of(&patch)?)?.into())).await?);
             }
             Self { value: Some(value), .. } => match field {
-                None if reading.is_collection() => {
+                None if read.is_collection() => {
                     return Err(Failure::usage(
                         "the key is a collection, so --value needs --field with a path that `conflicts show` prints",
                     ));
                 }
-                Some(path) if !reading.is_document() => vec![FieldEdit { path, put: Some(value_of(&value)?.into()) }],
+                Some(path) if !read.is_document() => vec![FieldEdit { path, put: Some(value_of(&value)?.into()) }],
                 Some(path) => {
                     let value = text::json_or_string(value_of(&value)?, &path)?;
                     vec![FieldEdit { path, put: Some(document::text(&value)) }]
                 }
-                None => reading.rewritten(&value_of(&value)?, contested).map_err(Failure::usage)?,
+                None => read.rewritten(&value_of(&value)?, contested).map_err(Failure::usage)?,
             },
             Self { .. } => vec![FieldEdit { path: field.unwrap_or_default(), put: None }],
         };
-        Ok(reading.change(edits).await?)
+        Ok(read.change(edits).await?)
     }
 }
 

@@ -22,7 +22,7 @@ use tokio::process::Command;
 
 use self::question::Question;
 use self::siblings::compared;
-use crate::commands::conflicts::{ConflictId, Reading, written_by};
+use crate::commands::conflicts::{ConflictId, ConflictRead, written_by};
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::signals::{StopSignal, StopSignals};
@@ -158,18 +158,18 @@ impl Reviewer<'_> {
     }
 
     async fn decide(&mut self, id: &ConflictId, path: &FieldPath) -> Result<Course, Failure> {
-        let reading = Reading::of(self.session, id).await?;
-        let Some(question) = Question::about(path, reading.contested(None)) else {
+        let read = ConflictRead::of(self.session, id).await?;
+        let Some(question) = Question::about(path, read.contested(None)) else {
             // Another client resolved the conflict first, or it was resolved together with another shape.
             return Ok(Course::Continue(()));
         };
         let choices = question.choices();
         self.show(id, question.path, &choices)?;
-        let mut draft = reading.draft(&choices);
+        let mut draft = read.draft(&choices);
         loop {
             let edits = match self.ask(choices.len()).await? {
                 Answer::Take(at) => written_by(choices[at].dot, &question.fields),
-                Answer::Edit => match self.edited(&reading, &question, &mut draft).await? {
+                Answer::Edit => match self.edited(&read, &question, &mut draft).await? {
                     Some(edits) => edits,
                     None => continue,
                 },
@@ -179,7 +179,7 @@ impl Reviewer<'_> {
                 }
                 Answer::End(signal) => return Ok(Course::Break(signal)),
             };
-            match reading.change(edits).await {
+            match read.change(edits).await {
                 Ok(_) => {
                     self.settled += 1;
                     return Ok(Course::Continue(()));
@@ -224,7 +224,7 @@ impl Reviewer<'_> {
     /// unchanged or invalid. The draft is kept.
     async fn edited(
         &mut self,
-        reading: &Reading<'_>,
+        read: &ConflictRead<'_>,
         question: &Question<'_>,
         draft: &mut Vec<u8>,
     ) -> Result<Option<Vec<FieldEdit>>, Failure> {
@@ -235,7 +235,7 @@ impl Reviewer<'_> {
             self.output.line("nothing was changed")?;
             return Ok(None);
         }
-        match reading.rewritten(draft, &question.fields) {
+        match read.rewritten(draft, &question.fields) {
             Ok(edits) => Ok(Some(edits)),
             Err(error) => {
                 self.output.line(format_args!("{error}; type e to continue editing your text"))?;

@@ -1,3 +1,5 @@
+//! The read of a conflicting key, and the write that resolves it.
+
 use bytes::Bytes;
 use polyarch_client::{
     Action, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, Error, ExplainedField,
@@ -13,7 +15,7 @@ use crate::commands::data::text::{is_redis, parse_document};
 
 /// A read of a key for resolving its conflicts. The resolving write replaces the values of this read. A value that
 /// arrived since remains as a sibling, which is a new conflict.
-pub(crate) struct Reading<'a> {
+pub(crate) struct ConflictRead<'a> {
     session: &'a Session,
     id: &'a ConflictId,
     kind: KeyspaceKind,
@@ -22,7 +24,7 @@ pub(crate) struct Reading<'a> {
     fields: Vec<ExplainedField>,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> ConflictRead<'a> {
     pub(crate) async fn of(session: &'a Session, id: &'a ConflictId) -> Result<Self, Error> {
         // A write between the two reads appears in the second, which the reviewer sees, and is not in the context of
         // the first.
