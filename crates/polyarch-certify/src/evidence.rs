@@ -1,7 +1,7 @@
 //! What this voter has seen of the others' disks, and which of them have accepted its own.
 //!
 //! A voter that has merely restarted finds its disk at least as far as any member has seen it. A disk that is behind was
-//! restored. Until a member has said what it has seen, the voter exchanges no other message with it. The member's evidence
+//! restored. Until a member has reported its evidence, the voter exchanges no other message with it. The member's evidence
 //! therefore concerns earlier processes only, and arrives before the member can rely on the voter.
 
 use std::collections::{BTreeMap, BTreeSet};

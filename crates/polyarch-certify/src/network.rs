@@ -146,7 +146,7 @@ impl Network {
         match response {
             Response::Report(report) => self.evidence().note(from, Position::new(report.term, report.last)),
             Response::Append(_) | Response::Vote(_) => _ = self.0.active.lock().insert(from, Instant::now()),
-            // A member responds to `Request::Evidence` before this one has said what it saw of its earlier processes.
+            // A member responds to `Request::Evidence` before this one has reported what it saw of its earlier processes.
             Response::Evidence(..) => {}
             Response::Unavailable | Response::Snapshot(_) | Response::Transfer(_) | Response::Invited => {}
         }

@@ -264,7 +264,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Adds to a failure for lack of a quorum whom the node waits for. The released error has no field for that.
+/// Adds the members that the node waits for to a quorum failure. The released error has no field for that.
 async fn with_quorum_advice(failure: Failure, client: &Client) -> Failure {
     if !matches!(failure.object(), Some(ErrorObject::NoQuorum { .. })) {
         return failure;

@@ -1,7 +1,7 @@
 //! The placements that a command about a whole node or cluster covers or leaves out.
 //!
 //! **Architecture Invariant:** such a command covers the root and the placements, or fails and names what it left out. A
-//! command that acts on the root alone says so if there are placements.
+//! command that acts on the root alone reports that if there are placements.
 
 use std::fmt::Display;
 use std::time::Duration;

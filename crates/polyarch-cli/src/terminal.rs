@@ -327,7 +327,7 @@ pub(crate) fn shell_word(path: &Path) -> String {
     }
 }
 
-/// Whether what goes to `stream` may have colours.
+/// Whether output to `stream` may have colours.
 pub(crate) fn has_colours(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }

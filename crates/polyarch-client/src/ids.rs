@@ -50,7 +50,7 @@ impl fmt::Display for Id {
 }
 
 impl Client {
-    /// Creates a keyspace whose sequence ids are divided among servers as `sequence` says.
+    /// Creates a keyspace whose sequence ids are divided among servers according to `sequence`.
     ///
     /// # Errors
     /// As for [`Client::put`].

@@ -12,7 +12,7 @@ use crate::error::Error;
 /// Owned key ranges. Only its owner writes a key, so its writes never conflict and conditions on it hold across the
 /// cluster. Any node accepts a write and forwards it. All changes need the `admin` role.
 impl Client {
-    /// Gives each range to the member with its server id, and all other keys to nobody.
+    /// Gives each range to the member with its server id, and leaves all other keys without an owner.
     ///
     /// Each node follows when it has applied the change: [`Client::synchronize`] waits for that. To change the owner of a
     /// range that is being written, use [`Client::move_range`].

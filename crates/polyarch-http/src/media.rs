@@ -1,4 +1,4 @@
-//! The headers that say how to read a request's body. A body that a route would misread is rejected.
+//! The headers that specify how to read a request's body. A body that a route would misread is rejected.
 
 use axum::http::header::{CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, TRANSFER_ENCODING};
 use axum::http::{HeaderMap, HeaderName, StatusCode};

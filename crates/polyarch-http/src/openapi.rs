@@ -37,7 +37,7 @@ const WRITE_HEADERS: [&str; 7] =
 )]
 pub(crate) struct Base;
 
-/// The finished document, and what it says about each route. Requests are checked against it.
+/// The finished document, and its description of each route. Requests are checked against it.
 pub(crate) struct Description {
     pub(crate) text: Bytes,
     operations: HashMap<String, Vec<Operation>>,

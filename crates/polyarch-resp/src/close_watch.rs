@@ -1,7 +1,7 @@
 //! Notices that a client has closed its connection while a command waits for the node.
 //!
 //! Such a client has probably timed out and repeats the command. If the node kept trying to reach a leader, a push would be
-//! doubled, and a pop would take a job that nobody receives.
+//! doubled, and a pop would take a job that no client receives.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

@@ -155,7 +155,7 @@ impl Connection<'_> {
             else {
                 break;
             };
-            // A node that was paused finds the pops of clients that have moved on. Nobody would receive those jobs.
+            // A node that was paused finds the pops of clients that have moved on. No client would receive those jobs.
             if self.session.blocks_sentinel_client(&request) && has_closed(&self.stream).await {
                 return Ok(Next::Close);
             }

@@ -14,7 +14,7 @@ const HEADER_BYTES_MAX: usize = 32;
 const BULK_BYTES_MAX: usize = 48 << 20;
 /// The memory of an argument in addition to its length.
 const ARGUMENT_BYTES: usize = 64;
-/// The most arguments for which a request gets room before they arrive.
+/// The most arguments for which a request allocates memory before they arrive.
 const RESERVED_ARGUMENTS_MAX: usize = 32;
 
 /// The largest request that a [`Parser`] accepts.

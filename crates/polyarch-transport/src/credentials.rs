@@ -71,7 +71,7 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// [`CredentialsError`] says which file is wrong and what to do about it.
+    /// [`CredentialsError`] names the invalid file and the remedy.
     pub fn load(
         authority: impl AsRef<Path>,
         certificate: impl AsRef<Path>,

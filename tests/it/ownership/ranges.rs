@@ -163,7 +163,7 @@ async fn a_batch_over_two_owners_is_refused_whole_and_keys_without_owners_wait_f
     cluster.converge();
     assert!(cluster.keys(1, "k").is_empty() && cluster.keys(1, "free").is_empty());
 
-    // A restarted node is not confirmed, and nobody is left to confirm it.
+    // A restarted node is not confirmed, and no member is left to confirm it.
     cluster.stop();
     cluster.node(3).serve();
     eventually("the node to accept writes", WITHIN, || cluster.status(3).filter(|s| s["writes_refused"].is_null()));

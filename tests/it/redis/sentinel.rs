@@ -75,7 +75,7 @@ fn a_node_names_itself_for_the_services_that_it_can_serve_in_the_placement_of_th
     cluster.offline(1, &["probe", "--quorum"]).exits(1).says("there are no voters");
     cluster.offline(1, &["probe", "live", "--quorum"]).exits(2);
 
-    // Nobody can announce a failover.
+    // No client can announce a failover.
     let mut listener = cluster.redis(1);
     listener
         .expect(&format!("{FIND_PLAIN}; SUBSCRIBE +switch-master"), &format!("{own}; [subscribe +switch-master 1]"));

@@ -447,11 +447,11 @@ pub(crate) struct DiffObject {
     /// The other node.
     pub(crate) there: u32,
     pub(crate) equal: bool,
-    /// Of 4,096; null where all records were compared instead.
+    /// The number of equal buckets, out of 4,096; null if all records were compared instead.
     pub(crate) buckets_equal: Option<usize>,
     /// How many keys were listed.
     pub(crate) keys: u64,
-    /// Whether there are more than may be listed.
+    /// Whether more keys differ than the limit allows to list.
     pub(crate) more: bool,
     /// The number of keys that changed too often to be compared.
     pub(crate) unsettled: u64,

@@ -25,7 +25,7 @@ impl TimedStream {
     }
 
     /// Discards input for a moment. Closing with unread input resets the connection, and the client would lose the
-    /// response that says why its request was rejected.
+    /// response that explains why its request was rejected.
     pub(super) async fn close(mut self) {
         let linger = async {
             self.stream.shutdown().await?;

@@ -1,8 +1,7 @@
 //! The thread that owns the replica and the store.
 //!
-//! It takes what has come in, hands it to the replica, syncs the log once for all of it, publishes,
-//! and performs what the replica wants done: group commit without a timer. While one sync runs,
-//! the next group gathers.
+//! The thread passes the waiting inputs to the replica, syncs the log once for all of them, publishes the records, and
+//! performs the replica's outputs. This is group commit without a timer: the next group accumulates during a sync.
 //!
 //! **Architecture Invariant:** no other thread touches the replica, and this one never waits for a
 //! peer or a client.
@@ -62,7 +61,7 @@ use voter::Voter;
 pub(crate) use voter::hand_over;
 pub(crate) use watchdog::watch_driver;
 
-/// Inputs after which a group is synced. More would only make the first wait.
+/// The number of inputs after which a group is synced. A larger group would only delay its first input.
 const GROUP_INPUTS_MAX: usize = 4_096;
 
 /// The main loop, and the parts that it runs. A feature adds one part that owns its state.
@@ -87,9 +86,9 @@ pub(crate) struct Driver {
     availability_files: AvailabilityFiles,
 }
 
-/// What earlier repairs have left, and how to request the next one.
+/// The results of earlier repairs, and the handle that requests the next repair.
 pub(crate) struct Repairs {
-    /// What a repair recovered, or the reason why that cannot be read.
+    /// The write sets that a repair recovered, or the reason why they cannot be read.
     pub(crate) salvage: Result<Option<Salvage>, String>,
     /// The damage of a state store that this start has set aside.
     pub(crate) rebuilt: Option<String>,
@@ -110,7 +109,7 @@ impl Driver {
         let storage = &settings.config.storage;
         let retention = Retention::of(storage);
         let watch_bytes = settings.watch.log_mib_min.map_or(storage.segment_mib, u64::from) << 20;
-        // The log stops at the reserve, and is to find room after a snapshot has stopped.
+        // Log writes stop at the reserve. A snapshot stops at twice the reserve, which leaves disk space for the log.
         let floor_bytes = storage.disk_reserve_mib << 21;
         let age_min = Duration::from_secs(3_600 * u64::from(settings.log_hours_min));
         let history = LogHistory::open(&settings.config.data_dir, age_min, floor_bytes, std::time::Instant::now());
@@ -145,7 +144,7 @@ impl Driver {
         self.memory = None;
     }
 
-    /// Runs until it is told to stop; everything staged is then synced.
+    /// Runs until it receives [`ToDriver::Stop`] or the inbox is closed, and then syncs all staged writes.
     pub(crate) fn run(mut self) {
         let stalls = self.committer.view.stalls.clone();
         stalls.watch_this_thread();
@@ -164,7 +163,7 @@ impl Driver {
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return self.stop(),
             }
-            // A write that wakes an idle node does not wait for what a tick has to do.
+            // A write that wakes an idle node must not wait for the work of a tick.
             self.flush();
             if self.until_tick().is_zero() {
                 self.tick();
@@ -174,7 +173,7 @@ impl Driver {
                 self.committer.handle(Input::ScriptTurn);
                 self.flush();
             }
-            // Behind a sync: while writes come all the time, something is staged at any other moment.
+            // This must follow a sync: under continuous writes, something is staged at any other moment.
             if self.salvage.advance(&mut self.committer) {
                 self.flush();
             }
@@ -215,18 +214,18 @@ impl Driver {
         }
     }
 
-    /// How long until the replica is to be told that time has passed.
+    /// The time until the replica's next tick.
     fn until_tick(&self) -> Duration {
         Duration::from_millis(self.committer.replica.tick_due_ms()).saturating_sub(self.committer.started.elapsed())
     }
 
-    /// How long until waiting scripts may run.
+    /// The time until waiting scripts may run.
     fn until_script_turn(&self) -> Duration {
         let Some(due_ms) = self.committer.replica.script_turn_due_ms() else { return Duration::MAX };
         Duration::from_millis(due_ms).saturating_sub(self.committer.started.elapsed())
     }
 
-    /// Takes a message and those that wait behind it; says whether the last was among them.
+    /// Handles a message and the messages that wait after it. Returns whether the driver must stop.
     fn handle_group(&mut self, first: ToDriver) -> bool {
         let mut inputs = first.inputs();
         let mut stop = false;
@@ -245,7 +244,7 @@ impl Driver {
                 stop |= self.handle(message);
             }
         }
-        // What the driver has answered by itself waits for no sync.
+        // The driver's own responses do not wait for a sync.
         self.outbox.flush();
         stop
     }
@@ -258,7 +257,7 @@ impl Driver {
         self.inbox.try_recv().ok().inspect(|message| *inputs += message.inputs())
     }
 
-    /// Takes one message; says whether it was the last.
+    /// Handles one message. Returns whether the driver must stop.
     fn handle(&mut self, message: ToDriver) -> bool {
         match message {
             ToDriver::Input(input) => self.committer.handle(*input),
@@ -285,7 +284,7 @@ impl Driver {
             ToDriver::Response(tag, result) => self.answer(tag, result),
             ToDriver::Checkpointed => self.checkpoints.poll(&mut self.committer),
             ToDriver::IsEstablished(link, sender) => {
-                // Whoever asked may be gone.
+                // The caller may have stopped waiting.
                 let _ = sender.send(self.committer.replica.is_established(link));
             }
             ToDriver::Pin(pinned) => self.snapshots.request_pin(pinned),
@@ -297,7 +296,7 @@ impl Driver {
         false
     }
 
-    /// Makes durable and visible what was staged, then performs what is due.
+    /// Syncs and publishes the staged writes, and then performs the outputs that are due.
     fn flush(&mut self) {
         match self.committer.durability {
             _ if self.committer.failed => {}
@@ -313,7 +312,7 @@ impl Driver {
             Durability::Interval => {
                 if self.committer.is_staged() {
                     self.committer.publish();
-                    // Nobody who writes waits for the disk.
+                    // In this mode, no writer waits for the disk.
                     self.perform();
                 }
                 let is_due =
@@ -374,7 +373,7 @@ impl Driver {
         self.outbox.flush();
     }
 
-    /// Looks for a hash in the log, beside everything else: it may read a whole segment.
+    /// Searches the log for a chain hash. It runs in the background, because it may read a complete segment.
     fn find_chain_hash(&self, tag: RequestTag, dot: Dot) {
         let (log, inbox) = (self.committer.replica.storage().log_reader(), self.committer.inbox.clone());
         self.runtime.spawn_blocking(move || {
@@ -407,7 +406,7 @@ impl Driver {
         self.outbox.push(tag, result);
     }
 
-    /// The alarms that hold now.
+    /// The active alarms.
     fn alarms(&self) -> Vec<Event> {
         let mut alarms = self.committer.replica.alarms(self.committer.now());
         alarms.extend(self.retention.alarms(&self.committer));

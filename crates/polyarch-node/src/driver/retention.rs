@@ -120,7 +120,7 @@ fn before_newest(bytes: u64, segments: &[Segment]) -> LogPosition {
     LogPosition::default()
 }
 
-/// Members that are not known to have what the log no longer has.
+/// The members that may be missing write sets that were pruned from the log.
 fn behind_the_log(committer: &Committer) -> BTreeSet<u32> {
     let Some(begins) = committer.replica.storage().segments().into_iter().next().map(|first| first.heads) else {
         return BTreeSet::new();

@@ -24,9 +24,9 @@ use crate::service::admission::Client;
 use crate::service::authorize::Verb;
 use crate::service::local::LocalConnection;
 
-/// How long what was collected counts: so many scrapes cost the driver one question.
+/// How long collected metrics are cached, so that many scrapes cost the driver one request.
 const FRESH: Duration = Duration::from_secs(1);
-/// A driver that takes longer to answer does not answer.
+/// The time after which the driver counts as unresponsive.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The sources of a node's metrics and health.
@@ -65,12 +65,12 @@ pub(crate) struct Collector {
     connections: [LocalConnection; 6],
     /// The cluster's name.
     cluster: String,
-    /// How many were told.
+    /// The number of alarms reported since the process started.
     alarms: Arc<AtomicU64>,
     latest: Mutex<Latest>,
 }
 
-/// What was made of one answer of the driver.
+/// The metrics and health derived from one set of the driver's responses.
 pub(super) struct Collected {
     answers: Answers,
     /// For the root: the page that a scrape got.
@@ -84,15 +84,16 @@ pub(super) struct Collected {
 struct Latest {
     /// Requests that timed out. They are awaited again rather than repeated, so that they do not pile up.
     asking: Option<JoinHandle<Option<Answers>>>,
-    /// With when; nothing in it when the driver did not answer, which counts as long as an answer does.
+    /// The cached result and its time. The result is `None` if the driver did not respond, which is cached equally
+    /// long.
     collected: Option<(Instant, Option<Arc<Collected>>)>,
-    /// The last answer, however old.
+    /// The last successful result, of any age.
     answered: Option<Arc<Collected>>,
 }
 
 impl Collector {
     pub(crate) fn new(service: Arc<Service>, cluster: String, alarms: Arc<AtomicU64>) -> Self {
-        // The collector is no client of `[roles]`, and shares no limit with one.
+        // The collector is not subject to `[roles]`, and shares no limit with a client.
         let client = Principal::trusted(Arc::new(Client::new("metrics", Some(Verb::Read))), &service);
         let connections = [(); 6].map(|()| LocalConnection::open(service.clone(), client.clone(), &Handle::current()));
         Self { service, connections, cluster, alarms, latest: Mutex::default() }
@@ -102,9 +103,10 @@ impl Collector {
         &self.service
     }
 
-    /// How the node is, or was a moment ago, or before a long command; `None` when the driver does not answer.
+    /// The node's current or cached state. During a long command, it is the state before that command. `None` if the
+    /// driver does not respond.
     pub(super) async fn collect(&self) -> Option<Arc<Collected>> {
-        // Whoever comes while the driver is asked waits here, and takes that answer.
+        // Concurrent callers wait for this lock, and then use the same result.
         let mut latest = self.latest.lock().await;
         if let Some((at, collected)) = &latest.collected
             && at.elapsed() < FRESH
@@ -130,7 +132,7 @@ impl Collector {
         collected
     }
 
-    /// Whether the driver is at a long task, which is no failure.
+    /// Whether the driver runs a long task, which is not a failure.
     fn is_busy(&self) -> bool {
         let stalls = &self.service.view.stalls;
         stalls.own_stall().is_some() && !stalls.is_stuck()
@@ -177,12 +179,12 @@ fn is_disk_full(message: &str) -> bool {
     template.split_once('\0').is_some_and(|(prefix, _)| message.starts_with(prefix))
 }
 
-/// What the driver said.
+/// The driver's responses.
 struct Answers {
     status: Box<StatusView>,
     condition: Box<ConditionView>,
     conflict_rates: Vec<ConflictRateView>,
-    /// Those that hold now.
+    /// The active alarms.
     alarms: Vec<AlarmView>,
     coordination: Box<CoordinationView>,
     disk: Box<DiskView>,

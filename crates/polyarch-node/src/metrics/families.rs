@@ -1,4 +1,4 @@
-//! Which metrics there are. What to watch of them is in `docs/operations/metrics.md`, which has to name each.
+//! The node's metric families. `docs/operations/metrics.md` must describe each of them.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -18,14 +18,14 @@ use crate::config::gateway::Gateway;
 use crate::gateway_stats::AllGatewayStats;
 use crate::latency::Latencies;
 
-/// What is known of a node at one moment.
+/// The measurements of a node at one moment.
 pub(super) struct Measured<'a> {
     /// The cluster's name.
     pub(super) cluster: &'a str,
     pub(super) status: &'a StatusView,
     pub(super) condition: &'a ConditionView,
     pub(super) conflict_rates: &'a [ConflictRateView],
-    /// Those that hold now.
+    /// The active alarms.
     pub(super) alarms: &'a [AlarmView],
     pub(super) coordination: &'a CoordinationView,
     pub(super) certificates: &'a CertificatesView,
@@ -34,10 +34,10 @@ pub(super) struct Measured<'a> {
     pub(super) dropped_log_lines: u64,
     pub(super) dropped_messages: u64,
     pub(super) waiting_watches: usize,
-    /// Told since the process began.
+    /// The number of alarms reported since the process started.
     pub(super) alarms_raised: u64,
     pub(super) memtable_bytes: usize,
-    /// Of clients' requests that are not answered yet.
+    /// The bytes of client requests that have no response yet.
     pub(super) request_bytes: usize,
     /// Reads that found a field with siblings.
     pub(super) contested_reads: u64,
@@ -276,7 +276,7 @@ impl Measured<'_> {
         .value(self.condition.paused.len());
     }
 
-    /// The other members. One that was removed is nobody's concern any more.
+    /// The other members, except removed ones.
     fn members(&self) -> impl Iterator<Item = &PeerView> {
         self.status.peers.iter().filter(|peer| peer.status != MemberStatus::Removed)
     }

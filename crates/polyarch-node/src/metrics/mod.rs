@@ -1,14 +1,14 @@
-//! The monitoring endpoint: what Prometheus scrapes, and whether the node lives and takes writes.
+//! The monitoring endpoint: Prometheus metrics, liveness and readiness.
 //!
-//! - `collector`: asks the driver, once a second at most.
-//! - `families`, `gateways`: which metrics there are.
-//! - `latency`: how long clients' requests took.
+//! - `collector`: requests the driver's state, at most once a second.
+//! - `families`, `gateways`: the metric families.
+//! - `latency`: the latency of client requests.
 //! - `quorum`: the readiness for certified data.
 //! - `text`: encoding with `prometheus-client`.
 //!
-//! It speaks HTTP without TLS and answers whoever reaches it. So whatever a stranger can take up has a bound:
-//! connections, the bytes of a request, and the time for all of it. A connection is for one request, since one that is
-//! kept open would keep others out.
+//! The endpoint serves HTTP without TLS or authentication. It therefore limits the number of connections, the size of a
+//! request and the duration of a connection. A connection serves one request, because idle connections would block
+//! other clients.
 
 mod collector;
 mod families;
@@ -43,11 +43,11 @@ use crate::host::descriptors;
 pub(crate) use collector::{Collector, Monitor};
 use quorum::QuorumCheck;
 
-/// Bytes of a request up to its body, of which nothing is read.
+/// The maximum size of a request's head. The body is never read.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// How long a connection may take, from its first byte to the last of the answer.
+/// The timeout of a connection, from its first byte to the end of the response.
 const EXCHANGE_MAX: Duration = Duration::from_secs(10);
-/// How long to wait when no connection can be accepted, as for want of file descriptors.
+/// The pause after a failure to accept, such as when file descriptors are exhausted.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
 /// Listens at the address that the configuration gives. Must be called on a tokio runtime.
@@ -84,7 +84,7 @@ fn serve_probes(config: &NodeConfig) -> Boxed<'_, Result<Infallible, StartError>
     })
 }
 
-/// Answers whoever connects, until its task is aborted, which ends all connections too.
+/// Serves connections until its task is aborted, which also closes all of them.
 ///
 /// A connection over the limit ends the oldest one without a request, so that idle connections cannot block a health check.
 /// A node that has not joined has no monitor.
@@ -93,7 +93,7 @@ pub(crate) async fn serve(listener: TcpListener, monitor: Option<Monitor>) {
     let (mut connections, mut silent) = (JoinSet::new(), VecDeque::<(AbortHandle, Arc<AtomicBool>)>::new());
     loop {
         tokio::select! {
-            // With one too many the next waits until some connection has ended.
+            // Above the limit, the next connection is accepted only after another has ended.
             accepted = listener.accept(), if connections.len() <= connections_max => match accepted {
                 Ok((stream, _)) => {
                     silent.retain(|(task, has_asked)| !task.is_finished() && !has_asked.load(Ordering::Relaxed));
@@ -111,7 +111,7 @@ pub(crate) async fn serve(listener: TcpListener, monitor: Option<Monitor>) {
     }
 }
 
-/// Takes one request and answers it.
+/// Serves one request.
 async fn exchange(stream: TcpStream, monitor: Option<Arc<Monitor>>, has_asked: Arc<AtomicBool>) {
     let service = service_fn(move |request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
@@ -128,22 +128,22 @@ async fn exchange(stream: TcpStream, monitor: Option<Arc<Monitor>>, has_asked: A
     });
     let mut http = http1::Builder::new();
     http.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
-    // What goes wrong here is wrong at the other end, and a stranger is not to fill the log.
+    // Errors here are the client's. They are not logged, so that an unauthenticated client cannot fill the log.
     let _ = timeout(EXCHANGE_MAX, http.serve_connection(TokioIo::new(stream), service)).await;
 }
 
-/// What can be asked for.
+/// A page of the endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Page {
     Metrics,
-    /// Whether the driver answers.
+    /// Whether the driver responds.
     Health,
     /// Whether clients can write, and another voter may be stopped.
     Readiness,
 }
 
 impl Page {
-    /// The page of a request, or how it is refused.
+    /// The requested page, or the reason to reject the request.
     fn of(method: &Method, path: &str) -> Result<Self, StatusCode> {
         let page = match path {
             "/metrics" => Self::Metrics,

@@ -17,7 +17,7 @@ use super::pipeline::missing;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::stalls::Deadline;
 
-/// How long a read waits if its request does not say.
+/// How long a read waits if its request has no timeout.
 const WAIT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// The last successful request to the leader: when it was sent, and its token.

@@ -8,7 +8,7 @@ use crate::cluster::topology::Topology;
 use crate::model::keyspace::KeyspaceId;
 use crate::replication::digest_diff::DifferingKey;
 
-/// Something an operator may want to know.
+/// An entry of a node's event log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
@@ -22,83 +22,82 @@ pub enum Event {
         /// The member.
         server_id: u32,
     },
-    /// A member was refused.
+    /// A member was rejected.
     Refused {
         /// The member.
         server_id: u32,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Alarm: a member sends what this version does not know. Its links are closed, and it is left
-    /// alone for 10 s each time. Told once for each process of a member.
+    /// Alarm: a member sends data that this version cannot decode. Each time, its links are closed and it is ignored
+    /// for 10 s. Reported once for each process of a member.
     Unreadable {
         /// The member.
         server_id: u32,
-        /// What it is.
+        /// The data that cannot be decoded.
         reason: String,
     },
     /// This server opened an epoch.
     EpochOpened {
         /// The new origin.
         origin: Origin,
-        /// The last write set of its epoch before.
+        /// The last write set of its previous epoch.
         predecessor: Option<Dot>,
     },
-    /// A peer held more of this process's epoch than the process itself: it was set back. The
-    /// epoch is closed and the peer's write sets are taken in.
+    /// A peer has more write sets of this process's epoch than the process has, so the process was rolled back. The
+    /// epoch is closed, and the peer's write sets are applied.
     EpochClosed {
         /// The epoch.
         origin: Origin,
-        /// The last write set this process has of it.
+        /// The last write set of the epoch on this node.
         had: u64,
-        /// What the peer has.
+        /// The last write set of the epoch on the peer.
         peer_has: u64,
     },
-    /// Alarm: two members hold different histories of one origin. Its feed is stopped.
+    /// Alarm: two members have different histories of one origin. The origin's feed is quarantined.
     Fork {
         /// The last write set whose chain differs.
         dot: Dot,
         /// The member with the other history.
         server_id: u32,
     },
-    /// Alarm: a write set cannot be read here. Its origin's feed is stopped, the others go on.
+    /// Alarm: this node cannot read a write set. The feed of its origin is quarantined, and other feeds continue.
     Poisoned {
         /// The origin.
         origin: Origin,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Alarm: equal applied-sets, different digests: a bug or a damaged disk.
+    /// Alarm: a member has an equal applied-set but a different digest. The cause is a bug or a damaged disk.
     DigestMismatch {
         /// The member.
         server_id: u32,
-        /// The digest here.
+        /// This node's digest.
         ours: u128,
-        /// The digest there.
+        /// The member's digest.
         theirs: u128,
     },
-    /// Alarm: the buckets of the digest in which a member differs. Told again when there are others.
+    /// Alarm: the buckets of the digest in which a member differs. Reported again when the buckets change.
     BucketsDiffer {
         /// The member.
         server_id: u32,
         /// All buckets in which the two differ, in order.
         buckets: Vec<u16>,
     },
-    /// Alarm: the keys that a member holds otherwise, of the first buckets that differ.
+    /// Alarm: the keys in which a member differs, within the first buckets that differ.
     KeysDiffer {
         /// The member.
         server_id: u32,
-        /// The first of them, in order.
+        /// The first such keys, in order.
         keys: Vec<DifferingKey>,
-        /// How many there are in all.
+        /// The number of such keys.
         count: u64,
-        /// Whether all keys of those buckets were compared; there may be too many.
+        /// Whether all keys of those buckets were compared. False if the buckets have too many keys.
         is_all: bool,
     },
-    /// Alarm: this node's records are not those that its digest was kept up with: its own disk, or a
-    /// bug here.
+    /// Alarm: this node's records do not match its own digest. The cause is its disk or a bug.
     RecordsAltered {
-        /// The buckets that they do not add up to.
+        /// The buckets that do not match.
         buckets: Vec<u16>,
     },
     /// A member that differed is equal again.
@@ -106,7 +105,7 @@ pub enum Event {
         /// The member.
         server_id: u32,
     },
-    /// Alarm: two living processes have one server id. Neither takes writes until one is gone.
+    /// Alarm: two running processes have the same server id. Both reject writes until one of them stops.
     Twin {
         /// The server id.
         server_id: u32,
@@ -117,38 +116,38 @@ pub enum Event {
     MemberChanged {
         /// The member.
         server_id: u32,
-        /// What it was; `None` for a new one.
+        /// The previous status; `None` for a new member.
         from: Option<MemberStatus>,
-        /// What it is.
+        /// The new status.
         to: MemberStatus,
     },
-    /// Alarm: a member says that this server was removed. It takes no writes while that is so.
+    /// Alarm: a member reports that this server was removed. The node rejects writes while the alarm is active.
     ToldRemoved {
-        /// The member that says so.
+        /// The member that reports the removal.
         by: u32,
     },
     /// The topology changed.
     TopologyChanged {
-        /// What it is.
+        /// The new topology.
         to: Topology,
     },
-    /// Alarm: two topologies were set at the same time. All members use the one of the later
-    /// stamp; this one lost.
+    /// Alarm: two topologies were set concurrently, and this one lost. All members use the topology with the later HLC
+    /// timestamp.
     TopologyLost {
         /// The write set that set it.
         dot: Dot,
-        /// What it wanted.
+        /// The topology that lost.
         topology: Topology,
     },
-    /// Alarm: a merge rule that a keyspace names is not applied, for these members' programs have it not, or in another
-    /// version. The fields show their siblings until all have the same.
+    /// Alarm: a merge rule of a keyspace is disabled, because it is missing or has a different version on some members.
+    /// Reads return all conflicting values until every member has the same version.
     RuleNotApplied {
         /// The rule.
         rule: String,
         /// The members.
         members: Vec<u32>,
     },
-    /// Alarm: merge rules were set for a keyspace at two masters at the same time, and these lost.
+    /// Alarm: the merge rules of a keyspace were set on two nodes concurrently, and this setting lost.
     FieldRulesLost {
         /// The write set that set them.
         dot: Dot,
@@ -159,7 +158,7 @@ pub enum Event {
     RuleFailed {
         /// The rule.
         rule: String,
-        /// What it did.
+        /// The cause.
         reason: String,
     },
     /// A merge rule is applied again.
@@ -171,65 +170,65 @@ pub enum Event {
     ManySiblings {
         /// The keyspace.
         keyspace: String,
-        /// The key, as far as it is text.
+        /// The key, converted to text.
         key: String,
     },
-    /// Alarm: of the writes of a keyspace within a minute more are in conflict than may be
-    /// ([`ReplicaConfig::conflicts_per_million_max`](crate::ReplicaConfig::conflicts_per_million_max)).
+    /// Alarm: within a minute, the share of conflicting writes in a keyspace exceeded
+    /// [`ReplicaConfig::conflicts_per_million_max`](crate::ReplicaConfig::conflicts_per_million_max).
     ConflictRate {
-        /// What requests call the keyspace.
+        /// The keyspace, as requests name it.
         keyspace: String,
-        /// How many are in conflict.
+        /// The number of conflicting writes.
         conflicts: u64,
-        /// How many there are.
+        /// The number of all writes.
         writes: u64,
         /// The likely cause.
         cause: ConflictCause,
     },
-    /// That is over: for a whole minute there were no more than may be.
+    /// The conflict rate of a keyspace has been within its limit for a full minute.
     ConflictRateNormal {
-        /// What requests call the keyspace.
+        /// The keyspace, as requests name it.
         keyspace: String,
     },
-    /// A member's log no longer reaches back far enough, or cannot be read, for an origin.
+    /// A member cannot send the write sets of an origin, because its log is pruned or cannot be read.
     NotFed {
         /// The origin.
         origin: Origin,
         /// The member.
         server_id: u32,
     },
-    /// A snapshot is fetched: what this node lacks no member's log still has.
+    /// This node fetches a snapshot, because its missing write sets are in no member's log.
     SnapshotBegun {
         /// The donor.
         from: u32,
     },
-    /// A snapshot could not be fetched or joined; nothing was changed, and it is tried again. An alarm
-    /// once, when so many failed in a row that it is no matter of a link or a donor that is gone.
+    /// A snapshot could not be fetched or merged. Nothing was changed, and the node tries again. The event is an alarm
+    /// once, when there are more consecutive failures than a lost link or donor explains.
     SnapshotFailed {
         /// The donor.
         from: u32,
-        /// Why.
+        /// The cause.
         reason: String,
-        /// How many have failed since one was joined, this one among them.
+        /// The number of failures since the last merged snapshot, including this failure.
         failures: u32,
     },
-    /// A snapshot was joined with what this node had.
+    /// A snapshot was merged into this node's data.
     SnapshotJoined {
         /// The donor, if this process fetched it.
         from: Option<u32>,
-        /// Of how many origins there is more now.
+        /// The number of origins that gained write sets.
         origins: usize,
     },
-    /// Alarm: the bounds of the log are reached, and what a member is not known to have was removed.
+    /// Alarm: the log reached its retention limit, and write sets that a member may be missing were pruned.
     LeftBehind {
         /// The member.
         server_id: u32,
     },
-    /// Alarm: a stamp lies absurdly far ahead; the write set was applied, its stamp not merged.
+    /// Alarm: an HLC timestamp is far in the future. The write set was applied, but did not advance the clock.
     StampAhead {
         /// The write set.
         dot: Dot,
-        /// Its stamp.
+        /// Its HLC timestamp.
         hlc: Hlc,
         /// How far ahead, in milliseconds.
         ahead_ms: u64,
@@ -238,78 +237,78 @@ pub enum Event {
     ClockOffset {
         /// The member.
         server_id: u32,
-        /// Its clock less ours, in milliseconds.
+        /// Its clock minus this node's clock, in milliseconds.
         offset_ms: i64,
     },
-    /// Alarm: this node's wall clock is far ahead of those of a majority of the members. It takes no
-    /// writes while that is so.
+    /// Alarm: this node's wall clock is far ahead of the clocks of a majority of the members. The node rejects writes
+    /// while the alarm is active.
     ClockAhead {
-        /// By this much at least, in milliseconds.
+        /// The minimum offset, in milliseconds.
         ahead_ms: u64,
-        /// Of these members, in order.
+        /// The members whose clocks are behind, in order.
         of: Vec<u32>,
     },
-    /// That is over.
+    /// This node's wall clock is no longer far ahead.
     ClockRight,
-    /// Alarm: an earlier process of this server stamped writes far ahead of the present time. So does
-    /// this one, for a server's stamps only rise.
+    /// Alarm: an earlier process of this server wrote HLC timestamps far in the future. This process does too, because
+    /// a server's timestamps only increase.
     OwnStampsAhead {
-        /// The greatest of them.
+        /// The greatest such timestamp.
         hlc: Hlc,
         /// How far ahead, in milliseconds.
         ahead_ms: u64,
     },
-    /// An operator let stopped feeds go on.
+    /// An operator resumed quarantined feeds.
     FeedsRetried {
-        /// Of these origins.
+        /// The origins of the feeds.
         origins: Vec<Origin>,
     },
-    /// Alarm: a member has write sets that this server wrote in earlier processes and no longer has:
-    /// it runs on an old image or backup of its disk, or on an empty one. They are fetched.
+    /// Alarm: a member has write sets that this server wrote in earlier processes and has lost, because it runs on an
+    /// old disk image, a backup or an empty disk. The node fetches them.
     OwnWritesLost {
         /// The member.
         from: u32,
-        /// At least one.
+        /// The affected epochs; at least one.
         epochs: Vec<LostEpoch>,
     },
-    /// All that this server had lost of its own, as far as members showed, is durably here again.
+    /// All lost own writes that members reported are recovered and durable.
     OwnWritesRegained {
-        /// How many write sets, since the process began.
+        /// The number of write sets recovered since the process started.
         write_sets: u64,
-        /// Of how many epochs.
+        /// The number of their epochs.
         epochs: u64,
     },
-    /// All write sets that a repair had left waiting have their place.
+    /// All write sets that a repair recovered are applied.
     SalvageApplied,
-    /// Alarm: write sets that a repair left waiting follow on others which no linked member has.
+    /// Alarm: write sets that a repair recovered depend on write sets that no linked member has.
     SalvageStuck {
-        /// How many wait.
+        /// The number of waiting write sets.
         write_sets: u64,
         /// The first of each origin that cannot be applied, in order.
         first: Vec<Dot>,
     },
-    /// Alarm: the write sets that a repair left waiting cannot be read. The node goes on without them.
+    /// Alarm: the write sets that a repair recovered cannot be read. The node continues without them.
     SalvageUnreadable {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Alarm: the disk failed; this node writes no more until it is restarted.
+    /// Alarm: the disk failed. This node rejects writes until it is restarted.
     StorageFailed {
-        /// What the disk said.
+        /// The disk's error.
         reason: String,
     },
-    /// Alarm: the state takes no more checkpoints until the node is restarted. Writes go on until memory is full, or one is
-    /// of a record that cannot be read.
+    /// Alarm: the state store accepts no checkpoints until the node is restarted. Writes continue until the memory is
+    /// full, or until a write needs a record that cannot be read.
     StateFailed {
-        /// What failed.
+        /// The cause.
         reason: String,
     },
-    /// Alarm: the disk has no room. This node writes nothing until it has.
+    /// Alarm: the disk is full. This node writes nothing until there is disk space.
     DiskFull {
-        /// What the disk said.
+        /// The disk's error.
         reason: String,
     },
-    /// The disk has room again; this node writes again.
+    /// The disk has space again, and writes resume.
     DiskHasRoom,
     /// Alarm: the node's certificate, or a CA certificate that it depends on, expires soon.
     CertificateExpiring {
@@ -526,22 +525,22 @@ pub enum Event {
     },
 }
 
-/// How much of an epoch of its own a server had lost.
+/// The write sets that a server has lost of one of its own epochs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LostEpoch {
     /// The epoch.
     pub origin: Origin,
-    /// The last write set of it that is here; 0 for none.
+    /// The last write set of the epoch on this node; 0 for none.
     pub had: u64,
-    /// The last one that the member has.
+    /// The last write set of the epoch on the member.
     pub peer_has: u64,
 }
 
-/// The failure of a snapshot that is an alarm.
+/// The number of consecutive snapshot failures that raises an alarm.
 pub(crate) const SNAPSHOT_FAILURES_ALARM: u32 = 6;
 
 impl Event {
-    /// What it is called, for ever: scripts go by it, and each alarm has a section of this name in
+    /// The event's name. It never changes, because scripts depend on it. Each alarm has a section with this name in
     /// `docs/operations/alarms.md`.
     pub fn name(&self) -> &'static str {
         match self {
@@ -627,7 +626,7 @@ impl Event {
         }
     }
 
-    /// Whether someone should be woken.
+    /// Whether the event needs an operator's attention.
     pub fn is_alarm(&self) -> bool {
         if let Self::SnapshotFailed { failures, .. } = self {
             return *failures == SNAPSHOT_FAILURES_ALARM;

@@ -394,7 +394,7 @@ fn scope(keyspace: Option<&str>) -> String {
     keyspace.map_or_else(|| "all keyspaces".to_owned(), |name| format!("keyspace `{name}`"))
 }
 
-/// A server that was restarted often has many; a line names the first.
+/// A server that was restarted often has many epochs, so a line names only the first.
 struct OfEpochs<'a>(&'a [LostEpoch]);
 
 impl fmt::Display for OfEpochs<'_> {
@@ -431,7 +431,7 @@ fn first_of(buckets: &[u16]) -> String {
     shortened(&shown, buckets.len() as u64)
 }
 
-/// What is shown of so many.
+/// The text of a list that may be truncated.
 fn shortened(shown: &[String], count: u64) -> String {
     match count.saturating_sub(shown.len() as u64) {
         0 => shown.join(", "),

@@ -81,7 +81,7 @@ pub struct PeerView {
     pub behind: u64,
     /// Write sets that this node has and the member was missing at its last report.
     pub ahead: u64,
-    /// With equal applied-sets: whether the digests are equal. `None` when the sets differ.
+    /// Whether the digests are equal. `None` if the applied-sets differ.
     pub equal: Option<bool>,
     /// The member's wall clock minus this node's at the last contact, in milliseconds.
     pub clock_offset_ms: Option<i64>,

@@ -74,7 +74,7 @@ pub struct Replica<S> {
     membership: Membership,
     ticks: Ticks,
     peers: Peers,
-    /// A base that what is applied here could not be expressed by, though it is known.
+    /// A known base in terms of which this node's applied-set could not be expressed.
     invalid_base: Option<Dot>,
     faults: Faults,
     counters: CountersView,

@@ -104,7 +104,7 @@ impl Feed {
         self.next
     }
 
-    /// Refuses the origins for which the log no longer reaches back far enough.
+    /// Rejects the origins whose requested write sets were pruned from the log.
     fn refuse_removed(&mut self, log: &impl LogSource) -> FeedStep {
         let is_removed = |origin: Origin, wanted: &Wanted| {
             log.last_mark(&|heads: &ChainHeads| wanted.is_reached(heads.head(origin))).is_none()
@@ -120,7 +120,7 @@ impl Feed {
         }
     }
 
-    /// Refuses the origins whose chain hash at the receiver's head differs from the receiver's.
+    /// Rejects the origins whose chain hash at the receiver's head differs from the receiver's.
     fn refuse_forked(&mut self) -> Vec<Refuse> {
         let forked: Vec<(Origin, RefuseReason)> =
             self.wanted.iter().filter_map(|(o, w)| Some((*o, w.fork(*o)?))).collect();

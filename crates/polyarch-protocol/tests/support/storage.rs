@@ -16,7 +16,7 @@ pub(crate) const SEGMENT_WRITE_SETS: usize = 4;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MemoryStorage {
     records: BTreeMap<RecordKey, Record>,
-    /// Each write set with what the log held before it.
+    /// Each write set, with the chain heads before it.
     log: Vec<(Bytes, ChainHeads)>,
     synced: usize,
     removed: usize,

@@ -224,7 +224,7 @@ pub(crate) type Outcome<T> = Result<T, Failure>;
 impl Database<'_> {
     /// Runs a command, as [`Transaction::run`] does.
     ///
-    /// **Architecture Invariant:** a command writes only if its row says so, because that is what authorized and routed it.
+    /// **Architecture Invariant:** a command writes only if its row allows it, because that is what authorized and routed it.
     ///
     /// # Errors
     /// If the source fails.

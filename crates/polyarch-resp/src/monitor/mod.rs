@@ -76,7 +76,7 @@ pub(crate) struct Monitor {
 /// A command without a reply yet.
 struct Call {
     spec: &'static Spec,
-    /// `None` if its duration says nothing about the node's speed, because it blocks or is only queued.
+    /// `None` if its duration does not reflect the node's speed, because it blocks or is only queued.
     started: Option<Instant>,
     database: DatabaseId,
     /// The only argument that is kept, because others can be values or passwords.

@@ -17,7 +17,7 @@ pub(crate) const MESSAGE_OUTPUT_BYTES: usize = 64 << 10;
 const TOO_SLOW: ErrorReply = ErrorReply::fixed("ERR too many messages are unread, so this connection is closed");
 
 impl Session<'_> {
-    /// Whether only pub/sub commands can run, because a RESP2 client cannot tell other replies from messages.
+    /// Whether only pub/sub commands can run, because a RESP2 client cannot distinguish other replies from messages.
     pub(super) fn only_subscribes(&self) -> bool {
         !self.client.is_resp3 && self.subscriber.as_ref().is_some_and(|subscriber| subscriber.memory_bytes() > 0)
     }
@@ -108,7 +108,7 @@ impl Session<'_> {
         self.client.uses_sentinel && names.iter().all(|name| matches!(name.first(), Some(b'+' | b'-')))
     }
 
-    /// Confirms subscriptions such as `+switch-master` without making them. Whoever may publish could otherwise send the
+    /// Confirms subscriptions such as `+switch-master` without making them. A publisher could otherwise send the
     /// client, and its credentials, to any address.
     fn await_failover(&self, names: &[Bytes]) -> Vec<(Option<Bytes>, usize)> {
         let connector = self.client.connector.clone();

@@ -235,7 +235,7 @@ impl<S: StateStore> StateLocation<S> {
 #[derive(Default)]
 struct Numbers {
     directories: BTreeSet<u64>,
-    /// Those with a marker, whether they have a directory or not.
+    /// The numbers that have a marker file, with or without a directory.
     joining: BTreeSet<u64>,
 }
 

@@ -231,7 +231,7 @@ impl Endpoint {
     }
 
     /// Sets the function that decides whether a connection to a placement is admitted. Only the first call has an effect.
-    /// Until then, all such connections are told to retry.
+    /// Until then, all such connections receive a retry request.
     pub fn admit_placements(&self, holding: impl Fn(&PlacementName) -> Holding + Send + Sync + 'static) {
         let _ = self.shared.gate.holding.set(Box::new(holding));
     }

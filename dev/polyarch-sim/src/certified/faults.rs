@@ -218,7 +218,7 @@ impl Cluster {
         self.schedule_within(DOWNTIME_MS, Event::Start(at));
     }
 
-    /// Restores a voter of a bare majority, so that it and the others form a majority that lacks the last commits.
+    /// Restores a voter of a bare majority, so that it and the others form a majority without the last commits.
     fn restore_beside_stale_voters(&mut self, _: usize) -> Checked {
         let (leader, mut followers) = (self.leader(), self.followers());
         let stale: BTreeSet<usize> = followers.drain(..followers.len() / 2).collect();

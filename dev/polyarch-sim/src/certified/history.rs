@@ -1,4 +1,4 @@
-//! What the clients were told, and its check for strict serializability.
+//! The responses that the clients received, and their check for strict serializability.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -45,7 +45,7 @@ impl Network {
 }
 
 impl Cluster {
-    /// Makes one attempt to dial a member that the node lacks a link to.
+    /// Makes one attempt to dial a member that the node has no link to.
     pub(super) fn dial(&mut self, at: usize) {
         let Some(process) = self.process(at) else { return };
         let mut wanted: Vec<usize> = match process.replica.catalog().members().count() < self.machines.len() {

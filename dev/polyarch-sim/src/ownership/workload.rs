@@ -92,7 +92,7 @@ pub enum Request {
     Administer(Command),
 }
 
-/// What the value of a write says.
+/// The contents of a write's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Label {
     /// The write's index.

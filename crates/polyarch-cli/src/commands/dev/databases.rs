@@ -9,7 +9,7 @@ use crate::failure::Failure;
 pub(super) struct Databases(pub(super) Vec<DatabaseId>);
 
 impl Databases {
-    /// Those of a new cluster: the last one, which applications do not use unless they are told to.
+    /// For a new cluster: the last database, which applications use only if they are configured to.
     pub(super) fn initial() -> Self {
         Self(DatabaseId::all().last().into_iter().collect())
     }

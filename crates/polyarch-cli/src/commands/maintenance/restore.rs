@@ -80,7 +80,7 @@ pub(crate) struct Restore {
     json: bool,
 }
 
-/// What is to be restored into which node.
+/// The source and the target node of a restore.
 struct Selection {
     settings: NodeSettings,
     credentials: Credentials,

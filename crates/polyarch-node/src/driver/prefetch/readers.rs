@@ -46,7 +46,7 @@ impl Readers {
     /// Divides keys among the threads so that the first are read first. It never waits.
     pub(super) fn read(&self, keys: &[RecordKey]) {
         for (first, queue) in self.queues.iter().enumerate().take(keys.len()) {
-            // The driver reads what a thread has no room for.
+            // The driver itself reads the keys that do not fit a thread's queue.
             let _ = queue.try_send(keys[first..].iter().step_by(THREADS).cloned().collect());
         }
     }

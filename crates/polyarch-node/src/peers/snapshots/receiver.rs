@@ -98,7 +98,7 @@ struct PartWriter {
     progress: Arc<SnapshotProgress>,
     /// Whether no earlier transfer left a file.
     is_first: bool,
-    /// Whether the file has more than before. Starting over does not count: a donor that cannot resume is to be left.
+    /// Whether the file has more than before. Starting over does not count: a donor that cannot resume must be abandoned.
     has_advanced: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The keys that a request for live state selects, and everything besides their records that determines their reads.
+//! The keys that a request for live state selects, and everything other than their records that determines their reads.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

@@ -63,7 +63,7 @@ pub(super) struct Pipeline<T> {
     forwarded: AppliedSet,
     /// When a read last waited for a leader in vain.
     no_quorum_at: Option<Instant>,
-    /// When a request that the driver had last failed for lack of a quorum.
+    /// The last time that the driver rejected a request because there was no quorum.
     rejected_at: Option<Instant>,
     /// Whether the replica may hold a Redis watch of this connection.
     has_watched_keys: bool,
@@ -336,7 +336,7 @@ impl<T: Transport> Pipeline<T> {
         Ok(())
     }
 
-    /// The client sends no more: answers what is pending, then ends the stream.
+    /// Sends the pending responses and ends the stream, after the client's last request.
     async fn finish(&mut self) -> Result<(), End> {
         while !self.order.is_empty() {
             let Some(answers) = self.answers.recv().await else { return self.stop().await };

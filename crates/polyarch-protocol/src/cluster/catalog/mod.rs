@@ -51,7 +51,7 @@ pub struct Catalog {
     ownerships: BTreeMap<KeyspaceId, Ownership>,
     sequences: BTreeMap<KeyspaceId, Sequence>,
     size_limits: BTreeMap<KeyspaceId, u64>,
-    /// With the write set that set them.
+    /// The merge rules of each keyspace, with the write set that set them.
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// The write sets of rules that were set concurrently with those in force, and differ.
     field_rules_losers: Vec<(Dot, KeyspaceId)>,

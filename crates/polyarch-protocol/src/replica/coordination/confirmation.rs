@@ -57,7 +57,7 @@ pub(super) struct Confirmation {
     started_ms: Option<u64>,
     /// Counts the changes of `tenures`, and the gains and losses of the confirmation.
     version: u64,
-    /// The members that an operator told this process not to wait for.
+    /// The members that this process does not wait for, at an operator's request.
     excused: BTreeSet<u32>,
     /// The excused members that were unreachable. An excuse ends when its member returns.
     absent: BTreeSet<u32>,

@@ -112,7 +112,7 @@ impl Cluster {
         self.rng.weighted(&faults)(self, at)
     }
 
-    /// Lets the leader go on with its own clients while the others elect a successor. Some requests outlast their deadline.
+    /// Lets the leader continue with its own clients while the others elect a successor. Some requests outlast their deadline.
     fn isolate_leader(&mut self) -> Checked {
         self.counts.faults += 1;
         let leader = self.leader();

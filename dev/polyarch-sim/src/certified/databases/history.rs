@@ -1,4 +1,4 @@
-//! What the Redis clients were told, and its comparison with the committed states.
+//! The replies that the Redis clients received, and their comparison with the committed states.
 //!
 //! Raft gives the order of the writes, and a reply names its write set, so no order has to be searched for. A request that
 //! wrote nothing takes the earliest state that explains its reply, which leaves the most room for later requests. A

@@ -11,7 +11,7 @@ use crate::ownership::model::{End, Model};
 /// The invariant's name.
 pub const NAME: &str = "responses_match_effects";
 
-/// Whether an error says that this attempt wrote nothing.
+/// Whether an error guarantees that this attempt wrote nothing.
 pub fn rules_out_effect(refusal: &Refusal) -> bool {
     !matches!(refusal, Refusal::OutcomeUnknown { .. } | Refusal::StorageFailed(_) | Refusal::Unreplicated { .. })
 }

@@ -49,7 +49,7 @@ impl World {
         self.ownership.model.assignments_in(self.id_of_keyspace(keyspace), seen) > 0
     }
 
-    /// Continues a failover whose last request has succeeded. The former owner may not have heard of it yet.
+    /// Continues a failover whose last request has succeeded. The former owner may not have learned of it yet.
     pub(super) fn continue_failover(&mut self, Pending { at, operation, request, .. }: Pending) {
         match (operation, request) {
             (Operation::ForceMove, Request::Administer(Command::MoveRange { keyspace, range, .. }))

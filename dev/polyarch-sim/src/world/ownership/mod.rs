@@ -56,7 +56,7 @@ impl World {
     }
 
     /// A barrier does not ask a member that was removed by force. After a restore, it also misses a member that has left
-    /// with the only other copy of a write, or whose join the other members have not heard of. A majority misses
+    /// with the only other copy of a write, or whose join the other members have not learned of. A majority misses
     /// a restore if all members that have the lost writes are absent.
     fn barriers_were_complete(&self) -> bool {
         let model = &self.ownership.model;

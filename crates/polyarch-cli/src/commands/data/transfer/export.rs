@@ -33,7 +33,7 @@ use crate::signals::{StopSignal, StopSignals};
 use crate::terminal::counted;
 use crate::terminal::{PathOrStdio, note};
 
-/// After a signal, how long to wait for a write to a pipe that nobody may be reading.
+/// After a signal, how long to wait for a write to a pipe that may have no reader.
 const STALLED_WAIT: Duration = Duration::from_secs(1);
 
 /// Write all records of a keyspace as JSON Lines

@@ -141,7 +141,7 @@ impl Queue {
         self.send(line, Message::Record { job, dropped: 0 })
     }
 
-    /// Waits until the buffer has room.
+    /// Waits until the buffer has space.
     fn reserve(&self, bytes: usize) -> OwnedSemaphorePermit {
         let permit = Arc::clone(&self.memory).acquire_many_owned(bytes.min(BUFFER_BYTES) as u32);
         self.runtime.block_on(permit).expect("the semaphore is never closed")
@@ -272,7 +272,7 @@ impl Pipeline {
         }
     }
 
-    /// Starts a job once there is room and no other job has its key.
+    /// Starts a job once there is capacity and no other job has its key.
     async fn start(&mut self, job: Job) {
         while self.jobs.len() >= IN_FLIGHT_MAX || self.keys_in_flight.contains(&job.record.key) {
             self.complete_one().await;

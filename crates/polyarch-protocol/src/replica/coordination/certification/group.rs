@@ -72,7 +72,7 @@ impl Certification<'_> {
         voters.copied().filter(|voter| *voter != own && self.peers.route_to(own, *voter).is_none()).collect()
     }
 
-    /// Whether a stop should wait: this node still leads, and the other voters could go on without it.
+    /// Whether a stop should wait: this node still leads, and the other voters could continue without it.
     pub(super) fn is_handing_over(&self) -> bool {
         let certifier = &self.state;
         let Some(leader) = self.catalog.certification().leader() else { return false };

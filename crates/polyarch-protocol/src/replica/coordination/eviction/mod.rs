@@ -37,7 +37,7 @@ const PAUSE_MS_MIN: u64 = 2_000;
 const RETRY_MS: u64 = 10_000;
 /// How long a database must be above its limit for the alarm.
 const ALARM_AFTER_MS: u64 = 60_000;
-/// An upper bound of what a change adds to a record besides its key and value.
+/// An upper bound of what a change adds to a record in addition to its key and value.
 const CHANGE_BYTES: usize = 64;
 /// The scan waits while this many keys are chosen and not deleted.
 const CHOSEN_MAX: usize = 16_384;

@@ -110,7 +110,7 @@ impl Held {
         Ok(self.values.pop_front())
     }
 
-    /// Those of the next elements that the cluster lacks. `None` if it has others in their place.
+    /// The next elements that are missing in the cluster. `None` if the cluster has other elements instead.
     async fn missing(&mut self, writer: &Writer<'_>, elements: Vec<Element>) -> Result<Option<Vec<Element>>, Failure> {
         let mut missing = Vec::new();
         for element in elements {

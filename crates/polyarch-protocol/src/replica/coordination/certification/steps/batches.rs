@@ -173,7 +173,7 @@ impl<S: Storage> Replica<S> {
         self.run_request(run, request, watch, watches, now)
     }
 
-    /// Returns the outcome of a request, or `None` if the draft has no room for its changes.
+    /// Returns the outcome of a request, or `None` if its changes do not fit the draft.
     fn add_to_draft(
         &mut self,
         run: &mut Run,

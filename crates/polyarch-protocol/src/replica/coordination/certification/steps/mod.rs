@@ -39,7 +39,7 @@ impl<S: Storage> Replica<S> {
         }
     }
 
-    /// Whether a stop should wait: this node still leads, and the other voters could go on without it.
+    /// Whether a stop should wait: this node still leads, and the other voters could continue without it.
     pub fn is_handing_over(&self) -> bool {
         self.certification().is_handing_over()
     }
