@@ -25,7 +25,7 @@ impl<S: Storage> Replica<S> {
         ];
         let several = [
             self.peers.pause_alarms(),
-            self.difference_alarms(),
+            self.peers.differences.alarms(&self.catalog),
             self.member_alarms(now),
             self.setting_alarms(),
             self.conflicts.alarms(),
@@ -49,7 +49,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn losses_alarm(&self) -> Option<Event> {
-        let mut missing = self.regained_views();
+        let mut missing = self.peers.lost_writes.views(&self.durable.applied);
         missing.retain(|view| view.complete_ms.is_none());
         let from = missing.first()?.from;
         let epoch = |view: RegainedView| LostEpoch { origin: view.origin, had: view.had, peer_has: view.peer_has };

@@ -221,7 +221,7 @@ impl<S: Storage> Replica<S> {
             Input::Message(link, message) => self.message(link, message, now),
             Input::Unreadable(link, error) => self.unreadable(link, &error.to_string(), now),
             Input::FeedGroup { link, subscription, write_sets } => self.feed_group(link, subscription, write_sets, now),
-            Input::FeedProgress(link) => self.feed_progress(link, now),
+            Input::FeedProgress(link) => self.peers.feed_progress(link, now),
             Input::SnapshotSent { link, begins } => self.peers.snapshot_sent(link, begins),
             Input::SnapshotHeld(from) => self.peers.snapshot_held(from),
             Input::SnapshotFailed(reason) => self.fetch_failed(reason, now),
@@ -237,9 +237,7 @@ impl<S: Storage> Replica<S> {
                 self.check_disk_space();
                 self.compare_clocks();
                 self.replan(now);
-                self.fetch_when_unfed(now);
-                self.tick_links(now);
-                self.flood_progress(now);
+                self.tick_peers(now);
                 self.publish_base_when_due(now);
                 self.announce_rules(now);
                 self.watch_conflicts(now);
@@ -252,10 +250,7 @@ impl<S: Storage> Replica<S> {
             self.advance_coordination(now);
         }
         self.follow_catalog();
-        self.finish_loading_if_caught_up();
-        self.note_regained(now);
-        self.plan_links(now);
-        self.gossip(now);
+        self.advance_peers(now);
         debug_assert_eq!(self.validate(), Ok(()));
     }
 

@@ -95,7 +95,7 @@ impl<S: Storage> Replica<S> {
 
     /// Whether the link exists and its protocol version has the message.
     fn can_carry(&self, link: LinkId, message: &PeerMessage) -> bool {
-        self.peers.session(link).is_some_and(|session| message.since() <= session.version)
+        self.peers.session(link).is_some_and(|session| session.can_carry(message))
     }
 
     fn output_when_durable(&mut self, output: Output) {
@@ -112,8 +112,8 @@ impl<S: Storage> Replica<S> {
         self.outputs.is_sync_requested
     }
 
-    /// Sends a message if the link's protocol version has it. This is the only place that checks the version, so
-    /// callers need not. A peer with an older version has to work without the message.
+    /// Sends a message if the link's protocol version has it, so callers need not check the version. A peer with an
+    /// older version has to work without the message.
     pub(super) fn send(&mut self, link: LinkId, message: PeerMessage) {
         if self.can_carry(link, &message) {
             self.output(Output::Send(link, message));

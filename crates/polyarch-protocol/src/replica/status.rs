@@ -88,12 +88,12 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn condition(&self) -> ConditionView {
         ConditionView {
-            paused: self.paused_views(),
-            regained: self.regained_views(),
-            regained_write_sets: self.regained_write_sets(),
+            paused: self.peers.paused_views(self.frontier.heads.applied()),
+            regained: self.peers.lost_writes.views(&self.durable.applied),
+            regained_write_sets: self.peers.lost_writes.regained_write_sets(&self.durable.applied),
             // The driver adds the snapshot's progress.
             snapshot: None,
-            different: self.different_views(),
+            different: self.peers.differences.views(),
             // The driver adds this too.
             salvage: None,
             merge_rules: self.doubtful_rules(),

@@ -4,11 +4,11 @@
 //! confines the offset to an interval of that length, as in NTP. Alarms use the end of the interval that is closer to
 //! zero: delay can widen the interval, but cannot raise an alarm.
 
+use super::Gossiper;
 use crate::api::event::Event;
-use crate::replica::{Now, Replica};
+use crate::replica::Now;
 use crate::replication::LinkId;
 use crate::replication::peer::{ClockReply, PeerMessage, PeerVersion};
-use crate::storage::Storage;
 
 /// Time between probes while heartbeats agree with the estimate.
 const PROBE_INTERVAL_MS: u64 = 30_000;
@@ -94,36 +94,38 @@ fn difference(clock_ms: u64, now: Now) -> i64 {
     (i128::from(clock_ms) - i128::from(now.wall_ms)).clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
-impl<S: Storage> Replica<S> {
-    /// Handles the clock reading in a peer's heartbeat.
-    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, now: Now) {
-        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
+impl Gossiper<'_> {
+    /// Handles the clock reading in a peer's heartbeat. `was_paused`: whether the heartbeat may be old because this
+    /// process was paused.
+    pub(super) fn check_clock(&mut self, link: LinkId, clock_ms: u64, was_paused: bool, now: Now) {
+        let Some(session) = self.state.sessions.get_mut(&link) else { return };
         if session.version >= PeerVersion::V3 {
             if session.clock.take_probe(clock_ms, now) {
-                self.send(link, PeerMessage::ClockProbe(now.mono_ms));
+                self.outbox.send(&self.state.sessions, link, PeerMessage::ClockProbe(now.mono_ms));
             }
-        } else if !self.ticks.was_paused(now) {
+        } else if !was_paused {
             // An older peer answers no probes, so the heartbeat's age can only be bounded by the link's pace.
             let estimate = Estimate::new(clock_ms, session.pace.round_trip_ms / 2, session.pace.delay_ms_max(), now);
             self.update_clock(link, |clock| clock.estimate = Some(estimate));
         }
     }
 
-    pub(super) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) {
-        let Some(round_trip_ms) = now.mono_ms.checked_sub(reply.probe) else { return };
+    /// Returns whether the reply was usable.
+    pub(super) fn take_clock_reply(&mut self, link: LinkId, reply: ClockReply, now: Now) -> bool {
+        let Some(round_trip_ms) = now.mono_ms.checked_sub(reply.probe) else { return false };
         let estimate = Estimate::new(reply.clock_ms, round_trip_ms / 2, round_trip_ms, now);
         self.update_clock(link, |clock| clock.refine(estimate, now));
-        self.compare_clocks();
+        true
     }
 
     fn update_clock(&mut self, link: LinkId, update: impl FnOnce(&mut ClockOffset)) {
         let max = self.config.timings.clock_offset_max_ms;
-        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
+        let Some(session) = self.state.sessions.get_mut(&link) else { return };
         let was_off = session.clock.beyond(max).is_some();
         update(&mut session.clock);
         let server_id = session.server_id;
         if let Some(offset_ms) = session.clock.beyond(max).filter(|_| !was_off) {
-            self.event(Event::ClockOffset { server_id, offset_ms });
+            self.outbox.event(Event::ClockOffset { server_id, offset_ms });
         }
     }
 }

@@ -17,15 +17,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::AppliedSet;
 
+use super::Comparer;
+use super::sessions::established;
 use crate::api::event::Event;
 use crate::api::health::DifferentView;
+use crate::cluster::catalog::Catalog;
 use crate::limits::wire::{BUCKETS_COMPARED_MAX, DIGEST_BUCKETS};
 use crate::model::keyspace::{KeyspaceId, RecordKey};
-use crate::replica::{Now, Output, Replica};
+use crate::replica::{Now, Output};
 use crate::replication::LinkId;
 use crate::replication::digest_diff::{BucketKeys, BucketsWanted, DifferingKey, HeldBy, PeerDigest, compare};
-use crate::replication::peer::PeerMessage;
-use crate::storage::Storage;
+use crate::replication::peer::{Heartbeat, PeerMessage};
 
 /// The shortest and the longest pause before two members compare their buckets again.
 const PAUSE_MS_MIN: u64 = 1_000;
@@ -35,7 +37,7 @@ const KEYS_LISTED_MAX: usize = 8;
 
 /// What this node knows about members with different digests.
 #[derive(Debug, Default)]
-pub(super) struct Differences {
+pub(in crate::replica) struct Differences {
     members: BTreeMap<u32, Difference>,
     /// The buckets that the driver is reading.
     scanning: Option<BucketsWanted>,
@@ -93,77 +95,105 @@ impl Difference {
     }
 }
 
-impl<S: Storage> Replica<S> {
-    /// The digests were found equal at an equal applied-set.
-    pub(super) fn note_equal(&mut self, server_id: u32) {
-        if self.peers.differences.members.remove(&server_id).is_some() {
-            self.event(Event::DigestsEqual { server_id });
-        }
-    }
-
-    /// The digests were found different at an equal applied-set.
-    pub(super) fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
-        let Some(ours) = self.durable.digest else { return };
-        self.note_mismatch(server_id, ours, theirs);
-        if self.peers.differences.members.entry(server_id).or_default().is_due(now) {
-            self.send_digest(link, server_id);
-        }
-    }
-
-    /// Records that a member's digest differs, and raises an alarm if that is new.
-    fn note_mismatch(&mut self, server_id: u32, ours: u128, theirs: u128) {
-        let is_known = self.peers.differences.members.contains_key(&server_id);
-        let difference = self.peers.differences.members.entry(server_id).or_default();
-        if !is_known {
-            difference.digests = (ours, theirs);
-            self.event(Event::DigestMismatch { server_id, ours, theirs });
-        }
-    }
-
+impl Differences {
     /// The active alarms of members that differ, and of this node's own records. The affected keys were logged when
     /// they were compared.
-    pub(in crate::replica) fn difference_alarms(&self) -> Vec<Event> {
-        let present = self.catalog.present();
-        let members = self.peers.differences.members.iter().filter(|(server_id, _)| present.contains(*server_id));
+    pub(in crate::replica) fn alarms(&self, catalog: &Catalog) -> Vec<Event> {
+        let present = catalog.present();
+        let members = self.members.iter().filter(|(server_id, _)| present.contains(*server_id));
         let mismatch = |(server_id, difference): (&u32, &Difference)| {
             let (ours, theirs) = difference.digests;
             Event::DigestMismatch { server_id: *server_id, ours, theirs }
         };
-        let own: Vec<u16> = self.peers.differences.own_logged.iter().copied().collect();
+        let own: Vec<u16> = self.own_logged.iter().copied().collect();
         let altered = (!own.is_empty()).then_some(Event::RecordsAltered { buckets: own });
         members.map(mismatch).chain(altered).collect()
     }
 
     /// A link to a member is lost.
-    pub(super) fn interrupt_comparison(&mut self, server_id: u32) {
-        if let Some(difference) = self.peers.differences.members.get_mut(&server_id) {
+    pub(super) fn interrupt(&mut self, server_id: u32) {
+        if let Some(difference) = self.members.get_mut(&server_id) {
             difference.interrupt();
         }
     }
 
     /// The members that differed at the last equal applied-set, and how many of the
     /// [`DIGEST_BUCKETS`] were equal when they were compared last, if they were.
-    pub(in crate::replica) fn different_views(&self) -> Vec<DifferentView> {
+    pub(in crate::replica) fn views(&self) -> Vec<DifferentView> {
         let equal = |differing: usize| (DIGEST_BUCKETS - differing) as u32;
         let view = |(server_id, difference): (&u32, &Difference)| DifferentView {
             server_id: *server_id,
             equal_buckets: difference.buckets.map(equal),
         };
-        self.peers.differences.members.iter().map(view).collect()
+        self.members.iter().map(view).collect()
+    }
+
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        for comparing in self.members.values().filter_map(|difference| difference.comparing.as_ref()) {
+            if !comparing.ours.iter().chain(&comparing.theirs).all(|keys| comparing.is_of(keys)) {
+                return Err("a comparison holds the keys of another one");
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Comparer<'_> {
+    /// Compares the digest in a heartbeat, if the applied-sets are equal.
+    pub(super) fn check_digest(&mut self, link: LinkId, heartbeat: &Heartbeat, now: Now) {
+        let comparable = heartbeat.applied == self.durable.applied;
+        let digests = (self.durable.digest, heartbeat.digest);
+        let Some(session) = self.sessions.get_mut(&link) else { return };
+        let server_id = session.server_id;
+        session.equal = match digests {
+            (Some(ours), Some(theirs)) if comparable => Some(ours == theirs),
+            _ => None,
+        };
+        match (session.equal, heartbeat.digest) {
+            (Some(true), _) => self.note_equal(server_id),
+            (Some(false), Some(theirs)) => self.note_different(link, server_id, theirs, now),
+            _ => {}
+        }
+    }
+
+    /// The digests were found equal at an equal applied-set.
+    fn note_equal(&mut self, server_id: u32) {
+        if self.state.members.remove(&server_id).is_some() {
+            self.outbox.event(Event::DigestsEqual { server_id });
+        }
+    }
+
+    /// The digests were found different at an equal applied-set.
+    fn note_different(&mut self, link: LinkId, server_id: u32, theirs: u128, now: Now) {
+        let Some(ours) = self.durable.digest else { return };
+        self.note_mismatch(server_id, ours, theirs);
+        if self.state.members.entry(server_id).or_default().is_due(now) {
+            self.send_digest(link, server_id);
+        }
+    }
+
+    /// Records that a member's digest differs, and raises an alarm if that is new.
+    fn note_mismatch(&mut self, server_id: u32, ours: u128, theirs: u128) {
+        let is_known = self.state.members.contains_key(&server_id);
+        let difference = self.state.members.entry(server_id).or_default();
+        if !is_known {
+            difference.digests = (ours, theirs);
+            self.outbox.event(Event::DigestMismatch { server_id, ours, theirs });
+        }
     }
 
     fn send_digest(&mut self, link: LinkId, server_id: u32) {
         let Some(digest) = self.durable_digest() else { return };
-        if let Some(difference) = self.peers.differences.members.get_mut(&server_id) {
+        if let Some(difference) = self.state.members.get_mut(&server_id) {
             difference.sent = Some(digest.applied.clone());
         }
-        self.send(link, PeerMessage::Digest(Box::new(digest)));
+        self.outbox.send(self.sessions, link, PeerMessage::Digest(Box::new(digest)));
     }
 
     /// The digest of the durable state, if nothing more is staged.
     fn durable_digest(&self) -> Option<PeerDigest> {
         self.durable.digest?;
-        Some(PeerDigest { applied: self.durable.applied.clone(), digest: self.frontier.digest.clone() })
+        Some(PeerDigest { applied: self.durable.applied.clone(), digest: self.digest.clone() })
     }
 
     /// Handles a member's bucket digests.
@@ -175,7 +205,7 @@ impl<S: Storage> Replica<S> {
             return self.note_equal(server_id);
         }
         self.note_mismatch(server_id, ours.digest.total(), theirs.digest.total());
-        let difference = self.peers.differences.members.entry(server_id).or_default();
+        let difference = self.state.members.entry(server_id).or_default();
         if difference.sent.as_ref() != Some(&theirs.applied) {
             self.send_digest(link, server_id);
         }
@@ -184,13 +214,13 @@ impl<S: Storage> Replica<S> {
     }
 
     fn log_buckets(&mut self, server_id: u32, differing: &[u16]) {
-        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.state.members.get_mut(&server_id) else { return };
         difference.buckets = Some(differing.len());
         let logged_before = difference.logged.len();
         difference.logged.extend(differing);
         if difference.logged.len() > logged_before {
             difference.keys_logged = false;
-            self.event(Event::BucketsDiffer { server_id, buckets: differing.to_vec() });
+            self.outbox.event(Event::BucketsDiffer { server_id, buckets: differing.to_vec() });
         }
     }
 
@@ -198,11 +228,11 @@ impl<S: Storage> Replica<S> {
     fn begin_keys(&mut self, link: LinkId, server_id: u32, applied: &AppliedSet, differing: &[u16]) {
         let buckets = differing[..differing.len().min(BUCKETS_COMPARED_MAX)].to_vec();
         let wanted = BucketsWanted { applied: applied.clone(), buckets };
-        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.state.members.get_mut(&server_id) else { return };
         if let Some(running) = difference.comparing.as_ref().filter(|comparing| comparing.wanted == wanted) {
             // The peer may not have been able to use the previous message.
             if let Some(ours) = running.ours.clone() {
-                self.send(link, PeerMessage::BucketKeys(Box::new(ours)));
+                self.outbox.send(self.sessions, link, PeerMessage::BucketKeys(Box::new(ours)));
             }
             return;
         }
@@ -213,19 +243,19 @@ impl<S: Storage> Replica<S> {
     }
 
     fn scan(&mut self, wanted: BucketsWanted) {
-        if self.peers.differences.scanning.is_none() {
-            self.peers.differences.scanning = Some(wanted.clone());
-            self.output(Output::ScanBuckets(wanted));
+        if self.state.scanning.is_none() {
+            self.state.scanning = Some(wanted.clone());
+            self.outbox.push(Output::ScanBuckets(wanted));
         }
     }
 
     /// Handles the result of [`Output::ScanBuckets`], which is `None` if more was applied meanwhile or a record could
     /// not be read.
-    pub(in crate::replica) fn take_scanned(&mut self, ours: Option<BucketKeys>) {
-        let Some(wanted) = self.peers.differences.scanning.take() else { return };
+    pub(super) fn take_scanned(&mut self, ours: Option<BucketKeys>) {
+        let Some(wanted) = self.state.scanning.take() else { return };
         let Some(ours) = ours else {
             // The next attempt starts over.
-            for difference in self.peers.differences.members.values_mut() {
+            for difference in self.state.members.values_mut() {
                 difference.comparing.take_if(|comparing| comparing.wanted == wanted);
             }
             return;
@@ -234,13 +264,13 @@ impl<S: Storage> Replica<S> {
         let waits = |difference: &Difference| {
             difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&ours) && comparing.ours.is_none())
         };
-        let waiting = self.peers.differences.members.iter().filter(|(_, difference)| waits(difference));
+        let waiting = self.state.members.iter().filter(|(_, difference)| waits(difference));
         let waiting: Vec<u32> = waiting.map(|(server_id, _)| *server_id).collect();
         let links: Vec<(LinkId, u32)> =
-            self.peers.established().map(|(link, session)| (link, session.server_id)).collect();
+            established(self.sessions).map(|(link, session)| (link, session.server_id)).collect();
         for server_id in waiting {
             if let Some(link) = links.iter().find(|(_, id)| *id == server_id).map(|(link, _)| *link) {
-                self.send(link, PeerMessage::BucketKeys(Box::new(ours.clone())));
+                self.outbox.send(self.sessions, link, PeerMessage::BucketKeys(Box::new(ours.clone())));
             }
             self.continue_comparing(server_id, |comparing| comparing.ours = Some(ours.clone()));
         }
@@ -250,17 +280,17 @@ impl<S: Storage> Replica<S> {
     fn check_own(&mut self, ours: &BucketKeys) {
         let Some(digest) = self.durable_digest().filter(|digest| digest.applied == ours.applied) else { return };
         let wrong = ours.not_adding_up_to(&digest.digest);
-        let logged_before = self.peers.differences.own_logged.len();
-        self.peers.differences.own_logged.extend(&wrong);
-        if self.peers.differences.own_logged.len() > logged_before {
-            self.event(Event::RecordsAltered { buckets: wrong });
+        let logged_before = self.state.own_logged.len();
+        self.state.own_logged.extend(&wrong);
+        if self.state.own_logged.len() > logged_before {
+            self.outbox.event(Event::RecordsAltered { buckets: wrong });
         }
     }
 
     /// Handles a member's keys, and sends this node's keys in return. The member may need them even if this node has
     /// already logged the difference.
     pub(super) fn take_keys(&mut self, server_id: u32, theirs: BucketKeys) {
-        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.state.members.get_mut(&server_id) else { return };
         if !difference.comparing.as_ref().is_some_and(|comparing| comparing.is_of(&theirs)) {
             if theirs.applied != self.durable.applied {
                 return;
@@ -274,7 +304,7 @@ impl<S: Storage> Replica<S> {
 
     /// Compares once both sides are known.
     fn continue_comparing(&mut self, server_id: u32, learn: impl FnOnce(&mut Comparing)) {
-        let Some(difference) = self.peers.differences.members.get_mut(&server_id) else { return };
+        let Some(difference) = self.state.members.get_mut(&server_id) else { return };
         let Some(comparing) = &mut difference.comparing else { return };
         learn(comparing);
         let (Some(ours), Some(theirs)) = (&comparing.ours, &comparing.theirs) else { return };
@@ -285,7 +315,12 @@ impl<S: Storage> Replica<S> {
             return;
         }
         let logged = compared.first.iter().map(|(key, held_by)| self.differing_key(key, *held_by)).collect();
-        self.event(Event::KeysDiffer { server_id, keys: logged, count: compared.count, is_all: compared.is_all });
+        self.outbox.event(Event::KeysDiffer {
+            server_id,
+            keys: logged,
+            count: compared.count,
+            is_all: compared.is_all,
+        });
     }
 
     fn differing_key(&self, key: &RecordKey, held_by: HeldBy) -> DifferingKey {

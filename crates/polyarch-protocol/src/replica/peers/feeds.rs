@@ -1,21 +1,20 @@
-//! Feeds of a replica: serving them, subscribing to them, and applying the write sets that they deliver.
+//! Feeds of a replica: serving them, and subscribing to them.
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin, seeded_bug};
 
-use super::Peers;
 use super::sessions::{PeerSession, Refused};
+use super::snapshots::Sources;
+use super::{Feeder, Peers};
+use crate::api::Refusal;
 use crate::api::event::Event;
-use crate::model::write_set::WriteSet;
-use crate::replica::{Now, Output, Replica};
+use crate::replica::{Now, Output};
 use crate::replication::LinkId;
-use crate::replication::causal_buffer::{CausalBuffer, WaitingWriteSet, is_due};
+use crate::replication::causal_buffer::CausalBuffer;
 use crate::replication::feed::Feed;
-use crate::replication::peer::{PeerMessage, Refuse, RefuseReason, Subscribe};
-use crate::replication::plan::{FeedPlanInput, Pace, Peer};
-use crate::storage::Storage;
+use crate::replication::peer::{Heartbeat, PeerMessage, Refuse, RefuseReason, Subscribe};
+use crate::replication::plan::{FeedActions, FeedPlanInput, Pace, Peer};
 
 /// A refusal expires after this many [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms) at the latest,
 /// because the peer's disk may have recovered.
@@ -31,26 +30,30 @@ impl Peers {
     pub(in crate::replica) fn is_fed(&self) -> bool {
         self.sessions.values().any(PeerSession::is_fed)
     }
-}
 
-impl<S: Storage> Replica<S> {
-    pub(super) fn serve(&mut self, link: LinkId, subscribe: Subscribe) {
-        if let Some(session) = self.peers.sessions.get_mut(&link) {
-            session.serving = subscribe.origins.iter().map(|(origin, _)| *origin).collect();
-        }
-        self.output(Output::Serve(link, Feed::new(subscribe)));
+    /// The links whose feeds serve any of these origins; the others would read the log for nothing.
+    pub(super) fn links_serving(&self, origins: &BTreeSet<Origin>) -> impl Iterator<Item = LinkId> {
+        let serves = move |session: &PeerSession| origins.iter().any(|origin| session.serving.contains(origin));
+        self.sessions.iter().filter(move |(_, session)| serves(session)).map(|(link, _)| *link)
     }
 
-    /// Wakes the feeds that serve any of these origins; the others would read the log for nothing.
-    pub(in crate::replica) fn wake_feeds(&mut self, origins: &BTreeSet<Origin>) {
-        let serves = |session: &PeerSession| origins.iter().any(|origin| session.serving.contains(origin));
-        let woken = self.peers.sessions.iter().filter(|(_, session)| serves(session));
-        // What is durable needs nothing more of the log.
-        self.outputs.extend_immediate(woken.map(|(link, _)| Output::FeedMore(*link)));
+    pub(super) fn set_round_trip(&mut self, link: LinkId, round_trip_ms: u64) {
+        if let Some(session) = self.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
+            session.pace.round_trip_ms = round_trip_ms;
+        }
+    }
+}
+
+impl Feeder<'_> {
+    pub(super) fn serve(&mut self, link: LinkId, subscribe: Subscribe) {
+        if let Some(session) = self.state.sessions.get_mut(&link) {
+            session.serving = subscribe.origins.iter().map(|(origin, _)| *origin).collect();
+        }
+        self.outbox.push(Output::Serve(link, Feed::new(subscribe)));
     }
 
     pub(super) fn refused(&mut self, link: LinkId, refuse: &Refuse, now: Now) {
-        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
+        let Some(session) = self.state.sessions.get_mut(&link) else { return };
         let server_id = session.server_id;
         let is_current = refuse.subscription == session.subscription;
         let asked = is_current.then(|| session.subscribed.remove(&refuse.origin)).flatten();
@@ -58,13 +61,14 @@ impl<S: Storage> Replica<S> {
         let Some(seq) = asked else { return };
         let refused = Refused { seq, since_ms: now.mono_ms, reason: refuse.reason };
         session.refused.insert(refuse.origin, refused);
-        self.peers.feed_plan.leave(refuse.origin, link);
+        self.state.feed_plan.leave(refuse.origin, link);
         match refuse.reason {
             RefuseReason::Fork(dot) => {
-                self.pause_forked(refuse.origin, dot, server_id, now);
+                self.state.gossip.changed |= self.state.quarantine.pause_forked(refuse.origin, dot, server_id, now);
+                self.outbox.event(Event::Fork { dot, server_id });
             }
             RefuseReason::LogRemoved | RefuseReason::LogUnreadable => {
-                self.event(Event::NotFed { origin: refuse.origin, server_id });
+                self.outbox.event(Event::NotFed { origin: refuse.origin, server_id });
             }
         }
         // The next tick chooses other feeds, once for all refusals: a member that missed thousands of epochs receives a
@@ -72,58 +76,73 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Plans the feeds again, and subscribes where the plan changed.
-    pub(in crate::replica) fn replan(&mut self, now: Now) {
+    pub(super) fn replan(&mut self, now: Now) {
         self.expire_refusals(now);
         self.pause_dependent_origins(now);
+        let mut unfed: BTreeSet<Origin> = self.state.quarantine.origins().collect();
+        unfed.extend(self.open_origin.into_iter().chain(self.leading_origin));
+        let actions = self.update_plan(&unfed, now);
+        self.follow_plan(actions, &unfed, now);
+    }
+
+    /// What each peer can feed.
+    fn offers(&self, exhausted: &[(Origin, LinkId)]) -> Vec<(LinkId, u32, Pace, AppliedSet)> {
+        // A node with a full disk subscribes to nothing: arriving write sets would be dropped, and are requested again
+        // later.
+        if self.is_too_full {
+            return Vec::new();
+        }
+        let offer = |(link, session): (LinkId, &PeerSession)| {
+            let heartbeat = session.heartbeat.as_ref()?;
+            let is_feedable = |dot: &Dot| !session.refuses(dot.origin) && !exhausted.contains(&(dot.origin, link));
+            let mut feedable = heartbeat.applied.beyond(self.heads.applied().base());
+            if !session.refused.is_empty() || !exhausted.is_empty() {
+                feedable = feedable.iter().filter(is_feedable).collect();
+            }
+            Some((link, session.server_id, session.pace, feedable))
+        };
+        self.state.established().filter_map(offer).collect()
+    }
+
+    /// Assigns a link to each origin that is not in `unfed`.
+    fn update_plan(&mut self, unfed: &BTreeSet<Origin>, now: Now) -> FeedActions {
         let exhausted = self.exhausted_feeds();
-        exhausted.iter().for_each(|(origin, link)| self.peers.feed_plan.leave(*origin, *link));
-        let applied = self.frontier.heads.applied();
-        let mut unfed: BTreeSet<Origin> = self.peers.paused.keys().copied().collect();
-        unfed.extend(self.writes.open_origin().into_iter().chain(self.leading_origin()));
-        let links: Vec<LinkId> = self.peers.established().map(|(link, _)| link).collect();
-        let sources: Vec<(LinkId, u32, Pace, AppliedSet)> = self
-            .peers
-            .established()
-            // A node with a full disk subscribes to nothing: arriving write sets would be dropped, and are requested
-            // again later.
-            .filter(|_| !self.is_too_full_to_replicate())
-            .filter_map(|(link, session)| {
-                let heartbeat = session.heartbeat.as_ref()?;
-                let is_feedable =
-                    |dot: &Dot| !session.refused.contains_key(&dot.origin) && !exhausted.contains(&(dot.origin, link));
-                let beyond = heartbeat.applied.beyond(applied.base());
-                let feedable = match session.refused.is_empty() && exhausted.is_empty() {
-                    true => beyond,
-                    false => beyond.iter().filter(is_feedable).collect(),
-                };
-                Some((link, session.server_id, session.pace, feedable))
-            })
-            .collect();
-        let peers: Vec<Peer<'_>> = sources
+        exhausted.iter().for_each(|(origin, link)| self.state.feed_plan.leave(*origin, *link));
+        let applied = self.heads.applied();
+        let offers = self.offers(&exhausted);
+        let peers: Vec<Peer<'_>> = offers
             .iter()
             .map(|(link, server_id, pace, applied)| Peer { link: *link, server_id: *server_id, applied, pace: *pace })
             .collect();
         let stall_ms = self.config.timings.feeds.feed_stall_ms;
         let (mut awaited, mut awaited_elsewhere) = (Vec::new(), Vec::new());
-        for (link, session) in &self.peers.sessions {
+        for (link, session) in &self.state.sessions {
             let Some(since) = now.mono_ms.checked_sub(session.pace.stall_ms(stall_ms)) else { continue };
             for origin in session.waiting.awaited(applied, since) {
                 if session.refuses(origin) { &mut awaited_elsewhere } else { &mut awaited }.push((origin, *link));
             }
         }
+        let in_snapshot = self.origins_in_snapshot();
         let input = FeedPlanInput {
             me: self.config.server_id,
             leader: self.catalog.certification().leader().map(|leader| leader.server_id),
-            distances: &self.peers.distances,
+            distances: &self.state.distances,
             applied,
-            unfed: &unfed,
+            unfed,
             peers: &peers,
             awaited: &awaited,
             awaited_elsewhere: &awaited_elsewhere,
-            in_snapshot: &self.origins_in_snapshot(),
+            in_snapshot: &in_snapshot,
             now_ms: now.mono_ms,
         };
-        let mut actions = self.peers.feed_plan.update(&input, &self.config.timings.feeds);
+        self.state.feed_plan.update(&input, &self.config.timings.feeds)
+    }
+
+    /// Subscribes on the links whose feeds differ from the plan, unless the change must wait.
+    fn follow_plan(&mut self, mut actions: FeedActions, unfed: &BTreeSet<Origin>, now: Now) {
+        let applied = self.heads.applied();
+        let stall_ms = self.config.timings.feeds.feed_stall_ms;
+        let links: Vec<LinkId> = self.state.established().map(|(link, _)| link).collect();
         // A feed is not restarted only to drop closed epochs.
         let base = applied.base().cloned();
         let planned: BTreeSet<Origin> = base.iter().flat_map(|_| actions.origins.values().flatten().copied()).collect();
@@ -131,19 +150,16 @@ impl<S: Storage> Replica<S> {
             let is_closed = base.as_ref().is_some_and(|base| base.epoch(*origin).is_some());
             is_closed && !planned.contains(origin) && !unfed.contains(origin)
         };
-        let is_fetching = self.fetches_snapshot_from().is_some();
+        let is_fetching = self.state.snapshots.donor().is_some();
         for link in links {
             let wanted = actions.origins.remove(&link).unwrap_or_default();
-            let is_full = self.is_too_full_to_replicate();
-            let is_held = |s: &PeerSession| is_full && s.is_fed();
             let is_other = |s: &PeerSession| {
                 wanted.iter().any(|origin| !s.subscribed.contains_key(origin))
                     || s.subscribed.keys().any(|origin| !wanted.contains(origin) && !is_over(origin))
             };
-            let Some(session) = self.peers.sessions.get_mut(&link) else { continue };
+            let Some(session) = self.state.sessions.get_mut(&link) else { continue };
             // A change waits for the end of a group that is still arriving: a new subscription would discard it.
             // The last bytes of a replaced subscription also look like a group, so the peer must have something to send.
-            let applied = self.frontier.heads.applied();
             let is_receiving = session.pace.is_receiving_group(stall_ms, now.mono_ms)
                 && session.subscribed.keys().any(|origin| session.has_more_of(*origin, applied));
             // A change also waits for a snapshot if it would repeat waiting write sets, which compete for the bandwidth.
@@ -152,7 +168,8 @@ impl<S: Storage> Replica<S> {
             if may_change && actions.stalled.contains(&link) && !seeded_bug("slow-feed-is-stalled") {
                 session.pace.stalled();
             }
-            if is_held(session) || (may_change && (is_other(session) || actions.restart.contains(&link))) {
+            let is_held = self.is_too_full && session.is_fed();
+            if is_held || (may_change && (is_other(session) || actions.restart.contains(&link))) {
                 self.subscribe(link, wanted, now);
             }
         }
@@ -160,21 +177,21 @@ impl<S: Storage> Replica<S> {
 
     /// Whether the origin's feed is delivering, and its peer has more of the origin.
     fn is_arriving(&self, origin: Origin, now: Now) -> bool {
-        self.peers.feed_session(origin).is_some_and(|session| {
-            session.has_more_of(origin, self.frontier.heads.applied())
+        self.state.feed_session(origin).is_some_and(|session| {
+            session.has_more_of(origin, self.heads.applied())
                 && session.pace.is_delivering(self.config.timings.feeds.feed_stall_ms, now.mono_ms)
         })
     }
 
     fn expire_refusals(&mut self, now: Now) {
-        let applied = self.frontier.heads.applied();
+        let applied = self.heads.applied();
         let forget_ms = self.config.timings.feeds.feed_stall_ms.saturating_mul(REFUSED_STALLS);
-        let is_fetching = self.fetches_snapshot_from().is_some();
+        let is_fetching = self.state.snapshots.donor().is_some();
         // Progress does not cancel the refusal of an origin that is arriving on another link. Each group would
         // otherwise move the origin to the refusing peer and back, which resets both feeds.
-        let refused = self.peers.sessions.values().flat_map(|session| session.refused.keys().copied());
+        let refused = self.state.sessions.values().flat_map(|session| session.refused.keys().copied());
         let arriving: BTreeSet<Origin> = refused.filter(|origin| self.is_arriving(*origin, now)).collect();
-        for session in self.peers.sessions.values_mut() {
+        for session in self.state.sessions.values_mut() {
             // A new request repeats the write sets that wait on the link, which would compete with the snapshot.
             let forget_ms = if is_fetching && !session.waiting.is_empty() { u64::MAX } else { forget_ms };
             let is_valid = |origin: &Origin, r: &mut Refused| {
@@ -190,7 +207,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn resubscribe_to(&mut self, gained: &AppliedSet, now: Now) {
         let brings = |session: &PeerSession| gained.iter().any(|dot| session.subscribed.contains_key(&dot.origin));
         let links: Vec<(LinkId, BTreeSet<Origin>)> = self
-            .peers
+            .state
             .established()
             .filter(|(_, s)| brings(s))
             .map(|(link, s)| (link, s.subscribed.keys().copied().collect()))
@@ -201,147 +218,85 @@ impl<S: Storage> Replica<S> {
     }
 
     fn subscribe(&mut self, link: LinkId, wanted: BTreeSet<Origin>, now: Now) {
-        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
+        let Some(session) = self.state.sessions.get_mut(&link) else { return };
         session.subscription += 1;
         session.pace.subscribed(now.mono_ms);
         // The new stream begins at the applied-set, so it repeats the waiting write sets.
         session.waiting = CausalBuffer::default();
         let owed = std::mem::take(&mut session.owed);
         let subscription = session.subscription;
-        let heads = |origin| (origin, self.frontier.heads.head(origin));
+        let heads = |origin| (origin, self.heads.head(origin));
         let origins: Vec<_> = wanted.into_iter().map(heads).collect();
         session.subscribed = origins.iter().map(|(origin, head)| (*origin, head.seq)).collect();
-        self.send(link, PeerMessage::Subscribe(Subscribe { subscription, origins }));
-        (0..owed).for_each(|_| self.output(Output::GroupTaken(link)));
+        self.outbox.send(&self.state.sessions, link, PeerMessage::Subscribe(Subscribe { subscription, origins }));
+        (0..owed).for_each(|_| self.outbox.push(Output::GroupTaken(link)));
     }
 
-    /// Records the transport's estimate of a link's round-trip time, from which the link's timeouts are derived.
-    pub fn set_round_trip(&mut self, link: LinkId, round_trip_ms: u64) {
-        if let Some(session) = self.peers.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
-            session.pace.round_trip_ms = round_trip_ms;
-        }
-    }
-
-    pub(in crate::replica) fn feed_progress(&mut self, link: LinkId, now: Now) {
-        if let Some(session) = self.peers.sessions.get_mut(&link).filter(|_| !seeded_bug("slow-feed-is-stalled")) {
-            session.pace.received_part(now.mono_ms);
-        }
-    }
-
-    pub(in crate::replica) fn feed_group(&mut self, link: LinkId, subscription: u64, write_sets: Vec<Bytes>, now: Now) {
-        let Some(session) = self.peers.sessions.get_mut(&link) else { return };
-        let held_up_changes = session.pace.finish_frame();
-        if session.established.is_some() && session.subscription == subscription {
-            if !write_sets.is_empty() {
-                session.pace.received_group(now.mono_ms);
-            }
-            for bytes in write_sets {
-                if self.take(link, bytes, now) {
-                    break;
-                }
-            }
-            self.take_waiting(now);
-        }
-        if let Some(session) = self.peers.sessions.get_mut(&link) {
-            session.owed += 1;
-        }
-        self.return_group_credits();
-        if held_up_changes {
-            self.replan(now);
-        }
-    }
-
-    /// Skips, applies or buffers one write set from a feed. Returns whether the rest of the group must be discarded.
-    fn take(&mut self, link: LinkId, bytes: Bytes, now: Now) -> bool {
-        let Some(session) = self.peers.sessions.get(&link) else { return true };
-        let write_set = match WriteSet::peek_dot(&bytes) {
-            Ok(dot) if self.frontier.heads.applied().includes(dot) => {
-                self.counters.skipped += 1;
-                self.counters.returned += u64::from(dot.origin.server_id == self.config.server_id);
-                return false;
-            }
-            Ok(dot) if seeded_bug("drop-by-origin") && dot.origin.server_id == self.config.server_id => return false,
-            // Neither decoded nor checked: a peer can affect only the origins that it was asked for.
-            Ok(dot) if !session.subscribed.contains_key(&dot.origin) || self.peers.paused.contains_key(&dot.origin) => {
-                self.counters.skipped += 1;
-                return false;
-            }
-            Ok(dot) => match WriteSet::decode(&bytes) {
-                Ok(write_set) => write_set,
-                Err(error) => return self.poison(dot, error.to_string(), now),
-            },
-            Err(error) => {
-                self.unreadable(link, &error.to_string(), now);
-                return true;
-            }
+    /// Peers that have quarantined an origin and have no more of it than this node. They must not feed that origin.
+    fn exhausted_feeds(&self) -> Vec<(Origin, LinkId)> {
+        let applied = self.heads.applied();
+        let of = |(link, heartbeat): (LinkId, &Heartbeat)| -> Vec<(Origin, LinkId)> {
+            let stopped = heartbeat.paused.iter().filter(|o| heartbeat.applied.seq(**o) <= applied.seq(**o));
+            stopped.map(|origin| (*origin, link)).collect()
         };
-        if write_set.dot.origin.server_id == self.config.server_id {
-            let from = session.server_id;
-            self.note_losses(from, &[write_set.dot].into_iter().collect(), now);
-        }
-        let Some(session) = self.peers.sessions.get_mut(&link) else { return true };
-        let applied = self.frontier.heads.applied();
-        let dot = write_set.dot;
-        let last = applied.seq(dot.origin).max(session.waiting.last_seq(dot.origin).unwrap_or(0));
-        if dot.seq <= last {
-            self.counters.skipped += 1;
-            return false;
-        }
-        if dot.seq != last + 1 {
-            self.close(link, "the peer's feed has a gap");
-            self.replan(now);
-            return true;
-        }
-        if session.waiting.last_seq(dot.origin).is_none() && is_due(&write_set, applied) {
-            if let Some(reason) = self.invalid_base_reason(&write_set) {
-                return self.poison(dot, reason, now);
-            }
-            let result = self.commit_remote(&write_set, &bytes, now);
-            return self.is_stopped_by(result, bytes.len(), now);
-        }
-        session.waiting.push(WaitingWriteSet { write_set, bytes, since_ms: now.mono_ms });
-        false
+        self.state.established().filter_map(|(link, s)| Some((link, s.heartbeat.as_ref()?))).flat_map(of).collect()
     }
 
-    /// Quarantines an origin's feed; the other feeds continue.
-    fn poison(&mut self, dot: Dot, reason: String, now: Now) -> bool {
-        self.pause_poisoned(dot, reason, now);
+    fn pause_dependent_origins(&mut self, now: Now) {
+        let applied = self.heads.applied();
+        self.state.gossip.changed |= self.state.quarantine.lift_obsolete(applied);
+        let buffers = self.state.sessions.values().map(|session| &session.waiting);
+        for alarm in self.state.quarantine.pause_dependent(buffers, applied, now) {
+            self.state.gossip.changed = true;
+            self.outbox.event(alarm);
+        }
+    }
+
+    /// Quarantines the origin of a write set that cannot be applied here; the other feeds continue.
+    pub(super) fn poison(&mut self, dot: Dot, reason: String, now: Now) {
+        let alarm = self.state.quarantine.pause_poisoned(dot, reason, now);
+        self.outbox.event(alarm);
+        self.state.gossip.changed = true;
         self.replan(now);
-        true
     }
 
-    /// Applies the buffered write sets of all links whose dependencies are now applied.
-    pub(super) fn take_waiting(&mut self, now: Now) {
-        loop {
-            let applied = self.frontier.heads.applied();
-            let Some(due) = self
-                .peers
-                .sessions
-                .values_mut()
-                .filter(|s| !s.waiting.is_empty())
-                .find_map(|s| s.waiting.pop_due(applied))
-            else {
-                return;
-            };
-            if let Some(reason) = self.invalid_base_reason(&due.write_set) {
-                self.poison(due.write_set.dot, reason, now);
-                continue;
-            }
-            let result = self.commit_remote(&due.write_set, &due.bytes, now);
-            if self.is_stopped_by(result, due.bytes.len(), now) {
-                return;
-            }
+    /// Resumes the feed of an origin, or with `None` all quarantined feeds. Returns the resumed origins.
+    pub(super) fn retry(&mut self, origin: Option<Origin>, now: Now) -> Result<Vec<Origin>, Refusal> {
+        let lifted = self.state.quarantine.lift(origin, self.heads.applied())?;
+        for session in self.state.sessions.values_mut() {
+            session.refused.retain(|origin, _| !lifted.contains(origin));
+        }
+        if !lifted.is_empty() {
+            self.state.gossip.changed = true;
+            self.outbox.event(Event::FeedsRetried { origins: lifted.clone() });
+            self.replan(now);
+        }
+        Ok(lifted)
+    }
+
+    /// Requests a snapshot if other members have write sets that no link could feed for a while. `can_store`: whether
+    /// the storage works and has space, which the log and the checkpoints need first.
+    pub(super) fn fetch_when_unfed(&mut self, can_store: bool, now: Now) {
+        let donor = self.state.snapshots.choose_donor(&self.sources(), now).filter(|_| can_store);
+        let is_new = self.heads.applied().is_empty();
+        let stall_ms = self.config.timings.feeds.feed_stall_ms;
+        if let Some((link, from)) = self.state.snapshots.begin_if_due(donor, is_new, stall_ms, now) {
+            self.outbox.event(Event::SnapshotBegun { from });
+            self.outbox.push(Output::FetchSnapshot(link));
         }
     }
 
-    fn return_group_credits(&mut self) {
-        let max = self.config.limits.feed_waiting_bytes_max;
-        let mut taken = Vec::new();
-        for (link, session) in &mut self.peers.sessions {
-            if session.waiting.bytes() <= max {
-                taken.extend(std::iter::repeat_n(*link, std::mem::take(&mut session.owed)));
-            }
+    /// The origins that only a snapshot can bring, if one is due or being fetched.
+    fn origins_in_snapshot(&self) -> Vec<Origin> {
+        if self.state.snapshots.is_expected() { self.sources().unfed_origins() } else { Vec::new() }
+    }
+
+    fn sources(&self) -> Sources<'_> {
+        Sources {
+            sessions: &self.state.sessions,
+            quarantine: &self.state.quarantine,
+            applied: self.heads.applied(),
+            open_origin: self.open_origin,
         }
-        taken.into_iter().for_each(|link| self.output(Output::GroupTaken(link)));
     }
 }

@@ -5,11 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use super::Linker;
 use crate::cluster::link_state::LinkState;
-use crate::replica::Replica;
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
-use crate::storage::Storage;
 
 /// The floods between two ticks that are not delayed.
 const IMMEDIATE_FLOODS_MAX: u32 = 4;
@@ -50,29 +49,29 @@ impl Floods {
     }
 }
 
-impl<S: Storage> Replica<S> {
+impl Linker<'_> {
     /// Forwards entries that arrived on a link, or with `None` this server's entry.
     pub(super) fn flood_link_states(&mut self, entries: Vec<LinkState>, from: Option<LinkId>) {
-        entries.into_iter().for_each(|entry| self.peers.floods.add(entry, from));
+        entries.into_iter().for_each(|entry| self.state.floods.add(entry, from));
         self.send_due_floods();
     }
 
     pub(super) fn tick_floods(&mut self) {
-        self.peers.floods.tick();
+        self.state.floods.tick();
         self.send_due_floods();
     }
 
     fn send_due_floods(&mut self) {
         // The floods of a small cluster are cheap, and it settles sooner without a delay.
-        if self.peers.size_factor == 1 {
-            self.peers.floods.tick();
+        if self.state.size_factor == 1 {
+            self.state.floods.tick();
         }
-        let due = self.peers.floods.take_due();
+        let due = self.state.floods.take_due();
         if due.is_empty() {
             return;
         }
         let links: Vec<(LinkId, u32)> =
-            self.peers.established().map(|(link, session)| (link, session.server_id)).collect();
+            self.state.established().map(|(link, session)| (link, session.server_id)).collect();
         for (link, server_id) in links {
             // A server sends its entry to all members that the entry lists. If one of those links fails, it issues another.
             let is_needed = |(entry, from): &&(LinkState, Option<LinkId>)| {
@@ -85,7 +84,7 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn send_link_states(&mut self, link: LinkId, entries: &[LinkState]) {
         for entries in entries.chunks(LINK_STATES_PER_MESSAGE) {
-            self.send(link, PeerMessage::LinkStates(entries.to_vec()));
+            self.outbox.send(&self.state.sessions, link, PeerMessage::LinkStates(entries.to_vec()));
         }
     }
 }

@@ -1,38 +1,57 @@
 //! The replica's peers: sessions, links, feeds, snapshots and recovery.
+//!
+//! [`Peers`] is the state. A [`Linker`], [`Feeder`], [`Gossiper`] or [`Comparer`] borrows it with what it reads of the
+//! replica, returns decisions, and collects outputs in its [`Outbox`]. Only [`steps`] has the whole replica, and
+//! carries them out.
 
+mod arrivals;
 mod clock_offset;
 mod digest_diff;
 mod feeds;
 mod floods;
+mod handshake;
 mod heartbeats;
 mod links;
 mod loading;
 mod lost_writes;
+mod messages;
+mod outbox;
 pub(super) mod progress;
-mod pubsub;
 mod quarantine;
-mod salvage;
+mod queries;
+mod routes;
 pub(super) mod sessions;
 mod snapshots;
+mod steps;
+mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::{AppliedSet, Origin};
 
+use crate::api::CountersView;
+use crate::cluster::catalog::Catalog;
 use crate::cluster::link_state::{Distances, LinkStates};
 use crate::cluster::progress::Progress;
+use crate::model::chain::ChainHeads;
+use crate::model::digest::Digest;
 use crate::replica::ReplicaConfig;
+use crate::replica::commit::Durable;
+use crate::replica::members::Membership;
 use crate::replication::LinkId;
 use crate::replication::plan::{FeedPlan, LinkPlan};
 use digest_diff::Differences;
 use floods::Floods;
 use heartbeats::Gossip;
-use links::Twins;
+use loading::Loading;
 use lost_writes::LostWrites;
+use messages::Unreadable;
+use outbox::Outbox;
 use progress::Lag;
-use quarantine::Pause;
-use sessions::{PeerSession, Unreadable};
+use quarantine::Quarantine;
+use sessions::Sessions;
 use snapshots::Snapshots;
+use twins::Twins;
 
 /// The intervals of control traffic are configured for up to this many members, and grow in steps of it.
 const MEMBERS_PER_STEP: usize = 8;
@@ -40,7 +59,7 @@ const MEMBERS_PER_STEP: usize = 8;
 /// The state of a replica's links, and of what it knows about the other members.
 #[derive(Debug)]
 pub(super) struct Peers {
-    sessions: BTreeMap<LinkId, PeerSession>,
+    sessions: Sessions,
     feed_plan: FeedPlan,
     /// For each origin, a seq that this node is missing, and since when that is known.
     lags: BTreeMap<Origin, Lag>,
@@ -65,16 +84,63 @@ pub(super) struct Peers {
     /// Members that sent an unknown message, until their messages are accepted again.
     unreadable: BTreeMap<u32, Unreadable>,
     snapshots: Snapshots,
-    differences: Differences,
-    /// Origins whose feed is quarantined.
-    paused: BTreeMap<Origin, Pause>,
-    lost_writes: LostWrites,
+    pub(super) differences: Differences,
+    quarantine: Quarantine,
+    pub(super) lost_writes: LostWrites,
     cut: BTreeSet<u32>,
     gossip: Gossip,
-    /// Whether this node began with an empty data directory, and has not caught up since.
-    is_loading: bool,
-    /// What this node had applied before it began to rebuild its data.
-    former_applied: Option<AppliedSet>,
+    loading: Loading,
+}
+
+/// Decides on handshakes, on the links to dial and to close, and on floods of link states and progress.
+struct Linker<'a> {
+    state: &'a mut Peers,
+    config: &'a ReplicaConfig,
+    catalog: &'a Catalog,
+    membership: &'a Membership,
+    durable: &'a Durable,
+    is_removed: bool,
+    outbox: Outbox,
+}
+
+/// Decides which link feeds each origin, what becomes of arriving write sets, and when to fetch a snapshot.
+struct Feeder<'a> {
+    state: &'a mut Peers,
+    counters: &'a mut CountersView,
+    config: &'a ReplicaConfig,
+    catalog: &'a Catalog,
+    /// Of the staged state.
+    heads: &'a ChainHeads,
+    open_origin: Option<Origin>,
+    leading_origin: Option<Origin>,
+    /// Whether the disk is too full for the write sets of other members.
+    is_too_full: bool,
+    outbox: Outbox,
+}
+
+/// Decides when to send heartbeats and clock probes, and what follows from those of a peer.
+struct Gossiper<'a> {
+    state: &'a mut Peers,
+    config: &'a ReplicaConfig,
+    catalog: &'a Catalog,
+    /// Of the staged state.
+    heads: &'a ChainHeads,
+    durable: &'a Durable,
+    /// The origins that this node writes: its open epoch, and the one that it leads.
+    own_origins: [Option<Origin>; 2],
+    has_failed: bool,
+    outbox: Outbox,
+}
+
+/// Compares this node's digest with those of its peers.
+struct Comparer<'a> {
+    state: &'a mut Differences,
+    sessions: &'a mut Sessions,
+    catalog: &'a Catalog,
+    durable: &'a Durable,
+    /// Of the staged state.
+    digest: &'a Digest,
+    outbox: Outbox,
 }
 
 impl Peers {
@@ -86,8 +152,6 @@ impl Peers {
         progress.retain(members);
         Self {
             sessions: BTreeMap::new(),
-            is_loading: false,
-            former_applied: None,
             feed_plan: FeedPlan::default(),
             lags: BTreeMap::new(),
             link_states,
@@ -105,10 +169,11 @@ impl Peers {
             unreadable: BTreeMap::new(),
             snapshots: Snapshots::default(),
             differences: Differences::default(),
-            paused: BTreeMap::new(),
+            quarantine: Quarantine::default(),
             lost_writes: LostWrites::default(),
             cut: BTreeSet::new(),
             gossip: Gossip::default(),
+            loading: Loading::default(),
         }
     }
 
@@ -120,7 +185,20 @@ impl Peers {
         self.links_due = true;
     }
 
+    /// Checks what must hold between two inputs.
     pub(super) fn validate(&self) -> Result<(), &'static str> {
+        for session in self.sessions.values() {
+            session.validate()?;
+            if self.cut.contains(&session.server_id) {
+                return Err("a link that an operator cut is up");
+            }
+        }
+        self.twins.validate()?;
+        self.gossip.validate()?;
+        self.quarantine.validate()?;
+        self.snapshots.validate()?;
+        self.differences.validate()?;
+        self.lost_writes.validate()?;
         self.floods.validate()
     }
 

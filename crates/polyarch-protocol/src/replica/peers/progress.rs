@@ -1,15 +1,12 @@
 //! The replication progress of other members, from heartbeats for linked members and from flooded entries for the rest.
 
-use std::borrow::Cow;
+use polyarch_crdt::{AppliedSet, Origin};
 
-use polyarch_crdt::{AppliedSet, Origin, seeded_bug};
-
-use super::Peers;
+use super::{Linker, Peers};
 use crate::cluster::progress::{MemberProgress, ProgressUpdate};
-use crate::replica::{Now, Replica};
+use crate::replica::Now;
 use crate::replication::LinkId;
 use crate::replication::peer::PeerMessage;
-use crate::storage::Storage;
 
 /// If all members receive this member's heartbeats, its progress interval is multiplied by this: the entry matters only
 /// once a link is lost. That is the case in a mesh, where floods are the most expensive.
@@ -37,38 +34,29 @@ impl Peers {
     pub(in crate::replica) fn lag_since_ms(&self, origin: Origin) -> Option<u64> {
         self.lags.get(&origin).map(|lag| lag.since_ms)
     }
+
+    /// After a heartbeat on `link`, records the origins of which that member has more, and since when. It checks only
+    /// that member, because every member sends heartbeats.
+    pub(super) fn note_lags(&mut self, link: LinkId, held: &AppliedSet, now: Now) {
+        let reported = || self.sessions.values().filter_map(|session| session.heartbeat.as_ref());
+        self.lags.retain(|origin, lag| {
+            held.seq(*origin) < lag.seq
+                && reported().any(|heartbeat| held.seq(*origin) < heartbeat.applied.seq(*origin))
+        });
+        let Some(heartbeat) = self.sessions.get(&link).and_then(|session| session.heartbeat.as_ref()) else {
+            return;
+        };
+        for dot in heartbeat.applied.since(held).iter() {
+            self.lags.entry(dot.origin).or_insert(Lag { seq: dot.seq, since_ms: now.mono_ms });
+        }
+    }
 }
 
-impl<S: Storage> Replica<S> {
-    /// Whether every other member is known to have durably applied `applied`, which may then be removed from the log.
-    /// All members that were not removed count, including those that are down.
-    ///
-    /// If a member has not been reachable over links of version 2 since this process started, its progress is unknown,
-    /// and the result is false.
-    pub fn all_members_have(&self, applied: &AppliedSet) -> bool {
-        let has = |server_id: u32| match self.applied_of(server_id) {
-            Some(theirs) => theirs.includes_all(applied),
-            None => seeded_bug("unknown-is-taken-for-all"),
-        };
-        self.catalog.present().into_iter().all(has)
-    }
-
-    /// What a server, which may be this one, is known to have durably applied. It may have more by now.
-    pub fn applied_of(&self, server_id: u32) -> Option<Cow<'_, AppliedSet>> {
-        if server_id == self.config.server_id {
-            return Some(Cow::Borrowed(&self.durable.applied));
-        }
-        let linked = self.peers.established().find(|(_, session)| session.server_id == server_id);
-        let reported = linked.and_then(|(_, session)| session.heartbeat.as_ref());
-        reported
-            .map(|heartbeat| Cow::Borrowed(&heartbeat.applied))
-            .or_else(|| self.peers.progress.of(server_id, self.catalog.bases()).map(Cow::Owned))
-    }
-
+impl Linker<'_> {
     /// Sends all known progress entries on a new link.
     pub(super) fn send_progress(&mut self, link: LinkId) {
-        for entries in self.peers.progress.messages() {
-            self.send(link, PeerMessage::Progress(entries));
+        for entries in self.state.progress.messages() {
+            self.outbox.send(&self.state.sessions, link, PeerMessage::Progress(entries));
         }
     }
 
@@ -76,7 +64,7 @@ impl<S: Storage> Replica<S> {
     pub(super) fn take_progress(&mut self, from: LinkId, entries: Vec<MemberProgress>) {
         let mut newer = Vec::new();
         for entry in entries {
-            match self.peers.progress.take(&entry) {
+            match self.state.progress.take(&entry) {
                 ProgressUpdate::Newer => newer.push(entry),
                 ProgressUpdate::Nothing => {}
                 ProgressUpdate::Invalid => {
@@ -90,53 +78,38 @@ impl<S: Storage> Replica<S> {
 
     /// Sends entries on all links but the one that they arrived on. A member's own neighbours receive its entry from it.
     fn forward_progress(&mut self, entries: &[MemberProgress], from: Option<LinkId>) {
-        let others = self.peers.established().filter(|(link, _)| Some(*link) != from);
+        let others = self.state.established().filter(|(link, _)| Some(*link) != from);
         let links: Vec<(LinkId, u32)> = others.map(|(link, session)| (link, session.server_id)).collect();
         for (link, server_id) in links {
-            let is_neighbour = |entry: &MemberProgress| self.peers.link_states.lists(entry.server_id, server_id);
+            let is_neighbour = |entry: &MemberProgress| self.state.link_states.lists(entry.server_id, server_id);
             let needed: Vec<_> =
                 entries.iter().filter(|entry| from.is_none() || !is_neighbour(entry)).cloned().collect();
             if !needed.is_empty() {
-                self.send(link, PeerMessage::Progress(needed));
+                self.outbox.send(&self.state.sessions, link, PeerMessage::Progress(needed));
             }
         }
     }
 
     /// Floods this member's progress, if that is due and it has changed.
-    pub(in crate::replica) fn flood_progress(&mut self, now: Now) {
-        let waited_ms = now.mono_ms.saturating_sub(self.peers.progress_sent_ms);
-        let interval_ms = self.config.timings.progress_interval_ms.saturating_mul(self.peers.size_factor);
+    pub(super) fn flood_progress(&mut self, now: Now) {
+        let waited_ms = now.mono_ms.saturating_sub(self.state.progress_sent_ms);
+        let interval_ms = self.config.timings.progress_interval_ms.saturating_mul(self.state.size_factor);
         let is_for_later = || waited_ms < interval_ms.saturating_mul(FULLY_LINKED_INTERVALS) && self.is_linked_to_all();
         if waited_ms < interval_ms || is_for_later() {
             return;
         }
-        if let Some(own) = self.peers.progress.update_own(&self.durable.applied) {
-            self.peers.progress_sent_ms = now.mono_ms;
+        if let Some(own) = self.state.progress.update_own(&self.durable.applied) {
+            self.state.progress_sent_ms = now.mono_ms;
             self.forward_progress(&[own], None);
         }
     }
 
     fn is_linked_to_all(&self) -> bool {
-        self.reachable_servers()
+        self.state
+            .distances
+            .reached(self.config.server_id)
             .into_iter()
-            .all(|server_id| server_id == self.config.server_id || self.peers.is_linked(server_id))
-    }
-
-    /// After a heartbeat on `link`, records the origins of which that member has more, and since when. It checks only
-    /// that member, because every member sends heartbeats.
-    pub(super) fn note_lags(&mut self, link: LinkId, now: Now) {
-        let held = self.frontier.heads.applied();
-        let reported = || self.peers.sessions.values().filter_map(|session| session.heartbeat.as_ref());
-        self.peers.lags.retain(|origin, lag| {
-            held.seq(*origin) < lag.seq
-                && reported().any(|heartbeat| held.seq(*origin) < heartbeat.applied.seq(*origin))
-        });
-        let Some(heartbeat) = self.peers.sessions.get(&link).and_then(|session| session.heartbeat.as_ref()) else {
-            return;
-        };
-        for dot in heartbeat.applied.since(held).iter() {
-            self.peers.lags.entry(dot.origin).or_insert(Lag { seq: dot.seq, since_ms: now.mono_ms });
-        }
+            .all(|server_id| server_id == self.config.server_id || self.state.is_linked(server_id))
     }
 }
 

@@ -1,20 +1,18 @@
 //! Snapshot fetching: timing, choice of the donor, retries and installation.
 //!
 //! The replica decides and the driver fetches. The driver stores the snapshot in files, and returns to the replica when
-//! all of it is merged with this node's data ([`Replica::adopt`]).
+//! all of it is merged with this node's data ([`Replica::adopt`](crate::Replica::adopt)).
 
 use polyarch_crdt::{AppliedSet, Origin};
 
 use super::Peers;
 use super::progress::missing;
-use super::sessions::PeerSession;
+use super::quarantine::Quarantine;
+use super::sessions::{PeerSession, Sessions, established};
 use crate::api::event::{Event, SNAPSHOT_FAILURES_ALARM};
-use crate::frontier::Frontier;
-use crate::model::keyspace::KeyspaceId;
-use crate::replica::{Now, Output, Replica};
+use crate::replica::Now;
 use crate::replication::LinkId;
 use crate::replication::peer::PeerVersion;
-use crate::storage::{Storage, StorageError};
 
 /// The minimum delay after a failed fetch, in units of
 /// [`FeedTimings::feed_stall_ms`](crate::FeedTimings::feed_stall_ms). It doubles with each further failure, up to
@@ -51,6 +49,15 @@ pub(super) struct Snapshots {
     resume_until_ms: u64,
 }
 
+/// What the peers have, and what this node could take from them.
+pub(super) struct Sources<'a> {
+    pub(super) sessions: &'a Sessions,
+    pub(super) quarantine: &'a Quarantine,
+    /// The staged applied-set.
+    pub(super) applied: &'a AppliedSet,
+    pub(super) open_origin: Option<Origin>,
+}
+
 impl Peers {
     /// Records that this node begins or finishes sending a snapshot.
     pub(in crate::replica) fn snapshot_sent(&mut self, link: LinkId, begins: bool) {
@@ -81,157 +88,123 @@ impl Peers {
     }
 }
 
-impl<S: Storage> Replica<S> {
+impl Snapshots {
     /// The member that a snapshot is being fetched from.
-    pub fn fetches_snapshot_from(&self) -> Option<u32> {
-        self.peers.snapshots.fetching.map(|(_, server_id)| server_id)
+    pub(super) fn donor(&self) -> Option<u32> {
+        self.fetching.map(|(_, server_id)| server_id)
     }
 
-    /// Requests a snapshot if other members have write sets that no link could feed for a while.
-    pub(in crate::replica) fn fetch_when_unfed(&mut self, now: Now) {
-        // The snapshot would use the disk space that the log and the checkpoints need.
-        let Some(donor) = self.donor(now).filter(|_| !self.has_failed() && !self.is_full()) else {
-            self.peers.snapshots.unfed_since_ms = None;
-            return;
-        };
-        let since_ms = *self.peers.snapshots.unfed_since_ms.get_or_insert(now.mono_ms);
-        // A member that still has the log may be about to be linked. That is unlikely where nothing was applied yet: such
-        // a node has no list of members to dial, only the configured peers.
-        let stall_ms = self.config.timings.feeds.feed_stall_ms;
-        let is_new = self.frontier.heads.applied().is_empty();
-        let delay_ms = if is_new { stall_ms / NEW_NODE_STALL_DIVISOR } else { stall_ms };
-        let is_too_soon = now.mono_ms.saturating_sub(since_ms) < delay_ms;
-        if is_too_soon || self.peers.snapshots.fetching.is_some() || now.mono_ms < self.peers.snapshots.not_before_ms {
-            return;
-        }
-        let server_id = self.peers.sessions[&donor].server_id;
-        if self.peers.snapshots.last_donor != Some(server_id) || self.peers.snapshots.resume_until_ms == 0 {
-            self.peers.snapshots.begun_ms = now.mono_ms;
-        }
-        self.peers.snapshots.fetching = Some((donor, server_id));
-        self.event(Event::SnapshotBegun { from: server_id });
-        self.output(Output::FetchSnapshot(donor));
+    /// Whether a snapshot is due or being fetched.
+    pub(super) fn is_expected(&self) -> bool {
+        self.fetching.is_some() || self.unfed_since_ms.is_some()
     }
 
     /// Chooses the donor among the peers whose log is missing an origin that no other peer can feed either. It prefers
     /// the previous donor while retries are worthwhile, and otherwise the peer that has the most.
-    fn donor(&self, now: Now) -> Option<LinkId> {
-        let unfed = self.unfed_origins();
-        let applied = self.frontier.heads.applied();
-        let candidates = self.peers.established().filter(|(_, session)| {
+    pub(super) fn choose_donor(&self, sources: &Sources<'_>, now: Now) -> Option<(LinkId, u32)> {
+        let unfed = sources.unfed_origins();
+        let applied = sources.applied;
+        let candidates = established(sources.sessions).filter(|(_, session)| {
             let cannot_feed =
                 |origin: &Origin| session.is_missing_log_of(*origin) && session.has_more_of(*origin, applied);
-            session.version >= PeerVersion::V2 && unfed.iter().any(cannot_feed) && self.shares_history(session)
+            session.version >= PeerVersion::V2 && unfed.iter().any(cannot_feed) && sources.shares_history(session)
         });
-        let resumes = self.peers.snapshots.last_donor.filter(|_| now.mono_ms < self.peers.snapshots.resume_until_ms);
+        let resumes = self.last_donor.filter(|_| now.mono_ms < self.resume_until_ms);
         let candidates = candidates.filter(|(_, session)| resumes.is_none_or(|donor| donor == session.server_id));
         let rank = |session: &PeerSession| {
             let has = session.heartbeat.as_ref().map_or(0, |heartbeat| missing(applied, &heartbeat.applied));
-            let is_last = self.peers.snapshots.last_donor == Some(session.server_id);
-            let retries_last = !self.peers.snapshots.failures.is_multiple_of(SAME_DONOR_MAX);
+            let is_last = self.last_donor == Some(session.server_id);
+            let retries_last = !self.failures.is_multiple_of(SAME_DONOR_MAX);
             (is_last == retries_last, has)
         };
-        candidates.max_by_key(|(_, session)| rank(session)).map(|(link, _)| link)
+        candidates.max_by_key(|(_, session)| rank(session)).map(|(link, session)| (link, session.server_id))
     }
 
-    /// Whether there is no sign that the peer has a different history of an origin. A merge would mix the two histories
-    /// irreversibly. A quarantine on either side does not show which node has which history, so a peer is skipped if
-    /// both nodes have any write set of a quarantined origin.
-    fn shares_history(&self, session: &PeerSession) -> bool {
-        let (ours, Some(reported)) = (self.frontier.heads.applied(), &session.heartbeat) else { return false };
-        let mut stopped = self.peers.paused.keys().chain(&reported.paused);
-        !stopped.any(|origin| ours.seq(*origin) > 0 && reported.applied.seq(*origin) > 0)
-    }
-
-    /// The origins that only a snapshot can bring, if one is due or being fetched.
-    pub(super) fn origins_in_snapshot(&self) -> Vec<Origin> {
-        let is_expected = self.peers.snapshots.fetching.is_some() || self.peers.snapshots.unfed_since_ms.is_some();
-        if is_expected { self.unfed_origins() } else { Vec::new() }
-    }
-
-    /// Origins of which linked members have more than this node, none of which can feed it.
-    fn unfed_origins(&self) -> Vec<Origin> {
-        let applied = self.frontier.heads.applied();
-        let mut known = AppliedSet::new();
-        for heartbeat in self.peers.established().filter_map(|(_, session)| session.heartbeat.as_ref()) {
-            known.join(&heartbeat.applied.since(applied));
-        }
-        let own = self.writes.open_origin();
-        let missing_origins =
-            known.iter().map(|dot| dot.origin).filter(|o| Some(*o) != own && !self.peers.paused.contains_key(o));
-        let fed = |origin: Origin| {
-            self.peers.established().any(|(_, s)| s.has_more_of(origin, applied) && !s.refuses(origin))
+    /// Begins a fetch once there has been a `donor` for a while, and returns that donor. `is_new`: whether this node
+    /// has applied nothing yet.
+    pub(super) fn begin_if_due(
+        &mut self,
+        donor: Option<(LinkId, u32)>,
+        is_new: bool,
+        stall_ms: u64,
+        now: Now,
+    ) -> Option<(LinkId, u32)> {
+        let Some((_, server_id)) = donor else {
+            self.unfed_since_ms = None;
+            return None;
         };
-        missing_origins.filter(|origin| !fed(*origin)).collect()
+        let since_ms = *self.unfed_since_ms.get_or_insert(now.mono_ms);
+        // A member that still has the log may be about to be linked. That is unlikely where nothing was applied yet: such
+        // a node has no list of members to dial, only the configured peers.
+        let delay_ms = if is_new { stall_ms / NEW_NODE_STALL_DIVISOR } else { stall_ms };
+        let is_too_soon = now.mono_ms.saturating_sub(since_ms) < delay_ms;
+        if is_too_soon || self.fetching.is_some() || now.mono_ms < self.not_before_ms {
+            return None;
+        }
+        if self.last_donor != Some(server_id) || self.resume_until_ms == 0 {
+            self.begun_ms = now.mono_ms;
+        }
+        self.fetching = donor;
+        donor
     }
 
     /// A fetch has ended without a snapshot to merge: its link was lost, the donor gave up, or the disk could not store
     /// it.
-    pub(in crate::replica) fn fetch_failed(&mut self, reason: String, now: Now) {
-        let Some((_, server_id)) = self.peers.snapshots.fetching.take() else { return };
-        self.peers.snapshots.last_donor = Some(server_id);
-        let doubled = RETRY_STALLS << self.peers.snapshots.failures.min(8);
-        self.peers.snapshots.failures += 1;
-        self.peers.snapshots.failure.clone_from(&reason);
-        let retry_ms = self.config.timings.feeds.feed_stall_ms.saturating_mul(doubled.min(RETRY_STALLS_MAX));
-        self.peers.snapshots.not_before_ms = now.mono_ms.saturating_add(retry_ms);
-        self.event(Event::SnapshotFailed { from: server_id, reason, failures: self.peers.snapshots.failures });
+    pub(super) fn fail(&mut self, reason: String, stall_ms: u64, now: Now) -> Option<Event> {
+        let (_, server_id) = self.fetching.take()?;
+        self.last_donor = Some(server_id);
+        let doubled = RETRY_STALLS << self.failures.min(8);
+        self.failures += 1;
+        self.failure.clone_from(&reason);
+        let retry_ms = stall_ms.saturating_mul(doubled.min(RETRY_STALLS_MAX));
+        self.not_before_ms = now.mono_ms.saturating_add(retry_ms);
+        Some(Event::SnapshotFailed { from: server_id, reason, failures: self.failures })
     }
 
     /// A transfer made progress before it ended, so earlier failures no longer count. The donor is awaited for as long
     /// as the transfer has taken, which is what starting over would cost.
-    pub(in crate::replica) fn fetch_interrupted(&mut self, reason: String, now: Now) {
-        let spent_ms = now.mono_ms.saturating_sub(self.peers.snapshots.begun_ms);
-        self.peers.snapshots.resume_until_ms = now.mono_ms.saturating_add(spent_ms.min(DONOR_WAIT_MS_MAX));
-        self.peers.snapshots.failures = 0;
-        self.fetch_failed(reason, now);
+    pub(super) fn note_interruption(&mut self, now: Now) {
+        let spent_ms = now.mono_ms.saturating_sub(self.begun_ms);
+        self.resume_until_ms = now.mono_ms.saturating_add(spent_ms.min(DONOR_WAIT_MS_MAX));
+        self.failures = 0;
     }
 
-    /// Continues from `frontier`, the result of merging a snapshot with all of this node's records. Everything that was
-    /// appended must be durable, and so must the merged state.
-    ///
-    /// # Errors
-    /// When the system keyspace cannot be read.
-    pub fn adopt(&mut self, frontier: Frontier, now: Now) -> Result<(), StorageError> {
-        debug_assert!(self.durable.staged.is_empty(), "nothing is staged when a snapshot is adopted");
-        let from = self.peers.snapshots.fetching.take().map(|(_, server_id)| server_id);
-        self.peers.snapshots = Snapshots::default();
-        let gained = frontier.heads.applied().since(self.frontier.heads.applied());
-        self.counters.received += missing(self.frontier.heads.applied(), frontier.heads.applied());
-        self.close_epoch_if_overtaken(frontier.heads.applied());
-        if let Some(from) = from {
-            self.note_losses(from, frontier.heads.applied(), now);
+    /// A snapshot was merged, so nothing of earlier attempts counts. Returns its donor.
+    pub(super) fn finish(&mut self) -> Option<u32> {
+        std::mem::take(self).donor()
+    }
+
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if self.failures > 0 && self.last_donor.is_none() {
+            return Err("a snapshot has failed without a donor");
         }
-        self.frontier = frontier;
-        self.durable.position = self.storage.staged_end();
-        self.durable.applied = self.frontier.heads.applied().clone();
-        self.durable.digest = Some(self.frontier.digest.total());
-        self.writes.recover_clock(&self.frontier, &self.config, now);
-        gained.iter().for_each(|dot| self.writes.note_applied(dot));
-        let before = self.catalog.clone();
-        self.catalog = std::sync::Arc::new(before.reloaded(&self.storage.keyspace_records(KeyspaceId::SYSTEM)?));
-        self.membership.note_catalog_change(before);
-        self.follow_bases();
-        self.event(Event::SnapshotJoined { from, origins: gained.len() });
-        self.note_regained(now);
-        self.peers.gossip.is_urgent = true;
-        // Peers that subscribe to the gained origins learn that those write sets are not in the log.
-        self.wake_feeds(&gained.iter().map(|dot| dot.origin).collect());
-        self.resubscribe_to(&gained, now);
-        self.take_waiting(now);
-        self.replan(now);
-        self.coordination.sweep.note_snapshot(&self.catalog);
-        self.coordination.eviction.note_snapshot();
-        // Any key may have changed.
-        self.watches = Default::default();
-        if !polyarch_crdt::seeded_bug("index-survives-snapshot") {
-            self.indexes.clear();
-        }
-        self.advance_coordination(now);
-        self.follow_catalog();
-        self.plan_links(now);
-        self.gossip(now);
-        debug_assert_eq!(self.validate(), Ok(()));
         Ok(())
+    }
+}
+
+impl Sources<'_> {
+    /// Whether there is no sign that the peer has a different history of an origin. A merge would mix the two histories
+    /// irreversibly. A quarantine on either side does not show which node has which history, so a peer is skipped if
+    /// both nodes have any write set of a quarantined origin.
+    fn shares_history(&self, session: &PeerSession) -> bool {
+        let (ours, Some(reported)) = (self.applied, &session.heartbeat) else { return false };
+        let mut stopped = self.quarantine.origins().chain(reported.paused.iter().copied());
+        !stopped.any(|origin| ours.seq(origin) > 0 && reported.applied.seq(origin) > 0)
+    }
+
+    /// Origins of which linked members have more than this node, none of which can feed it.
+    pub(super) fn unfed_origins(&self) -> Vec<Origin> {
+        let applied = self.applied;
+        let mut known = AppliedSet::new();
+        for heartbeat in established(self.sessions).filter_map(|(_, session)| session.heartbeat.as_ref()) {
+            known.join(&heartbeat.applied.since(applied));
+        }
+        let own = self.open_origin;
+        let missing_origins =
+            known.iter().map(|dot| dot.origin).filter(|o| Some(*o) != own && !self.quarantine.contains(*o));
+        let fed = |origin: Origin| {
+            established(self.sessions).any(|(_, s)| s.has_more_of(origin, applied) && !s.refuses(origin))
+        };
+        missing_origins.filter(|origin| !fed(*origin)).collect()
     }
 }

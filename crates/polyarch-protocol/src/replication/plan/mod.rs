@@ -9,7 +9,7 @@ mod links;
 mod pace;
 
 pub use feeds::FeedTimings;
-pub(crate) use feeds::{FeedPlan, FeedPlanInput, Peer};
+pub(crate) use feeds::{FeedActions, FeedPlan, FeedPlanInput, Peer};
 pub use links::{LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
 pub(crate) use pace::Pace;
 

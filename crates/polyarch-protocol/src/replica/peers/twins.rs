@@ -1,0 +1,101 @@
+//! Detection of processes that share a server id.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::Peers;
+use crate::api::event::Event;
+use crate::replica::Now;
+use crate::replication::LinkId;
+
+/// How long a node rejects writes after a member last reported a duplicate of its server id. A rejected process redials
+/// well within this time, and receives the report again.
+const TWIN_HOLD_MS: u64 = 15_000;
+/// The most addresses of duplicate processes that are kept, and their maximum length. They come from a peer.
+const TWIN_ADDRESSES_MAX: usize = 4;
+const TWIN_ADDRESS_CHARS_MAX: usize = 256;
+/// The address of a duplicate process that was detected only from its link state.
+pub(super) const UNKNOWN_ADDRESS: &str = "an unknown address";
+/// The most replaced processes of one server that are remembered, to recognize them if they return.
+const DISPLACED_MAX: usize = 8;
+
+/// What is known of processes that share a server id.
+#[derive(Debug, Default)]
+pub(super) struct Twins {
+    /// For each linked server, the processes whose link was closed in favour of a newer process, each with the newest
+    /// link id at that time. If such a process returns on a later link while the newer process is still linked, both
+    /// are running: a terminated process never returns.
+    displaced: BTreeMap<u32, VecDeque<(u128, Option<LinkId>)>>,
+    /// Servers with duplicate processes, each with the time until which the alarm is not repeated.
+    logged: BTreeMap<u32, u64>,
+    /// The duplicates of this server: their addresses, and until when this node rejects writes.
+    own: Option<(Vec<String>, u64)>,
+}
+
+impl Peers {
+    /// The addresses of the processes with this server id, if there is a duplicate.
+    pub(in crate::replica) fn own_twins(&self) -> Option<&[String]> {
+        self.twins.own_addresses()
+    }
+}
+
+impl Twins {
+    fn own_addresses(&self) -> Option<&[String]> {
+        self.own.as_ref().map(|(addresses, _)| &addresses[..])
+    }
+
+    /// Records that a newer process of a server has replaced an older one. `newest` is the newest link.
+    pub(super) fn displace(&mut self, server_id: u32, boot_id: u128, newest: Option<LinkId>) {
+        let displaced = self.displaced.entry(server_id).or_default();
+        displaced.retain(|(known, _)| *known != boot_id);
+        displaced.push_back((boot_id, newest));
+        if displaced.len() > DISPLACED_MAX {
+            displaced.pop_front();
+        }
+    }
+
+    /// Whether a process was replaced before `link` came up.
+    pub(super) fn has_returned(&self, server_id: u32, boot_id: u128, link: LinkId) -> bool {
+        let Some(displaced) = self.displaced.get(&server_id) else { return false };
+        displaced.iter().any(|(known, newest)| *known == boot_id && Some(link) > *newest)
+    }
+
+    /// Forgets the replaced processes of a server.
+    pub(super) fn forget(&mut self, server_id: u32) {
+        self.displaced.remove(&server_id);
+    }
+
+    /// Records that another server has a duplicate. Returns whether to raise the alarm.
+    pub(super) fn take_alarm(&mut self, server_id: u32, now: Now) -> bool {
+        self.logged.insert(server_id, now.mono_ms.saturating_add(TWIN_HOLD_MS)).is_none()
+    }
+
+    /// Records that this server has a duplicate. Returns the alarm, unless it would tell nothing new.
+    pub(super) fn hold(&mut self, server_id: u32, addresses: &[String], now: Now) -> Option<Event> {
+        let shortened = |address: &String| address.chars().take(TWIN_ADDRESS_CHARS_MAX).collect();
+        let addresses: Vec<String> = addresses.iter().take(TWIN_ADDRESSES_MAX).map(shortened).collect();
+        // The alarm is logged again once the addresses are known.
+        let is_logged =
+            self.own_addresses().is_some_and(|logged| !logged.iter().any(|address| address == UNKNOWN_ADDRESS));
+        let is_new = !is_logged && self.own_addresses() != Some(&addresses[..]);
+        let alarm = is_new.then(|| Event::Twin { server_id, addresses: addresses.clone() });
+        self.own = Some((addresses, now.mono_ms.saturating_add(TWIN_HOLD_MS)));
+        alarm
+    }
+
+    /// Drops old reports, and the replaced processes of servers that are not `linked`.
+    pub(super) fn expire(&mut self, linked: &BTreeSet<u32>, now: Now) {
+        self.own.take_if(|(_, until_ms)| *until_ms <= now.mono_ms);
+        self.logged.retain(|_, until_ms| *until_ms > now.mono_ms);
+        self.displaced.retain(|server_id, _| linked.contains(server_id));
+    }
+
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if self.displaced.values().any(|displaced| displaced.len() > DISPLACED_MAX) {
+            return Err("too many replaced processes are remembered");
+        }
+        if self.own_addresses().is_some_and(|addresses| addresses.len() > TWIN_ADDRESSES_MAX) {
+            return Err("too many addresses of duplicate processes are kept");
+        }
+        Ok(())
+    }
+}
