@@ -23,6 +23,8 @@ mod routes;
 pub(super) mod sessions;
 mod snapshots;
 mod steps;
+#[cfg(test)]
+mod tests;
 mod twins;
 
 use std::collections::{BTreeMap, BTreeSet};
