@@ -19,7 +19,7 @@ impl<S: Storage> Replica<S> {
             self.twin_alarm(),
             self.removal_alarm(),
             self.writes.clock_alarm(),
-            self.stamps_alarm(now),
+            super::write::clock::stamps_alarm(&self.frontier, &self.config, now),
             self.losses_alarm(),
             self.peers.snapshot_alarm(),
         ];
@@ -29,8 +29,8 @@ impl<S: Storage> Replica<S> {
             self.member_alarms(now),
             self.setting_alarms(),
             self.conflicts.alarms(),
-            super::write::schema::shared_name_alarms(&self.catalog),
-            super::write::ranges::lost_range_alarms(&self.catalog),
+            super::write::catalog::schema::shared_name_alarms(&self.catalog),
+            super::write::catalog::ranges::lost_range_alarms(&self.catalog),
             self.coordination_alarms(),
             self.coordination.eviction.alarms(&self.catalog),
         ];
@@ -74,12 +74,13 @@ impl<S: Storage> Replica<S> {
         let topologies =
             topologies.map(|(dot, topology)| Event::TopologyLost { dot: *dot, topology: topology.clone() });
         let field_rules = catalog.field_rules_losers().iter();
-        let field_rules = field_rules.map(|(dot, keyspace)| super::write::rules::lost(catalog, *dot, *keyspace));
+        let field_rules =
+            field_rules.map(|(dot, keyspace)| super::write::catalog::rules::lost(catalog, *dot, *keyspace));
         let not_applied = catalog.rules_in_use().into_iter().filter_map(|rule| {
             let members = catalog.members_without(rule);
             (!members.is_empty()).then(|| Event::RuleNotApplied { rule: rule.to_owned(), members })
         });
-        let definitions = super::write::stored_rules::lost_definition_alarms(catalog);
+        let definitions = super::write::catalog::stored_rules::lost_definition_alarms(catalog);
         topologies.chain(field_rules).chain(definitions).chain(not_applied).collect()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, Origin, seeded_bug};
 
-use super::write::coordinator::system_change;
+use super::write::catalog::system_change;
 use super::{Now, Replica};
 use crate::cluster::catalog::{self, BaseDefinition, Member, MemberStatus, SystemRecord};
 use crate::limits::wire;

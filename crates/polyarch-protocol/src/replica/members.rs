@@ -10,7 +10,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, seeded_bug};
 
 use super::introduction::Witnesses;
-use super::write::coordinator::system_change;
+use super::write::catalog::change_events;
 use super::{Now, Replica};
 use crate::api::event::Event;
 use crate::api::{Refusal, Written};
@@ -103,7 +103,7 @@ impl Membership {
 
 impl<S: Storage> Replica<S> {
     pub(super) fn set_topology(&mut self, topology: Topology, now: Now) -> Result<Written, Refusal> {
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         let mut members = self.catalog.present();
         members.insert(self.config.server_id);
         topology.validate(&members).map_err(|error| Refusal::Topology(error.to_string()))?;
@@ -112,8 +112,8 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn change_member(&mut self, server_id: u32, change: MemberChange, now: Now) -> Result<Written, Refusal> {
         match server_id == self.config.server_id && change == MemberChange::Rejoin {
-            true => self.check_rejoinable()?,
-            false => self.check_administrable()?,
+            true => self.admission().check_rejoinable()?,
+            false => self.admission().check_administrable()?,
         }
         let Some(member) = self.catalog.member(server_id) else {
             return Err(Refusal::UnknownMember(server_id));
@@ -150,7 +150,7 @@ impl<S: Storage> Replica<S> {
     /// Writes this member's record if it is missing or outdated. `caught_up`: whether this node has what its peers had
     /// when their links came up. Until then, its copy of its own record may be stale.
     pub(super) fn announce_member(&mut self, caught_up: bool, now: Now) {
-        if self.check_administrable().is_err() {
+        if self.admission().check_administrable().is_err() {
             return;
         }
         let is_handed_over = self.is_handed_over();
@@ -219,10 +219,7 @@ impl<S: Storage> Replica<S> {
 
     /// Like `write_system`, for a record that does not contain its key.
     pub(super) fn write_system_at(&mut self, key: Bytes, record: &SystemRecord, now: Now) -> Result<Written, Refusal> {
-        let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
-        let changes = vec![system_change(key, held, record)];
-        self.check_length(&changes)?;
-        self.write_changes(now, |_, _| changes)
+        self.change_catalog(now, |editor| editor.put(key, record))
     }
 
     /// The dots under a key of the system keyspace. A read error fails the storage permanently.
@@ -238,8 +235,9 @@ impl<S: Storage> Replica<S> {
         let after = self.catalog.clone();
         self.follow_own_record(&before);
         self.log_catalog_changes(&before, &after);
-        self.log_rule_changes(&before, &after);
-        self.log_schema_changes(&before, &after);
+        for event in change_events(&before, &after) {
+            self.event(event);
+        }
         self.follow_schema(&before, &after);
         self.peers.follow_members(&after.present());
         for link in self.peers.links() {

@@ -58,8 +58,9 @@ use redis::{IndexCache, RequestLimits, Scripting, Watches};
 use requester::{Requester, StreamId};
 use ticks::Ticks;
 use write::WritePath;
-pub use write::coordinator::context_scope;
-pub use write::size_limit::size_limit_of;
+use write::catalog::ranges::ranges_view;
+pub use write::catalog::size_limit::size_limit_of;
+pub use write::view::context_scope;
 
 /// One node's state machine over its storage.
 #[derive(Debug)]
@@ -130,7 +131,7 @@ impl<S: Storage> Replica<S> {
         replica.note_drain();
         replica.follow_bases();
         replica.storage.share_bases(replica.catalog.bases());
-        if let Some(alarm) = replica.stamps_alarm(now) {
+        if let Some(alarm) = write::clock::stamps_alarm(&replica.frontier, &replica.config, now) {
             replica.event(alarm);
         }
         Ok(replica)
@@ -154,7 +155,7 @@ impl<S: Storage> Replica<S> {
             Input::Submit(tag, submission) => self.submit(tag, *submission, now),
             Input::StopRetries(connection) => self.stop_retries(connection, now),
             Input::Ranges(tag, keyspace) => {
-                let result = self.ranges_view(&keyspace);
+                let result = ranges_view(&self.catalog, &keyspace, |id| self.coordination.routing.counts(id));
                 self.answer(tag, result.map(|view| Response::Ranges(Box::new(view))));
             }
             Input::Administer(tag, command, timeout_ms) => self.administer(tag, command, timeout_ms, now),
@@ -175,11 +176,11 @@ impl<S: Storage> Replica<S> {
             }
             Input::WithdrawRule(rule) => self.withdraw_rule(&rule),
             Input::SetFieldRules(tag, keyspace, rules) => {
-                let result = self.set_field_rules(&keyspace, rules, now);
+                let result = self.change_catalog(now, |editor| editor.set_field_rules(&keyspace, rules));
                 self.answer(tag, result.map(Response::Written));
             }
             Input::CreateKeyspace(tag, name, kind) => {
-                let result = self.create_keyspace(name, kind, Sequence::default(), now);
+                let result = self.change_catalog(now, |editor| editor.create_keyspace(name, kind, Sequence::default()));
                 self.answer(tag, result.map(Response::Written));
             }
             Input::Status(tag) => {
@@ -322,9 +323,7 @@ impl<S: Storage> Replica<S> {
         if self.is_too_full_to_replicate() && self.peers.is_fed() {
             return Err("the disk is full, but a peer feeds this node");
         }
-        if self.writes.open_origin().is_some_and(|origin| origin.server_id != self.config.server_id) {
-            return Err("the open epoch belongs to another server");
-        }
+        self.writes.validate(self.config.server_id)?;
         self.peers.validate()?;
         self.indexes.validate()?;
         self.scripting.validate()?;

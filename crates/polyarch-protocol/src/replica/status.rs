@@ -96,7 +96,7 @@ impl<S: Storage> Replica<S> {
             different: self.different_views(),
             // The driver adds this too.
             salvage: None,
-            merge_rules: self.doubtful_rules(),
+            merge_rules: super::write::catalog::rules::doubtful_rules(&self.catalog),
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::api::v3::ResponseV3;
 use crate::api::{Refusal, Response, Written};
 use crate::cluster::level::Feature;
 use crate::replica::size_limit_of;
-use crate::replica::write::schema::check_creation;
+use crate::replica::write::catalog::schema::check_creation;
 use crate::replica::{Now, Replica, RequestTag};
 use crate::replication::call::Report;
 use crate::storage::Storage;
@@ -43,7 +43,7 @@ impl<S: Storage> Replica<S> {
             Command::Drop { ref keyspace }
             | Command::Truncate { ref keyspace }
             | Command::Rename { ref keyspace, .. }
-                if self.is_certified(keyspace) =>
+                if self.write_view().is_certified(keyspace) =>
             {
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
@@ -59,42 +59,62 @@ impl<S: Storage> Replica<S> {
                 self.send_to_leader(tag, command, deadline_ms, now);
                 Ok(None)
             }
-            Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now).map(Some),
-            Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now).map(Some),
+            Command::Drop { keyspace } => self.change_catalog(now, |editor| editor.drop_keyspace(&keyspace)).map(Some),
+            Command::Truncate { keyspace } => {
+                self.change_catalog(now, |editor| editor.truncate_keyspace(&keyspace)).map(Some)
+            }
             Command::Rename { keyspace, name } => self.start_rename(tag, &keyspace, name, deadline_ms, now),
             Command::Alter { keyspace, kind, is_dry_run: true } => {
-                self.alter_keyspace(&keyspace, kind, true, now).map(Some)
+                self.change_catalog(now, |editor| editor.alter_keyspace(&keyspace, kind, true)).map(Some)
             }
             Command::Alter { keyspace, kind, .. } => self.start_alter(tag, &keyspace, kind, deadline_ms, now),
             Command::Quiesce { keyspace, for_ms } => self.quiesce(keyspace.as_deref(), for_ms, now).map(Some),
-            Command::Create { name, kind, sequence } => self.create_keyspace(name, kind, sequence, now).map(Some),
-            Command::CreateDatabase(database) => self.create_database(database, now).map(Some),
-            Command::SetRanges { keyspace, ranges } => self.set_ranges(&keyspace, ranges, now).map(Some),
+            Command::Create { name, kind, sequence } => {
+                self.change_catalog(now, |editor| editor.create_keyspace(name, kind, sequence)).map(Some)
+            }
+            Command::CreateDatabase(database) => {
+                self.change_catalog(now, |editor| editor.create_database(database)).map(Some)
+            }
+            Command::SetRanges { keyspace, ranges } => {
+                self.change_catalog(now, |editor| editor.set_ranges(&keyspace, ranges)).map(Some)
+            }
             Command::MoveRange { keyspace, range, to, force } if force || seeded_bug("move-without-owner") => {
-                self.move_range(&keyspace, range, to, now).map(Some)
+                self.change_catalog(now, |editor| editor.move_range(&keyspace, range, to)).map(Some)
             }
             Command::MoveRange { keyspace, range, to, .. } => {
                 let timeout_ms = (deadline_ms - now.mono_ms) as u32;
                 self.submit(tag, Work::Move { keyspace, range, to, timeout_ms }.into(), now);
                 Ok(None)
             }
-            Command::SetPolicy { keyspace, policy } => self.set_policy(&keyspace, policy, now).map(Some),
-            Command::Pin { keyspace, to } => self.pin(&keyspace, to, now).map(Some),
+            Command::SetPolicy { keyspace, policy } => {
+                self.change_catalog(now, |editor| editor.set_policy(&keyspace, policy)).map(Some)
+            }
+            Command::Pin { keyspace, to } => self.change_catalog(now, |editor| editor.pin(&keyspace, to)).map(Some),
             Command::SkipIds { keyspace, count } => self.skip_ids(&keyspace, count, now).map(Some),
-            Command::SetSizeLimit { keyspace, bytes } => self.set_size_limit(&keyspace, bytes, now).map(Some),
+            Command::SetSizeLimit { keyspace, bytes } => {
+                self.change_catalog(now, |editor| editor.set_size_limit(&keyspace, bytes)).map(Some)
+            }
             Command::GetSizeLimit { keyspace } => {
                 let limit = size_limit_of(&self.catalog, &keyspace);
                 self.answer(tag, limit.map(|bytes| ResponseV3::SizeLimit(bytes).into_frozen()));
                 Ok(None)
             }
-            Command::Advertise { placement, status } => self.advertise(&placement, status, now).map(Some),
+            Command::Advertise { placement, status } => {
+                self.change_catalog(now, |editor| editor.advertise(&placement, status)).map(Some)
+            }
             Command::CreatePlacement(_) | Command::ErasePlacement { .. } | Command::ListPlacements => {
                 Err(Refusal::Malformed("the node runs this command, not its replica".to_owned()))
             }
-            Command::DefineRule { rule, definition } => self.define_rule(&rule, definition, now).map(Some),
-            Command::UndefineRule { rule } => self.undefine_rule(&rule, now).map(Some),
-            Command::AssignRule { keyspace, assignment } => self.assign_rule(&keyspace, assignment, now).map(Some),
-            Command::UnassignRule { keyspace, pattern } => self.unassign_rule(&keyspace, &pattern, now).map(Some),
+            Command::DefineRule { rule, definition } => {
+                self.change_catalog(now, |editor| editor.define_rule(&rule, definition)).map(Some)
+            }
+            Command::UndefineRule { rule } => self.change_catalog(now, |editor| editor.undefine_rule(&rule)).map(Some),
+            Command::AssignRule { keyspace, assignment } => {
+                self.change_catalog(now, |editor| editor.assign_rule(&keyspace, assignment)).map(Some)
+            }
+            Command::UnassignRule { keyspace, pattern } => {
+                self.change_catalog(now, |editor| editor.unassign_rule(&keyspace, &pattern)).map(Some)
+            }
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),
@@ -109,7 +129,7 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<(), Refusal> {
         self.check_feature(Feature::Quiesce)?;
-        let keyspace = keyspace.map(|name| self.keyspace_id(name)).transpose()?;
+        let keyspace = keyspace.map(|name| self.write_view().keyspace_id(name)).transpose()?;
         self.start_client_barrier(
             Purpose::Report(tag),
             keyspace.map_or(Report::Node, Report::Keyspace),

@@ -92,7 +92,7 @@ impl<S: Storage> Replica<S> {
         deadline_ms: u64,
         now: Now,
     ) -> Result<(), Refusal> {
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         self.check_barrier_limit()?;
         self.start_barrier(purpose, report, deadline_ms, now);
         Ok(())

@@ -216,7 +216,7 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<(), Refusal> {
         self.check_feature(Feature::Confirmation)?;
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         let is_known = |id: u32| self.catalog.member(id).is_some() || self.may_predate_the_cluster();
         if let Some(unknown) = without.iter().find(|id| **id == self.config.server_id || !is_known(**id)) {
             return Err(Refusal::UnknownMember(*unknown));

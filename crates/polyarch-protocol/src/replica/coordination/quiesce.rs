@@ -1,6 +1,6 @@
 //! Quiesce: a replicated pause of client writes. The client drives it, so no node keeps coordinator state.
 
-use polyarch_crdt::{Dot, seeded_bug};
+use polyarch_crdt::Dot;
 
 use crate::api::admin::{QuiesceView, Release};
 use crate::api::event::Event;
@@ -8,9 +8,8 @@ use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord};
 use crate::cluster::level::Feature;
 use crate::cluster::schema::{Quiesce, quiesce_key};
-use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
-use crate::replica::write::coordinator::system_change;
+use crate::replica::write::catalog::system_change;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -18,20 +17,6 @@ use crate::storage::Storage;
 const QUIESCES_MAX: usize = 256;
 
 impl<S: Storage> Replica<S> {
-    /// Rejects a client's write to a quiesced keyspace, or to a database that is being converted.
-    #[inline]
-    pub(in crate::replica) fn check_not_quiesced(&self, keyspace: KeyspaceId) -> Result<(), Refusal> {
-        self.check_not_converting(keyspace)?;
-        let schema = self.catalog.schema();
-        if schema.quiesces().is_empty() || seeded_bug("quiesced-takes-writes") {
-            return Ok(());
-        }
-        let now_ms = self.writes.wall_ms();
-        schema.quiesced_until(Some(keyspace), now_ms).map_or(Ok(()), |until_ms| {
-            Err(Refusal::Quiesced { keyspace: self.catalog.name_of(keyspace), remaining_ms: until_ms - now_ms })
-        })
-    }
-
     /// Makes barriers wait for the write sets that this node has proposed as the leader. Call it when the catalog changes.
     pub(in crate::replica) fn note_quiesces(&mut self) {
         if !self.catalog.schema().quiesces().is_empty() {
@@ -41,8 +26,8 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn quiesce(&mut self, keyspace: Option<&str>, for_ms: u64, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Quiesce)?;
-        self.check_administrable()?;
-        let keyspace = keyspace.map(|name| self.keyspace_id(name)).transpose()?;
+        self.admission().check_administrable()?;
+        let keyspace = keyspace.map(|name| self.write_view().keyspace_id(name)).transpose()?;
         let mut changes = self.quiesce_deletes(|_, _| false)?;
         if self.catalog.schema().quiesces().len() - changes.len() >= QUIESCES_MAX {
             return Err(Refusal::Busy);
@@ -57,12 +42,12 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn release(&mut self, release: &Release, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Quiesce)?;
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         let changes = match release {
             Release::All => self.quiesce_deletes(|_, _| true)?,
             Release::One(one) => self.quiesce_deletes(|gtid, _| gtid == *one)?,
             Release::Keyspace(name) => {
-                let keyspace = self.keyspace_id(name)?;
+                let keyspace = self.write_view().keyspace_id(name)?;
                 self.quiesce_deletes(|_, held| held.keyspace == Some(keyspace))?
             }
         };
@@ -75,7 +60,7 @@ impl<S: Storage> Replica<S> {
         let now_ms = self.writes.wall_ms();
         let quiesces = catalog.schema().quiesces().iter();
         let ended = quiesces.filter(|(gtid, held)| held.until_ms <= now_ms || is_selected(**gtid, held));
-        self.system_deletes(ended.map(|(gtid, _)| quiesce_key(*gtid)))
+        self.plan_catalog(|editor| editor.system_deletes(ended.map(|(gtid, _)| quiesce_key(*gtid))))
     }
 
     pub(super) fn follow_quiesces(&mut self, before: &Catalog, after: &Catalog) {

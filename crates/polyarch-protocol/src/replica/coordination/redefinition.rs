@@ -59,9 +59,9 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Option<Written>, Refusal> {
         // Members of 0.2 cannot answer a barrier, and no member can drop a keyspace yet.
         if !self.catalog.schema().supports(Feature::Drop) {
-            return self.rename_keyspace(keyspace, name, now).map(Some);
+            return self.change_catalog(now, |editor| editor.rename_keyspace(keyspace, name)).map(Some);
         }
-        let (keyspace, _) = self.check_rename(keyspace, &name)?;
+        let (keyspace, _) = self.plan_catalog(|editor| editor.check_rename(keyspace, &name))?;
         self.start_client_barrier(Purpose::Redefine(tag), Report::Node, deadline_ms, now)?;
         let request =
             Redefinition { keyspace, change: Change::Name(name), deadline_ms, written: None, is_repeated: false };
@@ -79,11 +79,11 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Option<Written>, Refusal> {
         self.check_barrier_limit()?;
-        let written = self.alter_keyspace(name, kind, false, now)?;
+        let written = self.change_catalog(now, |editor| editor.alter_keyspace(name, kind, false))?;
         if written.dot.is_none() {
             return Ok(Some(written));
         }
-        let keyspace = self.keyspace_id(name)?;
+        let keyspace = self.write_view().keyspace_id(name)?;
         let request = Redefinition {
             keyspace,
             change: Change::Kind(kind),
@@ -134,8 +134,8 @@ impl<S: Storage> Replica<S> {
 
     fn write_redefinition(&mut self, keyspace: &str, change: &Change, now: Now) -> Result<Written, Refusal> {
         match change {
-            Change::Name(name) => self.rename_keyspace(keyspace, name.clone(), now),
-            Change::Kind(kind) => self.alter_keyspace(keyspace, *kind, false, now),
+            Change::Name(name) => self.change_catalog(now, |editor| editor.rename_keyspace(keyspace, name.clone())),
+            Change::Kind(kind) => self.change_catalog(now, |editor| editor.alter_keyspace(keyspace, *kind, false)),
         }
     }
 

@@ -16,7 +16,7 @@ const HOLDER_BYTES_MAX: usize = 160;
 impl<S: Storage> Replica<S> {
     pub(super) fn revoke(&mut self, revocation: Revocation, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Revocation)?;
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         let revoked = self.catalog.schema().revoked();
         let holder = &revocation.holder;
         if holder.len() > HOLDER_BYTES_MAX || !holder.bytes().all(|byte| byte.is_ascii_graphic()) {

@@ -16,7 +16,7 @@ use crate::replication::peer::PeerVersion;
 use crate::storage::Storage;
 
 /// Rejects `feature` until the cluster has its level.
-pub(super) fn check_feature(catalog: &Catalog, feature: Feature) -> Result<(), Refusal> {
+pub(in crate::replica) fn check_feature(catalog: &Catalog, feature: Feature) -> Result<(), Refusal> {
     if catalog.schema().supports(feature) || seeded_bug("gate-open") {
         return Ok(());
     }
@@ -29,7 +29,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn raise_level(&mut self, level: Level, now: Now) -> Result<Written, Refusal> {
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         if self.catalog.schema().level() >= level {
             return Ok(self.nothing_written());
         }

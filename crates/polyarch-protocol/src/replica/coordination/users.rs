@@ -9,7 +9,7 @@ use crate::cluster::catalog::{Catalog, SystemRecord, is_keyspace_name};
 use crate::cluster::level::Feature;
 use crate::cluster::users::{Account, Token, User, UserPart, UserRecord, Users, is_user_name};
 use crate::model::grant::{Grant, Role};
-use crate::replica::write::coordinator::system_change;
+use crate::replica::write::catalog::system_change;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -28,10 +28,10 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Written, Refusal> {
         self.check_feature(Feature::Users)?;
-        self.check_administrable()?;
+        self.admission().check_administrable()?;
         let generation = self.catalog.users().generation(name);
         let (put, deleted) = plan(self.catalog.users(), name, update)?;
-        let mut changes = self.system_deletes(deleted)?;
+        let mut changes = self.plan_catalog(|editor| editor.system_deletes(deleted))?;
         if let Some(mut part) = put {
             if let UserPart::Account(Some(account)) = &part
                 && self.catalog.schema().supports(Feature::AccountHistory)
@@ -43,7 +43,7 @@ impl<S: Storage> Replica<S> {
             let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
             changes.push(system_change(key, held, &SystemRecord::User(UserRecord { generation, part })));
         }
-        self.check_length(&changes)?;
+        self.write_view().check_length(&changes)?;
         self.write_changes(now, |_, _| changes)
     }
 

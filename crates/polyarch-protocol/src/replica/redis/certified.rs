@@ -92,12 +92,12 @@ impl<S: Storage> Replica<S> {
         if let (Mode::Single, [only]) = (request.mode, request.invocations())
             && is_flush(only)
         {
-            let changes = self.truncation(only.0.keyspace())?;
+            let changes = self.plan_catalog(|editor| editor.truncation(only.0.keyspace()))?;
             return Ok(Decision::Run(Effects { values: vec![Value::OK], changes, modified: Vec::new() }));
         }
         for open in opened {
             let Some(keyspace) = open.keyspace else { continue };
-            self.check_not_quiesced(keyspace)?;
+            self.write_view().check_not_quiesced(keyspace)?;
             // Each step runs the request again, so the steps are large.
             let heads = open.transaction.expired_heads().cloned();
             let (changes, _) = self.garbage_within(self.delete_bytes() / 4, keyspace, heads)?;

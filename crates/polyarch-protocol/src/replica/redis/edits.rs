@@ -21,10 +21,6 @@ use crate::replica::Replica;
 use crate::storage::Storage;
 
 impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn is_redis(&self, name: &str) -> bool {
-        self.catalog.keyspace(name).is_some_and(|(id, _)| id.is_redis())
-    }
-
     /// Removes the edits of `redis` keyspaces, and appends their changes and those of these keyspaces' expiries. A
     /// resolution keeps the deadline of its key.
     pub(in crate::replica) fn resolve_redis_edits(
@@ -35,16 +31,18 @@ impl<S: Storage> Replica<S> {
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
         let mut commands = Vec::new();
-        for edit in edits.extract_if(.., |edit| self.is_redis(&edit.keyspace)).collect::<Vec<_>>() {
-            let keyspace = self.keyspace_id(&edit.keyspace)?;
+        for edit in edits.extract_if(.., |edit| self.write_view().is_redis(&edit.keyspace)).collect::<Vec<_>>() {
+            let keyspace = self.write_view().keyspace_id(&edit.keyspace)?;
             commands.extend(
                 self.commands_of(keyspace, edit, is_resolution)?.into_iter().map(|command| (keyspace, command)),
             );
         }
-        for KeyExpiry { keyspace, key, ttl_ms } in expiries.iter().filter(|expiry| self.is_redis(&expiry.keyspace)) {
+        for KeyExpiry { keyspace, key, ttl_ms } in
+            expiries.iter().filter(|expiry| self.write_view().is_redis(&expiry.keyspace))
+        {
             let expiry = ttl_ms.map_or(Expiry::Never, |ms| Expiry::In(ms.try_into().unwrap_or(i64::MAX)));
             commands.push((
-                self.keyspace_id(keyspace)?,
+                self.write_view().keyspace_id(keyspace)?,
                 Step::Command(Command::Key(key.clone(), Operation::Expire(expiry, ExpireIf::default()))),
             ));
         }
@@ -63,7 +61,7 @@ impl<S: Storage> Replica<S> {
         for (keyspace, transaction) in &transactions {
             self.append_changes(*keyspace, transaction, changes)?;
         }
-        self.check_count(changes.iter().filter(|change| is_value(change)).count())
+        self.write_view().check_count(changes.iter().filter(|change| is_value(change)).count())
     }
 
     fn commands_of(&mut self, keyspace: KeyspaceId, edit: Edit, is_resolution: bool) -> Result<Vec<Step>, Refusal> {
@@ -71,7 +69,9 @@ impl<S: Storage> Replica<S> {
         // A command replaces all values, so a resolution must have seen them all.
         if let (true, Supersede::Shown(context)) = (is_resolution, supersede) {
             let current = CausalContext::of(&self.summary(keyspace, &key)?.record);
-            if self.open_context(&context, &RecordKey::new(keyspace, &key), usize::MAX)?.fields() != current.fields() {
+            if self.write_view().open_context(&context, &RecordKey::new(keyspace, &key), usize::MAX)?.fields()
+                != current.fields()
+            {
                 return Err(Refusal::Changed { keyspace: name, key, dots: current.iter().collect() });
             }
         }

@@ -11,8 +11,9 @@ use super::Open;
 use crate::api::Refusal;
 use crate::api::redis::{Commands, DatabaseId};
 use crate::api::redis_limit::RedisLimit;
+use crate::cluster::catalog::Catalog;
 use crate::cluster::level::Feature;
-use crate::limits::RedisLimits;
+use crate::limits::{Limits, RedisLimits};
 use crate::model::write_set::Change;
 use crate::replica::Replica;
 use crate::storage::Storage;
@@ -41,6 +42,19 @@ pub(in crate::replica) struct RequestLimits {
     pub(super) time: Option<TimeLimit>,
 }
 
+impl RequestLimits {
+    /// The size limits in force.
+    pub(in crate::replica) fn in_force(&self, limits: &Limits, catalog: &Catalog) -> RedisLimits {
+        let configured = self.sizes.unwrap_or_else(|| RedisLimits::following(limits));
+        configured.within(readable_limits(catalog))
+    }
+}
+
+/// The greatest limits whose write sets all members can read.
+fn readable_limits(catalog: &Catalog) -> RedisLimits {
+    if catalog.schema().supports(Feature::LargeTransactions) { RedisLimits::MAX } else { RedisLimits::OF_0_4 }
+}
+
 /// Stops a request long before its end if no write set can hold its changes. The exact check follows its last command.
 pub(super) fn check_held(held: Held) -> Result<(), Refusal> {
     let RedisLimits { changes_max, write_set_bytes_max, .. } = RedisLimits::MAX;
@@ -64,15 +78,9 @@ impl<S: Storage> Replica<S> {
         self.redis_limits.time = Some(TimeLimit { max, clock: Arc::new(clock) });
     }
 
-    /// The greatest limits whose write sets all members can read.
-    fn readable_limits(&self) -> RedisLimits {
-        if self.catalog.schema().supports(Feature::LargeTransactions) { RedisLimits::MAX } else { RedisLimits::OF_0_4 }
-    }
-
     /// The size limits in force.
     pub(in crate::replica) fn redis_limits(&self) -> RedisLimits {
-        let configured = self.redis_limits.sizes.unwrap_or_else(|| RedisLimits::following(&self.config.limits));
-        configured.within(self.readable_limits())
+        self.redis_limits.in_force(&self.config.limits, &self.catalog)
     }
 
     /// Checks the changes of one request. Only values count towards the configured number, so that large keys can still be
@@ -82,11 +90,11 @@ impl<S: Storage> Replica<S> {
         let check = |len: usize, max: usize| {
             if len > max { Err(Refusal::TooManyChanges { len: len as u64, max: max as u64 }) } else { Ok(()) }
         };
-        check(changes.len(), self.readable_limits().changes_max)?;
+        check(changes.len(), readable_limits(&self.catalog).changes_max)?;
         if changes.len() > limits.changes_max {
             check(changes.iter().filter(|change| is_value(change)).count(), limits.changes_max)?;
         }
-        self.check_length_within(changes, limits.write_set_bytes_max)
+        self.write_view().check_length_within(changes, limits.write_set_bytes_max)
     }
 
     /// Raises the alarm if a request was rejected at a limit.

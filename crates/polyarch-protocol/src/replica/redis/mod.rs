@@ -16,7 +16,7 @@ use polyarch_crdt::{Dot, Origin};
 use polyarch_redis::{Flag, Held, Invocation, KeySpec, Part, Transaction, Value};
 use smallvec::SmallVec;
 
-use super::write::schema::redis_creation;
+use super::write::catalog::schema::redis_creation;
 use super::{Now, Replica, Requester};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies};
 use crate::api::{Refusal, Response, Written};
@@ -143,7 +143,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<Option<Replies>, Refusal> {
         if request.writes() {
             self.check_feature(Feature::RedisWrites)?;
-            self.check_change(request.only_deletes())?;
+            self.admission().check_change(request.only_deletes())?;
             // List positions and stream ids contain the origin, so the epoch must be open.
             self.dot_of_next_write(now);
         } else if let Some(reason) = self.faults.failure() {
@@ -272,7 +272,7 @@ impl<S: Storage> Replica<S> {
                 Some(keyspace) => *keyspace,
                 None if transaction.writes().next().is_none() => continue,
                 None => {
-                    let keyspace = self.derive_redis_id(database.keyspace())?;
+                    let keyspace = self.plan_catalog(|editor| editor.derive_redis_id(database.keyspace()))?;
                     changes.extend(redis_creation(keyspace, *database, self.writes.next_timestamp(now)));
                     keyspace
                 }
@@ -307,7 +307,7 @@ impl<S: Storage> Replica<S> {
             }
             changes.push(Change::of_field(keyspace, key.clone(), write));
         }
-        if changes.len() > before { self.check_not_quiesced(keyspace) } else { Ok(()) }
+        if changes.len() > before { self.write_view().check_not_quiesced(keyspace) } else { Ok(()) }
     }
 
     fn check_redis_put(&self, record_key: &[u8], value: &[u8]) -> Result<(), Refusal> {

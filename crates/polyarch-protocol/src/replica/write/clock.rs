@@ -7,36 +7,77 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_crdt::{Hlc, HlcClock, Observed, seeded_bug};
+use polyarch_crdt::{Hlc, HlcClock, Observed, Origin, expiry, seeded_bug};
 
-use super::WritePath;
 use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::frontier::Frontier;
 use crate::model::write_set::WriteSet;
-use crate::replica::{Now, Replica, ReplicaConfig};
-use crate::storage::Storage;
+use crate::replica::{Now, ReplicaConfig};
+
+/// The clocks of this node.
+#[derive(Debug)]
+pub(super) struct Clock {
+    hlc: HlcClock,
+    /// The wall clock as [`expiry::clock`] follows it.
+    wall_ms: u64,
+    /// The wall clock of the last input.
+    system_ms: u64,
+    /// The monotonic clock of the last input.
+    mono_ms: u64,
+    ahead: Option<ClockAhead>,
+    /// Origins for which a timestamp far in the future was reported.
+    reported_ahead: BTreeSet<Origin>,
+}
 
 /// This node's clock is far ahead of a majority.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ClockAhead {
+struct ClockAhead {
     /// The least offset from these members, in milliseconds.
     ahead_ms: u64,
     /// The members, in order.
     of: Vec<u32>,
 }
 
-impl WritePath {
+impl Clock {
+    pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
+        Self {
+            hlc: recovered_clock(frontier, Hlc::default(), config, now),
+            wall_ms: now.wall_ms,
+            system_ms: now.wall_ms,
+            mono_ms: now.mono_ms,
+            ahead: None,
+            reported_ahead: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn next_timestamp(&mut self, now: Now) -> Hlc {
+        self.hlc.tick(now.wall_ms)
+    }
+
+    pub(super) fn next_timestamp_min(&self) -> Hlc {
+        self.hlc.clone().tick(self.system_ms)
+    }
+
+    pub(super) fn note_time(&mut self, now: Now) {
+        self.system_ms = now.wall_ms;
+        self.mono_ms = now.mono_ms;
+        self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
+    }
+
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    pub(super) fn mono_ms(&self) -> u64 {
+        self.mono_ms
+    }
+
     /// Merges the timestamp of a peer's write set into the clock. Returns an event for the first timestamp of an origin
     /// that is too far ahead.
-    pub(in crate::replica) fn observe(
-        &mut self,
-        write_set: &WriteSet,
-        config: &ReplicaConfig,
-        now: Now,
-    ) -> Option<Event> {
+    pub(super) fn observe(&mut self, write_set: &WriteSet, config: &ReplicaConfig, now: Now) -> Option<Event> {
         let timestamp = if seeded_bug("hlc-not-merged") { Hlc::default() } else { write_set.hlc };
-        let event = match self.clock.observe(timestamp, now.wall_ms, config.timings.hlc_ahead_max_ms) {
+        let event = match self.hlc.observe(timestamp, now.wall_ms, config.timings.hlc_ahead_max_ms) {
             Observed::TooFarAhead { ahead_ms } if self.reported_ahead.insert(write_set.dot.origin) => {
                 Some(Event::StampAhead { dot: write_set.dot, hlc: write_set.hlc, ahead_ms })
             }
@@ -44,41 +85,44 @@ impl WritePath {
         };
         if write_set.dot.origin.server_id == config.server_id {
             // A server's timestamps only increase, across all its processes.
-            self.clock.rise_above(write_set.hlc);
+            self.hlc.rise_above(write_set.hlc);
         }
         event
     }
 
     /// Advances the clock to the frontier of an installed snapshot.
-    pub(in crate::replica) fn recover_clock(&mut self, frontier: &Frontier, config: &ReplicaConfig, now: Now) {
-        self.clock = recovered_clock(frontier, self.clock.last(), config, now);
+    pub(super) fn recover(&mut self, frontier: &Frontier, config: &ReplicaConfig, now: Now) {
+        self.hlc = recovered_clock(frontier, self.hlc.last(), config, now);
     }
 
     /// The alarm for a clock that is far ahead.
-    pub(in crate::replica) fn clock_alarm(&self) -> Option<Event> {
-        let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
+    pub(super) fn alarm(&self) -> Option<Event> {
+        let ClockAhead { ahead_ms, of } = self.ahead.clone()?;
         Some(Event::ClockAhead { ahead_ms, of })
     }
 
     /// The error for writes while this node's clock is far ahead.
-    pub(super) fn clock_refusal(&self) -> Option<Refusal> {
-        let ClockAhead { ahead_ms, of } = self.clock_ahead.clone()?;
+    pub(super) fn refusal(&self) -> Option<Refusal> {
+        let ClockAhead { ahead_ms, of } = self.ahead.clone()?;
         Some(Refusal::ClockAhead { ahead_ms, of })
     }
-}
 
-impl<S: Storage> Replica<S> {
     /// Compares this node's clock with those that linked members have reported. A member without a link counts as in
-    /// agreement.
-    pub(in crate::replica) fn compare_clocks(&mut self) {
-        let mut members: BTreeSet<u32> = self.catalog.present();
-        members.insert(self.config.server_id);
-        let max = self.config.timings.hlc_ahead_max_ms;
-        let behind = self.peers.established().filter_map(|(_, session)| {
-            let offset_ms = session.clock.proven_ms().filter(|_| members.contains(&session.server_id))?;
-            let ahead_ms = offset_ms.checked_neg().map_or(u64::MAX, |ahead| u64::try_from(ahead).unwrap_or(0));
-            (ahead_ms > max).then_some((session.server_id, ahead_ms))
-        });
+    /// agreement. `offsets_ms`: how far the clock of each linked server is ahead of this one. Returns an event if the
+    /// clock becomes unfit, or fit again.
+    pub(super) fn compare(
+        &mut self,
+        mut members: BTreeSet<u32>,
+        offsets_ms: impl Iterator<Item = (u32, i64)>,
+        config: &ReplicaConfig,
+    ) -> Option<Event> {
+        members.insert(config.server_id);
+        let max = config.timings.hlc_ahead_max_ms;
+        let behind =
+            offsets_ms.filter(|(server_id, _)| members.contains(server_id)).filter_map(|(server_id, offset_ms)| {
+                let ahead_ms = offset_ms.checked_neg().map_or(u64::MAX, |ahead| u64::try_from(ahead).unwrap_or(0));
+                (ahead_ms > max).then_some((server_id, ahead_ms))
+            });
         let mut behind: Vec<(u32, u64)> = behind.collect();
         behind.sort_unstable();
         let is_majority = 2 * behind.len() > members.len();
@@ -86,28 +130,34 @@ impl<S: Storage> Replica<S> {
             ahead_ms: behind.iter().map(|(_, ahead_ms)| *ahead_ms).min().unwrap_or(0),
             of: behind.iter().map(|(server_id, _)| *server_id).collect(),
         });
-        match (&self.writes.clock_ahead, &ahead) {
-            (None, Some(ClockAhead { ahead_ms, of })) => {
-                self.event(Event::ClockAhead { ahead_ms: *ahead_ms, of: of.clone() });
-            }
-            (Some(_), None) => self.event(Event::ClockRight),
-            _ => {}
+        let was_ahead = std::mem::replace(&mut self.ahead, ahead).is_some();
+        match (was_ahead, is_majority) {
+            (false, true) => self.alarm(),
+            (true, false) => Some(Event::ClockRight),
+            _ => None,
         }
-        self.writes.clock_ahead = ahead;
     }
 
-    /// The alarm for a clock that was ahead earlier, so that this server must continue from timestamps in the future.
-    pub(in crate::replica) fn stamps_alarm(&self, now: Now) -> Option<Event> {
-        let hlc = self.frontier.greatest_stamp(self.config.server_id);
-        let ahead_ms = hlc.millis().saturating_sub(now.wall_ms);
-        (ahead_ms > self.config.timings.hlc_ahead_max_ms).then_some(Event::OwnStampsAhead { hlc, ahead_ms })
+    /// Checks what must hold between two inputs.
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if self.ahead.as_ref().is_some_and(|ahead| ahead.of.is_empty() || ahead.ahead_ms == 0) {
+            return Err("writes are rejected for a clock that is ahead of no member");
+        }
+        Ok(())
     }
+}
+
+/// The alarm for a clock that was ahead earlier, so that this server must continue from timestamps in the future.
+pub(in crate::replica) fn stamps_alarm(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Option<Event> {
+    let hlc = frontier.greatest_stamp(config.server_id);
+    let ahead_ms = hlc.millis().saturating_sub(now.wall_ms);
+    (ahead_ms > config.timings.hlc_ahead_max_ms).then_some(Event::OwnStampsAhead { hlc, ahead_ms })
 }
 
 /// The clock after a recovery or a snapshot merge, which is also after `last`. It continues after the greatest
 /// timestamp of its own server, however far ahead, so that no timestamp is issued twice. The timestamps of other
 /// servers are merged as if they arrived now.
-pub(super) fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: Now) -> HlcClock {
+fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: Now) -> HlcClock {
     let mut clock = if seeded_bug("own-stamps-forgotten") {
         HlcClock::starting_after(last)
     } else {

@@ -11,13 +11,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, seeded_bug};
 
+use super::staged::Staged;
+use super::view::WriteView;
+use crate::api::Refusal;
 use crate::api::ranges::{IDS_MAX, IdRequest};
-use crate::api::{Refusal, Response, Written};
-use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::sequence::{snowflake_id, snowflake_index};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::{Now, Replica, Requester};
+use crate::replica::Now;
 use crate::storage::Storage;
 
 /// The most sequence ids that a process reserves in advance.
@@ -30,54 +31,87 @@ const SNOWFLAKE_BLOCK_MS: u64 = 10_000;
 const SNOWFLAKE: KeyspaceId = KeyspaceId::SYSTEM;
 
 /// The blocks of this process, by keyspace.
-pub(super) type Blocks = BTreeMap<KeyspaceId, Block>;
+#[derive(Debug, Default)]
+pub(super) struct Blocks(BTreeMap<KeyspaceId, Block>);
 
 /// Reserved indexes of ids.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Block {
+struct Block {
     next: u64,
     end: u64,
     /// The write set that raised the mark to `end`.
     mark: Dot,
 }
 
-impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn check_id_request(&self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {
-        self.check_feature(Feature::Ids)?;
-        self.check_writable()?;
-        request.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
-        let keyspace = self.keyspace_id(&request.keyspace)?;
-        self.check_not_quiesced(keyspace)?;
+/// Ids that may be returned once their mark is written.
+#[derive(Debug)]
+pub(super) struct Issue {
+    pub(super) ids: Vec<u64>,
+    pub(super) mark: Mark,
+    pub(super) rest: Rest,
+}
+
+/// The mark that covers issued ids.
+#[derive(Debug)]
+pub(super) enum Mark {
+    /// This write set has raised it far enough.
+    Raised(Dot),
+    /// This change must be written first.
+    Raise(Change),
+}
+
+/// The indexes of a block that are left after an issue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Rest {
+    keyspace: KeyspaceId,
+    next: u64,
+    end: u64,
+}
+
+impl Blocks {
+    /// Keeps the rest of a block, which the write set `mark` has reserved.
+    pub(super) fn keep(&mut self, Rest { keyspace, next, end }: Rest, mark: Dot) {
+        self.0.insert(keyspace, Block { next, end, mark });
+    }
+
+    /// Checks what must hold between two inputs.
+    pub(super) fn validate(&self, server_id: u32) -> Result<(), &'static str> {
+        if self.0.values().any(|block| block.next > block.end) {
+            return Err("ids were issued beyond their block");
+        }
+        if self.0.values().any(|block| block.mark.origin.server_id != server_id) {
+            return Err("a block of ids was reserved by another server");
+        }
+        Ok(())
+    }
+}
+
+/// Decides which ids a request gets.
+pub(super) struct IdIssuer<'a, S> {
+    pub(super) view: WriteView<'a>,
+    pub(super) staged: Staged<'a, S>,
+}
+
+impl<S: Storage> IdIssuer<'_, S> {
+    /// The keyspace of a valid request.
+    pub(super) fn check(&self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {
+        let keyspace = self.view.keyspace_id(&request.keyspace)?;
+        self.view.check_not_quiesced(keyspace)?;
         match request.count {
             1..=IDS_MAX => Ok(keyspace),
             _ => Err(Refusal::Malformed(format!("a request is for 1 to {IDS_MAX} ids"))),
         }
     }
 
-    pub(in crate::replica) fn answer_ids(&mut self, tag: Requester, request: &IdRequest, deadline_ms: u64, now: Now) {
-        let (ids, mark) = match self.issue_ids(request, now) {
-            Ok(issued) => issued,
-            Err(refusal) => return self.answer(tag, Err(refusal)),
-        };
-        // The token includes the mark, so whoever has a record that this session writes has the mark too.
-        let response = Response::Ids { ids, token: self.nothing_written().token };
-        match request.concern {
-            Some(concern) => self.await_concern(tag, response, Some(mark), concern, deadline_ms),
-            None if self.durable.applied.includes(mark) => self.answer(tag, Ok(response)),
-            None => self.answer_when_durable(tag, Ok(response)),
-        }
-    }
-
-    /// Returns the ids, and the write set that reserved them.
-    fn issue_ids(&mut self, request: &IdRequest, now: Now) -> Result<(Vec<u64>, Dot), Refusal> {
-        let named = self.check_id_request(request)?;
-        let server_id = self.config.server_id;
+    /// The next ids for a checked request, whose keyspace is `named`.
+    pub(super) fn issue(&mut self, request: &IdRequest, named: KeyspaceId, now: Now) -> Result<Issue, Refusal> {
+        let server_id = self.view.config.server_id;
         let count = u64::from(request.count);
         let keyspace = if request.is_snowflake { SNOWFLAKE } else { named };
-        let sequence = self.catalog.sequence(named);
+        let sequence = self.view.catalog.sequence(named);
         let (mark, held) = self.mark(keyspace, server_id)?;
         // An operator, or an earlier process whose writes have come back, may have raised the mark.
-        let block = self.writes.id_blocks.get(&keyspace).copied().filter(|block| block.end >= mark);
+        let block = self.view.state.id_blocks.0.get(&keyspace).copied().filter(|block| block.end >= mark);
         let mut first = block.map_or(if seeded_bug("id-mark-ignored") { 0 } else { mark }, |block| block.next);
         let (ids, block_end): (Option<Vec<u64>>, u64) = if request.is_snowflake {
             first = first.max(snowflake_index(now.wall_ms));
@@ -95,47 +129,35 @@ impl<S: Storage> Replica<S> {
         };
         let ids = ids.ok_or_else(exhausted)?;
         let next = first + count;
-        let block = match block.filter(|block| block.end >= next) {
-            Some(block) => Block { next, ..block },
+        let (mark, end) = match block.filter(|block| block.end >= next) {
+            Some(block) => (Mark::Raised(block.mark), block.end),
             None => {
                 let end = block_end.max(next);
-                let written = self.write_changes(now, |_, _| vec![mark_change(keyspace, server_id, held, end)])?;
-                Block { next, end, mark: written.dot.expect("a write set was committed") }
+                (Mark::Raise(mark_change(keyspace, server_id, held, end)), end)
             }
         };
-        self.writes.id_blocks.insert(keyspace, block);
-        Ok((ids, block.mark))
+        Ok(Issue { ids, mark, rest: Rest { keyspace, next, end } })
     }
 
-    /// Raises the sequence mark of every member by `count`.
-    pub(in crate::replica) fn skip_ids(&mut self, name: &str, count: u64, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Ids)?;
-        self.check_writable()?;
-        let keyspace = self.keyspace_id(name)?;
+    /// The changes that raise the sequence mark of every member by `count`.
+    pub(super) fn skip(&mut self, name: &str, count: u64) -> Result<Vec<Change>, Refusal> {
+        let keyspace = self.view.keyspace_id(name)?;
         let mut changes = Vec::new();
-        let members: Vec<u32> = self.catalog.members().map(|member| member.server_id).collect();
+        let members: Vec<u32> = self.view.catalog.members().map(|member| member.server_id).collect();
         for server_id in members {
             let (mark, held) = self.mark(keyspace, server_id)?;
             // A mark cannot be lowered again.
-            let raised = mark.checked_add(count).filter(|raised| *raised < self.catalog.sequence(keyspace).capacity());
+            let raised =
+                mark.checked_add(count).filter(|raised| *raised < self.view.catalog.sequence(keyspace).capacity());
             let exhausted = || Refusal::IdsExhausted { keyspace: name.to_owned(), server_id, is_snowflake: false };
             changes.push(mark_change(keyspace, server_id, held, raised.ok_or_else(exhausted)?));
         }
-        self.check_length(&changes)?;
-        if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
+        self.view.check_length(&changes)?;
+        Ok(changes)
     }
 
     fn mark(&mut self, keyspace: KeyspaceId, server_id: u32) -> Result<(u64, Vec<Dot>), Refusal> {
-        self.high_water_mark(&RecordKey::new(KeyspaceId::IDS, &mark_key(keyspace, server_id)))
-    }
-
-    /// The greatest number among a record's siblings, or 0, and the siblings' dots.
-    pub(super) fn high_water_mark(&mut self, key: &RecordKey) -> Result<(u64, Vec<Dot>), Refusal> {
-        let record = self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
-        let siblings = record.siblings(&FieldPath::opaque());
-        let numbers =
-            siblings.iter().filter_map(|sibling| Some(u64::from_be_bytes(sibling.value[..].try_into().ok()?)));
-        Ok((numbers.max().unwrap_or(0), siblings.iter().map(|sibling| sibling.dot).collect()))
+        self.staged.high_water_mark(&RecordKey::new(KeyspaceId::IDS, &mark_key(keyspace, server_id)))
     }
 }
 
@@ -147,7 +169,7 @@ fn mark_change(keyspace: KeyspaceId, server_id: u32, held: Vec<Dot>, mark: u64) 
     number_change(KeyspaceId::IDS, mark_key(keyspace, server_id), held, mark)
 }
 
-/// The write of a record that [`Replica::high_water_mark`] reads.
+/// The write of a record that [`Staged::high_water_mark`] reads.
 pub(super) fn number_change(keyspace: KeyspaceId, key: Bytes, supersedes: Vec<Dot>, number: u64) -> Change {
     let effect = Effect::Put(Bytes::copy_from_slice(&number.to_be_bytes()));
     Change { keyspace, key, field: FieldPath::opaque(), supersedes, effect }

@@ -1,121 +1,108 @@
 //! The write path: from a client's request to a write set.
+//!
+//! [`WritePath`] is the state. The handlers borrow what they read of the replica, and return changes or refusals:
+//!
+//! | Handler | Decides |
+//! |---|---|
+//! | [`admission::Admission`] | whether this node accepts a write |
+//! | [`edits::Editor`] | the changes of a client's edits and reviews, and whether conditions hold |
+//! | [`receipts::Receipts`] | whether a commit is a retry |
+//! | [`ids::IdIssuer`] | the next ids, and their reservation |
+//! | [`catalog::CatalogEditor`] | the changes of an administrator's command |
+//! | [`epoch::Sequencer`] | the GTID and the dependencies of a write set |
+//!
+//! Only [`steps`] has the whole replica, and carries the decisions out.
 
-mod clock;
-mod conditions;
-pub(super) mod coordinator;
-pub(super) mod databases;
-mod deadlines;
-mod directory;
+mod admission;
+pub(super) mod catalog;
+pub(super) mod clock;
+pub(super) mod edits;
 mod epoch;
 mod ids;
-pub(super) mod ranges;
 pub(super) mod receipts;
-mod resolve;
-mod review;
-pub(super) mod rules;
-pub(super) mod schema;
-pub(super) mod size_limit;
 pub(super) mod sizes;
-pub(super) mod stored_rules;
-mod under_review;
-mod writable;
+mod staged;
+mod steps;
+pub(super) mod view;
 
-use std::collections::BTreeSet;
+use polyarch_crdt::{Dot, Hlc, Origin};
 
-use polyarch_crdt::{AppliedSet, Dot, Hlc, HlcClock, Origin, expiry};
-
+use crate::api::event::Event;
 use crate::frontier::Frontier;
-use crate::model::write_set::Dependencies;
+use crate::model::write_set::WriteSet;
 use crate::replica::{Now, ReplicaConfig};
-use clock::{ClockAhead, recovered_clock};
+use clock::Clock;
+use epoch::Epochs;
+use ids::Blocks;
 
 /// The state from which this node's write sets get their dots, HLC timestamps and dependencies.
 #[derive(Debug)]
 pub(super) struct WritePath {
-    clock: HlcClock,
-    /// The wall clock as [`expiry::clock`] follows it.
-    wall_ms: u64,
-    /// The wall clock of the last input.
-    system_ms: u64,
-    /// The monotonic clock of the last input.
-    mono_ms: u64,
-    /// The wall clock is far ahead of a majority of the members.
-    clock_ahead: Option<ClockAhead>,
-    epoch: Option<Epoch>,
-    epochs_generated: u64,
-    id_blocks: ids::Blocks,
-    /// Origins for which a timestamp far in the future was reported.
-    reported_ahead: BTreeSet<Origin>,
-}
-
-/// This process's open epoch.
-#[derive(Debug)]
-struct Epoch {
-    origin: Origin,
-    /// The write sets of others that were applied since the last local one. They are the dependencies of the next.
-    new_dependencies: AppliedSet,
+    clock: Clock,
+    epochs: Epochs,
+    id_blocks: Blocks,
 }
 
 impl WritePath {
     pub(super) fn new(frontier: &Frontier, config: &ReplicaConfig, now: Now) -> Self {
-        Self {
-            clock: recovered_clock(frontier, Hlc::default(), config, now),
-            wall_ms: now.wall_ms,
-            system_ms: now.wall_ms,
-            mono_ms: now.mono_ms,
-            clock_ahead: None,
-            epoch: None,
-            epochs_generated: 0,
-            id_blocks: ids::Blocks::new(),
-            reported_ahead: BTreeSet::new(),
-        }
+        Self { clock: Clock::new(frontier, config, now), epochs: Epochs::default(), id_blocks: Blocks::default() }
     }
 
     /// Abandons the reserved ids of this process, which may have been issued before it was reverted.
     pub(super) fn discard_id_blocks(&mut self) {
-        self.id_blocks.clear();
+        self.id_blocks = Blocks::default();
     }
 
     pub(super) fn next_timestamp(&mut self, now: Now) -> Hlc {
-        self.clock.tick(now.wall_ms)
+        self.clock.next_timestamp(now)
     }
 
     /// A lower bound of the timestamp of the next write.
     pub(super) fn next_timestamp_min(&self) -> Hlc {
-        self.clock.clone().tick(self.system_ms)
+        self.clock.next_timestamp_min()
     }
 
     pub(super) fn note_time(&mut self, now: Now) {
-        self.system_ms = now.wall_ms;
-        self.mono_ms = now.mono_ms;
-        self.wall_ms = expiry::clock(self.wall_ms, now.wall_ms);
+        self.clock.note_time(now);
     }
 
     /// The time by which values expire and quiesces end.
     pub(super) fn wall_ms(&self) -> u64 {
-        self.wall_ms
+        self.clock.wall_ms()
     }
 
     pub(super) fn mono_ms(&self) -> u64 {
-        self.mono_ms
+        self.clock.mono_ms()
+    }
+
+    /// See [`Clock::observe`].
+    pub(super) fn observe(&mut self, write_set: &WriteSet, config: &ReplicaConfig, now: Now) -> Option<Event> {
+        self.clock.observe(write_set, config, now)
+    }
+
+    /// See [`Clock::recover`].
+    pub(super) fn recover_clock(&mut self, frontier: &Frontier, config: &ReplicaConfig, now: Now) {
+        self.clock.recover(frontier, config, now);
+    }
+
+    pub(super) fn clock_alarm(&self) -> Option<Event> {
+        self.clock.alarm()
     }
 
     /// The origin of this process's open epoch, if there is one.
     pub(super) fn open_origin(&self) -> Option<Origin> {
-        self.epoch.as_ref().map(|epoch| epoch.origin)
+        self.epochs.open_origin()
     }
 
-    /// Makes a write set that came from another node a dependency of the next local one.
+    /// See [`Epochs::note_applied`].
     pub(super) fn note_applied(&mut self, dot: Dot) {
-        if let Some(epoch) = &mut self.epoch {
-            epoch.new_dependencies.reach(dot);
-        }
+        self.epochs.note_applied(dot);
     }
 
-    /// Keeps the dependencies of a local write set that could not be written, for the next one.
-    fn restore_dependencies(&mut self, dependencies: Dependencies) {
-        if let (Some(epoch), Dependencies::Changed(new_dependencies)) = (&mut self.epoch, dependencies) {
-            epoch.new_dependencies = new_dependencies;
-        }
+    /// Checks what must hold between two inputs.
+    pub(super) fn validate(&self, server_id: u32) -> Result<(), &'static str> {
+        self.clock.validate()?;
+        self.epochs.validate(server_id)?;
+        self.id_blocks.validate(server_id)
     }
 }

@@ -10,12 +10,17 @@ use bytes::Bytes;
 use polyarch_crdt::{FieldPath, append_encoded, seeded_bug};
 
 use super::ids::number_change;
+use super::sizes::check_wire_count;
+use super::staged::Staged;
+use super::view::WriteView;
 use crate::api::commit::{Commit, Idempotency};
 use crate::api::{Refusal, Written};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::{Now, Replica};
+use crate::replica::Now;
+use crate::replica::faults::Faults;
+use crate::replica::peers::Peers;
 use crate::storage::Storage;
 
 /// How long after its key's time a receipt is kept, and how far a key may be ahead of the node's clock.
@@ -41,8 +46,16 @@ impl Receipt {
         Self { key: receipt_key(idempotency, client), request }
     }
 
+    /// Adds the receipt to the changes of its write, as the last one.
+    pub(super) fn append_to(self, changes: &mut Vec<Change>, view: WriteView<'_>) -> Result<(), Refusal> {
+        let has_effect = !changes.is_empty();
+        changes.push(self.into_change(has_effect));
+        check_wire_count(changes)?;
+        view.check_length(changes)
+    }
+
     /// The value is the hash of the request (16), and whether the write changed anything else (1).
-    pub(super) fn into_change(self, has_effect: bool) -> Change {
+    fn into_change(self, has_effect: bool) -> Change {
         let effect = Effect::Put([&self.request[..], &[u8::from(has_effect)]].concat().into());
         Change {
             keyspace: KeyspaceId::RECEIPTS,
@@ -69,21 +82,29 @@ pub(in crate::replica) fn key_ms(uuid: u128) -> u64 {
     (uuid >> 80) as u64
 }
 
-impl<S: Storage> Replica<S> {
+/// Finds and creates receipts.
+pub(in crate::replica) struct Receipts<'a, S> {
+    pub(super) view: WriteView<'a>,
+    pub(super) staged: Staged<'a, S>,
+    pub(super) faults: &'a Faults,
+    pub(super) peers: &'a Peers,
+}
+
+impl<S: Storage> Receipts<'_, S> {
     /// The response to a commit that has already taken effect, if this node has its receipt.
-    pub(in crate::replica) fn receipt(&mut self, commit: &Commit, client: &str) -> Result<Option<Written>, Refusal> {
+    pub(in crate::replica) fn replay(&mut self, commit: &Commit, client: &str) -> Result<Option<Written>, Refusal> {
         let Some(idempotency) = commit.idempotency else { return Ok(None) };
-        self.check_feature(Feature::Idempotency)?;
+        self.view.check_feature(Feature::Idempotency)?;
         // A staged receipt may never reach the disk.
         if let Some(reason) = self.faults.failure() {
             return Err(Refusal::WritesStopped(reason.to_owned()));
         }
-        let record = self.staged_record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)))?;
+        let record = self.staged.record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)))?;
         let Some(held) = record.siblings(&FieldPath::opaque()).first() else { return Ok(None) };
         // The token is this node's applied-set: the old GTID does not imply what the session has seen since.
         match held.value.strip_prefix(&Receipt::of(commit, idempotency, client).request) {
-            Some([0]) => Ok(Some(self.nothing_written())),
-            Some(_) => Ok(Some(Written { dot: Some(held.dot), hlc: Some(held.hlc), ..self.nothing_written() })),
+            Some([0]) => Ok(Some(self.view.nothing_written())),
+            Some(_) => Ok(Some(Written { dot: Some(held.dot), hlc: Some(held.hlc), ..self.view.nothing_written() })),
             None => Err(Refusal::IdempotencyMismatch),
         }
     }
@@ -97,7 +118,7 @@ impl<S: Storage> Replica<S> {
 
     /// Rejects a key whose receipts may have been swept, or would stay too long.
     fn check_receipt_time(&mut self, key: u128, is_retry: bool, now: Now) -> Result<(), Refusal> {
-        let floor_ms = self.receipt_floor_ms()?;
+        let floor_ms = self.floor_ms()?;
         let is_ahead = key_ms(key) > now.wall_ms.saturating_add(RECEIPT_MS);
         let is_too_old = key_ms(key) <= floor_ms
             && (is_ahead || !self.is_valid_below_floor(key, floor_ms, now))
@@ -116,21 +137,21 @@ impl<S: Storage> Replica<S> {
     fn is_valid_below_floor(&self, key: u128, floor_ms: u64, now: Now) -> bool {
         let linked_ms = self.peers.heartbeats().map(|heartbeat| heartbeat.clock_ms).max();
         let latest_ms = linked_ms.unwrap_or(0).max(now.wall_ms);
-        self.catalog.schema().supports(Feature::KeysBelowFloor)
-            && (linked_ms.is_some() || self.catalog.present().len() <= 1)
+        self.view.catalog.schema().supports(Feature::KeysBelowFloor)
+            && (linked_ms.is_some() || self.view.catalog.present().len() <= 1)
             && floor_ms.saturating_add(FLOOR_MARGIN_MS) > latest_ms
             && key_ms(key) + RECEIPT_MS > latest_ms
             && !seeded_bug("future-floor-rejects-keys")
     }
 
     /// The newest time of a deleted receipt.
-    pub(in crate::replica) fn receipt_floor_ms(&mut self) -> Result<u64, Refusal> {
-        self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY)).map(|(floor_ms, _)| floor_ms)
+    pub(in crate::replica) fn floor_ms(&mut self) -> Result<u64, Refusal> {
+        self.staged.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY)).map(|(floor_ms, _)| floor_ms)
     }
 
     /// The change that raises the floor to `floor_ms`, unless it is already that high.
     pub(in crate::replica) fn floor_change(&mut self, floor_ms: u64) -> Result<Option<Change>, Refusal> {
-        let (held_ms, held) = self.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY))?;
+        let (held_ms, held) = self.staged.high_water_mark(&RecordKey::new(KeyspaceId::RECEIPTS, FLOOR_KEY))?;
         Ok((floor_ms > held_ms)
             .then(|| number_change(KeyspaceId::RECEIPTS, Bytes::from_static(FLOOR_KEY), held, floor_ms)))
     }

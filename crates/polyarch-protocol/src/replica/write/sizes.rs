@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 
+use super::view::WriteView;
 use crate::api::Refusal;
 use crate::api::edit::EditRequest;
-use crate::limits::{Limits, wire};
+use crate::limits::{Limits, RedisLimits, wire};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
-use crate::replica::Replica;
-use crate::storage::Storage;
 
 /// The maximum encoded size of a dot: 5, 5 and 10 bytes.
 pub(super) const DOT_BYTES: usize = 20;
@@ -17,7 +16,11 @@ pub(super) const CHANGE_BYTES: usize = 40;
 /// The maximum encoded size of a write set without its changes and dependencies.
 const WRITE_SET_BYTES: usize = 64;
 
-impl<S: Storage> Replica<S> {
+impl WriteView<'_> {
+    fn redis_limits(&self) -> RedisLimits {
+        self.redis_limits.in_force(&self.config.limits, self.catalog)
+    }
+
     pub(super) fn check_size(&self, request: &EditRequest) -> Result<(), Refusal> {
         let limits = &self.config.limits;
         self.check_count(request.edits.iter().map(|edit| edit.action.changes()).sum())?;
@@ -33,7 +36,7 @@ impl<S: Storage> Replica<S> {
         Ok(())
     }
 
-    pub(in crate::replica) fn check_key(&self, keyspace: &str, key: &[u8]) -> Result<(), Refusal> {
+    pub(super) fn check_key(&self, keyspace: &str, key: &[u8]) -> Result<(), Refusal> {
         check_key(&self.config.limits, key, || self.is_redis(keyspace))
     }
 
@@ -59,12 +62,7 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(in crate::replica) fn check_length_within(&self, changes: &[Change], max: usize) -> Result<(), Refusal> {
-        let applied = self.frontier.heads.applied();
-        let depends_on = match &self.writes.epoch {
-            Some(epoch) if applied.seq(epoch.origin) > 0 => epoch.new_dependencies.len(),
-            _ => applied.len_beyond_base(),
-        };
-        let dependencies = depends_on * DOT_BYTES;
+        let dependencies = self.state.epochs.dependency_count(self.applied) * DOT_BYTES;
         let len = WRITE_SET_BYTES + dependencies + changes.iter().map(change_bytes).sum::<usize>();
         if len > max { Err(Refusal::WriteTooLong { len: len as u64, max: max as u64 }) } else { Ok(()) }
     }

@@ -9,7 +9,7 @@ use crate::model::write_set::{Change, Effect};
 use crate::replica::coordination::Ids;
 use crate::replica::fixture::dot;
 use crate::replica::redis::Evicted;
-use crate::replica::write::coordinator::system_change;
+use crate::replica::write::catalog::system_change;
 use crate::size_scan::Recency;
 
 fn database() -> KeyspaceId {

@@ -47,7 +47,7 @@ impl<S: Storage> Replica<S> {
             let is_caretaker = self.is_caretaker();
             self.coordination.sweep.start_job(is_caretaker);
         }
-        let is_writable = self.deletes_refused().is_none();
+        let is_writable = self.admission().deletes_refused().is_none();
         if let Some(scan) = self.sweeper().continue_job(is_writable, now) {
             self.output(Output::Scan(scan));
         }
@@ -62,7 +62,7 @@ impl<S: Storage> Replica<S> {
                     let ages = &self.coordination.sweep.ages;
                     page.keys.retain(|key| self.storage.record(key).is_ok_and(|record| ages.is_old(&record)));
                 }
-                let is_paused = self.deletes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
+                let is_paused = self.admission().deletes_refused().is_some() || self.sweeper().is_quiesced(&page.job);
                 let is_swept = !is_paused && self.delete_records(&page, now);
                 if let Some(scan) = self.sweeper().finish_page(page, is_swept, now) {
                     self.output(Output::Scan(scan));
@@ -99,7 +99,7 @@ impl<S: Storage> Replica<S> {
         let mut bytes = 0;
         if let Some(newest_ms) = keys.last().filter(|_| job.range == Range::Receipts).and_then(receipt_ms) {
             // In the first write set, so that no node misses a receipt without having the floor.
-            let Ok(floor) = self.floor_change(newest_ms) else { return false };
+            let Ok(floor) = self.receipts().floor_change(newest_ms) else { return false };
             changes.extend(floor);
         }
         for key in keys {

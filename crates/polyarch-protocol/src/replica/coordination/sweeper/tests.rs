@@ -9,7 +9,7 @@ use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Dependencies, WriteSet};
 use crate::replica::coordination::Ids;
 use crate::replica::fixture::{Fixture, at, dot, keyspace, keyspace_id, record};
-use crate::replica::write::coordinator::system_change;
+use crate::replica::write::catalog::system_change;
 use crate::replica::write::receipts::RECEIPT_MS;
 use crate::replication::call::MemberReport;
 

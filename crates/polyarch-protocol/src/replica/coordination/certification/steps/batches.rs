@@ -78,7 +78,7 @@ impl<S: Storage> Replica<S> {
     /// The outcomes in the receipts of a batch, or `None` if it has none and may run.
     fn recorded_outcomes(&mut self, ticket: Ticket, is_repeat: bool) -> Result<Option<Vec<Bytes>>, Refusal> {
         // A sweep may have deleted only some of them.
-        if key_ms(ticket.session) <= self.receipt_floor_ms()? {
+        if key_ms(ticket.session) <= self.receipts().floor_ms()? {
             let ended = Refusal::IdempotencyUnavailable("the session of the batch has ended".to_owned());
             return Err(if is_repeat { Refusal::RetryTooLate } else { ended });
         }
@@ -100,7 +100,7 @@ impl<S: Storage> Replica<S> {
 
     fn held_receipt(&mut self, ticket: Ticket, index: u16) -> Result<(RecordKey, Record), Refusal> {
         let key = Receipt::key(ticket, index);
-        self.staged_record(&key).map(|record| (key, record))
+        self.staged().record(&key).map(|record| (key, record))
     }
 
     fn run_requests(

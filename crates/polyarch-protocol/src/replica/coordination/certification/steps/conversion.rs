@@ -9,6 +9,7 @@ use crate::api::{Refusal, Written};
 use crate::model::write_set::Change;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::coordination::certification::databases::conversion::{Progress, Step};
+use crate::replica::write::catalog::databases::{copy_of, reservation};
 use crate::replica::{Now, Replica};
 use crate::replication::call::Report;
 use crate::storage::Storage;
@@ -53,7 +54,7 @@ impl<S: Storage> Replica<S> {
             self.coordination.barriers.cancel(Purpose::Convert(database));
             self.note_step(database, Err(Refusal::ConversionCancelled(database.keyspace().to_owned())), now);
         }
-        let changes = self.cancellation(database)?;
+        let changes = self.plan_catalog(|editor| editor.cancellation(database))?;
         if changes.is_empty() { Ok(self.nothing_written()) } else { self.propose(now, |_, _| changes) }
     }
 
@@ -142,16 +143,16 @@ impl<S: Storage> Replica<S> {
     /// Proposes the reservation. Like every change of the catalog, it is applied before the leader can propose again.
     fn reserve_name(&mut self, database: DatabaseId, now: Now) -> Result<Step, Refusal> {
         self.check_convertible(database)?;
-        self.propose(now, |_, _| vec![Self::reservation(database)]).map(|_| Step::Reserve)
+        self.propose(now, |_, _| vec![reservation(database)]).map(|_| Step::Reserve)
     }
 
     fn prepare_copy(&mut self, database: DatabaseId, now: Now) -> Result<Step, Refusal> {
         self.check_convertible(database)?;
-        let removal = self.copy_removal(database)?;
+        let removal = self.plan_catalog(|editor| editor.copy_removal(database))?;
         if !removal.is_empty() {
             return self.propose(now, |_, _| removal).map(|_| Step::Prepare);
         }
-        let creation = self.copy_creation(database)?;
+        let creation = self.plan_catalog(|editor| editor.copy_creation(database))?;
         let proposed = self.propose(now, |_, _| creation)?.dot;
         let position = Some(CopyPosition::default());
         Ok(Step::Copy(Progress { at_ms: self.leader_time_ms(), position, keys: 0, proposed }))
@@ -160,10 +161,10 @@ impl<S: Storage> Replica<S> {
     /// Proposes the next page, or the replacement of the database. Returns `None` after that.
     fn continue_copy(&mut self, database: DatabaseId, progress: &Progress, now: Now) -> Result<Option<Step>, Refusal> {
         self.check_convertible(database)?;
-        let copy =
-            self.copy_of(database).ok_or_else(|| Refusal::ConversionCancelled(database.keyspace().to_owned()))?;
+        let copy = copy_of(&self.catalog, database)
+            .ok_or_else(|| Refusal::ConversionCancelled(database.keyspace().to_owned()))?;
         let (Some(source), Some(position)) = (database.resolve(&self.catalog)?, &progress.position) else {
-            let changes = self.replacement(database, copy)?;
+            let changes = self.plan_catalog(|editor| editor.replacement(database, copy))?;
             return self.propose(now, |_, _| changes).map(|_| None);
         };
         let page = self.copy_page(source, position, progress.at_ms)?;

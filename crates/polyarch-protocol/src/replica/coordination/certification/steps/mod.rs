@@ -9,7 +9,7 @@ mod sweep;
 mod voters;
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, Origin, Record};
+use polyarch_crdt::{Dot, Origin};
 
 use super::Certification;
 use super::leader::Leadership;
@@ -20,7 +20,6 @@ use crate::api::commit::Commit;
 use crate::api::forward::Work;
 use crate::api::voter::{CertificationView, FromVoter, Quorum, ToVoter};
 use crate::cluster::catalog::Catalog;
-use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
 use crate::replica::coordination::routing::{Queued, Route};
 use crate::replica::{Now, Output, Replica};
@@ -93,7 +92,7 @@ impl<S: Storage> Replica<S> {
     /// Sends the voter the group in force and its circumstances, if they have changed.
     pub(in crate::replica::coordination) fn follow_group(&mut self) {
         let excused = self.coordination.confirmation.excused();
-        if let Some(group) = self.certification().group(excused, self.can_certify())
+        if let Some(group) = self.certification().group(excused, self.admission().can_certify())
             && self.coordination.certifier.follow(&group)
         {
             self.send_to_voter(ToVoter::Follow(group));
@@ -123,32 +122,13 @@ impl<S: Storage> Replica<S> {
         queued: &Queued,
         now: Now,
     ) -> Result<Route, Refusal> {
-        match self.certification().route(queued, self.can_certify(), now) {
+        match self.certification().route(queued, self.admission().can_certify(), now) {
             Ok(route) => Ok(route),
             Err(Unrouted::NoVoters) => Err(Refusal::NoVoters),
             Err(Unrouted::OtherLeader(server_id)) => Err(self.not_owner(server_id)),
             Err(Unrouted::Busy) => Err(Refusal::Busy),
             Err(Unrouted::NoQuorum) => Err(self.no_quorum()),
         }
-    }
-
-    /// A record as it is once the leader's proposals are committed, if they change it.
-    #[inline]
-    pub(in crate::replica) fn proposed_record(&self, key: &RecordKey) -> Option<&Record> {
-        self.coordination.certifier.leadership.as_ref()?.proposals.record(key)
-    }
-
-    /// Whether the keyspace of this name is certified.
-    pub(in crate::replica) fn is_certified(&self, name: &str) -> bool {
-        self.catalog.keyspace(name).is_some_and(|(id, _)| self.catalog.certification().certifies(id))
-    }
-
-    /// Rejects `feature` for a certified keyspace.
-    pub(in crate::replica) fn check_not_certified(&self, name: &str, feature: &str) -> Result<(), Refusal> {
-        if self.is_certified(name) {
-            return Err(Refusal::NotForCertified { keyspace: name.to_owned(), feature: feature.to_owned() });
-        }
-        Ok(())
     }
 
     /// Whether the leader must run a request.
@@ -161,14 +141,19 @@ impl<S: Storage> Replica<S> {
     }
 
     fn is_transaction(&self, commit: &Commit) -> Result<bool, Refusal> {
-        let Some((certified, _)) = commit.keys().find(|(name, _)| self.is_certified(name)) else { return Ok(false) };
-        if let Some((other, _)) = commit.keys().find(|(name, _)| !self.is_certified(name)) {
-            self.keyspace_id(other)?;
+        let Some((certified, _)) = commit.keys().find(|(name, _)| self.write_view().is_certified(name)) else {
+            return Ok(false);
+        };
+        if let Some((other, _)) = commit.keys().find(|(name, _)| !self.write_view().is_certified(name)) {
+            self.write_view().keyspace_id(other)?;
             return Err(Refusal::MixedTransaction { certified: certified.to_owned(), other: other.to_owned() });
         }
-        commit.expiries.iter().try_for_each(|expiry| self.check_not_certified(&expiry.keyspace, "expiry"))?;
+        commit
+            .expiries
+            .iter()
+            .try_for_each(|expiry| self.write_view().check_not_certified(&expiry.keyspace, "expiry"))?;
         if !commit.edits.is_empty() {
-            self.check_certified_change(commit.only_deletes())?;
+            self.admission().check_certified_change(commit.only_deletes())?;
         }
         Ok(true)
     }

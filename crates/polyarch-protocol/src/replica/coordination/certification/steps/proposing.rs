@@ -15,7 +15,8 @@ use crate::replica::coordination::certification::leader::Leadership;
 use crate::replica::coordination::certification::pending::{Pending, Wait};
 use crate::replica::coordination::certification::proposals::changed_records;
 use crate::replica::coordination::routing::Queued;
-use crate::replica::write::coordinator::system_change;
+use crate::replica::write::catalog::system_change;
+use crate::replica::write::edits::Writer;
 use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
@@ -28,7 +29,7 @@ impl<S: Storage> Replica<S> {
         let Some(leadership) = &mut self.coordination.certifier.leadership else { return };
         leadership.proposals.prune(self.frontier.heads.applied());
         if let Some(leader) = self.certification().due_record()
-            && self.can_certify()
+            && self.admission().can_certify()
             && let Ok(mut held) = self.held(&leader_key())
         {
             if self.certification().has_foreign_record() && !seeded_bug("divergence-ignored") {
@@ -54,7 +55,7 @@ impl<S: Storage> Replica<S> {
         let reads_proposals = !matches!(work, Work::ReadBarrier { .. });
         let mut outcomes = None;
         let result = match work {
-            Work::Commit(commit) => self.certify_commit(std::mem::take(commit), client, now),
+            Work::Commit(commit) => self.write_commit(std::mem::take(commit), client, Writer::Leader, now),
             Work::Batch(batch) => match self.run_batch(tag.stream(), batch, now) {
                 Ok(None) if !is_overdue => return Some(queued),
                 Ok(None) => Err(Refusal::Busy),
@@ -102,25 +103,27 @@ impl<S: Storage> Replica<S> {
     fn change_certified_schema(&mut self, command: Command, now: Now) -> Result<Written, Refusal> {
         match command {
             Command::CreateCertified { name, kind, sequence } => {
-                self.create_keyspace_as(name, kind, sequence, true, now)
+                self.change_catalog(now, |editor| editor.create_keyspace_as(name, kind, sequence, true))
             }
             Command::CancelConversion(database) => self.cancel_conversion(database, now),
             // The name may have passed to another keyspace since the request was routed.
             Command::Drop { keyspace } | Command::Truncate { keyspace } | Command::Rename { keyspace, .. }
-                if !self.is_certified(&keyspace) =>
+                if !self.write_view().is_certified(&keyspace) =>
             {
                 Err(Refusal::UnknownKeyspace(keyspace))
             }
-            Command::Drop { keyspace } => self.drop_keyspace(&keyspace, now),
-            Command::Truncate { keyspace } => self.truncate_keyspace(&keyspace, now),
-            Command::Rename { keyspace, name } => self.rename_keyspace(&keyspace, name, now),
+            Command::Drop { keyspace } => self.change_catalog(now, |editor| editor.drop_keyspace(&keyspace)),
+            Command::Truncate { keyspace } => self.change_catalog(now, |editor| editor.truncate_keyspace(&keyspace)),
+            Command::Rename { keyspace, name } => {
+                self.change_catalog(now, |editor| editor.rename_keyspace(&keyspace, name))
+            }
             _ => Err(Refusal::Malformed("the command does not concern a certified keyspace".to_owned())),
         }
     }
 
     /// Whether this node leads, and can propose a write set now.
     pub(super) fn can_propose(&self) -> bool {
-        self.certification().is_ready_leader(self.can_certify()) && self.coordination.certifier.has_room()
+        self.certification().is_ready_leader(self.admission().can_certify()) && self.coordination.certifier.has_room()
     }
 
     /// The GTID of the next proposal of a leader that has recorded its leadership.
@@ -151,7 +154,9 @@ impl<S: Storage> Replica<S> {
         };
         let (dot, dependencies) = match origin.zip(head) {
             Some((origin, head)) => (Dot::new(origin, head.seq + 1), Dependencies::Changed(AppliedSet::new())),
-            None => (Dot::new(self.unused_origin(CERTIFIED_SERVER_ID, now), 1), self.first_dependencies(head)),
+            None => {
+                (Dot::new(self.sequencer().unused_origin(CERTIFIED_SERVER_ID, now), 1), self.first_dependencies(head))
+            }
         };
         let write_set = WriteSet { dot, hlc, dependencies, changes: changes(dot, hlc) };
         debug_assert_eq!(write_set.check(), Ok(()));
@@ -161,7 +166,7 @@ impl<S: Storage> Replica<S> {
         if bytes.len() > max {
             return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
         }
-        let changed = changed_records(&write_set, |key| self.staged_record(key))?;
+        let changed = changed_records(&write_set, |key| self.staged().record(key))?;
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
             (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));
             leadership.proposals.push(dot, bytes.len(), changed);

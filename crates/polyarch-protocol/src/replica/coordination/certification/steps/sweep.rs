@@ -62,7 +62,7 @@ impl<S: Storage> Replica<S> {
         if !self.catalog.certification().certifies(keyspace) {
             return Err(Refusal::KeyspaceDropped(self.catalog.name_of(keyspace)));
         }
-        self.check_not_quiesced(keyspace)?;
+        self.write_view().check_not_quiesced(keyspace)?;
         let (changes, is_complete) = self.certified_garbage(keyspace, keys.iter().map(RecordKey::key_bytes))?;
         if changes.is_empty() {
             return Ok(true);

@@ -51,7 +51,7 @@ impl<S: Storage> Replica<S> {
             self.send_to_leader(tag, Command::SetVoters { voters, is_new_group }, deadline_ms, now);
             return Ok(());
         }
-        self.check_writable()?;
+        self.admission().check_writable()?;
         if self.coordination.certifier.start.is_some() {
             return Err(Refusal::VoterChange("this node is already starting a group".to_owned()));
         }
@@ -91,7 +91,7 @@ impl<S: Storage> Replica<S> {
                 return self.set_voters(tag, start.voters, false, start.deadline_ms, now);
             }
             Step::Reach => {
-                self.check_writable()?;
+                self.admission().check_writable()?;
                 let written = self.write_system_at(certifier_key(), &SystemRecord::Certifier, now)?;
                 Step::Collect(written.dot.ok_or(Refusal::Busy)?)
             }

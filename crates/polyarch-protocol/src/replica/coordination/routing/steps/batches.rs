@@ -40,7 +40,7 @@ impl<S: Storage> Replica<S> {
             return if now.mono_ms < queued.deadline_ms { Ok(Some(Route::Wait)) } else { Err(converting(database)) };
         }
         if request.writes() {
-            self.check_certified_change(request.only_deletes())?;
+            self.admission().check_certified_change(request.only_deletes())?;
         }
         check_commands(request, BATCH_BYTES + request.encoded_bytes())?;
         Ok(Some(Route::Batch))
@@ -163,7 +163,7 @@ impl<S: Storage> Replica<S> {
             }
             Some(Arrival::SessionRejected) => {
                 // If this node has not received the leader's floor yet, the next copy is rejected too.
-                let floor_ms = self.receipt_floor_ms().unwrap_or(0);
+                let floor_ms = self.receipts().floor_ms().unwrap_or(0);
                 stream.batch.iter_mut().for_each(|batch| self.router().replace_session(batch, floor_ms, now));
             }
             Some(Arrival::Failed(refusal)) => self.give_up_batch(&mut stream, &refusal, now),

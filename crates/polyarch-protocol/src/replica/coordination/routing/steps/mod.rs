@@ -151,24 +151,26 @@ impl<S: Storage> Replica<S> {
     fn needs_of(&mut self, queued: &Queued) -> Result<Option<Needs>, Refusal> {
         let needs = match &queued.submission.work {
             Work::Commit(commit) => {
-                if commit.keys().next().is_none() || self.receipt(commit, &queued.submission.client)?.is_some() {
+                if commit.keys().next().is_none()
+                    || self.receipts().replay(commit, &queued.submission.client)?.is_some()
+                {
                     return Ok(None);
                 }
-                self.check_change(commit.only_deletes())?;
+                self.admission().check_change(commit.only_deletes())?;
                 self.router().commit_needs(commit)?
             }
             Work::Review(ReviewRequest { keyspace, key, action: ReviewAction::Resolve { .. } }) => {
-                self.check_writable()?;
+                self.admission().check_writable()?;
                 self.router().key_needs(keyspace, key)?
             }
             Work::Review(_) | Work::ReadBarrier { .. } | Work::Certified { .. } | Work::Batch(_) => return Ok(None),
             Work::Move { keyspace, range, to, .. } => {
-                let (keyspace, range) = self.check_move(keyspace, range.clone(), *to)?;
+                let (keyspace, range) = self.plan_catalog(|editor| editor.check_move(keyspace, range.clone(), *to))?;
                 self.router().move_needs(queued, keyspace, &range, *to)?
             }
             Work::Commands(request) => {
                 if request.writes() {
-                    self.check_change(request.only_deletes())?;
+                    self.admission().check_change(request.only_deletes())?;
                 } else if !matches!(request.mode, Mode::Watch | Mode::WatchMore) {
                     return Ok(None);
                 }
@@ -201,7 +203,7 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, result.map(Response::Written));
             }
             Work::Move { keyspace, range, to, .. } => {
-                let result = self.move_range(&keyspace, range, to, now);
+                let result = self.change_catalog(now, |editor| editor.move_range(&keyspace, range, to));
                 self.answer_when_durable(tag, result.map(Response::Written));
             }
             Work::Ids(request) => self.answer_ids(tag, &request, deadline_ms, now),

@@ -2,41 +2,53 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_redis::Place;
 
-use super::resolve::Writer;
+use super::Editor;
+use crate::api::Refusal;
 use crate::api::conflict::{ReviewAction, ReviewRequest};
-use crate::api::edit::{Edit, EditRequest};
-use crate::api::{Refusal, Written};
+use crate::api::edit::Edit;
 use crate::ledger::can_differ;
 use crate::ledger::review::{Claim, Review};
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::{Now, Replica};
+use crate::replica::Now;
+use crate::replica::write::view::WriteView;
 use crate::storage::Storage;
 
 /// The longest claim on a key's conflicts.
 const CLAIM_MS_MAX: u64 = 24 * 3_600_000;
 
-impl<S: Storage> Replica<S> {
+/// A review action that no claim prevents.
+pub(in crate::replica::write) struct AcceptedReview<'a> {
+    reviewer: &'a str,
+    keyspace: KeyspaceId,
+    key: Bytes,
+    /// The change of the key's claims, if there is one.
+    claims: Option<Change>,
+}
+
+impl<S: Storage> Editor<'_, S> {
+    /// Checks a review action against the claims of its key. Also returns the edit of a resolution.
+    ///
     /// `reviewer`: the name in the client's certificate.
-    pub(in crate::replica) fn review(
+    pub(in crate::replica::write) fn accept_review<'r>(
         &mut self,
-        reviewer: &str,
+        reviewer: &'r str,
         request: ReviewRequest,
         now: Now,
-    ) -> Result<Written, Refusal> {
-        self.check_writable()?;
+    ) -> Result<(AcceptedReview<'r>, Option<Edit>), Refusal> {
         let ReviewRequest { keyspace, key, action } = request;
-        let Some((id, _)) = self.catalog.keyspace(&keyspace) else {
+        let Some((id, _)) = self.view.catalog.keyspace(&keyspace) else {
             return Err(Refusal::UnknownKeyspace(keyspace));
         };
-        self.check_key(&keyspace, &key)?;
-        self.check_not_quiesced(id)?;
+        self.view.check_key(&keyspace, &key)?;
+        self.view.check_not_quiesced(id)?;
         let review_key = Review::key(&RecordKey::new(id, &key));
-        let reviews = self.storage.record(&review_key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+        let reviews = self.staged.stored(&review_key)?;
         let (own, others): (Vec<_>, Vec<_>) =
             Review::claims(&reviews, now.wall_ms).into_iter().partition(|claim| claim.by == reviewer);
         // Two reviewers with concurrent claims may both proceed.
@@ -46,24 +58,17 @@ impl<S: Storage> Replica<S> {
         }
         // A reviewer who renews one of two concurrent claims leaves the other in place.
         let ends_all = matches!(action, ReviewAction::Resolve { .. } | ReviewAction::Claim { takes_over: true, .. });
-        let (mut changes, effect) = match action {
+        let (resolution, effect) = match action {
             ReviewAction::Claim { for_ms, .. } => {
                 let until_ms = now.wall_ms.saturating_add(for_ms.min(CLAIM_MS_MAX));
-                (Vec::new(), Effect::Put(Review::Claimed(Claim { by: reviewer.to_owned(), until_ms }).encode()))
+                (None, Effect::Put(Review::Claimed(Claim { by: reviewer.to_owned(), until_ms }).encode()))
             }
-            ReviewAction::Release => (Vec::new(), Effect::Delete),
+            ReviewAction::Release => (None, Effect::Delete),
             ReviewAction::Resolve { action, supersede } => {
                 if id.is_redis() {
-                    self.check_not_certified(&keyspace, "a resolution (write the key instead)")?;
+                    self.view.check_not_certified(&keyspace, "a resolution (write the key instead)")?;
                 }
-                let edits = vec![Edit { keyspace, key: key.clone(), action, supersede }];
-                let mut changes = self.changes_of(EditRequest { edits }, &[], Writer::Reviewer)?;
-                if changes.is_empty() {
-                    return Ok(self.nothing_written());
-                }
-                let resolved = resolved_records(id, &key, &changes);
-                changes.extend(resolved.iter().map(|record| Review::settled_by(reviewer, &Review::key(record))));
-                (changes, Effect::Delete)
+                (Some(Edit { keyspace, key: key.clone(), action, supersede }), Effect::Delete)
             }
         };
         let is_replaced = |sibling: &&Sibling| match Review::decode(&sibling.value) {
@@ -72,17 +77,41 @@ impl<S: Storage> Replica<S> {
         };
         let reviews = reviews.siblings(&FieldPath::opaque()).iter().filter(is_replaced);
         let supersedes: Vec<Dot> = reviews.map(|sibling| sibling.dot).collect();
-        if !supersedes.is_empty() || effect.value().is_some() {
-            let key = review_key.key_bytes();
-            let field = FieldPath::opaque();
-            changes.push(Change { keyspace: KeyspaceId::REVIEWS, key, field, supersedes, effect });
+        let has_effect = !supersedes.is_empty() || effect.value().is_some();
+        let claims = has_effect.then(|| Change {
+            keyspace: KeyspaceId::REVIEWS,
+            key: review_key.key_bytes(),
+            field: FieldPath::opaque(),
+            supersedes,
+            effect,
+        });
+        Ok((AcceptedReview { reviewer, keyspace: id, key, claims }, resolution))
+    }
+}
+
+impl AcceptedReview<'_> {
+    /// All changes of the action. `resolution`: those of its edit, if it has one. A resolution without effect leaves
+    /// the claims in place.
+    pub(in crate::replica::write) fn changes(
+        self,
+        resolution: Option<Vec<Change>>,
+        view: WriteView<'_>,
+    ) -> Result<Vec<Change>, Refusal> {
+        let mut changes = match resolution {
+            None => Vec::new(),
+            Some(changes) if changes.is_empty() => return Ok(changes),
+            Some(mut changes) => {
+                let resolved = resolved_records(self.keyspace, &self.key, &changes);
+                changes.extend(resolved.iter().map(|record| Review::settled_by(self.reviewer, &Review::key(record))));
+                changes
+            }
+        };
+        changes.extend(self.claims);
+        if !changes.is_empty() {
+            check_readable(&changes)?;
+            view.check_length(&changes)?;
         }
-        if changes.is_empty() {
-            return Ok(self.nothing_written());
-        }
-        check_readable(&changes)?;
-        self.check_length(&changes)?;
-        self.write_changes(now, |_, _| changes)
+        Ok(changes)
     }
 }
 

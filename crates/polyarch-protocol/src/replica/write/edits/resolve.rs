@@ -5,33 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::document::{self, DocumentError, FieldEdit, FieldWrite};
-use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext, Sibling, counter, seeded_bug};
+use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, Sibling, counter, seeded_bug};
 
-use super::coordinator::context_scope;
-use super::sizes::{CHANGE_BYTES, DOT_BYTES};
 use super::under_review::keep_conflicts_open;
+use super::{Editor, Writer};
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::Replica;
+use crate::replica::write::sizes::{CHANGE_BYTES, DOT_BYTES};
 use crate::storage::Storage;
 
 /// The built-in rule whose conflicts only a reviewer resolves.
 const REVIEW: &str = "review";
-
-/// The author of an edit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Writer {
-    /// An application. In an `lww` keyspace, its write replaces all siblings that the node has.
-    Application,
-    /// The reviewer of a conflict, who replaces only the values that were read, also in an `lww` keyspace.
-    Reviewer,
-    /// The leader, which alone writes to certified keyspaces.
-    Leader,
-}
 
 /// The record that an edit changes.
 struct EditTarget {
@@ -52,7 +40,7 @@ impl EditTarget {
     }
 }
 
-impl<S: Storage> Replica<S> {
+impl<S: Storage> Editor<'_, S> {
     /// Appends the changes of an edit to `changes`. Returns the document that the edit changes, if any.
     pub(super) fn resolve(
         &mut self,
@@ -61,12 +49,12 @@ impl<S: Storage> Replica<S> {
         changes: &mut Vec<Change>,
     ) -> Result<Option<RecordKey>, Refusal> {
         let Edit { keyspace: name, key, action, supersede } = edit;
-        let Some((keyspace, definition)) = self.catalog.keyspace(&name) else {
+        let Some((keyspace, definition)) = self.view.catalog.keyspace(&name) else {
             return Err(Refusal::UnknownKeyspace(name));
         };
         let kind = definition.kind;
-        self.check_not_quiesced(keyspace)?;
-        if self.catalog.certification().certifies(keyspace) && writer != Writer::Leader {
+        self.view.check_not_quiesced(keyspace)?;
+        if self.view.catalog.certification().certifies(keyspace) && writer != Writer::Leader {
             return Err(Refusal::NotForCertified { keyspace: name, feature: "conflict resolution".to_owned() });
         }
         let target = EditTarget::new(keyspace, key);
@@ -114,27 +102,10 @@ impl<S: Storage> Replica<S> {
         Ok(None)
     }
 
-    fn staged(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
-        self.visible_record(&target.record_key)
-    }
-
-    /// A record as the next write sees it, including staged writes and this node's proposals as the leader.
-    #[inline]
-    pub(in crate::replica) fn staged_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
-        match self.proposed_record(key) {
-            Some(record) => Ok(record.clone()),
-            None => self.storage.record(key).map_err(|error| Refusal::Unreadable(error.into_reason())),
-        }
-    }
-
     /// The staged record without its expired values.
-    pub(super) fn visible_record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
-        let record = self.staged_record(key)?;
-        Ok(self.visible_part(record))
-    }
-
-    pub(super) fn visible_part(&self, record: Record) -> Record {
-        if record.has_expiry() { record.visible(self.writes.wall_ms()).into_owned() } else { record }
+    fn visible_record(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
+        let record = self.staged.record(&target.record_key)?;
+        Ok(self.view.visible_part(record))
     }
 
     /// Determines which siblings of an opaque value a change supersedes.
@@ -145,14 +116,15 @@ impl<S: Storage> Replica<S> {
         put: Option<Bytes>,
         supersede: &Supersede,
     ) -> Result<Change, Refusal> {
-        let record = self.staged(target)?;
+        let record = self.visible_record(target)?;
         let path = FieldPath::opaque();
         let held = dots(&record, &path);
         let supersedes = match (supersede, kind) {
             (Supersede::Held, _) | (Supersede::Nothing, KeyspaceKind::Lww) => held.clone(),
             (Supersede::Nothing, _) => Vec::new(),
             (Supersede::Shown(context), kind) => {
-                let seen = self.open_context(context, &target.record_key, self.config.limits.context_dots_max)?;
+                let seen =
+                    self.view.open_context(context, &target.record_key, self.view.config.limits.context_dots_max)?;
                 match kind {
                     KeyspaceKind::Lww => self.still_superseding([seen.dots(&path), &held].concat(), &record, &path),
                     _ => self.superseding(seen.dots(&path).to_vec(), &seen, target, &record, &path),
@@ -163,7 +135,7 @@ impl<S: Storage> Replica<S> {
         let kept = record.siblings(&path).iter().filter(|s| supersedes.binary_search(&s.dot).is_err());
         let kept_bytes: usize = kept.map(|sibling| sibling.value.len()).sum();
         let len = kept_bytes + put.as_ref().map_or(0, Bytes::len);
-        let max = self.config.limits.write_set_bytes_max;
+        let max = self.view.config.limits.write_set_bytes_max;
         if put.is_some() && kept_bytes > 0 && len > max {
             return Err(Refusal::RecordTooLong { len: len as u64, max: max as u64 });
         }
@@ -198,7 +170,7 @@ impl<S: Storage> Replica<S> {
         dots.sort_unstable();
         dots.dedup();
         let live = record.siblings(path);
-        let applied = self.frontier.heads.applied();
+        let applied = self.view.applied;
         let absorb = record.field(path).map_or(&[][..], Field::absorb);
         let is_live = |dot: &Dot| live.binary_search_by_key(dot, |sibling| sibling.dot).is_ok();
         let is_pending = |dot: &Dot| !applied.includes(*dot) && absorb.binary_search(dot).is_err();
@@ -209,8 +181,8 @@ impl<S: Storage> Replica<S> {
     /// Rejects a value that would exceed a field's limit of siblings.
     fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
         let kept = held.iter().filter(|dot| supersedes.binary_search(dot).is_err()).count();
-        if puts && kept >= self.config.limits.siblings_max {
-            Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.config.limits.siblings_max as u64 })
+        if puts && kept >= self.view.config.limits.siblings_max {
+            Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.view.config.limits.siblings_max as u64 })
         } else {
             Ok(())
         }
@@ -224,12 +196,12 @@ impl<S: Storage> Replica<S> {
         writer: Writer,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let record = self.staged(target)?;
+        let record = self.visible_record(target)?;
         let seen: CausalContext = match supersede {
             Supersede::Held => CausalContext::of(&record),
             Supersede::Nothing => CausalContext::empty(),
             // Each field can have siblings. A context that no node sealed is rejected whatever its length.
-            Supersede::Shown(context) => self.open_context(context, &target.record_key, usize::MAX)?,
+            Supersede::Shown(context) => self.view.open_context(context, &target.record_key, usize::MAX)?,
         };
         let edits = match (action, supersede) {
             (Action::Put(text), Supersede::Shown(_)) => document::replacing_shown(&seen, &document::parse(text)?)?,
@@ -242,10 +214,10 @@ impl<S: Storage> Replica<S> {
             _ => vec![FieldEdit { path: FieldPath::opaque(), put: None }],
         };
         let mut writes = document::field_writes(edits, seen.fields());
-        let has_review = self.catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
+        let has_review = self.view.catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
         if has_review && writer == Writer::Application && *action != Action::Delete {
             let is_under_review = |path: &FieldPath| {
-                self.catalog.field_rule(target.keyspace, path).is_some_and(|rule| rule.rule == REVIEW)
+                self.view.catalog.field_rule(target.keyspace, path).is_some_and(|rule| rule.rule == REVIEW)
             };
             keep_conflicts_open(&mut writes, &record, &seen, is_under_review)?;
         }
@@ -263,7 +235,7 @@ impl<S: Storage> Replica<S> {
     /// Rejects a write after which one write could no longer delete or replace the document. `changes` are all changes
     /// of the write, of any key.
     pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
-        let record = self.staged_record(key)?;
+        let record = self.staged.record(key)?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
         let live = live.filter(|field| field.path().is_of_the_application());
@@ -281,7 +253,7 @@ impl<S: Storage> Replica<S> {
             }
         }
         let after = DocumentSize::of(key, &fields);
-        let limits = &self.config.limits;
+        let limits = &self.view.config.limits;
         let bounds = [
             (before.fields, after.fields, limits.changes_max, "fields"),
             (before.text_bytes, after.text_bytes, limits.value_bytes_max, "bytes"),
@@ -323,11 +295,11 @@ impl<S: Storage> Replica<S> {
     ) -> Result<(), Refusal> {
         let target = EditTarget::new(set.keyspace, element_key(&set.key, element));
         let len = target.key.len();
-        let max = self.config.limits.key_bytes_max;
+        let max = self.view.config.limits.key_bytes_max;
         if len > max {
             return Err(Refusal::ElementTooLong { len: len as u64, max: max as u64 });
         }
-        let held = dots(&self.staged(&target)?, &FieldPath::opaque());
+        let held = dots(&self.visible_record(&target)?, &FieldPath::opaque());
         if is_added || !held.is_empty() {
             changes.push(target.change(FieldPath::opaque(), held, is_added.then(Bytes::new)));
         }
@@ -337,8 +309,8 @@ impl<S: Storage> Replica<S> {
     fn resolve_whole_set(&mut self, set: &EditTarget, changes: &mut Vec<Change>) -> Result<(), Refusal> {
         // One more than the limit, so that an excess is rejected instead of ignored.
         let limit = wire::CHANGES_MAX + 1;
-        let elements = self.storage.records(set.keyspace, &elements_prefix(&set.key), limit);
-        for (record_key, record) in elements.map_err(|error| Refusal::Unreadable(error.into_reason()))? {
+        let elements = self.staged.stored_with_prefix(set.keyspace, &elements_prefix(&set.key), limit)?;
+        for (record_key, record) in elements {
             let held = dots(&record, &FieldPath::opaque());
             if !held.is_empty() {
                 let target = EditTarget::new(set.keyspace, record_key.key_bytes());
@@ -354,8 +326,8 @@ impl<S: Storage> Replica<S> {
         action: &Action,
         changes: &mut Vec<Change>,
     ) -> Result<(), Refusal> {
-        let record = self.staged(target)?;
-        let origin = self.writes.open_origin();
+        let record = self.visible_record(target)?;
+        let origin = self.view.state.open_origin();
         let writes = match action {
             Action::Increment(amount) => counter::add(&record, origin, *amount),
             Action::Put(text) => counter::set(&record, origin, number(text)?),
@@ -363,27 +335,6 @@ impl<S: Storage> Replica<S> {
         };
         changes.extend(writes.into_iter().map(|write| target.change(write.path, write.supersedes, write.put)));
         Ok(())
-    }
-
-    pub(in crate::replica) fn open_context(
-        &self,
-        context: &SealedContext,
-        record_key: &RecordKey,
-        dots_max: usize,
-    ) -> Result<CausalContext, Refusal> {
-        let cluster_id = self.config.cluster_id.to_bytes();
-        let scope = context_scope(&cluster_id, record_key);
-        let opened = context.open(self.catalog.cluster_keys(), &scope, dots_max)?;
-        // No node can have returned a dot that this process has not written yet.
-        let own = self.writes.open_origin();
-        let unwritten =
-            opened.iter().find(|dot| Some(dot.origin) == own && !self.frontier.heads.applied().includes(*dot));
-        match unwritten {
-            Some(dot) => Err(Refusal::Context(format!(
-                "this context refers to {dot}, which was never written; read the key again"
-            ))),
-            None => Ok(opened),
-        }
     }
 }
 

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::expiry::{self, Format, NEVER, Update};
 
-use super::coordinator::system_change;
-use super::resolve::Writer;
+use super::{Editor, Writer};
 use crate::api::Refusal;
 use crate::api::commit::KeyExpiry;
 use crate::api::edit::{Action, Edit};
@@ -15,13 +14,13 @@ use crate::cluster::level::Feature;
 use crate::cluster::schema::expiring_key;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
-use crate::replica::Replica;
+use crate::replica::write::catalog::system_change;
 use crate::storage::Storage;
 
 /// The records of a write that may have or get a deadline.
 pub(super) type Updates = BTreeMap<RecordKey, Update>;
 
-impl<S: Storage> Replica<S> {
+impl<S: Storage> Editor<'_, S> {
     /// What a write does to deadlines. Empty if none of its keyspaces has ever had one.
     #[inline]
     pub(super) fn deadline_updates(
@@ -30,7 +29,7 @@ impl<S: Storage> Replica<S> {
         expiries: &[KeyExpiry],
         writer: Writer,
     ) -> Result<Updates, Refusal> {
-        if expiries.is_empty() && self.catalog.schema().expiring().is_empty() {
+        if expiries.is_empty() && self.view.catalog.schema().expiring().is_empty() {
             Ok(Updates::new())
         } else {
             self.find_updates(edits, expiries, writer)
@@ -41,12 +40,12 @@ impl<S: Storage> Replica<S> {
         let mut updates = Updates::new();
         let mut put_keys = BTreeSet::new();
         for edit in edits {
-            let (keyspace, definition) = self.definition(&edit.keyspace)?;
+            let (keyspace, definition) = self.view.definition(&edit.keyspace)?;
             let key = || RecordKey::new(keyspace, &edit.key);
             if !expiries.is_empty() && matches!(edit.action, Action::Put(_)) {
                 put_keys.insert(key());
             }
-            if self.catalog.schema().expiring().contains(&keyspace) {
+            if self.view.catalog.schema().expiring().contains(&keyspace) {
                 let update = match (writer, &edit.action, definition.kind) {
                     (Writer::Reviewer, ..) | (_, Action::Patch(_) | Action::SetFields(_), _) => Update::Renew,
                     // The put keeps the fields that it does not change, and they must not expire either.
@@ -56,22 +55,22 @@ impl<S: Storage> Replica<S> {
                 updates.insert(key(), update);
             }
         }
-        self.check_count(expiries.len())?;
+        self.view.check_count(expiries.len())?;
         for KeyExpiry { keyspace: name, key, ttl_ms } in
-            expiries.iter().filter(|expiry| !self.is_redis(&expiry.keyspace))
+            expiries.iter().filter(|expiry| !self.view.is_redis(&expiry.keyspace))
         {
-            self.check_feature(Feature::Expiry)?;
-            self.check_key(name, key)?;
-            let (keyspace, definition) = self.definition(name)?;
+            self.view.check_feature(Feature::Expiry)?;
+            self.view.check_key(name, key)?;
+            let (keyspace, definition) = self.view.definition(name)?;
             if matches!(definition.kind, KeyspaceKind::Set | KeyspaceKind::Counter) {
                 let keyspace = name.clone();
                 let action = "expiry".to_owned();
                 return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action });
             }
-            self.check_not_quiesced(keyspace)?;
+            self.view.check_not_quiesced(keyspace)?;
             let key = RecordKey::new(keyspace, key);
             let is_put = put_keys.contains(&key);
-            let update = match ttl_ms.map(|ttl_ms| self.writes.wall_ms().saturating_add(ttl_ms)) {
+            let update = match ttl_ms.map(|ttl_ms| self.view.state.wall_ms().saturating_add(ttl_ms)) {
                 Some(deadline_ms) if is_put && definition.kind == KeyspaceKind::Mv => Update::Written(deadline_ms),
                 deadline_ms if is_put && definition.kind == KeyspaceKind::Doc => {
                     Update::Rewritten(deadline_ms.unwrap_or(NEVER))
@@ -96,13 +95,13 @@ impl<S: Storage> Replica<S> {
             }
         }
         let mut first_expiries: BTreeSet<KeyspaceId> = BTreeSet::new();
-        let has_histories = self.catalog.schema().supports(Feature::DeadlineHistories);
+        let has_histories = self.view.catalog.schema().supports(Feature::DeadlineHistories);
         let format = if has_histories { Format::WithHistory } else { Format::DeadlineOnly };
         for (key, update) in updates {
-            let record = self.storage.record(&key).map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+            let record = self.staged.stored(&key)?;
             let writes = expiry::complete(
                 &record,
-                self.writes.wall_ms(),
+                self.view.state.wall_ms(),
                 writes.remove(&key).unwrap_or_default(),
                 update,
                 format,
@@ -110,7 +109,7 @@ impl<S: Storage> Replica<S> {
             let keyspace = key.keyspace();
             let key = key.key_bytes();
             let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
-            if sets_deadline && !self.catalog.schema().expiring().contains(&keyspace) {
+            if sets_deadline && !self.view.catalog.schema().expiring().contains(&keyspace) {
                 first_expiries.insert(keyspace);
             }
             completed.extend(writes.into_iter().map(|write| Change::of_field(keyspace, key.clone(), write)));

@@ -2,15 +2,14 @@
 
 use polyarch_crdt::Dot;
 
-use super::coordinator::system_change;
 use super::schema::redis_creation;
+use super::{CatalogEditor, Decision, system_change};
+use crate::api::Refusal;
 use crate::api::redis::DatabaseId;
-use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, SystemRecord, size_limit_key};
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
-use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 const FEATURE: &str = Feature::SizeLimits.name();
@@ -22,37 +21,33 @@ enum Target {
     Unused(DatabaseId),
 }
 
-impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn set_size_limit(
-        &mut self,
-        name: &str,
-        bytes: Option<u64>,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.check_feature(Feature::SizeLimits)?;
-        self.check_writable()?;
-        self.check_not_certified(name, FEATURE)?;
-        match (limit_target(&self.catalog, name)?, bytes) {
-            (_, Some(_)) if self.catalog.certification().is_reserved(name) => Err(Refusal::Converting(name.to_owned())),
+impl<S: Storage> CatalogEditor<'_, S> {
+    pub(in crate::replica) fn set_size_limit(&mut self, name: &str, bytes: Option<u64>) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::SizeLimits)?;
+        self.admission.check_writable()?;
+        self.view.check_not_certified(name, FEATURE)?;
+        match (limit_target(self.view.catalog, name)?, bytes) {
+            (_, Some(_)) if self.view.catalog.certification().is_reserved(name) => {
+                Err(Refusal::Converting(name.to_owned()))
+            }
             (_, Some(0)) => Err(Refusal::InvalidRange("a size limit of 0 would evict every key".to_owned())),
             (Target::Existing(id), Some(bytes)) => {
-                let held =
-                    self.held(&size_limit_key(id)).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
-                self.write_changes(now, |_, _| vec![limit_change(id, held, bytes)])
+                let held = self.held(&size_limit_key(id))?;
+                Ok(Decision::write(vec![limit_change(id, held, bytes)]))
             }
             (Target::Unused(database), Some(bytes)) => {
                 let id = self.derive_redis_id(name)?;
-                self.write_changes(now, |_, created| {
+                Ok(Decision::new(false, move |_, created| {
                     let mut changes = redis_creation(id, database, created);
                     changes.push(limit_change(id, Vec::new(), bytes));
                     changes
-                })
+                }))
             }
-            (Target::Existing(id), None) if self.catalog.size_limit(id).is_some() => {
+            (Target::Existing(id), None) if self.view.catalog.size_limit(id).is_some() => {
                 let deletes = self.system_deletes([size_limit_key(id)])?;
-                self.write_changes(now, |_, _| deletes)
+                Ok(Decision::write(deletes))
             }
-            (_, None) => Ok(self.nothing_written()),
+            (_, None) => Ok(Decision::Nothing),
         }
     }
 }

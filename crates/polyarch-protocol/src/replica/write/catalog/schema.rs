@@ -1,12 +1,11 @@
 //! Creating, dropping, truncating, renaming and altering keyspaces.
 
-use bytes::Bytes;
-use polyarch_crdt::{FieldPath, Hlc, seeded_bug};
+use polyarch_crdt::{Hlc, seeded_bug};
 
-use super::coordinator::system_change;
+use super::{CatalogEditor, Decision, system_change};
+use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::redis::DatabaseId;
-use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{
     self, Catalog, FieldRules, KeyspaceDefinition, KeyspaceKind, MemberStatus, SystemRecord,
 };
@@ -15,66 +14,55 @@ use crate::cluster::ownership::{assignment_key, sequence_key};
 use crate::cluster::schema::{dropped_key, expiring_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
-use crate::model::write_set::{Change, Effect};
-use crate::replica::{Now, Replica};
+use crate::model::write_set::Change;
 use crate::storage::Storage;
 
-impl<S: Storage> Replica<S> {
-    pub(in crate::replica) fn keyspace_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {
-        self.definition(name).map(|(id, _)| id)
-    }
-
-    pub(super) fn definition(&self, name: &str) -> Result<(KeyspaceId, &KeyspaceDefinition), Refusal> {
-        self.catalog.keyspace(name).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))
-    }
-
+impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn create_keyspace(
-        &mut self,
+        &self,
         name: String,
         kind: KeyspaceKind,
         sequence: Sequence,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.create_keyspace_as(name, kind, sequence, false, now)
+    ) -> Result<Decision, Refusal> {
+        self.create_keyspace_as(name, kind, sequence, false)
     }
 
     /// Only the leader creates a keyspace that `is_certified`.
     pub(in crate::replica) fn create_keyspace_as(
-        &mut self,
+        &self,
         name: String,
         kind: KeyspaceKind,
         sequence: Sequence,
         is_certified: bool,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.check_writable()?;
+    ) -> Result<Decision, Refusal> {
+        self.admission.check_writable()?;
         self.check_name_is_free(&name)?;
         check_creation(&name, kind, sequence, is_certified)?;
         if sequence != Sequence::default() {
-            self.check_feature(Feature::IdSettings)?;
+            self.view.check_feature(Feature::IdSettings)?;
         }
         let is_derived =
-            self.catalog.schema().supports(Feature::DerivedKeyspaceIds) && !seeded_bug("keyspace-id-of-creation");
+            self.view.catalog.schema().supports(Feature::DerivedKeyspaceIds) && !seeded_bug("keyspace-id-of-creation");
         let derived = is_derived.then(|| self.derive_id(&name, kind, sequence, is_certified)).transpose()?;
-        self.write_or_propose(is_certified, now, |dot, created| {
+        Ok(Decision::new(is_certified, move |dot, created| {
             let id = derived.unwrap_or(KeyspaceId { dot, index: 0 });
             creation(id, KeyspaceDefinition { name, kind, created }, sequence, is_certified)
-        })
+        }))
     }
 
-    pub(in crate::replica) fn create_database(&mut self, database: DatabaseId, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::RedisKeyspaces)?;
-        self.check_writable()?;
+    pub(in crate::replica) fn create_database(&self, database: DatabaseId) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::RedisKeyspaces)?;
+        self.admission.check_writable()?;
         self.check_name_is_free(database.keyspace())?;
         let id = self.derive_redis_id(database.keyspace())?;
-        self.write_changes(now, |_, created| redis_creation(id, database, created))
+        Ok(Decision::new(false, move |_, created| redis_creation(id, database, created)))
     }
 
     pub(super) fn check_name_is_free(&self, name: &str) -> Result<(), Refusal> {
-        match self.catalog.keyspace(name) {
+        match self.view.catalog.keyspace(name) {
             _ if !catalog::is_keyspace_name(name) => Err(Refusal::KeyspaceName(name.to_owned())),
             Some(_) => Err(Refusal::KeyspaceExists(name.to_owned())),
-            None if self.catalog.certification().is_reserved(name) => Err(Refusal::Converting(name.to_owned())),
+            None if self.view.catalog.certification().is_reserved(name) => Err(Refusal::Converting(name.to_owned())),
             None => Ok(()),
         }
     }
@@ -103,29 +91,33 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn first_unused_id(&self, of_generation: impl Fn(u64) -> KeyspaceId) -> Result<KeyspaceId, Refusal> {
         // A member that has not caught up may not know of earlier generations.
-        if !self.own_record_is(MemberStatus::Active) {
+        if !self.is_active() {
             return Err(Refusal::Joining);
         }
-        let is_dropped = |id| self.catalog.schema().dropped_name(id).is_some() && !seeded_bug("dropped-id-reused");
+        let is_dropped = |id| self.view.catalog.schema().dropped_name(id).is_some() && !seeded_bug("dropped-id-reused");
         let mut ids = (0..=u64::MAX).map(of_generation);
-        Ok(ids.find(|id| self.catalog.kind(*id).is_none() && !is_dropped(*id)).expect("the catalog is finite"))
+        Ok(ids.find(|id| self.view.catalog.kind(*id).is_none() && !is_dropped(*id)).expect("the catalog is finite"))
     }
 
-    pub(in crate::replica) fn drop_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Drop)?;
-        self.check_change(true)?;
+    fn is_active(&self) -> bool {
+        self.view.catalog.member(self.view.config.server_id).is_some_and(|member| member.status == MemberStatus::Active)
+    }
+
+    pub(in crate::replica) fn drop_keyspace(&mut self, name: &str) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::Drop)?;
+        self.admission.check_change(true)?;
         // The barrier of a rename can miss a joining member.
-        if !self.own_record_is(MemberStatus::Active) {
+        if !self.is_active() {
             return Err(Refusal::Joining);
         }
-        self.check_not_converting(self.keyspace_id(name)?)?;
+        self.view.check_not_converting(self.view.keyspace_id(name)?)?;
         let changes = self.drop_changes(name)?;
-        self.write_or_propose(self.is_certified(name), now, |_, _| changes)
+        Ok(Decision::new(self.view.is_certified(name), |_, _| changes))
     }
 
     /// A drop deletes the definition too. One that is live afterwards was written concurrently.
     pub(super) fn drop_changes(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
-        let (id, definition) = self.definition(name)?;
+        let (id, definition) = self.view.definition(name)?;
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
         let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
         let ranges = self.ownership_records(id, id).into_iter().map(|record| record.key);
@@ -136,20 +128,20 @@ impl<S: Storage> Replica<S> {
         Ok(changes)
     }
 
-    pub(in crate::replica) fn truncate_keyspace(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn truncate_keyspace(&mut self, name: &str) -> Result<Decision, Refusal> {
         let changes = self.truncation(name)?;
-        self.write_or_propose(self.is_certified(name), now, |_, _| changes)
+        Ok(Decision::new(self.view.is_certified(name), |_, _| changes))
     }
 
     /// The changes that replace a keyspace with an empty one.
     pub(in crate::replica) fn truncation(&mut self, name: &str) -> Result<Vec<Change>, Refusal> {
-        self.check_feature(Feature::Truncate)?;
-        self.check_change(true)?;
-        let (old, definition) = self.definition(name)?;
+        self.view.check_feature(Feature::Truncate)?;
+        self.admission.check_change(true)?;
+        let (old, definition) = self.view.definition(name)?;
         let definition = definition.clone();
-        let sequence = self.catalog.sequence(old);
-        self.check_not_quiesced(old)?;
-        let is_certified = self.is_certified(name);
+        let sequence = self.view.catalog.sequence(old);
+        self.view.check_not_quiesced(old)?;
+        let is_certified = self.view.is_certified(name);
         let new = if old.is_redis() && is_certified {
             self.derive_certified_redis_id(&definition.name)?
         } else if old.is_redis() {
@@ -161,26 +153,22 @@ impl<S: Storage> Replica<S> {
         // With the old timestamp it keeps its rank among keyspaces of the same name.
         changes.extend(creation(new, definition, sequence, is_certified));
         changes.extend(self.ownership_records(old, new));
-        changes
-            .extend(self.catalog.size_limit(old).map(|bytes| super::size_limit::limit_change(new, Vec::new(), bytes)));
-        let rules = self.catalog.field_rules(old).to_vec();
+        changes.extend(
+            self.view.catalog.size_limit(old).map(|bytes| super::size_limit::limit_change(new, Vec::new(), bytes)),
+        );
+        let rules = self.view.catalog.field_rules(old).to_vec();
         if !rules.is_empty() {
             let rules = SystemRecord::FieldRules(FieldRules { rules });
             changes.push(system_change(catalog::field_rules_key(new), Vec::new(), &rules));
         }
-        self.check_length(&changes)?;
+        self.view.check_length(&changes)?;
         Ok(changes)
     }
 
-    pub(in crate::replica) fn rename_keyspace(
-        &mut self,
-        name: &str,
-        new: String,
-        now: Now,
-    ) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn rename_keyspace(&mut self, name: &str, new: String) -> Result<Decision, Refusal> {
         let (id, kind) = self.check_rename(name, &new)?;
         // A new timestamp, so that a keyspace that was created with this name concurrently keeps it if it is older.
-        self.redefine(id, now, |created| KeyspaceDefinition { name: new, kind, created })
+        self.redefine(id, move |created| KeyspaceDefinition { name: new, kind, created })
     }
 
     pub(in crate::replica) fn check_rename(
@@ -188,12 +176,12 @@ impl<S: Storage> Replica<S> {
         name: &str,
         new: &str,
     ) -> Result<(KeyspaceId, KeyspaceKind), Refusal> {
-        self.check_writable()?;
-        let (id, definition) = self.definition(name)?;
+        self.admission.check_writable()?;
+        let (id, definition) = self.view.definition(name)?;
         self.check_name_is_free(new)?;
-        self.check_not_converting(id)?;
+        self.view.check_not_converting(id)?;
         if id.is_redis() {
-            self.check_not_certified(name, "a rename of a Redis database")?;
+            self.view.check_not_certified(name, "a rename of a Redis database")?;
         }
         Ok((id, definition.kind))
     }
@@ -203,23 +191,22 @@ impl<S: Storage> Replica<S> {
         name: &str,
         kind: KeyspaceKind,
         is_dry_run: bool,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.check_feature(Feature::Alter)?;
-        self.check_writable()?;
-        self.check_not_certified(name, "a change of kind")?;
-        let (id, definition) = self.definition(name)?;
+    ) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::Alter)?;
+        self.admission.check_writable()?;
+        self.view.check_not_certified(name, "a change of kind")?;
+        let (id, definition) = self.view.definition(name)?;
         let definition = definition.clone();
         let keyspace = name.to_owned();
         match (definition.kind, kind) {
             _ if id.is_redis() => Err(Refusal::NotForRedis { keyspace, feature: "a change of kind".to_owned() }),
-            (from, to) if from == to => Ok(self.nothing_written()),
+            (from, to) if from == to => Ok(Decision::Nothing),
             (KeyspaceKind::Lww, KeyspaceKind::Mv) | (KeyspaceKind::Mv, KeyspaceKind::Lww) if is_dry_run => {
-                Ok(self.nothing_written())
+                Ok(Decision::Nothing)
             }
             (KeyspaceKind::Lww, KeyspaceKind::Mv) | (KeyspaceKind::Mv, KeyspaceKind::Lww) => {
-                match self.catalog.schema().quiesced_until(Some(id), self.writes.wall_ms()) {
-                    Some(_) => self.redefine(id, now, |_| KeyspaceDefinition { kind, ..definition }),
+                match self.view.catalog.schema().quiesced_until(Some(id), self.view.state.wall_ms()) {
+                    Some(_) => self.redefine(id, move |_| KeyspaceDefinition { kind, ..definition }),
                     None => Err(Refusal::NotQuiesced { keyspace }),
                 }
             }
@@ -230,59 +217,43 @@ impl<S: Storage> Replica<S> {
     fn redefine(
         &mut self,
         id: KeyspaceId,
-        now: Now,
-        definition: impl FnOnce(Hlc) -> KeyspaceDefinition,
-    ) -> Result<Written, Refusal> {
+        definition: impl FnOnce(Hlc) -> KeyspaceDefinition + 'static,
+    ) -> Result<Decision, Refusal> {
         let key = catalog::keyspace_key(id);
-        let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
+        let held = self.held(&key)?;
         // Only a derived id can be created twice. Members of older releases must be able to read the other definitions.
-        let is_certified = self.catalog.certification().certifies(id);
+        let is_certified = self.view.catalog.certification().certifies(id);
         let record = match id.is_derived() {
             true if is_certified => SystemRecord::CertifiedKeyspace,
             true => SystemRecord::Redefined,
             false => SystemRecord::Keyspace,
         };
-        self.write_or_propose(is_certified, now, |_, hlc| vec![system_change(key, held, &record(definition(hlc)))])
+        Ok(Decision::new(is_certified, move |_, hlc| vec![system_change(key, held, &record(definition(hlc)))]))
     }
+}
 
-    /// The deletes of those of these system records that exist.
-    pub(in crate::replica) fn system_deletes(
-        &mut self,
-        keys: impl IntoIterator<Item = Bytes>,
-    ) -> Result<Vec<Change>, Refusal> {
-        let mut changes = Vec::new();
-        for key in keys {
-            let supersedes = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
-            if !supersedes.is_empty() {
-                let keyspace = KeyspaceId::SYSTEM;
-                let field = FieldPath::opaque();
-                changes.push(Change { keyspace, key, field, supersedes, effect: Effect::Delete });
-            }
+/// The events for drops, definitions that a drop or a rename has overtaken, and names that several keyspaces now have.
+pub(super) fn change_events(before: &Catalog, after: &Catalog) -> Vec<Event> {
+    let mut events = Vec::new();
+    for id in after.schema().dropped().filter(|id| before.schema().dropped_name(*id).is_none()) {
+        if before.kind(id).is_some() && !before.certification().is_converting(id) {
+            events.push(Event::KeyspaceDropped { keyspace: after.name_of(id) });
         }
-        Ok(changes)
     }
-
-    /// Logs drops, definitions that a drop or a rename has overtaken, and names that several keyspaces now have.
-    pub(in crate::replica) fn log_schema_changes(&mut self, before: &Catalog, after: &Catalog) {
-        for id in after.schema().dropped().filter(|id| before.schema().dropped_name(*id).is_none()) {
-            if before.kind(id).is_some() && !before.certification().is_converting(id) {
-                self.event(Event::KeyspaceDropped { keyspace: after.name_of(id) });
-            }
+    for (dot, name) in after.schema().dropped_creations() {
+        if !before.schema().dropped_creations().contains_key(dot) {
+            events.push(Event::CreationDropped { keyspace: name.clone(), dot: *dot });
         }
-        for (dot, name) in after.schema().dropped_creations() {
-            if !before.schema().dropped_creations().contains_key(dot) {
-                self.event(Event::CreationDropped { keyspace: name.clone(), dot: *dot });
-            }
-        }
-        for (dot, (id, name)) in after.schema().renamed_creations() {
-            if !before.schema().renamed_creations().contains_key(dot) {
-                self.event(Event::CreationRenamed { keyspace: name.clone(), name: after.name_of(*id), dot: *dot });
-            }
-        }
-        let standing = |catalog| [shared_name_alarms(catalog), super::ranges::lost_range_alarms(catalog)].concat();
-        let known = standing(before);
-        standing(after).into_iter().filter(|alarm| !known.contains(alarm)).for_each(|alarm| self.event(alarm));
     }
+    for (dot, (id, name)) in after.schema().renamed_creations() {
+        if !before.schema().renamed_creations().contains_key(dot) {
+            events.push(Event::CreationRenamed { keyspace: name.clone(), name: after.name_of(*id), dot: *dot });
+        }
+    }
+    let standing = |catalog| [shared_name_alarms(catalog), super::ranges::lost_range_alarms(catalog)].concat();
+    let known = standing(before);
+    events.extend(standing(after).into_iter().filter(|alarm| !known.contains(alarm)));
+    events
 }
 
 /// Checks the settings of a new keyspace.

@@ -2,37 +2,21 @@
 
 use polyarch_crdt::Hlc;
 
-use super::coordinator::system_change;
 use super::schema::creation;
+use super::{CatalogEditor, system_change};
 use crate::api::Refusal;
 use crate::api::redis::DatabaseId;
-use crate::cluster::catalog::{self, KeyspaceDefinition, KeyspaceKind, SystemRecord};
+use crate::cluster::catalog::{self, Catalog, KeyspaceDefinition, KeyspaceKind, SystemRecord};
 use crate::cluster::certification::{COPY_SUFFIX, reservation_key};
 use crate::cluster::schema::dropped_key;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::sequence::Sequence;
 use crate::model::write_set::Change;
-use crate::replica::Replica;
 use crate::storage::Storage;
 
-impl<S: Storage> Replica<S> {
-    /// Rejects a change of a database that is being replaced with a certified copy, or of that copy.
-    #[inline]
-    pub(in crate::replica) fn check_not_converting(&self, keyspace: KeyspaceId) -> Result<(), Refusal> {
-        if self.catalog.certification().is_converting(keyspace) {
-            return Err(Refusal::Converting(self.catalog.name_of(keyspace).trim_end_matches(COPY_SUFFIX).to_owned()));
-        }
-        Ok(())
-    }
-
+impl<S: Storage> CatalogEditor<'_, S> {
     pub(super) fn derive_certified_redis_id(&self, name: &str) -> Result<KeyspaceId, Refusal> {
         self.first_unused_id(|generation| KeyspaceId::derived_certified_redis(name, generation))
-    }
-
-    /// The keyspace that holds the unfinished copy of a database, if there is one.
-    pub(in crate::replica) fn copy_of(&self, database: DatabaseId) -> Option<KeyspaceId> {
-        let (id, _) = self.catalog.keyspace(&copy_name(database))?;
-        self.catalog.certification().certifies_database(id).then_some(id)
     }
 
     /// The changes that create an empty keyspace for the copy of a database.
@@ -40,12 +24,12 @@ impl<S: Storage> Replica<S> {
         let name = copy_name(database);
         self.check_name_is_free(&name)?;
         let id = self.derive_certified_redis_id(database.keyspace())?;
-        Ok(creation(id, definition(name, self.writes.next_timestamp_min()), Sequence::default(), true))
+        Ok(creation(id, definition(name, self.view.state.next_timestamp_min()), Sequence::default(), true))
     }
 
     /// The changes that drop the unfinished copy of a database, if there is one.
     pub(in crate::replica) fn copy_removal(&mut self, database: DatabaseId) -> Result<Vec<Change>, Refusal> {
-        if self.copy_of(database).is_none() {
+        if copy_of(self.view.catalog, database).is_none() {
             return Ok(Vec::new());
         }
         self.drop_changes(&copy_name(database))
@@ -58,7 +42,7 @@ impl<S: Storage> Replica<S> {
         copy: KeyspaceId,
     ) -> Result<Vec<Change>, Refusal> {
         let name = database.keyspace();
-        let mut changes = if database.resolve(&self.catalog)?.is_some() {
+        let mut changes = if database.resolve(self.view.catalog)?.is_some() {
             self.drop_changes(name)?
         } else {
             // A member that is restored from before the conversion can still create the database.
@@ -66,15 +50,10 @@ impl<S: Storage> Replica<S> {
             vec![system_change(dropped_key(self.derive_redis_id(name)?), Vec::new(), &dropped)]
         };
         let key = catalog::keyspace_key(copy);
-        let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
-        let renamed = definition(name.to_owned(), self.writes.next_timestamp_min());
+        let held = self.held(&key)?;
+        let renamed = definition(name.to_owned(), self.view.state.next_timestamp_min());
         changes.push(system_change(key, held, &SystemRecord::CertifiedKeyspace(renamed)));
         Ok(changes)
-    }
-
-    /// The change after which only a certified database may have the name.
-    pub(in crate::replica) fn reservation(database: DatabaseId) -> Change {
-        system_change(reservation_key(database.keyspace()), Vec::new(), &SystemRecord::CertifiedDatabase)
     }
 
     /// The changes that undo an unfinished conversion.
@@ -83,6 +62,17 @@ impl<S: Storage> Replica<S> {
         changes.extend(self.system_deletes([reservation_key(database.keyspace())])?);
         Ok(changes)
     }
+}
+
+/// The keyspace that holds the unfinished copy of a database, if there is one.
+pub(in crate::replica) fn copy_of(catalog: &Catalog, database: DatabaseId) -> Option<KeyspaceId> {
+    let (id, _) = catalog.keyspace(&copy_name(database))?;
+    catalog.certification().certifies_database(id).then_some(id)
+}
+
+/// The change after which only a certified database may have the name.
+pub(in crate::replica) fn reservation(database: DatabaseId) -> Change {
+    system_change(reservation_key(database.keyspace()), Vec::new(), &SystemRecord::CertifiedDatabase)
 }
 
 fn copy_name(database: DatabaseId) -> String {

@@ -5,17 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::append_encoded;
 
-use super::coordinator::system_change;
+use super::{CatalogEditor, Decision, system_change};
+use crate::api::Refusal;
 use crate::api::event::Event;
-use crate::api::ranges::RangesView;
-use crate::api::{Refusal, Written};
+use crate::api::ranges::{RangesView, RoutingCounts};
 use crate::cluster::catalog::{Catalog, SystemRecord};
 use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Boundary, Ownership, assignment_key, order_key, routing_key};
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 use crate::model::write_set::Change;
-use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 /// The most boundaries that a node writes for one keyspace.
@@ -33,14 +32,13 @@ enum Transfer {
     Assignment,
 }
 
-impl<S: Storage> Replica<S> {
+impl<S: Storage> CatalogEditor<'_, S> {
     /// Gives each range to its server. All other keys get [`Owner::Nobody`].
     pub(in crate::replica) fn set_ranges(
         &mut self,
         name: &str,
         mut ranges: Vec<(KeyRange, u32)>,
-        now: Now,
-    ) -> Result<Written, Refusal> {
+    ) -> Result<Decision, Refusal> {
         let keyspace = self.keyspace_for_ranges(name)?;
         let order = ranges.first().map(|(range, _)| range.order).ok_or_else(|| invalid("no range is given"))?;
         ranges.sort_by(|(one, _), (other, _)| one.start.cmp(&other.start));
@@ -56,42 +54,36 @@ impl<S: Storage> Replica<S> {
         if let Some([(one, its), (other, others)]) = ranges.windows(2).find(|pair| overlaps(&pair[0], &pair[1])) {
             return Err(invalid(format!("the ranges {one}={its} and {other}={others} overlap")));
         }
-        let mut owners = self.ownership(keyspace).owners();
+        let mut owners = ownership_of(self.view.catalog, keyspace).owners();
         owners.insert(Bytes::new(), Owner::Nobody);
         owners.values_mut().for_each(|owner| *owner = Owner::Nobody);
         ranges.iter().for_each(|(range, server_id)| assign(&mut owners, range, Owner::Server(*server_id)));
-        self.write_owners(keyspace, Some(order), &owners, Transfer::Assignment, now)
+        self.write_owners(keyspace, Some(order), &owners, Transfer::Assignment)
     }
 
     /// Gives all keys to one server, or with `None` to anyone.
-    pub(in crate::replica) fn pin(&mut self, name: &str, to: Option<u32>, now: Now) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn pin(&mut self, name: &str, to: Option<u32>) -> Result<Decision, Refusal> {
         let keyspace = self.keyspace_for_ranges(name)?;
-        let mut owners = self.ownership(keyspace).owners();
+        let mut owners = ownership_of(self.view.catalog, keyspace).owners();
         if let Some(server_id) = to {
             self.check_owner("all keys", server_id)?;
             owners.insert(Bytes::new(), Owner::Anyone);
         }
         owners.values_mut().for_each(|owner| *owner = to.map_or(Owner::Anyone, Owner::Server));
-        self.write_owners(keyspace, self.ownership(keyspace).order(), &owners, Transfer::Assignment, now)
+        self.write_owners(keyspace, ownership_of(self.view.catalog, keyspace).order(), &owners, Transfer::Assignment)
     }
 
     /// Gives one range to a server. If the present owner runs this, the write set depends on all its earlier writes, so
     /// the new owner has the data before it learns that it owns the range.
-    pub(in crate::replica) fn move_range(
-        &mut self,
-        name: &str,
-        range: KeyRange,
-        to: u32,
-        now: Now,
-    ) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn move_range(&mut self, name: &str, range: KeyRange, to: u32) -> Result<Decision, Refusal> {
         let (keyspace, range) = self.check_move(name, range, to)?;
-        let mut owners = self.ownership(keyspace).owners();
+        let mut owners = ownership_of(self.view.catalog, keyspace).owners();
         let mut kept = owners.clone();
-        assign(&mut kept, &range, Owner::Server(self.config.server_id));
+        assign(&mut kept, &range, Owner::Server(self.view.config.server_id));
         let is_owner = kept.iter().all(|(start, owner)| owner_at(&owners, start) == *owner);
         let transfer = if is_owner { Transfer::Handover } else { Transfer::Assignment };
         assign(&mut owners, &range, Owner::Server(to));
-        self.write_owners(keyspace, Some(range.order), &owners, transfer, now)
+        self.write_owners(keyspace, Some(range.order), &owners, transfer)
     }
 
     pub(in crate::replica) fn check_move(
@@ -104,34 +96,25 @@ impl<S: Storage> Replica<S> {
         Ok((keyspace, self.check_range(keyspace, range, to)?))
     }
 
-    pub(in crate::replica) fn set_policy(
-        &mut self,
-        name: &str,
-        policy: RoutingPolicy,
-        now: Now,
-    ) -> Result<Written, Refusal> {
+    pub(in crate::replica) fn set_policy(&mut self, name: &str, policy: RoutingPolicy) -> Result<Decision, Refusal> {
         let keyspace = self.keyspace_for_ranges(name)?;
-        self.write_system_at(routing_key(keyspace), &SystemRecord::Routing(policy), now)
+        self.put(routing_key(keyspace), &SystemRecord::Routing(policy))
     }
 
     fn keyspace_for_ranges(&self, name: &str) -> Result<KeyspaceId, Refusal> {
-        self.check_feature(Feature::Ownership)?;
-        self.check_administrable()?;
-        self.check_not_certified(name, "key ownership")?;
-        self.keyspace_id(name)
-    }
-
-    fn ownership(&self, keyspace: KeyspaceId) -> Ownership {
-        self.catalog.ownership(keyspace).cloned().unwrap_or_else(|| Ownership::new(keyspace))
+        self.view.check_feature(Feature::Ownership)?;
+        self.admission.check_administrable()?;
+        self.view.check_not_certified(name, "key ownership")?;
+        self.view.keyspace_id(name)
     }
 
     fn check_range(&self, keyspace: KeyspaceId, range: KeyRange, server_id: u32) -> Result<KeyRange, Refusal> {
         let range = range.checked().map_err(invalid)?;
         self.check_owner(&format!("the range {range}"), server_id)?;
-        match self.catalog.ownership(keyspace).and_then(Ownership::order) {
+        match self.view.catalog.ownership(keyspace).and_then(Ownership::order) {
             Some(order) if order != range.order => Err(invalid(format!(
                 "the ranges of keyspace `{}` are in {} order, which cannot change",
-                self.catalog.name_of(keyspace),
+                self.view.catalog.name_of(keyspace),
                 order.as_str()
             ))),
             _ => Ok(range),
@@ -139,7 +122,7 @@ impl<S: Storage> Replica<S> {
     }
 
     fn check_owner(&self, keys: &str, server_id: u32) -> Result<(), Refusal> {
-        match self.catalog.member(server_id).map(|member| member.status) {
+        match self.view.catalog.member(server_id).map(|member| member.status) {
             Some(status) if status.takes_writes() => Ok(()),
             Some(status) => Err(invalid(format!("member {server_id} is {status} and cannot own {keys}"))),
             None => Err(invalid(format!("server {server_id} is not a member and cannot own {keys}"))),
@@ -153,9 +136,8 @@ impl<S: Storage> Replica<S> {
         order: Option<KeyOrder>,
         owners: &Owners,
         transfer: Transfer,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        let ownership = self.ownership(keyspace);
+    ) -> Result<Decision, Refusal> {
+        let ownership = ownership_of(self.view.catalog, keyspace);
         let held = ownership.owners();
         if owners.len() > BOUNDARIES_MAX.max(held.len()) {
             let len = owners.len();
@@ -174,7 +156,7 @@ impl<S: Storage> Replica<S> {
             }
         }
         let key = assignment_key(keyspace);
-        if self.catalog.schema().supports(Feature::RangeAssignments) && !is_current(&key, records.is_empty()) {
+        if self.view.catalog.schema().supports(Feature::RangeAssignments) && !is_current(&key, records.is_empty()) {
             // A handover writes the record too, so that it becomes a sibling of a concurrent assignment.
             let hash = match transfer {
                 Transfer::Handover => ownership.assignment(),
@@ -184,16 +166,16 @@ impl<S: Storage> Replica<S> {
         }
         let mut changes = Vec::new();
         for (key, record) in records {
-            let held = self.held(&key).map_err(|error| Refusal::StorageFailed(error.into_reason()))?;
+            let held = self.held(&key)?;
             changes.push(system_change(key, held, &record));
         }
-        self.check_length(&changes)?;
-        if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
+        self.view.check_length(&changes)?;
+        if changes.is_empty() { Ok(Decision::Nothing) } else { Ok(Decision::write(changes)) }
     }
 
     /// The records that give keyspace `to` the ranges and the policy of `from`.
     pub(super) fn ownership_records(&self, from: KeyspaceId, to: KeyspaceId) -> Vec<Change> {
-        let Some(ownership) = self.catalog.ownership(from) else { return Vec::new() };
+        let Some(ownership) = self.view.catalog.ownership(from) else { return Vec::new() };
         let boundaries =
             ownership.owners().into_iter().map(|(start, owner)| boundary(to, ownership.order(), &start, owner));
         let records = boundaries.map(|boundary| (boundary.key(), SystemRecord::Boundary(boundary)));
@@ -201,19 +183,27 @@ impl<S: Storage> Replica<S> {
         let records = records.chain(order).chain([(routing_key(to), SystemRecord::Routing(ownership.policy()))]);
         records.map(|(key, record)| system_change(key, Vec::new(), &record)).collect()
     }
+}
 
-    pub(in crate::replica) fn ranges_view(&self, name: &str) -> Result<RangesView, Refusal> {
-        let keyspace = self.keyspace_id(name)?;
-        let ownership = self.ownership(keyspace);
-        let counts = self.coordination.routing.counts(keyspace);
-        Ok(RangesView {
-            keyspace,
-            order: ownership.order(),
-            policy: ownership.policy(),
-            ranges: ownership.ranges(),
-            counts,
-        })
-    }
+/// The ranges of the keyspace with this name. `counts` returns the routing counts of a keyspace.
+pub(in crate::replica) fn ranges_view(
+    catalog: &Catalog,
+    name: &str,
+    counts: impl FnOnce(KeyspaceId) -> RoutingCounts,
+) -> Result<RangesView, Refusal> {
+    let (keyspace, _) = catalog.keyspace(name).ok_or_else(|| Refusal::UnknownKeyspace(name.to_owned()))?;
+    let ownership = ownership_of(catalog, keyspace);
+    Ok(RangesView {
+        keyspace,
+        order: ownership.order(),
+        policy: ownership.policy(),
+        ranges: ownership.ranges(),
+        counts: counts(keyspace),
+    })
+}
+
+fn ownership_of(catalog: &Catalog, keyspace: KeyspaceId) -> Ownership {
+    catalog.ownership(keyspace).cloned().unwrap_or_else(|| Ownership::new(keyspace))
 }
 
 fn invalid(problem: impl std::fmt::Display) -> Refusal {

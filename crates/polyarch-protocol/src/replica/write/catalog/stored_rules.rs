@@ -3,57 +3,56 @@
 use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::seeded_bug;
 
+use super::{CatalogEditor, Decision};
+use crate::api::Refusal;
 use crate::api::event::Event;
-use crate::api::{Refusal, Written};
 use crate::cluster::catalog::{Catalog, RuleDefinition, SystemRecord, stored_rule_key};
 use crate::cluster::level::Feature;
-use crate::replica::{Now, Replica};
 use crate::storage::Storage;
 
 /// The most stored rules. One response lists them all, with their sources and samples.
 const STORED_RULES_MAX: usize = 128;
 
-impl<S: Storage> Replica<S> {
+impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn define_rule(
         &mut self,
         name: &str,
         definition: RuleDefinition,
-        now: Now,
-    ) -> Result<Written, Refusal> {
-        self.check_feature(Feature::StoredRules)?;
-        self.check_administrable()?;
+    ) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::StoredRules)?;
+        self.admission.check_administrable()?;
         check_name(name).map_err(|error| Refusal::FieldRules(error.to_string()))?;
         definition.check_size().map_err(Refusal::FieldRules)?;
-        if self.catalog.stored_rule(name).is_none() {
+        if self.view.catalog.stored_rule(name).is_none() {
             self.check_new_rule(name)?;
         }
-        self.write_system_at(stored_rule_key(name), &SystemRecord::StoredRule(definition), now)
+        self.put(stored_rule_key(name), &SystemRecord::StoredRule(definition))
     }
 
     fn check_new_rule(&self, name: &str) -> Result<(), Refusal> {
-        if is_in_a_binary(&self.catalog, name) {
+        if is_in_a_binary(self.view.catalog, name) {
             Err(Refusal::FieldRules(format!("a node's binary has a merge rule `{name}`; choose another name")))
-        } else if self.catalog.stored_rules().count() >= STORED_RULES_MAX {
+        } else if self.view.catalog.stored_rules().count() >= STORED_RULES_MAX {
             Err(Refusal::FieldRules(format!("the limit of {STORED_RULES_MAX} stored merge rules is reached")))
         } else {
             Ok(())
         }
     }
 
-    pub(in crate::replica) fn undefine_rule(&mut self, name: &str, now: Now) -> Result<Written, Refusal> {
-        self.check_administrable()?;
-        if self.catalog.stored_rule(name).is_none() {
+    pub(in crate::replica) fn undefine_rule(&mut self, name: &str) -> Result<Decision, Refusal> {
+        self.admission.check_administrable()?;
+        if self.view.catalog.stored_rule(name).is_none() {
             return Err(Refusal::FieldRules(format!("there is no stored merge rule `{name}`")));
         }
-        if let Some((keyspace, assignment)) = self.catalog.assignments(name).next() {
-            let keyspace = self.catalog.name_of(keyspace);
+        if let Some((keyspace, assignment)) = self.view.catalog.assignments(name).next() {
+            let keyspace = self.view.catalog.name_of(keyspace);
             let pattern = &assignment.pattern;
             return Err(Refusal::FieldRules(format!(
                 "keyspace `{keyspace}` uses merge rule `{name}` for `{pattern}`; remove that assignment first"
             )));
         }
         let deletes = self.system_deletes([stored_rule_key(name)])?;
-        self.write_changes(now, |_, _| deletes)
+        Ok(Decision::write(deletes))
     }
 }
 

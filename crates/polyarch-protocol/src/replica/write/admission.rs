@@ -2,12 +2,53 @@
 
 use polyarch_crdt::seeded_bug;
 
+use super::clock::Clock;
+use super::edits::Writer;
 use crate::api::Refusal;
-use crate::cluster::catalog::MemberStatus;
-use crate::replica::Replica;
-use crate::storage::Storage;
+use crate::api::commit::{Commit, KeyExpiry};
+use crate::api::edit::Edit;
+use crate::cluster::catalog::{Catalog, MemberStatus};
+use crate::replica::faults::Faults;
 
-impl<S: Storage> Replica<S> {
+/// Decides which kinds of write this node accepts at present.
+pub(in crate::replica) struct Admission<'a> {
+    pub(super) standing: Standing,
+    pub(super) catalog: &'a Catalog,
+    pub(super) faults: &'a Faults,
+    pub(super) clock: &'a Clock,
+    /// The addresses of the processes that have this node's server id, if there are several.
+    pub(super) twins: Option<&'a [String]>,
+}
+
+/// What the other parts of the replica report about this node.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Standing {
+    pub(super) server_id: u32,
+    /// This member's status, including a reported removal.
+    pub(super) status: Option<MemberStatus>,
+    /// Whether a member has reported this node's removal.
+    pub(super) is_reported_removed: bool,
+    pub(super) is_loading: bool,
+    /// Whether the disk is full and the storage has a reserve.
+    pub(super) is_in_reserve: bool,
+    pub(super) is_too_full_to_certify: bool,
+}
+
+impl Admission<'_> {
+    pub(super) fn check_edits(&self, edits: &[Edit], expiries: &[KeyExpiry], writer: Writer) -> Result<(), Refusal> {
+        if writer == Writer::Leader {
+            // The disk of the member that received the request decides whether it may add data.
+            self.check_certified_change(true)
+        } else {
+            self.check_change(expiries.is_empty() && edits.iter().all(Edit::only_deletes))
+        }
+    }
+
+    /// Checks a commit without keys. A draining member accepts no writes, but can wait for its own to replicate.
+    pub(super) fn check_empty_commit(&self, commit: &Commit) -> Result<(), Refusal> {
+        if commit.concern.is_some() { self.check_administrable() } else { self.check_writable() }
+    }
+
     pub(in crate::replica) fn check_writable(&self) -> Result<(), Refusal> {
         self.writes_refused().map_or(Ok(()), Err)
     }
@@ -20,7 +61,7 @@ impl<S: Storage> Replica<S> {
 
     /// Like `check_change` for a certified keyspace, whose write sets arrive from the voter.
     pub(in crate::replica) fn check_certified_change(&self, only_deletes: bool) -> Result<(), Refusal> {
-        self.check_change(only_deletes && !self.is_too_full_to_certify())
+        self.check_change(only_deletes && !self.standing.is_too_full_to_certify)
     }
 
     /// Whether this node can lead the voters. If every disk is full, certified deletes still need a leader.
@@ -31,23 +72,23 @@ impl<S: Storage> Replica<S> {
     /// Whether this node may write to the system keyspace. A draining node may. A removed node may not, because no
     /// member would receive the write.
     pub(in crate::replica) fn check_administrable(&self) -> Result<(), Refusal> {
-        let removed = self.own_status().filter(|status| *status == MemberStatus::Removed);
+        let removed = self.standing.status.filter(|status| *status == MemberStatus::Removed);
         self.system_writes_refused().or(removed.map(Refusal::MemberIs)).map_or(Ok(()), Err)
     }
 
     /// Whether this node may undo its own removal. That needs a cluster without other members, which would not receive
     /// the write and would continue to reject the node.
     pub(in crate::replica) fn check_rejoinable(&self) -> Result<(), Refusal> {
-        let is_alone = self.catalog.present().into_iter().all(|id| id == self.config.server_id);
-        if is_alone && self.membership.removal_reported_by().is_none() {
+        let is_alone = self.catalog.present().into_iter().all(|id| id == self.standing.server_id);
+        if is_alone && !self.standing.is_reported_removed {
             self.system_writes_refused().map_or(Ok(()), Err)
         } else {
             self.check_administrable()
         }
     }
 
-    /// The reason why client writes are rejected, if they are. It is a full disk only if there is no other reason.
-    pub fn writes_refused(&self) -> Option<Refusal> {
+    /// The reason why client writes are rejected, if they are.
+    pub(super) fn writes_refused(&self) -> Option<Refusal> {
         self.node_refusal().or_else(|| self.member_refusal()).or_else(|| self.disk_refusal())
     }
 
@@ -62,8 +103,9 @@ impl<S: Storage> Replica<S> {
     }
 
     fn member_refusal(&self) -> Option<Refusal> {
-        let refusing = self.own_status().filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
-        let loading = self.is_loading().then_some(Refusal::NotJoined);
+        let refusing =
+            self.standing.status.filter(|status| !status.takes_writes() && !seeded_bug("drained-takes-writes"));
+        let loading = self.standing.is_loading.then_some(Refusal::NotJoined);
         refusing.map(Refusal::MemberIs).or(loading)
     }
 
@@ -73,21 +115,16 @@ impl<S: Storage> Replica<S> {
 
     /// With a reserve, only the append shows whether a write set fits.
     fn reserve_refusal(&self) -> Option<Refusal> {
-        self.disk_refusal().filter(|_| !self.storage.has_reserve())
+        self.disk_refusal().filter(|_| !self.standing.is_in_reserve)
     }
 
     fn node_refusal(&self) -> Option<Refusal> {
         if let Some(reason) = self.faults.failure() {
             return Some(Refusal::WritesStopped(reason.to_owned()));
         }
-        if let Some(addresses) = self.peers.own_twins().filter(|_| !seeded_bug("twins-take-writes")) {
+        if let Some(addresses) = self.twins.filter(|_| !seeded_bug("twins-take-writes")) {
             return Some(Refusal::Twin { addresses: addresses.to_vec() });
         }
-        self.catalog
-            .cluster_keys()
-            .sealing()
-            .is_none()
-            .then_some(Refusal::NotJoined)
-            .or_else(|| self.writes.clock_refusal())
+        self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined).or_else(|| self.clock.refusal())
     }
 }

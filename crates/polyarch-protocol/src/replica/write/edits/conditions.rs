@@ -2,47 +2,64 @@
 
 use bytes::Bytes;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, counter, document, lww, seeded_bug};
+use polyarch_redis::Summary;
 
+use super::Editor;
 use crate::api::Refusal;
 use crate::api::commit::{Check, Condition};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::cluster::level::Feature;
 use crate::model::keyspace::{KeyspaceId, RecordKey, elements_prefix};
-use crate::replica::Replica;
 use crate::storage::Storage;
 
 /// The most GTIDs that an error lists.
 const DOTS_REPORTED_MAX: usize = 16;
 
-impl<S: Storage> Replica<S> {
-    /// Returns [`Refusal::Changed`] for the first condition that does not hold.
-    pub(super) fn check_conditions(&mut self, conditions: &[Condition]) -> Result<(), Refusal> {
-        self.check_count(conditions.len())?;
-        for condition in conditions {
-            self.check_key(&condition.keyspace, &condition.key)?;
-            let (keyspace, definition) = self.definition(&condition.keyspace)?;
-            let kind = definition.kind;
-            let record_key = RecordKey::new(keyspace, &condition.key);
-            let (record, expiry_dots) = match kind {
-                KeyspaceKind::Set => (self.any_element(keyspace, &condition.key)?, Vec::new()),
-                _ if keyspace.is_redis() => {
-                    let summary = self.redis_summary(keyspace, condition)?;
-                    (summary.record, summary.expiry_dots)
-                }
-                _ => {
-                    let stored = self.staged_record(&record_key)?;
-                    let expiry_dots = stored.expiry_dots();
-                    (self.visible_part(stored), expiry_dots)
-                }
-            };
-            if !self.holds(condition, kind, &record_key, &record, &expiry_dots)? && !seeded_bug("conditions-ignored") {
-                self.coordination.counters.conditions_failed += 1;
-                let keyspace = condition.keyspace.clone();
-                let key = condition.key.clone();
-                return Err(Refusal::Changed { keyspace, key, dots: current_dots(&record, kind) });
+/// The keyspace of a condition.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::replica::write) struct Subject {
+    keyspace: KeyspaceId,
+    kind: KeyspaceKind,
+}
+
+impl Subject {
+    /// The keyspace, if the condition is checked against the summary of a Redis key.
+    pub(in crate::replica::write) fn redis_keyspace(self) -> Option<KeyspaceId> {
+        (self.kind != KeyspaceKind::Set && self.keyspace.is_redis()).then_some(self.keyspace)
+    }
+}
+
+impl<S: Storage> Editor<'_, S> {
+    /// Checks the key of a condition, and finds its keyspace.
+    pub(in crate::replica::write) fn subject(&self, condition: &Condition) -> Result<Subject, Refusal> {
+        self.view.check_key(&condition.keyspace, &condition.key)?;
+        let (keyspace, definition) = self.view.definition(&condition.keyspace)?;
+        Ok(Subject { keyspace, kind: definition.kind })
+    }
+
+    /// Returns [`Refusal::Changed`] if the condition does not hold. `summary` is that of its key in a Redis database.
+    pub(in crate::replica::write) fn violation(
+        &mut self,
+        condition: &Condition,
+        Subject { keyspace, kind }: Subject,
+        summary: Option<Summary>,
+    ) -> Result<Option<Refusal>, Refusal> {
+        let record_key = RecordKey::new(keyspace, &condition.key);
+        let (record, expiry_dots) = match summary {
+            Some(summary) => (summary.record, summary.expiry_dots),
+            None if kind == KeyspaceKind::Set => (self.any_element(keyspace, &condition.key)?, Vec::new()),
+            None => {
+                let stored = self.staged.record(&record_key)?;
+                let expiry_dots = stored.expiry_dots();
+                (self.view.visible_part(stored), expiry_dots)
             }
+        };
+        if self.holds(condition, kind, &record_key, &record, &expiry_dots)? || seeded_bug("conditions-ignored") {
+            return Ok(None);
         }
-        Ok(())
+        let keyspace = condition.keyspace.clone();
+        let key = condition.key.clone();
+        Ok(Some(Refusal::Changed { keyspace, key, dots: current_dots(&record, kind) }))
     }
 
     fn holds(
@@ -57,10 +74,10 @@ impl<S: Storage> Replica<S> {
         Ok(match (&condition.check, kind) {
             (Check::Absent, _) => current_dots(record, kind).is_empty(),
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
-                let read = self.open_context(context, record_key, usize::MAX)?;
+                let read = self.view.open_context(context, record_key, usize::MAX)?;
                 let current = CausalContext::of(record).with_expiries(expiry_dots);
                 // Until the upgrade is finished, no context has renewals.
-                let has_lifetimes = self.catalog.schema().supports(Feature::LifetimeConditions);
+                let has_lifetimes = self.view.catalog.schema().supports(Feature::LifetimeConditions);
                 read.fields() == current.fields() && (read.renewals() == current.renewals() || !has_lifetimes)
             }
             (Check::Value(value), KeyspaceKind::Lww) => lww(siblings).is_some_and(|winner| winner.value == *value),
@@ -90,8 +107,7 @@ impl<S: Storage> Replica<S> {
         let prefix = elements_prefix(set);
         let mut limit = 1;
         loop {
-            let records = self.storage.records(keyspace, &prefix, limit);
-            let records = records.map_err(|error| Refusal::Unreadable(error.into_reason()))?;
+            let records = self.staged.stored_with_prefix(keyspace, &prefix, limit)?;
             let is_complete = records.len() < limit;
             // Recently removed elements can still have records.
             match records.into_iter().find(|(_, record)| !record.is_deleted()) {

@@ -1,0 +1,101 @@
+//! From a client's edits to the changes of a write set.
+
+mod conditions;
+mod deadlines;
+mod resolve;
+mod review;
+mod under_review;
+
+use std::collections::BTreeSet;
+
+use super::sizes::check_wire_count;
+use super::staged::Staged;
+use super::view::WriteView;
+use crate::api::commit::{Check, Commit, Condition, KeyExpiry};
+use crate::api::edit::Edit;
+use crate::api::{Refusal, Supersede};
+use crate::model::write_set::{Change, has_duplicate_field};
+use crate::replica::conflicts::Conflicts;
+use crate::storage::Storage;
+
+/// The author of an edit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::replica) enum Writer {
+    /// An application. In an `lww` keyspace, its write replaces all siblings that the node has.
+    Application,
+    /// The reviewer of a conflict, who replaces only the values that were read, also in an `lww` keyspace.
+    Reviewer,
+    /// The leader, which alone writes to certified keyspaces.
+    Leader,
+}
+
+/// Decides what edits change, and whether conditions hold.
+pub(super) struct Editor<'a, S> {
+    pub(super) view: WriteView<'a>,
+    pub(super) staged: Staged<'a, S>,
+    pub(super) conflicts: &'a Conflicts,
+}
+
+impl<S: Storage> Editor<'_, S> {
+    /// The changes of a write: `changes`, which are those in Redis databases, and those of its other edits. Edits
+    /// without effect produce none.
+    pub(super) fn changes(
+        &mut self,
+        edits: Vec<Edit>,
+        expiries: &[KeyExpiry],
+        writer: Writer,
+        mut changes: Vec<Change>,
+    ) -> Result<Vec<Change>, Refusal> {
+        let updates = self.deadline_updates(&edits, expiries, writer)?;
+        let mut puts = 0;
+        let mut documents = BTreeSet::new();
+        for edit in edits {
+            let before = changes.len();
+            documents.extend(self.resolve(edit, writer, &mut changes)?);
+            // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent
+            // writes can have created more values than one write may, and those must remain deletable.
+            puts += changes[before..].iter().filter(|change| change.effect.value().is_some()).count();
+            self.view.check_count(puts)?;
+            check_wire_count(&changes)?;
+        }
+        if has_duplicate_field(&changes) {
+            return Err(Refusal::DuplicateKey);
+        }
+        if !updates.is_empty() {
+            changes = self.with_deadlines(changes, updates)?;
+            check_wire_count(&changes)?;
+        }
+        documents.iter().try_for_each(|document| self.check_document(document, &changes))?;
+        self.view.check_length(&changes)?;
+        // A delete that supersedes nothing has no effect on any node.
+        changes.retain(|change| change.effect.value().is_some() || !change.supersedes.is_empty());
+        Ok(changes)
+    }
+}
+
+/// Whether the client gave the context of a read.
+pub(super) fn gives_context(edits: &[Edit]) -> bool {
+    edits.iter().any(|edit| matches!(edit.supersede, Supersede::Shown(_)))
+}
+
+/// Turns the contexts of a certified transaction into conditions.
+pub(super) fn contexts_to_conditions(commit: &mut Commit) {
+    commit.conditions.extend(commit.edits.iter_mut().filter_map(context_as_condition));
+}
+
+/// Whether the response waits for a sync. The outcome of a condition or a retry reveals staged writes, and must not be
+/// undone by a power failure.
+pub(super) fn needs_sync(commit: &Commit) -> bool {
+    !commit.conditions.is_empty() || commit.idempotency.is_some_and(|key| key.is_retry)
+}
+
+/// A certified keyspace keeps no siblings, so a write replaces all values. If it names the values that its writer has
+/// read, there must be no others.
+fn context_as_condition(edit: &mut Edit) -> Option<Condition> {
+    let check = match std::mem::take(&mut edit.supersede) {
+        Supersede::Held => return None,
+        Supersede::Nothing => Check::Absent,
+        Supersede::Shown(context) => Check::Unchanged(context),
+    };
+    Some(Condition { keyspace: edit.keyspace.clone(), key: edit.key.clone(), check })
+}

@@ -1,0 +1,55 @@
+//! The records that a write is based on.
+
+use polyarch_crdt::{Dot, FieldPath, Record};
+
+use crate::api::Refusal;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::replica::coordination::Proposals;
+use crate::storage::{Storage, StorageError};
+
+/// Reads the staged records. A read error rejects the request, and does not fail the storage.
+pub(in crate::replica) struct Staged<'a, S> {
+    pub(super) storage: &'a mut S,
+    /// The write sets that this node has proposed as the leader.
+    pub(super) proposals: Option<&'a Proposals>,
+}
+
+impl<S: Storage> Staged<'_, S> {
+    /// A record as the next write sees it, including staged writes and this node's proposals as the leader.
+    #[inline]
+    pub(in crate::replica) fn record(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
+        match self.proposals.and_then(|proposals| proposals.record(key)) {
+            Some(record) => Ok(record.clone()),
+            None => self.stored(key),
+        }
+    }
+
+    /// A record without proposals.
+    #[inline]
+    pub(super) fn stored(&mut self, key: &RecordKey) -> Result<Record, Refusal> {
+        self.storage.record(key).map_err(unreadable)
+    }
+
+    /// The first `limit` records with a prefix, without proposals.
+    pub(super) fn stored_with_prefix(
+        &mut self,
+        keyspace: KeyspaceId,
+        prefix: &[u8],
+        limit: usize,
+    ) -> Result<Vec<(RecordKey, Record)>, Refusal> {
+        self.storage.records(keyspace, prefix, limit).map_err(unreadable)
+    }
+
+    /// The greatest number among a record's siblings, or 0, and the siblings' dots.
+    pub(super) fn high_water_mark(&mut self, key: &RecordKey) -> Result<(u64, Vec<Dot>), Refusal> {
+        let record = self.stored(key)?;
+        let siblings = record.siblings(&FieldPath::opaque());
+        let numbers =
+            siblings.iter().filter_map(|sibling| Some(u64::from_be_bytes(sibling.value[..].try_into().ok()?)));
+        Ok((numbers.max().unwrap_or(0), siblings.iter().map(|sibling| sibling.dot).collect()))
+    }
+}
+
+fn unreadable(error: StorageError) -> Refusal {
+    Refusal::Unreadable(error.into_reason())
+}

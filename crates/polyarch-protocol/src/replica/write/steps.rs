@@ -1,0 +1,378 @@
+//! The steps that the replica takes for the handlers of the write path: write sets, proposals, responses and events.
+
+use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
+
+use super::admission::{Admission, Standing};
+use super::catalog::{self, CatalogEditor, Decision};
+use super::edits::{self, Editor, Writer};
+use super::epoch::Sequencer;
+use super::ids::{IdIssuer, Issue, Mark};
+use super::receipts::Receipts;
+use super::sizes::check_wire_count;
+use super::staged::Staged;
+use super::view::WriteView;
+use crate::api::commit::{Commit, Condition, KeyExpiry};
+use crate::api::conflict::ReviewRequest;
+use crate::api::edit::EditRequest;
+use crate::api::event::Event;
+use crate::api::ranges::IdRequest;
+use crate::api::{Refusal, Response, Written};
+use crate::cluster::catalog::MemberStatus;
+use crate::cluster::level::Feature;
+use crate::model::keyspace::KeyspaceId;
+use crate::model::write_set::{Change, WriteSet};
+use crate::replica::faults::adds_no_data;
+use crate::replica::{Now, Replica, Requester};
+use crate::storage::{Storage, StorageError};
+
+impl<S: Storage> Replica<S> {
+    #[inline]
+    pub(in crate::replica) fn write_view(&self) -> WriteView<'_> {
+        WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits)
+    }
+
+    #[inline]
+    pub(in crate::replica) fn staged(&mut self) -> Staged<'_, S> {
+        Staged { storage: &mut self.storage, proposals: self.coordination.proposals() }
+    }
+
+    #[inline]
+    pub(in crate::replica) fn admission(&self) -> Admission<'_> {
+        Admission {
+            standing: self.standing(),
+            catalog: &self.catalog,
+            faults: &self.faults,
+            clock: &self.writes.clock,
+            twins: self.peers.own_twins(),
+        }
+    }
+
+    #[inline]
+    fn standing(&self) -> Standing {
+        Standing {
+            server_id: self.config.server_id,
+            status: self.own_status(),
+            is_reported_removed: self.membership.removal_reported_by().is_some(),
+            is_loading: self.is_loading(),
+            is_in_reserve: self.is_full() && self.storage.has_reserve(),
+            is_too_full_to_certify: self.is_too_full_to_certify(),
+        }
+    }
+
+    #[inline]
+    pub(in crate::replica) fn sequencer(&mut self) -> Sequencer<'_> {
+        Sequencer { state: &mut self.writes.epochs, config: &self.config, frontier: &self.frontier, peers: &self.peers }
+    }
+
+    #[inline]
+    fn editor(&mut self) -> Editor<'_, S> {
+        Editor {
+            view: WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits),
+            staged: Staged { storage: &mut self.storage, proposals: self.coordination.proposals() },
+            conflicts: &self.conflicts,
+        }
+    }
+
+    #[inline]
+    pub(in crate::replica) fn receipts(&mut self) -> Receipts<'_, S> {
+        Receipts {
+            view: WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits),
+            staged: Staged { storage: &mut self.storage, proposals: self.coordination.proposals() },
+            faults: &self.faults,
+            peers: &self.peers,
+        }
+    }
+
+    fn id_issuer(&mut self) -> IdIssuer<'_, S> {
+        IdIssuer {
+            view: WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits),
+            staged: Staged { storage: &mut self.storage, proposals: self.coordination.proposals() },
+        }
+    }
+
+    /// Lets `plan` use the catalog editor. If it cannot read the system keyspace, the storage fails permanently.
+    pub(in crate::replica) fn plan_catalog<T>(
+        &mut self,
+        plan: impl FnOnce(&mut CatalogEditor<'_, S>) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let admission = Admission {
+            standing: self.standing(),
+            catalog: &self.catalog,
+            faults: &self.faults,
+            clock: &self.writes.clock,
+            twins: self.peers.own_twins(),
+        };
+        let view = WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits);
+        let result = plan(&mut CatalogEditor { view, admission, storage: &mut self.storage });
+        if let Err(Refusal::StorageFailed(reason)) = &result {
+            self.fail(reason.clone());
+        }
+        result
+    }
+
+    /// Carries out a decision of the catalog editor.
+    pub(in crate::replica) fn change_catalog(
+        &mut self,
+        now: Now,
+        decide: impl FnOnce(&mut CatalogEditor<'_, S>) -> Result<Decision, Refusal>,
+    ) -> Result<Written, Refusal> {
+        match self.plan_catalog(decide)? {
+            Decision::Nothing => Ok(self.nothing_written()),
+            Decision::Write(changes) => self.write_changes(now, changes),
+            Decision::Propose(changes) => self.propose(now, changes),
+        }
+    }
+
+    /// The reason why client writes are rejected, if they are. It is a full disk only if there is no other reason.
+    pub fn writes_refused(&self) -> Option<Refusal> {
+        self.admission().writes_refused()
+    }
+
+    pub(in crate::replica) fn nothing_written(&self) -> Written {
+        self.write_view().nothing_written()
+    }
+
+    pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
+        let changes = self.changes_of(request, &[], Writer::Application)?;
+        self.write_unless_empty(changes, now)
+    }
+
+    /// Runs a commit that was routed to this node.
+    pub(in crate::replica) fn answer_commit(
+        &mut self,
+        tag: Requester,
+        commit: Commit,
+        client: &str,
+        deadline_ms: u64,
+        now: Now,
+    ) {
+        let needs_sync = edits::needs_sync(&commit);
+        let concern = commit.concern;
+        match (self.write_commit(commit, client, Writer::Application, now), concern) {
+            (Ok(written), Some(concern)) => {
+                let gtid = written.dot;
+                self.await_concern(tag, Response::Written(written), gtid, concern, deadline_ms);
+            }
+            (result, _) if needs_sync => self.answer_when_durable(tag, result.map(Response::Written)),
+            (result, _) => self.answer(tag, result.map(Response::Written)),
+        }
+    }
+
+    /// Checks a commit and writes its changes. The leader proposes them instead.
+    pub(in crate::replica) fn write_commit(
+        &mut self,
+        mut commit: Commit,
+        client: &str,
+        writer: Writer,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        commit.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
+        if commit.keys().next().is_none() {
+            self.admission().check_empty_commit(&commit)?;
+            return Ok(self.nothing_written());
+        }
+        if let Some(written) = self.receipts().replay(&commit, client)? {
+            self.coordination.counters.replayed_writes += 1;
+            return Ok(written);
+        }
+        let receipt = self.receipts().new_receipt(&commit, client, now)?;
+        let is_certified = writer == Writer::Leader;
+        if is_certified {
+            edits::contexts_to_conditions(&mut commit);
+        }
+        self.check_conditions(&commit.conditions)?;
+        let mut changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer)?;
+        let has_effect = !changes.is_empty();
+        if let Some(receipt) = receipt {
+            receipt.append_to(&mut changes, self.write_view())?;
+            self.coordination.sweep.note_receipts(changes.last());
+        }
+        if changes.is_empty() {
+            return Ok(self.nothing_written());
+        }
+        let written =
+            if is_certified { self.propose(now, |_, _| changes)? } else { self.write_changes(now, |_, _| changes)? };
+        Ok(if has_effect { written } else { self.nothing_written() })
+    }
+
+    /// Returns [`Refusal::Changed`] for the first condition that does not hold.
+    fn check_conditions(&mut self, conditions: &[Condition]) -> Result<(), Refusal> {
+        self.write_view().check_count(conditions.len())?;
+        for condition in conditions {
+            let subject = self.editor().subject(condition)?;
+            let summary = subject.redis_keyspace().map(|id| self.redis_summary(id, condition)).transpose()?;
+            if let Some(refusal) = self.editor().violation(condition, subject, summary)? {
+                self.coordination.counters.conditions_failed += 1;
+                return Err(refusal);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the edits of Redis databases as commands, and passes the others to the editor.
+    fn changes_of(
+        &mut self,
+        mut request: EditRequest,
+        expiries: &[KeyExpiry],
+        writer: Writer,
+    ) -> Result<Vec<Change>, Refusal> {
+        self.admission().check_edits(&request.edits, expiries, writer)?;
+        self.write_view().check_size(&request)?;
+        self.conflicts.set_gives_context(edits::gives_context(&request.edits));
+        let mut changes = Vec::with_capacity(request.edits.len());
+        if self.catalog.schema().has_redis_keyspaces() {
+            self.resolve_redis_edits(&mut request.edits, expiries, writer == Writer::Reviewer, &mut changes)?;
+            check_wire_count(&changes)?;
+        }
+        self.editor().changes(request.edits, expiries, writer, changes)
+    }
+
+    /// `reviewer`: the name in the client's certificate.
+    pub(in crate::replica) fn review(
+        &mut self,
+        reviewer: &str,
+        request: ReviewRequest,
+        now: Now,
+    ) -> Result<Written, Refusal> {
+        self.admission().check_writable()?;
+        let (review, edit) = self.editor().accept_review(reviewer, request, now)?;
+        let resolution = edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer));
+        let changes = review.changes(resolution.transpose()?, self.write_view())?;
+        self.write_unless_empty(changes, now)
+    }
+
+    pub(in crate::replica) fn check_id_request(&mut self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {
+        self.check_feature(Feature::Ids)?;
+        self.admission().check_writable()?;
+        request.concern.map_or(Ok(()), |concern| self.check_concern(concern))?;
+        self.id_issuer().check(request)
+    }
+
+    pub(in crate::replica) fn answer_ids(&mut self, tag: Requester, request: &IdRequest, deadline_ms: u64, now: Now) {
+        let (ids, mark) = match self.issue_ids(request, now) {
+            Ok(issued) => issued,
+            Err(refusal) => return self.answer(tag, Err(refusal)),
+        };
+        // The token includes the mark, so whoever has a record that this session writes has the mark too.
+        let response = Response::Ids { ids, token: self.nothing_written().token };
+        match request.concern {
+            Some(concern) => self.await_concern(tag, response, Some(mark), concern, deadline_ms),
+            None if self.durable.applied.includes(mark) => self.answer(tag, Ok(response)),
+            None => self.answer_when_durable(tag, Ok(response)),
+        }
+    }
+
+    /// Returns the ids, and the write set that reserved them.
+    fn issue_ids(&mut self, request: &IdRequest, now: Now) -> Result<(Vec<u64>, Dot), Refusal> {
+        let keyspace = self.check_id_request(request)?;
+        let Issue { ids, mark, rest } = self.id_issuer().issue(request, keyspace, now)?;
+        let mark = match mark {
+            Mark::Raised(dot) => dot,
+            Mark::Raise(change) => {
+                self.write_changes(now, |_, _| vec![change])?.dot.expect("a write set was committed")
+            }
+        };
+        self.writes.id_blocks.keep(rest, mark);
+        Ok((ids, mark))
+    }
+
+    /// Raises the sequence mark of every member by `count`.
+    pub(in crate::replica) fn skip_ids(&mut self, name: &str, count: u64, now: Now) -> Result<Written, Refusal> {
+        self.check_feature(Feature::Ids)?;
+        self.admission().check_writable()?;
+        let changes = self.id_issuer().skip(name, count)?;
+        self.write_unless_empty(changes, now)
+    }
+
+    pub(in crate::replica) fn found(&mut self, key: ClusterKey, now: Now) {
+        assert!(self.frontier.heads.applied().is_empty(), "only an empty node founds a cluster");
+        let changes = catalog::founding(key, self.own_member(MemberStatus::Active));
+        // The driver reports a failure when it waits for the sync.
+        let _ = self.write_changes(now, |_, _| changes);
+    }
+
+    /// Withdraws a custom rule that does not terminate. No member applies it from now on, so all return the same
+    /// values.
+    pub(in crate::replica) fn withdraw_rule(&mut self, rule: &str) {
+        self.config.merge_rules.retain(|(name, _)| name != rule);
+    }
+
+    /// Records the custom rules of this member's binary, unless the catalog already has them.
+    pub(in crate::replica) fn announce_rules(&mut self, now: Now) {
+        if let Some(record) = catalog::rules::announcement(&self.config, &self.catalog, &self.admission()) {
+            // A storage failure is already reported, and no client waits for a response.
+            let _ = self.write_system(&record, now);
+        }
+    }
+
+    fn write_unless_empty(&mut self, changes: Vec<Change>, now: Now) -> Result<Written, Refusal> {
+        if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
+    }
+
+    /// Commits changes as a write set of this process's epoch.
+    pub(in crate::replica) fn write_changes(
+        &mut self,
+        now: Now,
+        changes: impl FnOnce(Dot, Hlc) -> Vec<Change>,
+    ) -> Result<Written, Refusal> {
+        let dot = self.dot_of_next_write(now);
+        let hlc = self.writes.next_timestamp(now);
+        let write_set =
+            WriteSet { dot, hlc, dependencies: self.sequencer().dependencies(dot), changes: changes(dot, hlc) };
+        debug_assert_eq!(write_set.check(), Ok(()), "every node must be able to read a local write set");
+        let bytes = write_set.encode();
+        let mut result = self.commit(&write_set, &bytes, now);
+        // A delete can be the first write to find the disk full: after a restart, or if another placement has filled it.
+        if let Err(StorageError::Full(reason)) = &result
+            && !self.is_full()
+            && self.storage.has_reserve()
+            && adds_no_data(&write_set)
+        {
+            self.event(Event::DiskFull { reason: reason.clone() });
+            self.faults.open_reserve(reason.clone(), bytes.len());
+            result = self.commit(&write_set, &bytes, now);
+        }
+        match result {
+            Ok(_) => self.counters.written += 1,
+            Err(StorageError::Full(reason)) => {
+                self.writes.epochs.restore_dependencies(write_set.dependencies);
+                // A delete that is too large for the reserve does not stop replication.
+                if !self.is_full() {
+                    self.stop_for_full_disk(reason.clone(), bytes.len(), now);
+                }
+                return Err(Refusal::DiskFull { reason });
+            }
+            Err(StorageError::Failed(reason)) => {
+                self.fail(reason.clone());
+                return Err(Refusal::StorageFailed(reason));
+            }
+        }
+        Ok(Written { dot: Some(dot), hlc: Some(hlc), token: SessionToken::bytes_of_write(dot).into() })
+    }
+
+    /// The GTID of this process's next write set.
+    pub(in crate::replica) fn dot_of_next_write(&mut self, now: Now) -> Dot {
+        let (dot, opened) = self.sequencer().next_dot(now);
+        if let Some(event) = opened {
+            self.event(event);
+        }
+        dot
+    }
+
+    /// Closes the epoch if a peer has more of it than this process, which was therefore rolled back.
+    pub(in crate::replica) fn close_epoch_if_overtaken(&mut self, seen: &AppliedSet) {
+        if let Some(event) = self.writes.epochs.close_if_overtaken(self.frontier.heads.applied(), seen) {
+            self.lose_confirmation();
+            self.event(event);
+        }
+    }
+
+    /// Compares this node's clock with those that linked members have reported.
+    pub(in crate::replica) fn compare_clocks(&mut self) {
+        let sessions = self.peers.established();
+        let offsets_ms = sessions.filter_map(|(_, session)| Some((session.server_id, session.clock.proven_ms()?)));
+        if let Some(event) = self.writes.clock.compare(self.catalog.present(), offsets_ms, &self.config) {
+            self.event(event);
+        }
+    }
+}
