@@ -128,3 +128,57 @@ impl Admission<'_> {
         self.catalog.cluster_keys().sealing().is_none().then_some(Refusal::NotJoined).or_else(|| self.clock.refusal())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::commit::WriteConcern;
+    use crate::replica::write::fixture::Node;
+
+    #[test]
+    fn a_draining_member_rejects_writes_but_administers_and_waits_for_a_concern() {
+        let mut node = Node::new(&[]);
+        assert_eq!(node.admission().check_writable(), Ok(()));
+        node.standing.status = Some(MemberStatus::Draining);
+        let admission = node.admission();
+        let draining = Err(Refusal::MemberIs(MemberStatus::Draining));
+        assert_eq!(admission.check_change(true), draining);
+        assert_eq!(admission.check_administrable(), Ok(()));
+        let mut commit = Commit::default();
+        assert_eq!(admission.check_empty_commit(&commit), draining);
+        commit.concern = Some(WriteConcern::All);
+        assert_eq!(admission.check_empty_commit(&commit), Ok(()));
+    }
+
+    #[test]
+    fn a_full_disk_accepts_deletes_only_in_its_reserve() {
+        let mut node = Node::new(&[]);
+        node.faults.open_reserve("no space".to_owned(), 1);
+        let full = Err(Refusal::DiskFull { reason: "no space".to_owned() });
+        assert_eq!(node.admission().check_change(true), full);
+        node.standing.is_in_reserve = true;
+        assert_eq!(node.admission().check_change(true), Ok(()));
+        assert_eq!(node.admission().check_change(false), full);
+        assert!(node.admission().can_certify());
+        node.standing.is_too_full_to_certify = true;
+        assert!(!node.admission().can_certify());
+    }
+
+    #[test]
+    fn a_full_disk_is_the_reason_only_if_there_is_no_other() {
+        let mut node = Node::new(&[]);
+        node.faults.open_reserve("no space".to_owned(), 1);
+        node.standing.is_loading = true;
+        assert_eq!(node.admission().writes_refused(), Some(Refusal::NotJoined));
+        let addresses = vec!["a:1".to_owned(), "b:1".to_owned()];
+        let refusal = Admission { twins: Some(&addresses), ..node.admission() }.writes_refused();
+        assert_eq!(refusal, Some(Refusal::Twin { addresses }));
+    }
+
+    #[test]
+    fn a_removed_member_cannot_readmit_itself_while_there_are_others() {
+        let mut node = Node::new(&[]);
+        node.standing.status = Some(MemberStatus::Removed);
+        assert_eq!(node.admission().check_rejoinable(), Err(Refusal::MemberIs(MemberStatus::Removed)));
+    }
+}

@@ -169,3 +169,52 @@ fn recovered_clock(frontier: &Frontier, last: Hlc, config: &ReplicaConfig, now: 
     }
     clock
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::write_set::Dependencies;
+    use crate::replica::fixture::dot;
+    use crate::replica::write::fixture::{NOW, Node};
+
+    const DAY_MS: u64 = 86_400_000;
+
+    #[test]
+    fn writes_are_rejected_while_a_majority_of_the_members_is_far_behind() {
+        let node = Node::new(&[]);
+        let mut clock = Clock::new(&node.frontier, &node.config, NOW);
+        let compare = |clock: &mut Clock, behind: &[u32]| {
+            let offsets_ms = behind.iter().map(|server_id| (*server_id, -i64::try_from(DAY_MS).unwrap()));
+            clock.compare(node.catalog.present(), offsets_ms, &node.config)
+        };
+        assert_eq!(compare(&mut clock, &[2, 9]), None, "server 9 is not a member");
+        assert_eq!(compare(&mut clock, &[3, 2]), Some(Event::ClockAhead { ahead_ms: DAY_MS, of: vec![2, 3] }));
+        assert_eq!(compare(&mut clock, &[3, 2]), None, "the event is logged once");
+        assert_eq!(clock.refusal(), Some(Refusal::ClockAhead { ahead_ms: DAY_MS, of: vec![2, 3] }));
+        assert_eq!(clock.validate(), Ok(()));
+        assert_eq!(compare(&mut clock, &[2]), Some(Event::ClockRight));
+        assert_eq!(clock.refusal(), None);
+    }
+
+    #[test]
+    fn a_timestamp_far_ahead_is_reported_once_and_not_followed() {
+        let node = Node::new(&[]);
+        let mut clock = Clock::new(&node.frontier, &node.config, NOW);
+        let hlc = Hlc::new(NOW.wall_ms + DAY_MS, 0);
+        let dependencies = Dependencies::Changed(Default::default());
+        let write_set = WriteSet { dot: dot(2), hlc, dependencies, changes: Vec::new() };
+        assert!(matches!(clock.observe(&write_set, &node.config, NOW), Some(Event::StampAhead { .. })));
+        assert_eq!(clock.observe(&write_set, &node.config, NOW), None);
+        assert!(clock.next_timestamp(NOW) < hlc);
+    }
+
+    #[test]
+    fn a_restart_with_an_earlier_clock_continues_after_the_own_timestamps() {
+        let node = Node::new(&[]);
+        let earlier = Now { wall_ms: NOW.wall_ms - DAY_MS, mono_ms: 0 };
+        let mut clock = Clock::new(&node.frontier, &node.config, earlier);
+        assert!(clock.next_timestamp(earlier) > node.frontier.greatest_stamp(1));
+        assert!(stamps_alarm(&node.frontier, &node.config, earlier).is_some());
+        assert_eq!(stamps_alarm(&node.frontier, &node.config, NOW), None);
+    }
+}

@@ -139,3 +139,50 @@ impl Sequencer<'_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::fixture::dot;
+    use crate::replica::write::fixture::{NOW, Node};
+
+    #[test]
+    fn applied_write_sets_are_dependencies_of_the_next_write_that_succeeds() {
+        let mut node = Node::new(&[]);
+        node.state.note_applied(dot(3));
+        assert_eq!(node.state.epochs.dependency_count(node.frontier.heads.applied()), 1);
+        let (next, opened) = node.sequencer().next_dot(NOW);
+        assert_eq!(next.seq, 2);
+        assert_eq!(opened, None);
+        let taken = node.sequencer().dependencies(next);
+        assert!(matches!(&taken, Dependencies::Changed(applied) if applied.includes(dot(3))));
+        assert_eq!(node.sequencer().dependencies(next), Dependencies::Changed(AppliedSet::new()));
+        node.state.epochs.restore_dependencies(taken.clone());
+        assert_eq!(node.sequencer().dependencies(next), taken);
+    }
+
+    #[test]
+    fn an_overtaken_epoch_is_followed_by_a_new_one() {
+        let mut node = Node::new(&[]);
+        let origin = node.state.open_origin().unwrap();
+        let applied = node.frontier.heads.applied().clone();
+        assert_eq!(node.state.epochs.close_if_overtaken(&applied, &applied), None);
+        let mut seen = applied.clone();
+        seen.reach(Dot::new(origin, 5));
+        let closed = node.state.epochs.close_if_overtaken(&applied, &seen);
+        assert_eq!(closed, Some(Event::EpochClosed { origin, had: 1, peer_has: 5 }));
+        let (next, opened) = node.sequencer().next_dot(NOW);
+        assert_ne!(next.origin, origin);
+        assert_eq!(next.seq, 1);
+        assert_eq!(opened, Some(Event::EpochOpened { origin: next.origin, predecessor: Some(Dot::new(origin, 1)) }));
+    }
+
+    #[test]
+    fn a_process_with_the_same_boot_id_and_time_does_not_reuse_an_epoch() {
+        let mut node = Node::new(&[]);
+        let used = node.state.open_origin().unwrap();
+        node.state.epochs = Epochs::default();
+        assert_ne!(node.sequencer().next_dot(NOW).0.origin, used);
+        assert_eq!(node.state.validate(2), Err("the open epoch belongs to another server"));
+    }
+}

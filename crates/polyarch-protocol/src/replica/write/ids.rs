@@ -174,3 +174,52 @@ pub(super) fn number_change(keyspace: KeyspaceId, key: Bytes, supersedes: Vec<Do
     let effect = Effect::Put(Bytes::copy_from_slice(&number.to_be_bytes()));
     Change { keyspace, key, field: FieldPath::opaque(), supersedes, effect }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::catalog::KeyspaceKind;
+    use crate::replica::write::edits::Editor;
+    use crate::replica::write::fixture::{Memory, NOW, Node};
+
+    fn issuer(node: &mut Node) -> IdIssuer<'_, Memory> {
+        let Editor { view, staged, .. } = node.editor();
+        IdIssuer { view, staged }
+    }
+
+    /// Two sequence ids, and whether they needed a write.
+    fn two_ids(node: &mut Node) -> (Vec<u64>, bool) {
+        let request = IdRequest::new("a".to_owned(), 2);
+        let keyspace = issuer(node).check(&request).unwrap();
+        let Issue { ids, mark, rest } = issuer(node).issue(&request, keyspace, NOW).unwrap();
+        let (mark, is_written) = match mark {
+            Mark::Raised(dot) => (dot, false),
+            Mark::Raise(change) => (node.write(vec![change]), true),
+        };
+        node.state.id_blocks.keep(rest, mark);
+        assert_eq!(node.state.validate(1), Ok(()));
+        (ids, is_written)
+    }
+
+    #[test]
+    fn a_block_is_reserved_once_and_its_rest_is_lost_with_the_process() {
+        let mut node = Node::new(&[("a", KeyspaceKind::Lww)]);
+        assert_eq!(two_ids(&mut node), (vec![1, 17], true));
+        assert_eq!(two_ids(&mut node), (vec![33, 49], false));
+        node.state.discard_id_blocks();
+        let first = 1 + 16 * BLOCK_IDS_MAX;
+        assert_eq!(two_ids(&mut node), (vec![first, first + 16], true));
+    }
+
+    #[test]
+    fn skipping_raises_the_mark_of_every_member_and_ends_the_block() {
+        let mut node = Node::new(&[("a", KeyspaceKind::Lww)]);
+        two_ids(&mut node);
+        let changes = issuer(&mut node).skip("a", 10).unwrap();
+        assert_eq!(changes.len(), 3);
+        node.write(changes);
+        let first = 1 + 16 * (BLOCK_IDS_MAX + 10);
+        assert_eq!(two_ids(&mut node), (vec![first, first + 16], true));
+        assert!(matches!(issuer(&mut node).skip("a", u64::MAX), Err(Refusal::IdsExhausted { .. })));
+    }
+}

@@ -18,6 +18,8 @@ pub(super) mod catalog;
 pub(super) mod clock;
 pub(super) mod edits;
 mod epoch;
+#[cfg(test)]
+mod fixture;
 mod ids;
 pub(super) mod receipts;
 pub(super) mod sizes;

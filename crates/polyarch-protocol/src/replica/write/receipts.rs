@@ -156,3 +156,51 @@ impl<S: Storage> Receipts<'_, S> {
             .then(|| number_change(KeyspaceId::RECEIPTS, Bytes::from_static(FLOOR_KEY), held, floor_ms)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::commit::KeyExpiry;
+    use crate::replica::write::fixture::{Memory, NOW, Node};
+
+    fn receipts(node: &mut Node) -> Receipts<'_, Memory> {
+        let view = WriteView::new(&node.state, &node.config, &node.catalog, &node.frontier, &node.redis_limits);
+        let staged = Staged { storage: &mut node.storage, proposals: None };
+        Receipts { view, staged, faults: &node.faults, peers: &node.peers }
+    }
+
+    /// A commit whose idempotency key has this time.
+    fn commit(key_ms: u64, is_retry: bool) -> Commit {
+        let mut commit = Commit::from(Vec::new());
+        commit.idempotency = Some(Idempotency { key: u128::from(key_ms) << 80, home: None, is_retry });
+        commit
+    }
+
+    #[test]
+    fn a_retry_gets_the_first_response_if_its_client_and_request_are_the_same() {
+        let mut node = Node::new(&[]);
+        let mut commit = commit(NOW.wall_ms, false);
+        assert_eq!(receipts(&mut node).replay(&commit, "app"), Ok(None));
+        let receipt = receipts(&mut node).new_receipt(&commit, "app", NOW).unwrap().unwrap();
+        let mut changes = vec![number_change(KeyspaceId::IDS, Bytes::from_static(b"effect"), Vec::new(), 1)];
+        receipt.append_to(&mut changes, node.view()).unwrap();
+        let dot = node.write(changes);
+        assert_eq!(receipts(&mut node).replay(&commit, "app").unwrap().unwrap().dot, Some(dot));
+        assert_eq!(receipts(&mut node).replay(&commit, "other"), Ok(None));
+        commit.expiries.push(KeyExpiry { keyspace: "a".to_owned(), key: "k".into(), ttl_ms: None });
+        assert_eq!(receipts(&mut node).replay(&commit, "app"), Err(Refusal::IdempotencyMismatch));
+    }
+
+    #[test]
+    fn a_key_at_the_floor_or_far_ahead_is_rejected() {
+        let mut node = Node::new(&[]);
+        let floor_ms = NOW.wall_ms - RECEIPT_MS;
+        let floor = receipts(&mut node).floor_change(floor_ms).unwrap().unwrap();
+        node.write(vec![floor]);
+        assert_eq!(receipts(&mut node).floor_change(floor_ms), Ok(None));
+        let mut refusal = |key_ms| receipts(&mut node).new_receipt(&commit(key_ms, true), "app", NOW).err();
+        assert_eq!(refusal(floor_ms), Some(Refusal::RetryTooLate));
+        assert_eq!(refusal(floor_ms + 1), None);
+        assert!(matches!(refusal(NOW.wall_ms + RECEIPT_MS + 1), Some(Refusal::IdempotencyUnavailable(_))));
+    }
+}

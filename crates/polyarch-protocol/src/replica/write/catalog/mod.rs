@@ -7,6 +7,8 @@ pub(in crate::replica) mod rules;
 pub(in crate::replica) mod schema;
 pub(in crate::replica) mod size_limit;
 pub(in crate::replica) mod stored_rules;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 use polyarch_crdt::{ClusterKey, Dot, FieldPath, Hlc};

@@ -4,6 +4,8 @@ mod conditions;
 mod deadlines;
 mod resolve;
 mod review;
+#[cfg(test)]
+mod tests;
 mod under_review;
 
 use std::collections::BTreeSet;
