@@ -1,4 +1,5 @@
-// Writes docs/console.png: five nodes under a light load, with one cut link. Run `.ci/console --screenshot BINARY`.
+// Writes docs/clients/console.png: five nodes under a light load, with one cut link.
+// Run `.ci/console --screenshot BINARY`.
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -18,7 +19,7 @@ try {
     await logIn(page, 'admin');
     await Promise.all(cluster.ids.map(writeOrders));
     const { y: height } = await region(page, 'Members').boundingBox();
-    const path = fileURLToPath(new URL('../../docs/console.png', import.meta.url));
+    const path = fileURLToPath(new URL('../../docs/clients/console.png', import.meta.url));
     await page.screenshot({ path, clip: { x: 0, y: 0, width: WIDTH, height } });
     console.log(`Wrote ${path}`);
 } finally {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use polyarch_node::NodeSettings;
 
-const MANUAL: &str = include_str!("../../docs/configuration.md");
+const MANUAL: &str = include_str!("../../docs/deployment/configuration.md");
 const REQUIRED: &str = "data_dir = 'd'\nlisten = '127.0.0.1:1'\nca = 'c'\ncert = 'c'\nkey = 'k'\n";
 
 #[test]

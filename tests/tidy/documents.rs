@@ -6,7 +6,17 @@ use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
 /// The entry points for users and for developers. One of them must link to each page in `docs/`.
-const INDEXES: &[&str] = &["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
+const INDEXES: &[&str] = &["README.md", "docs/README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"];
+
+/// Paths that a released binary or deployment file prints. They must exist, and need no link.
+const RELEASED_PATHS: &[&str] = &[
+    "docs/benchmarks.md",
+    "docs/deployment/compose.md",
+    "docs/deployment/kubernetes.md",
+    "docs/operations/alarms.md",
+    "docs/operations/backup.md",
+    "docs/topologies.md",
+];
 
 /// A relative link of a document.
 struct Link {
@@ -108,7 +118,7 @@ fn check_reachable(files: &[RepositoryFile]) -> Vec<String> {
     let indexes = files.iter().filter(|file| INDEXES.contains(&file.path.as_str()));
     let linked: BTreeSet<_> = indexes.flat_map(links).map(|link| link.path).collect();
     let pages = files.iter().filter(|file| file.path.starts_with("docs/"));
-    let lost = pages.filter(|page| !linked.contains(&page.path));
+    let lost = pages.filter(|page| !linked.contains(&page.path) && !RELEASED_PATHS.contains(&page.path.as_str()));
     lost.map(|page| format!("{}: none of {} links to it", page.path, INDEXES.join(", "))).collect()
 }
 
@@ -120,6 +130,14 @@ fn every_relative_link_has_a_target() {
 #[test]
 fn every_page_of_the_docs_can_be_reached() {
     assert_clean(&check_reachable(&files()));
+}
+
+#[test]
+fn every_path_that_a_release_prints_exists() {
+    let files = files();
+    for path in RELEASED_PATHS {
+        assert!(files.iter().any(|file| file.path == *path), "{path} is missing");
+    }
 }
 
 #[test]

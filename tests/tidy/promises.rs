@@ -9,7 +9,7 @@ use crate::{assert_clean, assert_objects};
 /// The page with the numbered promises.
 const PROMISES: &str = "docs/consistency.md";
 /// The page with the table.
-const TESTS: &str = "docs/testing.md";
+const TESTS: &str = "docs/internals/testing.md";
 /// The heading of the table.
 const HEADING: &str = "## Promises and their tests";
 /// The columns after the first, with the folders of their tests.

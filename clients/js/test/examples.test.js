@@ -33,7 +33,7 @@ describe('the examples', () => {
     after(() => cluster.remove());
 
     it('of the manual print what it says', async () => {
-        const manual = await readFile(`${process.env.POLYARCH_REPOSITORY}/docs/javascript-client.md`, 'utf8');
+        const manual = await readFile(`${process.env.POLYARCH_REPOSITORY}/docs/clients/javascript.md`, 'utf8');
         const source = [...manual.matchAll(/^```js\n([^]*?)^```/gm)].map((match) => match[1]).join('\n');
         const expected = [...source.matchAll(/\/\/ Prints: (.*)/g)].map((match) => match[1]);
         const program = source.replace(/http:\/\/127\.0\.0\.1:(\d+)/g, (_, port) => cluster.urls[port - 7405]);

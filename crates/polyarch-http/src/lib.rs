@@ -1,4 +1,4 @@
-//! Polyarch's HTTP API and browser console. `docs/http.md` is the manual.
+//! Polyarch's HTTP API and browser console. `docs/clients/http.md` is the manual.
 //!
 //! **Architecture Invariant:** routes reach the node only through its request pipeline, which authorizes every request.
 

@@ -1,4 +1,4 @@
-//! Runs the examples of docs/http.md, and compares their output with the `Prints:` comments.
+//! Runs the examples of docs/clients/http.md, and compares their output with the `Prints:` comments.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::http::api::Sites;
 use crate::support::finish;
 
-const PAGE: &str = include_str!("../../../docs/http.md");
+const PAGE: &str = include_str!("../../../docs/clients/http.md");
 const DEV_URL: &str = "http://127.0.0.1:7405/v1";
 
 /// All blocks of a language form one program. It gets a node that is set up like those of `polyarch dev`.

@@ -1,4 +1,4 @@
-//! A real nginx in front of a node, with the configuration of docs/http.md and common variations of it.
+//! A real nginx in front of a node, with the configuration of docs/clients/http.md and common variations of it.
 
 use std::fs;
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use crate::http::api::{Api, Sites};
 use crate::http::changes::Events;
 use crate::support::{START_MAX, eventually, finish};
 
-const PAGE: &str = include_str!("../../../docs/http.md");
+const PAGE: &str = include_str!("../../../docs/clients/http.md");
 const KEY: &str = "/keyspaces/lww/keys/a%2F..%2Fb";
 
 struct Proxy {

@@ -1,4 +1,4 @@
-//! Placements with real processes. See `docs/placements.md`.
+//! Placements with real processes. See `docs/deployment/placements.md`.
 
 mod capacity;
 mod gateways;

@@ -1,6 +1,7 @@
 # frozen_string_literal: true
 
-# Sidekiq with the settings of docs/failover.md. run.py describes the arguments. The worker process loads this file too.
+# Sidekiq with the settings of docs/clients/failover.md. run.py describes the arguments.
+# The worker process loads this file too.
 
 require 'sidekiq'
 

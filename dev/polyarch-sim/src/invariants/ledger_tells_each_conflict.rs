@@ -1,7 +1,7 @@
 //! At the end, every node's ledger reports exactly the conflicts that occurred: different values of one field that one
 //! write replaced together, and those that are all still live.
 //!
-//! Source: `docs/conflicts.md`; computed from the write sets alone.
+//! Source: `docs/data/conflicts.md`; computed from the write sets alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! The salvage from a repair is eventually applied, except for write sets whose dependencies are lost everywhere. It is
 //! removed only after all of it is durably applied.
 //!
-//! Source: the salvage's own promise (`docs/operations.md`).
+//! Source: the salvage's own promise (`docs/operations/troubleshooting.md`).
 
 use polyarch_crdt::Dot;
 

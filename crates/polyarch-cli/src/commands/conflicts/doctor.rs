@@ -135,7 +135,7 @@ fn size_warning(client: &Client, status: &StatusView) -> Option<String> {
     (members > max).then(|| {
         format!(
             "{subject} has {members} members, and the topology `{topology}` supports {max}. Beyond that, control traffic can \
-             overload the nodes after a failure; see docs/topologies.md"
+             overload the nodes after a failure; see docs/deployment/topologies.md"
         )
     })
 }
