@@ -122,7 +122,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "List the keys with `polyarch diff ID --node ADDRESS`, and compare both members with a third to find \
             the faulty node. Stop that node, copy its data directory for a bug report, run `polyarch repair --config \
             FILE`, and start it. If the repair finds nothing, stop the node, move its data directory away, and run \
-            `polyarch join --config FILE` and `polyarch serve --config FILE`.",
+            `polyarch start --config FILE` with a running member in its `peers`.",
     },
     AlarmGuide {
         name: "disk-full",
@@ -167,7 +167,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "keyspace-name-shared",
         meaning: "Two keyspaces have the same name, because they were created concurrently with different kinds or \
-            before the upgrade was finished, or were renamed concurrently. The name resolves to the older one.",
+            before the upgrade was finished, or were renamed concurrently. The name resolves to a certified one, or \
+            else to the older.",
         risk: "No data is lost. The other keyspace can be reached only by its id.",
         action: "Run `polyarch keyspace list` for the id. Rename that keyspace with `polyarch keyspace rename ID \
             NEW`, or copy its data with `polyarch export` and `polyarch import` and drop it.",
@@ -208,9 +209,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Its latest writes that were not yet replicated are unavailable until it runs again. The other members \
             accept reads and writes.",
         action: "On the member's machine, check that the process is running and read the end of its log; `polyarch \
-            serve --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP, \
-            and that its clock is correct, because certificates are valid only for a period. If its disk is lost, run \
-            `polyarch join --config FILE` with an empty data directory.",
+            start --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP, \
+            and that its clock is correct, because certificates are valid only for a period. If its disk is lost, \
+            start it with an empty data directory and a running member in its `peers`.",
     },
     AlarmGuide {
         name: "no-quorum",
@@ -288,7 +289,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "The results of reads at this node.",
         action: "Stop the node, copy its data directory for a bug report, and check the disk. Run `polyarch repair \
             --config FILE` and start the node. If the repair finds nothing, stop the node, move its data directory \
-            away, and run `polyarch join --config FILE` and `polyarch serve --config FILE`.",
+            away, and run `polyarch start --config FILE` with a running member in its `peers`.",
     },
     AlarmGuide {
         name: "redis-limit",
@@ -302,10 +303,10 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "refused",
         meaning: "A connection from another node was rejected, usually because that node belongs to a different \
-            cluster: it ran `polyarch init` instead of `polyarch join`.",
+            cluster: it ran `polyarch init`, or is a founder whose `peers` omit this cluster.",
         risk: "Nothing here. Writes to the other cluster exist only there.",
         action: "On the other node, save any data with `polyarch export KEYSPACE FILE`. Then stop the node, move its \
-            data directory away, and run `polyarch join --config FILE` and `polyarch serve --config FILE`. Load the \
+            data directory away, list this cluster in its `peers`, and run `polyarch start --config FILE`. Load the \
             saved data with `polyarch import --replace`.",
     },
     AlarmGuide {
@@ -420,7 +421,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No write that either process accepted. The other members receive both histories.",
         action: "Stop the unwanted process; the alarm's text has both addresses. The other accepts writes again within \
             15 seconds. To keep the second machine, give it its own certificate and an empty data directory, and run \
-            `polyarch join`.",
+            `polyarch start` with a running member in its `peers`.",
     },
     AlarmGuide {
         name: "unconfirmed",

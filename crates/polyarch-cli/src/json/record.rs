@@ -169,7 +169,7 @@ pub(crate) struct KeyspaceObject<'a> {
     name: &'a str,
     kind: &'static str,
     id: String,
-    /// Whether the name resolves to this keyspace. If not, an older keyspace has the name, and this one is addressed by
+    /// Whether the name resolves to this keyspace. If not, another keyspace has the name, and this one is addressed by
     /// its id.
     by_name: bool,
     /// `None` if the client is not permitted to know.

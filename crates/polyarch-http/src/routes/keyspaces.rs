@@ -30,7 +30,7 @@ struct Keyspace {
     /// `lww`, `mv`, `doc`, `set`, `counter` or `redis`.
     kind: &'static str,
     name: String,
-    /// If false, an older keyspace has the same name, and this one is addressed by its id.
+    /// If false, another keyspace has the same name, and this one is addressed by its id.
     by_name: bool,
     /// Whether writes are serializable transactions through Raft.
     certified: bool,

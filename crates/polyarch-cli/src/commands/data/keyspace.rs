@@ -50,7 +50,7 @@ pub(crate) enum Keyspace {
     /// List the keyspaces, sorted by name
     #[command(
         after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
-        If \"by_name\" is false, an older keyspace has the same name, and this one must be addressed by its id. \
+        If \"by_name\" is false, another keyspace has the same name, and this one must be addressed by its id. \
         \"certified\" is null for a user without the role `operate`."
     )]
     List {

@@ -45,7 +45,7 @@ If a repair is interrupted, run the same command again. With --json:
 With --json and --abandon: {\"abandoned\": COUNT}
 
 Examples:
-  polyarch repair --config certs/node-1.toml && polyarch serve --config certs/node-1.toml
+  polyarch repair --config certs/node-1.toml && polyarch start --config certs/node-1.toml
   polyarch repair --config certs/node-1.toml --abandon left-out.jsonl")]
 pub(crate) struct Repair {
     #[command(flatten)]

@@ -56,7 +56,7 @@ With --json; \"omitted\" counts the write sets after the stop point:
    \"placements\": [NAME..], \"left_out\": [NAME..]}
 
 Examples:
-  polyarch restore monday --config certs/node-1.toml && polyarch serve --config certs/node-1.toml
+  polyarch restore monday --config certs/node-1.toml && polyarch start --config certs/node-1.toml
   cat monday.tar tuesday.tar | polyarch restore - --until '2026-03-03 14:03' --config certs/node-1.toml")]
 pub(crate) struct Restore {
     /// A full backup and then its increments: directories, tar archives, or - for archives on standard input
