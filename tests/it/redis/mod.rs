@@ -10,6 +10,7 @@ mod eviction;
 mod large;
 mod limits;
 mod long_names;
+mod manual;
 mod monitoring;
 mod pubsub;
 mod queues;
