@@ -1,0 +1,187 @@
+"""Follows tutorials as a reader does, each in an empty directory, and compares the output with the page.
+
+The language of a fenced block decides what happens to it:
+
+- `sh` is a server, which runs until the end of the page. The first one is `polyarch dev`.
+- `console` has commands after `$ `, each followed by its exact output. All commands share one shell.
+- Any other block is a file, and the text before it ends with "as `NAME`:".
+
+Free ports replace 7401 to 7407, and the process id of node 1 replaces the word `PID`.
+The programs of this interpreter's environment, such as `python` and `celery`, come first on the PATH.
+"""
+
+import argparse
+import difflib
+import os
+import pty
+import random
+import re
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import tty
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+# Only ends a step that hangs.
+STEP_SECONDS_MAX = 180
+# The ports of `polyarch dev`, as the pages have them.
+PAGE_PORTS = range(7401, 7408)
+
+BLOCK = re.compile(r"(?:as `(?P<file>[^`]+)`:\n\n)?^```(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
+END_OF_COMMAND = re.compile(rb"(.*)<status (\d+)>\n", re.DOTALL)
+
+
+class Failure(Exception):
+    """The product does not do what the page says."""
+
+
+class Reader:
+    """The directory and the terminals of a reader. `processes` ends what the reader has started."""
+
+    def __init__(self, directory: Path, processes: ExitStack) -> None:
+        self.directory = directory
+        self.processes = processes
+        self.node_1_pid: str | None = None
+        # `redis-cli` and `polyarch` format their output differently for a pipe.
+        self.screen, terminal = pty.openpty()
+        processes.callback(os.close, self.screen)
+        processes.callback(os.close, terminal)
+        tty.setraw(terminal)
+        self.shell = processes.enter_context(running(["bash"], directory, terminal))
+
+    def start_server(self, command: str) -> None:
+        log = self.directory / f"{command.split()[0]}.log"
+        words = ["bash", "-c", f"exec {command}"]
+        with log.open("ab") as output:
+            server = self.processes.enter_context(running(words, self.directory, output.fileno()))
+        if self.node_1_pid is None:
+            self.node_1_pid = wait_for_cluster(server, log)
+
+    def check_transcript(self, transcript: str) -> None:
+        before, *steps = re.split(r"^\$ ", transcript, flags=re.MULTILINE)
+        if before:
+            raise Failure(f"output without a command: {before}")
+        for step in steps:
+            command, expected = step.split("\n", 1)
+            status, output = self.run(re.sub(r"\bPID\b", str(self.node_1_pid), command))
+            if status != 0 or output != expected:
+                difference = difflib.ndiff(expected.splitlines(keepends=True), output.splitlines(keepends=True))
+                raise Failure(f"`{command}` ended with status {status} (- page, + output):\n{''.join(difference)}")
+
+    def run(self, command: str) -> tuple[int, str]:
+        assert self.shell.stdin
+        self.shell.stdin.write(f'{{ {command}\n}} < /dev/null; echo "<status $?>"\n'.encode())
+        deadline = time.monotonic() + STEP_SECONDS_MAX
+        output = b""
+        while not (ended := END_OF_COMMAND.fullmatch(output)):
+            remaining = deadline - time.monotonic()
+            if remaining <= 0 or not select.select([self.screen], [], [], remaining)[0]:
+                raise Failure(f"`{command}` did not end. Its output:\n{output.decode(errors='replace')}")
+            output += os.read(self.screen, 4096)
+        return int(ended[2]), ended[1].decode()
+
+
+def follow(page: str, reader: Reader) -> None:
+    blocks = list(BLOCK.finditer(page))
+    if not any(block["language"] == "console" for block in blocks):
+        raise Failure("the page has no commands")
+    for block in blocks:
+        if block["language"] == "sh":
+            reader.start_server(block["text"])
+        elif block["language"] == "console":
+            reader.check_transcript(block["text"])
+        elif block["file"]:
+            (reader.directory / block["file"]).write_text(block["text"])
+        else:
+            raise Failure(f"this block has no file name:\n{block['text']}")
+
+
+@contextmanager
+def running(command: list[str], directory: Path, output: int) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a command in a new process group, and leaves no process of that group."""
+    with subprocess.Popen(
+        command, bufsize=0, cwd=directory, stdin=subprocess.PIPE, stdout=output, stderr=output, start_new_session=True
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(STEP_SECONDS_MAX)
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def wait_for_cluster(dev: subprocess.Popen[bytes], log: Path) -> str:
+    """Returns the process id of node 1."""
+    deadline = time.monotonic() + STEP_SECONDS_MAX
+    while "The cluster is ready" not in (output := log.read_text()):
+        if dev.poll() is not None or time.monotonic() > deadline:
+            raise Failure("the cluster did not start")
+        time.sleep(0.1)
+    if "runs without [" in output:
+        raise Failure("another program has taken a port, and would receive the commands")
+    return str(re.findall(r"node 1 .* pid (\d+)", output)[0])
+
+
+def with_free_ports(page: str) -> str:
+    """The ports are below those that Linux gives to outgoing connections."""
+    for first in random.sample(range(26_000, 26_990), 100):
+        ports = {str(port): first + index for index, port in enumerate(PAGE_PORTS)}
+        if all(is_free(port) for port in ports.values()):
+            break
+    else:
+        raise Failure("no ports are free")
+    page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), page)
+    return re.sub(r"^polyarch dev\b", f"polyarch dev --base-port {first}", page, flags=re.MULTILINE)
+
+
+def is_free(port: int) -> bool:
+    try:
+        for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+            with socket.socket(type=kind) as probe:
+                probe.bind(("127.0.0.1", port))
+    except OSError:
+        return False
+    return True
+
+
+def check(page: Path, directory: Path) -> None:
+    directory.mkdir()
+    try:
+        with ExitStack() as processes:
+            follow(with_free_ports(page.read_text()), Reader(directory, processes))
+    except Failure as failure:
+        for log in [*directory.glob("*.log"), *directory.glob("polyarch-dev/*.log")]:
+            last_lines = log.read_text(errors="replace").splitlines()[-20:]
+            print(f"--- {log.relative_to(directory)}", *last_lines, sep="\n", file=sys.stderr)
+        sys.exit(f"{page}: {failure}")
+    print(f"{page}: ok")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("binary", type=Path, help="the path of `polyarch`")
+    parser.add_argument("pages", type=Path, nargs="+", metavar="page")
+    options = parser.parse_args()
+    # The servers are in other sessions, so only this process can end them.
+    for stop in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(stop, signal.default_int_handler)
+    with tempfile.TemporaryDirectory() as work:
+        Path(work, "polyarch").symlink_to(options.binary.resolve(strict=True))
+        os.environ["PATH"] = os.pathsep.join([work, str(Path(sys.executable).parent), os.environ["PATH"]])
+        # No colours and no progress bars.
+        os.environ.update(TERM="dumb", NO_COLOR="1")
+        os.environ.pop("POLYARCH_PROFILE", None)
+        for page in options.pages:
+            check(page, Path(work, page.stem))
+
+
+if __name__ == "__main__":
+    main()
