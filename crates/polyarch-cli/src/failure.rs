@@ -275,7 +275,7 @@ impl From<polyarch_client::Error> for Failure {
                 Some(Obstacle::Refused) => Self::refused(&error)
                     .hint("the node's log has the reason; check that its `ca` file has the CA of this certificate (`polyarch certs show FILE`), and compare the clocks"),
                 _ => Self::unreachable(&error)
-                    .hint("check that the nodes are running; `polyarch serve` starts a node, and `polyarch dev` a local cluster"),
+                    .hint("check that the nodes are running; `polyarch start` starts a node, and `polyarch dev` a local cluster"),
             },
             Error::Profile(polyarch_client::ProfileError::NotSet) => Self::usage(&error)
                 .hint("pass --profile FILE, or run `polyarch dev` in this directory to start a local cluster"),
