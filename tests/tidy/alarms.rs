@@ -6,7 +6,7 @@ use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
 /// The file that names the events and lists those that are not alarms.
-const EVENTS: &str = "crates/polyarch-protocol/src/api/event.rs";
+const EVENTS: &str = "crates/polyarch-model/src/api/event.rs";
 /// The file with constants for the alarms that a node cannot raise about itself.
 const COMMAND: &str = "crates/polyarch-cli/src/commands/cluster/alarms.rs";
 /// The page with the sections.

@@ -143,7 +143,7 @@ fn check_leftovers(files: &[RepositoryFile]) -> Vec<String> {
 }
 
 fn is_server_source(path: &str) -> bool {
-    ["protocol", "store", "transport", "node"]
+    ["model", "protocol", "store", "transport", "node"]
         .iter()
         .any(|name| path.starts_with(&format!("crates/polyarch-{name}/src/")))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
-const CRATES: [&str; 3] = ["polyarch-protocol", "polyarch-store", "polyarch-node"];
+const CRATES: [&str; 4] = ["polyarch-model", "polyarch-protocol", "polyarch-store", "polyarch-node"];
 
 /// For each top-level module of a crate, the others that it names outside of comments and tests.
 fn imports(files: &[RepositoryFile], name: &str) -> BTreeMap<String, BTreeSet<String>> {

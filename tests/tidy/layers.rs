@@ -1,7 +1,7 @@
 //! The allowed dependencies between crates. They point to lower layers, dev-dependencies included, and each major
 //! external library is confined to the listed crates.
 
-use crate::tree::Manifest;
+use crate::tree::{Manifest, cargo, output};
 use crate::{assert_clean, assert_objects};
 
 /// A crate depends only on crates of lower layers.
@@ -10,8 +10,9 @@ const LAYERS: &[(&str, u8)] = &[
     ("polyarch-toml", 0),
     ("polyarch-redis", 1),
     ("polyarch-lua", 2),
-    ("polyarch-protocol", 2),
+    ("polyarch-model", 2),
     ("polyarch-rogue", 2),
+    ("polyarch-protocol", 3),
     ("polyarch-store", 3),
     ("polyarch-transport", 3),
     ("polyarch-bench", 4),
@@ -102,6 +103,14 @@ fn check_confined_libraries(manifests: &[Manifest]) -> Vec<String> {
 #[test]
 fn a_crate_depends_only_on_crates_of_lower_layers() {
     assert_clean(&check_layers(&Manifest::all()));
+}
+
+#[test]
+fn the_client_does_not_depend_on_the_state_machine() {
+    let tree = output(cargo("tree").args(["-p", "polyarch-client", "-e", "normal,build", "--prefix", "none"]));
+    let has = |name: &str| tree.lines().any(|line| line.split(' ').next() == Some(name));
+    assert!(has("polyarch-model"), "the model is missing from what was resolved:\n{tree}");
+    assert!(!has("polyarch-protocol"), "move what the client needs to polyarch-model:\n{tree}");
 }
 
 #[test]

@@ -18,6 +18,7 @@ const LEVELS: [(&str, &[&str]); 7] = [
     (
         "crates",
         &[
+            "crates/polyarch-model/",
             "crates/polyarch-protocol/",
             "crates/polyarch-transport/",
             "crates/polyarch-client/",

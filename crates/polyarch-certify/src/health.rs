@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use polyarch_protocol::voter::VoterHealth;
+use polyarch_model::voter::VoterHealth;
 use tokio::time::Instant;
 
 pub(crate) struct Health {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
 use polyarch_crdt::{Dot, seeded_bug};
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::{ChainHeads, LogPosition};
 use polyarch_store::files::Files;
 use polyarch_store::log::{Log, LogConfig, LogError};
 use serde::{Deserialize, Serialize};

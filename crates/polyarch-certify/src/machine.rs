@@ -14,8 +14,8 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::WriteSet;
-use polyarch_protocol::voter::FromVoter;
+use polyarch_model::WriteSet;
+use polyarch_model::voter::FromVoter;
 use tokio::sync::watch;
 
 use crate::journal::Journal;
@@ -244,7 +244,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
 mod tests {
     use openraft::testing::log_id;
     use polyarch_crdt::Hlc;
-    use polyarch_protocol::Dependencies;
+    use polyarch_model::Dependencies;
     use polyarch_store::files::simulated::SimulatedDisk;
 
     use super::*;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, EmptyNode, ServerState};
-use polyarch_protocol::certification::VoterSet;
-use polyarch_protocol::voter::VoterChange;
+use polyarch_model::certification::VoterSet;
+use polyarch_model::voter::VoterChange;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::ChangeError;

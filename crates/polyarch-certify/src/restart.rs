@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use polyarch_crdt::seeded_bug;
-use polyarch_protocol::certification::VoterSet;
-use polyarch_protocol::voter::Group;
+use polyarch_model::certification::VoterSet;
+use polyarch_model::voter::Group;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

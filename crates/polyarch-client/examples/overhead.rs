@@ -5,8 +5,8 @@ mod support;
 
 use std::time::Instant;
 
-use polyarch_protocol::client::{ClientRequest, ClientResponse};
-use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
+use polyarch_model::client::{ClientRequest, ClientResponse};
+use polyarch_model::limits::wire::FRAME_BYTES_MAX;
 use tokio::task::JoinSet;
 
 use support::{Cluster, record};

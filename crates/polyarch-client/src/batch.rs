@@ -1,8 +1,8 @@
 use bytes::Bytes;
-use polyarch_protocol::client::{Refusal, Request, Response, Supersede, WriteChange, Written};
-use polyarch_protocol::commit::Commit;
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
-use polyarch_protocol::limits::wire::CHANGES_MAX;
+use polyarch_model::client::{Refusal, Request, Response, Supersede, WriteChange, Written};
+use polyarch_model::commit::Commit;
+use polyarch_model::edit::{Action, Edit, EditRequest};
+use polyarch_model::limits::wire::CHANGES_MAX;
 
 use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;

@@ -18,14 +18,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::SessionToken;
-use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{
+use polyarch_model::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::client::{
     BucketPage, ClientRequest, OpenConflict, Refusal, Request, RequestClass, Response, ResponseV3, RetryAdvice, Written,
 };
-use polyarch_protocol::commit::WriteConcern;
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
-use polyarch_protocol::redis::Replies;
+use polyarch_model::commit::WriteConcern;
+use polyarch_model::edit::Action;
+use polyarch_model::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
+use polyarch_model::redis::Replies;
 use tokio::time::{Instant, sleep_until};
 
 use crate::boxed::Boxed;

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::certificates::{CertificatesView, Revocation};
-use polyarch_protocol::client::{Refusal, Request, Response, Written};
+use polyarch_model::admin::Command;
+use polyarch_model::certificates::{CertificatesView, Revocation};
+use polyarch_model::client::{Refusal, Request, Response, Written};
 use polyarch_transport::{
     CredentialFiles, Credentials, CredentialsError, FilesVersion, KeyFingerprint, ReloadableCredentials,
 };

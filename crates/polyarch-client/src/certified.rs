@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::certification::CERTIFIED_SERVER_ID;
-use polyarch_protocol::client::{Refusal, Request, Response, Written};
-use polyarch_protocol::sequence::Sequence;
-use polyarch_protocol::voter::CertificationView;
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::KeyspaceKind;
+use polyarch_model::certification::CERTIFIED_SERVER_ID;
+use polyarch_model::client::{Refusal, Request, Response, Written};
+use polyarch_model::sequence::Sequence;
+use polyarch_model::voter::CertificationView;
 
 use crate::batch::written;
 use crate::client::Client;

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Origin, SealedContext, TokenError};
-use polyarch_protocol::catalog::{KeyspaceKind, MemberChange};
-use polyarch_protocol::client::{
+use polyarch_model::catalog::{KeyspaceKind, MemberChange};
+use polyarch_model::client::{
     AlarmView, BucketPage, BucketScan, EventView, KeyspaceView, Refusal, Request, Response, ResponseV3, StatusView,
     Supersede, WriteRequest, Written,
 };
-use polyarch_protocol::commit::WriteConcern;
-use polyarch_protocol::condition::ConditionView;
-use polyarch_protocol::conflict_rate::ConflictRateView;
-use polyarch_protocol::{ChainHash, ChainHeads, IncrementFetch, PeerDigest, Resume, SnapshotFetch, Topology};
+use polyarch_model::commit::WriteConcern;
+use polyarch_model::condition::ConditionView;
+use polyarch_model::conflict_rate::ConflictRateView;
+use polyarch_model::{ChainHash, ChainHeads, IncrementFetch, PeerDigest, Resume, SnapshotFetch, Topology};
 use polyarch_transport::{CloseCode, ConnectionStats, Credentials};
 
 use crate::address::NodeAddress;
@@ -396,7 +396,7 @@ impl Client {
     ///
     /// With `resume`, the node continues an earlier transfer if it still has the required data, and otherwise starts
     /// over. The first frame shows which. Frames are encoded like those between nodes (`SnapshotPart` of
-    /// polyarch-protocol).
+    /// polyarch-model).
     ///
     /// # Errors
     /// [`Error::Unreachable`] or [`Error::TimedOut`]. [`Error::SnapshotGivenUp`] if the node rejects the request.

@@ -1,8 +1,8 @@
 //! Write concern.
 
-use polyarch_protocol::client::{Refusal, Request};
-use polyarch_protocol::commit::{Commit, WriteConcern};
-use polyarch_protocol::edit::EditRequest;
+use polyarch_model::client::{Refusal, Request};
+use polyarch_model::commit::{Commit, WriteConcern};
+use polyarch_model::edit::EditRequest;
 
 use crate::batch::written;
 use crate::call::UNTIL_DEADLINE;

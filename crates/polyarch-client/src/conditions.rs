@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_protocol::client::{Request, Response, Written};
-use polyarch_protocol::commit::{Check, Condition, KeyExpiry, Lifetime};
+use polyarch_model::client::{Request, Response, Written};
+use polyarch_model::commit::{Check, Condition, KeyExpiry, Lifetime};
 
 use crate::batch::Batch;
 use crate::client::Client;

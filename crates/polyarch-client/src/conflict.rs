@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use polyarch_crdt::Dot;
 use polyarch_crdt::document::{self, FieldEdit};
-use polyarch_protocol::client::{Request, Response, Supersede, Written};
-use polyarch_protocol::conflict::{
+use polyarch_model::client::{Request, Response, Supersede, Written};
+use polyarch_model::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictView, NewestConflicts, ReviewAction,
     ReviewRequest,
 };
-use polyarch_protocol::edit::Action;
+use polyarch_model::edit::Action;
 use polyarch_redis::Component;
 use serde_json::Value;
 
@@ -212,7 +212,7 @@ fn written_by(dot: Dot, only: Option<&str>, conflicts: Vec<ConflictView>) -> imp
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Hlc, Origin};
-    use polyarch_protocol::conflict::ConflictValue;
+    use polyarch_model::conflict::ConflictValue;
 
     use super::*;
 

@@ -1,8 +1,8 @@
 //! The conversion of a Redis database into a certified one.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, Request, Written};
-use polyarch_protocol::redis::DatabaseId;
+use polyarch_model::admin::Command;
+use polyarch_model::client::{Refusal, Request, Written};
+use polyarch_model::redis::DatabaseId;
 
 use crate::batch::written;
 use crate::client::Client;

@@ -1,7 +1,7 @@
 //! A node's disk use.
 
-use polyarch_protocol::client::{Refusal, Request, Response};
-use polyarch_protocol::disk::DiskView;
+use polyarch_model::client::{Refusal, Request, Response};
+use polyarch_model::disk::DiskView;
 
 use crate::client::Client;
 use crate::error::Error;

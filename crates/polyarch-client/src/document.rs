@@ -4,9 +4,9 @@ use bytes::Bytes;
 use polyarch_crdt::FieldPath;
 use polyarch_crdt::document::{self, FieldEdit};
 use polyarch_crdt::merge::{Candidate, FieldMerge, Merged};
-use polyarch_protocol::catalog::FieldRules;
-use polyarch_protocol::client::{FieldRulesView, Refusal, Request, Response, SiblingView, Supersede, Written};
-use polyarch_protocol::edit::{Action, Edit, Explanation};
+use polyarch_model::catalog::FieldRules;
+use polyarch_model::client::{FieldRulesView, Refusal, Request, Response, SiblingView, Supersede, Written};
+use polyarch_model::edit::{Action, Edit, Explanation};
 use serde_json::Value;
 
 use crate::batch::written;

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_protocol::call::MemberReport;
-use polyarch_protocol::client::{Refusal, RefusalOutcome};
+use polyarch_model::admin::MemberReport;
+use polyarch_model::client::{Refusal, RefusalOutcome};
 use polyarch_transport::{BindError, CredentialsError, Obstacle};
 
 use crate::address::NodeAddress;

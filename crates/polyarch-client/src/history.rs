@@ -1,7 +1,7 @@
 //! Searches of a node's log and of its audit trail.
 
-use polyarch_protocol::client::{RequestV3, ResponseV3};
-use polyarch_protocol::history::{AuditPage, AuditQuery, LogPage, LogQuery};
+use polyarch_model::client::{RequestV3, ResponseV3};
+use polyarch_model::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -1,8 +1,8 @@
 //! Writes that take effect once, and are therefore retried when their response is lost.
 
-use polyarch_protocol::client::{ClientRequest, Refusal, Request};
-use polyarch_protocol::commit::{Commit, Idempotency};
-use polyarch_protocol::edit::{Action, Edit};
+use polyarch_model::client::{ClientRequest, Refusal, Request};
+use polyarch_model::commit::{Commit, Idempotency};
+use polyarch_model::edit::{Action, Edit};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 

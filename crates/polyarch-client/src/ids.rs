@@ -3,11 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Refusal, Request, Response, Written};
-use polyarch_protocol::ranges::{IDS_MAX, IdRequest};
-use polyarch_protocol::sequence::Sequence;
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::KeyspaceKind;
+use polyarch_model::client::{Refusal, Request, Response, Written};
+use polyarch_model::ranges::{IDS_MAX, IdRequest};
+use polyarch_model::sequence::Sequence;
 use uuid::Uuid;
 
 use crate::batch::written;

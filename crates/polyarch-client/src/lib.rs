@@ -143,39 +143,39 @@ pub use uuid::Uuid;
 pub use polyarch_crdt::document::FieldEdit;
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
 pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
-pub use polyarch_protocol::admin::{
+pub use polyarch_model::admin::MemberReport;
+pub use polyarch_model::admin::{
     CoordinationCounters, CoordinationView, EvictionView, KeyspaceStats, QuiesceView, Release,
 };
-pub use polyarch_protocol::call::MemberReport;
-pub use polyarch_protocol::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus, RuleDefinition};
-pub use polyarch_protocol::certificates::{CertificatesView, Revocation};
-pub use polyarch_protocol::client::{
+pub use polyarch_model::catalog::{FieldRule, FieldRules, KeyspaceKind, MemberChange, MemberStatus, RuleDefinition};
+pub use polyarch_model::certificates::{CertificatesView, Revocation};
+pub use polyarch_model::client::{
     AlarmView, BucketPage, BucketScan, CountersView, EventView, FeedView, FieldRulesView, KeyspaceView, OpenConflict,
     PeerView, RecordOutline, Refusal, SiblingOutline, SiblingView, StatusView, Supersede, Written,
 };
-pub use polyarch_protocol::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
-pub use polyarch_protocol::client::{RefusalKind, RefusalOutcome, RetryAdvice};
-pub use polyarch_protocol::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
-pub use polyarch_protocol::condition::{
+pub use polyarch_model::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
+pub use polyarch_model::client::{RefusalKind, RefusalOutcome, RetryAdvice};
+pub use polyarch_model::commit::{Check, Lifetime, ParseWriteConcernError, WriteConcern};
+pub use polyarch_model::condition::{
     ConditionView, DifferentView, ForkMember, ForkSide, MergeRuleView, PauseCause, PausedView, RegainedView,
     SalvageView, SnapshotView,
 };
-pub use polyarch_protocol::conflict::{
+pub use polyarch_model::conflict::{
     Claim, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, ReviewAction,
     ReviewRequest, Settler,
 };
-pub use polyarch_protocol::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
-pub use polyarch_protocol::disk::DiskView;
-pub use polyarch_protocol::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
-pub use polyarch_protocol::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
-pub use polyarch_protocol::placements::{HolderView, PlacementView};
-pub use polyarch_protocol::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
-pub use polyarch_protocol::ranges::{RangesView, RoutingCounts};
-pub use polyarch_protocol::rules::{RuleCheck, RuleTrial, StoredRuleView};
-pub use polyarch_protocol::sequence::Sequence;
-pub use polyarch_protocol::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
-pub use polyarch_protocol::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
-pub use polyarch_protocol::{
+pub use polyarch_model::conflict_rate::{ConflictCause, ConflictRateView, HotKey, WriteCounts};
+pub use polyarch_model::disk::DiskView;
+pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
+pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
+pub use polyarch_model::placements::{HolderView, PlacementView};
+pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
+pub use polyarch_model::ranges::{RangesView, RoutingCounts};
+pub use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};
+pub use polyarch_model::sequence::Sequence;
+pub use polyarch_model::users::{Access, Grant, NewToken, Role, Secret, TokenView, UserChange, UserView};
+pub use polyarch_model::voter::{CertificationView, VoterLag, VoterRole, VoterStatus};
+pub use polyarch_model::{
     ChainHash, ChainHeads, DIGEST_BUCKETS, Digest, Edge, KeysHeld, KeyspaceId, ParseTopologyError, PeerDigest,
     RecordKey, Resume, SnapshotId, Topology, TopologyError, of_all_buckets,
 };

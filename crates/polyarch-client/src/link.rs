@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use polyarch_protocol::client::{
+use polyarch_model::client::{
     ClientCodec, ClientRequest, ClientResponse, OpenConflict, Refusal, RequestV3, Response, ResponseV3,
 };
-use polyarch_protocol::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
+use polyarch_model::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
 use polyarch_transport::{CloseCode, CloseReason, Connection, ConnectionStats, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Refusal, RequestV3, Response, ResponseV3};
-use polyarch_protocol::placements::PlacementView;
+use polyarch_model::admin::Command;
+use polyarch_model::client::{Refusal, RequestV3, Response, ResponseV3};
+use polyarch_model::placements::PlacementView;
 use polyarch_transport::PlacementName;
 
 use crate::address::NodeAddress;

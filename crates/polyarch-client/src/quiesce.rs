@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_protocol::admin::{BarrierView, Command, Release};
-use polyarch_protocol::call::MemberReport;
-use polyarch_protocol::client::{Refusal, Response, Written};
+use polyarch_model::admin::MemberReport;
+use polyarch_model::admin::{BarrierView, Command, Release};
+use polyarch_model::client::{Refusal, Response, Written};
 
 use crate::batch::written;
 use crate::client::Client;

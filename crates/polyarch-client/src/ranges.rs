@@ -1,9 +1,9 @@
 //! Owned key ranges.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Request, Response, Written};
-use polyarch_protocol::range::{KeyRange, RoutingPolicy};
-use polyarch_protocol::ranges::RangesView;
+use polyarch_model::admin::Command;
+use polyarch_model::client::{Request, Response, Written};
+use polyarch_model::range::{KeyRange, RoutingPolicy};
+use polyarch_model::ranges::RangesView;
 
 use crate::batch::written;
 use crate::client::Client;

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView, Supersede};
+use polyarch_model::client::{OpenConflict, RecordRead, RecordView, SiblingView, Supersede};
 
 /// The current values of a key. A record has at least one value.
 ///

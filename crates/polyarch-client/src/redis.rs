@@ -16,10 +16,10 @@
 //! # }
 //! ```
 
-use polyarch_protocol::admin;
-use polyarch_protocol::client::{Request, Response, Written};
-use polyarch_protocol::redis::{Commands, Mode};
-pub use polyarch_protocol::redis::{DatabaseId, Replies};
+use polyarch_model::admin;
+use polyarch_model::client::{Request, Response, Written};
+use polyarch_model::redis::{Commands, Mode};
+pub use polyarch_model::redis::{DatabaseId, Replies};
 pub use polyarch_redis::{
     Command, CommandError, ErrorReply, ExpireIf, Expiry, Invocation, KeyFilter, Operation, Page, Reply, SetOperator,
     Type, Value,

@@ -11,9 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_protocol::client::{ClientRequest, Request};
-use polyarch_protocol::range::Owner;
-use polyarch_protocol::ranges::RangesView;
+use polyarch_model::client::{ClientRequest, Request};
+use polyarch_model::range::Owner;
+use polyarch_model::ranges::RangesView;
 use tokio::time::Instant;
 
 use crate::certified::CertifiedKeyspaces;

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, RuleDefinition};
-use polyarch_protocol::client::{RequestV3, ResponseV3, Written};
-use polyarch_protocol::rules::{RuleCheck, RuleQuery, RuleReport, RuleTrial, StoredRuleView};
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::{FieldRule, RuleDefinition};
+use polyarch_model::client::{RequestV3, ResponseV3, Written};
+use polyarch_model::rules::{RuleCheck, RuleQuery, RuleReport, RuleTrial, StoredRuleView};
 use serde_json::Value;
 
 use crate::batch::written;

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Fuse, FusedStream, Stream, StreamExt};
-use polyarch_protocol::client::{RecordRead, Request, ResponseV3, ScanRequest};
+use polyarch_model::client::{RecordRead, Request, ResponseV3, ScanRequest};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;

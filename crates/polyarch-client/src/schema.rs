@@ -1,8 +1,8 @@
 //! Schema changes, keyspace statistics, confirmation and the upgrade gate.
 
-use polyarch_protocol::admin::{Command, CoordinationView, KeyspaceStats};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Request, Response, Written};
+use polyarch_model::admin::{Command, CoordinationView, KeyspaceStats};
+use polyarch_model::catalog::KeyspaceKind;
+use polyarch_model::client::{Request, Response, Written};
 
 use crate::batch::written;
 use crate::call::UNTIL_DEADLINE;

@@ -1,6 +1,6 @@
 //! The destination of a call's response. It hides the result's type, so that the retry loop is compiled only once.
 
-use polyarch_protocol::client::{OpenConflict, Response, ResponseV3};
+use polyarch_model::client::{OpenConflict, Response, ResponseV3};
 
 /// Receives the responses of one call.
 pub(crate) trait Sink: Send + Sync {

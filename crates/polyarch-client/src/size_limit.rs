@@ -1,7 +1,7 @@
 //! The size limits of Redis databases.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{RequestV3, ResponseV3, Written};
+use polyarch_model::admin::Command;
+use polyarch_model::client::{RequestV3, ResponseV3, Written};
 
 use crate::batch::written;
 use crate::client::Client;

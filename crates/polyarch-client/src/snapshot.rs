@@ -3,9 +3,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::limits::wire::LARGE_FRAME_BYTES_MAX;
-use polyarch_protocol::{IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
+use polyarch_model::codec::CodecError;
+use polyarch_model::limits::wire::LARGE_FRAME_BYTES_MAX;
+use polyarch_model::{IncrementFetch, SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
 use polyarch_transport::{CloseReason, FrameReader, StreamError};
 
 use crate::address::NodeAddress;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FusedStream, Stream};
-use polyarch_protocol::client::{RequestV3, ResponseV3, StateCursor, StatePage, StateProgress, StateRequest};
+use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StatePage, StateProgress, StateRequest};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use polyarch_protocol::client::Written;
+use polyarch_model::client::Written;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! The management of users. All calls need the role `admin`.
 
-use polyarch_protocol::client::{Refusal, Request, Response, Written};
-use polyarch_protocol::users::{NewToken, UserChange, UserView};
+use polyarch_model::client::{Refusal, Request, Response, Written};
+use polyarch_model::users::{NewToken, UserChange, UserView};
 
 use crate::batch::written;
 use crate::client::Client;

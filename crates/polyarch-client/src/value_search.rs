@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::Hlc;
-use polyarch_protocol::catalog::MemberStatus;
-use polyarch_protocol::client::{PeerView, Request, Response};
-use polyarch_protocol::conflict::{ConflictState, ConflictValueQuery, ConflictView};
+use polyarch_model::catalog::MemberStatus;
+use polyarch_model::client::{PeerView, Request, Response};
+use polyarch_model::conflict::{ConflictState, ConflictValueQuery, ConflictView};
 use tokio::task::JoinSet;
 
 use crate::address::NodeAddress;

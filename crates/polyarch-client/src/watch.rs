@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FusedStream, Stream};
-use polyarch_protocol::client::{Cursor, Refusal, Request, Response, WatchPage, WatchRequest, WriteEvent};
+use polyarch_model::client::{Cursor, Refusal, Request, Response, WatchPage, WatchRequest, WriteEvent};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use polyarch_crdt::SessionToken;
 use polyarch_gateway::Shutdown;
+use polyarch_model::client::{Refusal, Request, RequestV3, Response, ResponseV3};
 use polyarch_node::{Connector, LocalConnection, Login, PlacementName, Principal};
-use polyarch_protocol::client::{Refusal, Request, RequestV3, Response, ResponseV3};
 use serde::de::DeserializeOwned;
 
 use crate::logins::Logins;

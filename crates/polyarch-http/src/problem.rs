@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
+use polyarch_model::client::{Refusal, RefusalKind};
 use polyarch_node::AuthError;
-use polyarch_protocol::client::{Refusal, RefusalKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -8,6 +8,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use bytes::Bytes;
 use polyarch_crdt::append_encoded;
 use serde::de::{DeserializeOwned, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -18,11 +19,11 @@ use crate::limits::wire;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A [`crate::replication::peer::PeerMessage`].
+    /// A `PeerMessage`.
     Peer = b'P',
-    /// A [`crate::replication::peer::FeedGroup`].
+    /// A `FeedGroup`.
     Feed = b'F',
-    /// A [`crate::replication::peer::FeedGroup`], compressed.
+    /// A `FeedGroup`, compressed.
     CompressedFeed = b'Z',
     /// A [`crate::api::ClientRequest`].
     Request = b'Q',
@@ -46,7 +47,7 @@ pub enum Kind {
     RequestV3 = b'q',
     /// A response that only client protocol 3 has.
     ResponseV3 = b'a',
-    /// A [part](crate::parts) of a large message between members.
+    /// A part of a large message between members.
     Part = b'L',
     /// A [`crate::IncrementFetch`].
     IncrementFetch = b'I',
@@ -90,15 +91,23 @@ pub fn decode<T: DeserializeOwned>(kind: Kind, bytes: &[u8]) -> Result<T, CodecE
     }
 }
 
+/// Encodes a value that is part of a message, without a kind or a version.
+pub fn encode_unframed(value: &impl Serialize) -> Bytes {
+    let mut bytes = Vec::new();
+    polyarch_crdt::append_encoded(value, &mut bytes);
+    if bytes.len() > 1 << 20 {
+        bytes.shrink_to_fit();
+    }
+    bytes.into()
+}
+
 /// Reads the changes of a write. More than [`wire::CHANGES_MAX`] are rejected before they are read.
 pub(crate) fn changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::CHANGES_MAX, items: PhantomData })
 }
 
 /// Reads the changes, commands or replies of a large transaction, up to [`wire::LARGE_CHANGES_MAX`].
-pub(crate) fn many_changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
-    deserializer: D,
-) -> Result<Vec<T>, D::Error> {
+pub fn many_changes<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::LARGE_CHANGES_MAX, items: PhantomData })
 }
 
@@ -108,17 +117,17 @@ pub(crate) fn large_items<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deseri
 }
 
 /// Reads the addresses of a member. More than [`wire::ADDRESSES_MAX`] are rejected before they are read.
-pub(crate) fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+pub fn addresses<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::ADDRESSES_MAX, items: PhantomData })
 }
 
 /// Reads link states. More than [`wire::LINK_STATES_MAX`] are rejected before they are read.
-pub(crate) fn link_states<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+pub fn link_states<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::LINK_STATES_MAX, items: PhantomData })
 }
 
 /// Reads progress entries. More than [`wire::PROGRESS_MAX`] are rejected before they are read.
-pub(crate) fn progress<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+pub fn progress<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
     deserializer.deserialize_seq(AtMost { max: wire::PROGRESS_MAX, items: PhantomData })
 }
 
@@ -208,7 +217,11 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for AtMost<T> {
     }
 }
 
-pub(crate) fn body(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
+/// The bytes of a message after its kind and version.
+///
+/// # Errors
+/// When the bytes are of another kind or version.
+pub fn body(kind: Kind, bytes: &[u8]) -> Result<&[u8], CodecError> {
     match bytes {
         [k, VERSION, body @ ..] if *k == kind as u8 => Ok(body),
         [k, version, ..] if *k == kind as u8 => Err(CodecError::Version(*version)),

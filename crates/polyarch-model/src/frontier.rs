@@ -1,3 +1,5 @@
+//! The metadata of a node's state, and the application of a write set to it.
+
 use std::collections::BTreeMap;
 
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
@@ -114,7 +116,8 @@ impl Frontier {
 
     /// Like [`Frontier::apply`], but `keeps_lone_value` decides whether the ledger keeps each singly superseded
     /// sibling.
-    pub(crate) fn apply_with_quota(
+    #[doc(hidden)]
+    pub fn apply_with_quota(
         &mut self,
         records: &mut impl Records,
         write_set: &WriteSet,

@@ -83,7 +83,7 @@ impl RedisLimits {
     pub const MAX: Self =
         Self { value_bytes_max: 16 << 20, changes_max: polyarch_redis::RECORDS_MAX, write_set_bytes_max: 320 << 20 };
     /// The greatest limits until upgrade level 5. One change is left for a receipt.
-    pub(crate) const OF_0_4: Self =
+    pub const OF_0_4: Self =
         Self { value_bytes_max: 8 << 20, changes_max: wire::CHANGES_MAX - 1, write_set_bytes_max: 8 << 20 };
 
     /// The greatest limits, except for those that `limits` sets below their defaults.
@@ -97,7 +97,8 @@ impl RedisLimits {
         }
     }
 
-    pub(crate) fn within(self, other: Self) -> Self {
+    /// The lower of each limit.
+    pub fn within(self, other: Self) -> Self {
         Self {
             value_bytes_max: self.value_bytes_max.min(other.value_bytes_max),
             changes_max: self.changes_max.min(other.changes_max),

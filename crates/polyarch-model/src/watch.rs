@@ -14,9 +14,9 @@ use crate::api::Refusal;
 use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
 use crate::cluster::bases::BasedSet;
 use crate::cluster::catalog::{Catalog, KeyspaceKind};
+use crate::model::cluster_id::ClusterId;
 use crate::model::keyspace::{KeyspaceId, split_element};
 use crate::model::write_set::{Change, WriteSet};
-use crate::replication::peer::ClusterId;
 use crate::storage::{LogPosition, LogReadError, LogSource};
 
 /// Bytes of the log that one step reads. Keys and fields are not longer in an event than in the log.

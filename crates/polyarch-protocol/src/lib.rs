@@ -1,114 +1,48 @@
 //! The replication protocol of Polyarch, free of clocks, disks, sockets and threads.
 //!
 //! [`Replica`] is the state machine of one node, and [`Feed`] the sending side of a feed. Both take time, randomness
-//! and storage as arguments, so that a simulator runs the same code as a server. The rest of the crate defines the data
-//! that they exchange and store: write sets, peer and client messages, the system keyspace, and the storage traits.
+//! and storage as arguments, so that a simulator runs the same code as a server. The crate also defines the peer
+//! messages. The other data that they exchange and store is re-exported from [`polyarch_model`].
 //!
 //! **Architecture Invariant:** nothing in this crate reads a clock, a disk, a socket, a random
 //! source or a `HashMap` in iteration order.
 
-pub mod codec;
-pub mod compression;
-pub mod limits;
-pub mod storage;
-
 mod api;
 mod background_scan;
 mod cluster;
-mod frontier;
-mod ledger;
-mod log_search;
-mod model;
 mod replica;
 mod replication;
-mod scan;
 mod size_scan;
-mod text;
-mod watch;
 
-pub use api::admin;
-pub use api::certificates;
-pub use api::commit;
-pub use api::conflict;
-pub use api::conflict_rate;
-pub use api::disk;
-pub use api::edit;
-pub use api::event::{Event, LostEpoch};
+use polyarch_model::{frontier, ledger, model, scan};
+
 pub use api::forward::{Submission, Work};
-pub use api::health as condition;
-pub use api::history;
-pub use api::placements;
-pub use api::ranges;
-pub use api::redis;
-pub use api::redis_limit::RedisLimit;
-pub use api::rules;
-pub use api::users;
-pub use api::voter;
 pub use background_scan::{BackgroundScan, Scanned};
-pub use cluster::bases::{BasedSet, Bases};
-pub use cluster::catalog;
-pub use cluster::certification;
-pub use cluster::directory::Directory as PlacementDirectory;
-pub use cluster::level::{Feature, Level};
 pub use cluster::link_state::{Distances, LinkState, LinkStateUpdate, LinkStates};
-pub use cluster::ownership;
 pub use cluster::progress::{MemberProgress, Progress, ProgressUpdate};
-pub use cluster::schema;
-pub use cluster::topology::{Edge, ParseTopologyError, Topology, TopologyError};
-pub use frontier::{ApplySummary, ContestedField, Frontier, FrontierV1};
-pub use ledger::pending::{LedgerNotes, SettledCopy, SettledField, SettledFields};
-pub use ledger::review::Review;
-pub use ledger::{LedgerScope, OpenEntry, Settled, is_of_the_ledger, is_open_entry, open_entry, open_key};
-pub use limits::Limits;
-pub use limits::wire::{BUCKETS_COMPARED_MAX, DIGEST_BUCKETS};
-pub use log_search::LogSearch;
-pub use model::chain::{ChainHash, ChainHead, ChainHeads};
-pub use model::digest::{Digest, of_all_buckets};
-pub use model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix, sets_prefix, split_element};
-pub use model::write_set::{Change, Dependencies, Effect, WriteSet, WriteSetError};
-pub use model::{range, sequence};
+pub use polyarch_model::{
+    ApplySummary, BUCKETS_COMPARED_MAX, BasedSet, Bases, BucketKeys, BucketReader, BucketsWanted, ChainHash, ChainHead,
+    ChainHeads, Change, ContestedField, DIGEST_BUCKETS, Dependencies, DifferingKey, Digest, Edge, Effect, Event,
+    Feature, ForkedOrigin, Frontier, FrontierOutline, FrontierV1, HeldBy, IncrementError, IncrementFetch,
+    IncrementSource, KeyHash, KeyStep, KeysHeld, KeyspaceId, LedgerNotes, LedgerScope, Level, Limits, LogBatch,
+    LogMark, LogPosition, LogReadError, LogSearch, LogSource, LostEpoch, OpenEntry, ParseTopologyError, PeerDigest,
+    PlacementDirectory, RecordKey, Records, RedisLimit, ReserveUse, Resume, Review, ScanBudget, ScanPage, Settled,
+    SettledCopy, SettledField, SettledFields, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRecord,
+    SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep, Storage, StorageError, Topology, TopologyError,
+    WatchStep, Watcher, WriteSet, WriteSetError, admin, catalog, certificates, certification, client, client_key,
+    codec, commit, compress_part, compression, condition, conflict, conflict_rate, decompress_part, disk, edit,
+    element_key, elements_prefix, history, is_of_the_ledger, is_open_entry, key_change, limits, of_all_buckets,
+    one_line, open_entry, open_key, ownership, placements, plural, range, ranges, redis, rules, schema, sequence,
+    sets_prefix, split_element, storage, users, voter,
+};
 pub use replica::{
     CoordinationConfig, Durability, INDEX_BYTES_DEFAULT, Input, Now, Output, REMOVED_DIAL_INTERVAL_MS, Replica,
     ReplicaConfig, RequestTag, Timings, context_scope, size_limit_of,
 };
 pub use replication::LinkId;
 pub use replication::call;
-pub use replication::digest_diff::{
-    BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
-};
 pub use replication::feed::{Feed, FeedStep};
-pub use replication::increment::{IncrementError, IncrementFetch, IncrementSource};
 pub use replication::parts;
 pub use replication::peer;
 pub use replication::plan::{FeedTimings, LinkActions, LinkPlan, LinkPlanInput, LinkTimings};
 pub use replication::pubsub;
-pub use replication::snapshot::{
-    ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,
-    SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep,
-};
-pub use replication::snapshot_transfer::{SnapshotFetch, compress_part, decompress_part};
-pub use scan::{ScanBudget, ScanPage};
-pub use storage::{
-    LogBatch, LogMark, LogPosition, LogReadError, LogSource, Records, ReserveUse, Storage, StorageError,
-};
-pub use text::{one_line, plural};
-pub use watch::{KeyStep, WatchStep, Watcher, client_key, key_change};
-
-pub mod client {
-    //! The client protocol: requests and responses.
-    //!
-    //! A client's stream carries [`ClientRequest`]s one way and [`ClientResponse`]s the other.
-    //! Responses come in the order of the requests, and a read waits for the writes before it.
-
-    pub use crate::api::codecs::{ClientCodec, NodeCodec};
-    pub use crate::api::documents::{OpenConflict, PageRead, RecordRead};
-    pub use crate::api::state::{StateCursor, StatePage, StateProgress, StateRequest};
-    pub use crate::api::v3::{RequestV3, ResponseV3};
-    pub use crate::api::watch::{Cursor, KeyChange, Operation, WatchPage, WatchRequest, WriteEvent};
-    pub use crate::api::{
-        AlarmView, BucketPage, BucketScan, ClientRequest, ClientResponse, CountersView, EventView, Execution, FeedView,
-        FieldRulesView, KeyspaceView, PeerView, RecordOutline, RecordView, Refusal, RefusalKind, RefusalOutcome,
-        Request, RequestClass, Response, RetryAdvice, ScanRequest, SiblingOutline, SiblingView, StatusView, Supersede,
-        Verb, WriteChange, WriteRequest, Written,
-    };
-}

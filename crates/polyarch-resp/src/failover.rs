@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use polyarch_model::redis::DatabaseId;
 use polyarch_node::{Availability, Connector};
-use polyarch_protocol::redis::DatabaseId;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
-use polyarch_protocol::{Change, Dependencies, Effect, Frontier, RecordKey, Storage, WriteSet};
+use polyarch_model::{Change, Dependencies, Effect, Frontier, RecordKey, Storage, WriteSet};
 use polyarch_store::files::simulated::SplitMix64;
 use polyarch_store::state::{ScanBudget, ScanRange};
 use polyarch_store::{CheckpointConfig, DiskStore, StoreConfig};

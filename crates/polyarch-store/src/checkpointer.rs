@@ -26,7 +26,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
-use polyarch_protocol::{Frontier, LogPosition, RecordKey};
+use polyarch_model::{Frontier, LogPosition, RecordKey};
 
 use crate::files::{Files, is_full};
 use crate::ledger::SortedRuns;

@@ -14,7 +14,7 @@
 use std::io;
 use std::path::Path;
 
-use polyarch_protocol::{LogPosition, one_line};
+use polyarch_model::{LogPosition, one_line};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Record};
-use polyarch_protocol::{
+use polyarch_model::{
     Frontier, LogMark, LogPosition, LogReadError, LogSource, RecordKey, StorageError, WriteSet, WriteSetError,
     open_entry, open_key, plural,
 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use polyarch_crdt::{AppliedSet, Dot};
-use polyarch_protocol::{Frontier, LogPosition};
+use polyarch_model::{Frontier, LogPosition};
 
 /// The pins of one store.
 #[derive(Clone, Default)]

@@ -21,7 +21,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record, seeded_bug};
-use polyarch_protocol::{
+use polyarch_model::{
     Bases, ChainHeads, Frontier, KeyspaceId, LedgerNotes, LogPosition, RecordKey, Records, ReserveUse, Storage,
     StorageError,
 };

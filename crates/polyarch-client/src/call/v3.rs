@@ -3,8 +3,8 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use polyarch_protocol::client::{ClientRequest, Refusal, RequestV3, ResponseV3};
-use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
+use polyarch_model::client::{ClientRequest, Refusal, RequestV3, ResponseV3};
+use polyarch_model::limits::wire::FRAME_BYTES_MAX;
 
 use super::Course;
 use crate::client::Client;

@@ -5,7 +5,7 @@ use polyarch_client::{
     Action, ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictView, CountersView, Dot,
     Error, Hlc, MemberStatus, PeerView, Refusal, ReviewAction, SealedContext, StatusView, Supersede, Topology,
 };
-use polyarch_protocol::client::{Request, Response};
+use polyarch_model::client::{Request, Response};
 
 use crate::support::{Cluster, Node, Stream, dot, in_time, record, seen, token, written};
 

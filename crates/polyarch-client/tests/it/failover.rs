@@ -225,8 +225,8 @@ async fn a_request_for_one_node_goes_to_that_node() {
     let call = tokio::spawn(async move { client.cut_link(&second, 1).await });
     let mut stream = cluster.nodes[1].accept().await;
     let request = stream.next().await;
-    assert_eq!(request.request, polyarch_protocol::client::Request::CutLink { server_id: 1 });
-    stream.answer(&request, Ok(polyarch_protocol::client::Response::Done)).await;
+    assert_eq!(request.request, polyarch_model::client::Request::CutLink { server_id: 1 });
+    stream.answer(&request, Ok(polyarch_model::client::Response::Done)).await;
     in_time(call).await.unwrap().unwrap();
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use polyarch_client::{Client, Error, KeyspaceKind, Refusal, Supersede};
-use polyarch_protocol::client::{Request, Response};
+use polyarch_model::client::{Request, Response};
 use tokio::time::Instant;
 
 use crate::support::{Cluster, dot, in_time, record, seen, token, view, written};

@@ -13,8 +13,8 @@ use polyarch_client::{
     Builder, Client, Dot, Hlc, NodeAddress, Origin, Profile, Refusal, SealedContext, SiblingView, Written,
 };
 use polyarch_crdt::SessionToken;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, RecordView, Request, Response};
-use polyarch_protocol::limits::wire::FRAME_BYTES_MAX;
+use polyarch_model::client::{ClientRequest, ClientResponse, RecordView, Request, Response};
+use polyarch_model::limits::wire::FRAME_BYTES_MAX;
 use polyarch_transport::certs::{self, CertificateOptions};
 use polyarch_transport::{CloseCode, Connection, Credentials, Endpoint, FrameReader, FrameWriter, TransportConfig};
 use tokio::time::timeout;

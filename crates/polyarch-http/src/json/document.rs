@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use polyarch_crdt::document;
-use polyarch_protocol::client::{OpenConflict, RecordRead, SiblingView};
+use polyarch_model::client::{OpenConflict, RecordRead, SiblingView};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;

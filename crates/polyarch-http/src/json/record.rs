@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_protocol::catalog::FieldRule;
-use polyarch_protocol::client::{FieldRulesView, SiblingView};
-use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
+use polyarch_model::catalog::FieldRule;
+use polyarch_model::client::{FieldRulesView, SiblingView};
+use polyarch_model::edit::{ExplainedField, FieldOutcome};
 use serde::Serialize;
 use utoipa::ToSchema;
 

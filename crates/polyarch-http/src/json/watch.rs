@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
-use polyarch_protocol::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
+use polyarch_model::client::{Cursor, KeyChange, Operation, StateCursor, WriteEvent};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt as _};
-use polyarch_protocol::client::{Refusal, Request, WatchRequest};
+use polyarch_model::client::{Refusal, Request, WatchRequest};
 use utoipa::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;

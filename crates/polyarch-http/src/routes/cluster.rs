@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use polyarch_protocol::Edge;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{MemberChange, MemberStatus};
-use polyarch_protocol::client::{AlarmView, EventView, Request, StatusView};
-use polyarch_protocol::voter::CertificationView;
+use polyarch_model::Edge;
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::{MemberChange, MemberStatus};
+use polyarch_model::client::{AlarmView, EventView, Request, StatusView};
+use polyarch_model::voter::CertificationView;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

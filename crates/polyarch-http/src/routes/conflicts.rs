@@ -9,14 +9,14 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use polyarch_crdt::document::FieldEdit;
 use polyarch_crdt::{Dot, FieldPath, Hlc};
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{Refusal, Request, Response, Supersede};
-use polyarch_protocol::conflict::{
+use polyarch_model::catalog::KeyspaceKind;
+use polyarch_model::client::{Refusal, Request, Response, Supersede};
+use polyarch_model::conflict::{
     ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValueQuery, ConflictView, NewestConflicts,
     ReviewAction, ReviewRequest,
 };
-use polyarch_protocol::edit::Action;
-use polyarch_protocol::users::Access;
+use polyarch_model::edit::Action;
+use polyarch_model::users::Access;
 use polyarch_redis::Component;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

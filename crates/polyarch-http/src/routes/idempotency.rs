@@ -2,8 +2,8 @@
 
 use std::num::NonZeroU32;
 
-use polyarch_protocol::client::Refusal;
-use polyarch_protocol::commit::Idempotency;
+use polyarch_model::client::Refusal;
+use polyarch_model::commit::Idempotency;
 
 use crate::call::{Call, invalid, parse};
 use crate::openapi::{DECIDING_MEMBER, FIRST_ATTEMPT, IDEMPOTENCY};

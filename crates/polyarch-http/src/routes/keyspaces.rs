@@ -1,11 +1,11 @@
 //! Keyspaces and their ids.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::KeyspaceKind;
-use polyarch_protocol::client::{KeyspaceView, Refusal, Request, Response};
-use polyarch_protocol::ranges::IdRequest;
-use polyarch_protocol::redis::DatabaseId;
-use polyarch_protocol::sequence::Sequence;
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::KeyspaceKind;
+use polyarch_model::client::{KeyspaceView, Refusal, Request, Response};
+use polyarch_model::ranges::IdRequest;
+use polyarch_model::redis::DatabaseId;
+use polyarch_model::sequence::Sequence;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

@@ -25,8 +25,8 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::{Request, Response};
+use polyarch_model::admin::Command;
+use polyarch_model::client::{Request, Response};
 use serde::Serialize;
 use utoipa::openapi::{KnownFormat, ObjectBuilder, OpenApi, RefOr, Schema, SchemaFormat, Type};
 use utoipa::{OpenApi as _, PartialSchema, ToSchema};
@@ -48,7 +48,7 @@ type Reply = Result<axum::response::Response, Problem>;
 macro_rules! fetch {
     ($call:expr, $request:expr, $variant:ident) => {
         match $call.send($request).await? {
-            polyarch_protocol::client::Response::$variant(content) => content,
+            polyarch_model::client::Response::$variant(content) => content,
             _ => return Err($crate::problem::Problem::unexpected()),
         }
     };
@@ -102,7 +102,7 @@ struct Written {
 }
 
 impl Written {
-    fn of(written: &polyarch_protocol::client::Written, unresolved: Vec<Unresolved>) -> Self {
+    fn of(written: &polyarch_model::client::Written, unresolved: Vec<Unresolved>) -> Self {
         Self { gtid: written.dot.map(|dot| dot.to_string()), hlc: written.hlc.map(|hlc| hlc.to_string()), unresolved }
     }
 }

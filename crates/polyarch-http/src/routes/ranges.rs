@@ -1,8 +1,8 @@
 //! The owners of key ranges.
 
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::client::Request;
-use polyarch_protocol::range::{KeyOrder, KeyRange, RoutingPolicy};
+use polyarch_model::admin::Command;
+use polyarch_model::client::Request;
+use polyarch_model::range::{KeyOrder, KeyRange, RoutingPolicy};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

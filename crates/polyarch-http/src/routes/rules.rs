@@ -1,10 +1,10 @@
 //! Merge rules in Lua, and the assignment of rules to the fields of keyspaces.
 
 use bytes::Bytes;
-use polyarch_protocol::admin::Command;
-use polyarch_protocol::catalog::{FieldRule, FieldRules, RuleDefinition};
-use polyarch_protocol::client::{Request, RequestV3, Response, ResponseV3};
-use polyarch_protocol::rules::{RuleQuery, RuleReport, StoredRuleView};
+use polyarch_model::admin::Command;
+use polyarch_model::catalog::{FieldRule, FieldRules, RuleDefinition};
+use polyarch_model::client::{Request, RequestV3, Response, ResponseV3};
+use polyarch_model::rules::{RuleQuery, RuleReport, StoredRuleView};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;

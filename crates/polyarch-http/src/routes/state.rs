@@ -5,7 +5,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use polyarch_protocol::client::{RequestV3, ResponseV3, StateCursor, StateProgress, StateRequest};
+use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StateProgress, StateRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -3,8 +3,8 @@
 //! Such a write skips the fields that equal its read, so writing back a conflicting value resolves nothing.
 
 use bytes::Bytes;
-use polyarch_protocol::client::{Request, Supersede, Written};
-use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
+use polyarch_model::client::{Request, Supersede, Written};
+use polyarch_model::conflict::{ReviewAction, ReviewRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 

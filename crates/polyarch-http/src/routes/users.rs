@@ -1,7 +1,7 @@
 //! Users, their grants and their credentials.
 
-use polyarch_protocol::client::{Refusal, Request};
-use polyarch_protocol::users::{Access, Grant, Role, TokenView, UserChange, UserView};
+use polyarch_model::client::{Refusal, Request};
+use polyarch_model::users::{Access, Grant, Role, TokenView, UserChange, UserView};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

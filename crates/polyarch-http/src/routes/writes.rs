@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
 use polyarch_crdt::document::FieldEdit;
-use polyarch_protocol::client::{Request, Supersede};
-use polyarch_protocol::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
-use polyarch_protocol::edit::{Action, Edit, EditRequest};
+use polyarch_model::client::{Request, Supersede};
+use polyarch_model::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
+use polyarch_model::edit::{Action, Edit, EditRequest};
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

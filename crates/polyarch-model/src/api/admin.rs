@@ -11,7 +11,6 @@ use crate::cluster::catalog::{FieldRule, KeyspaceKind, MemberStatus, RuleDefinit
 use crate::codec;
 use crate::model::range::{KeyRange, RoutingPolicy};
 use crate::model::sequence::Sequence;
-use crate::replication::call::MemberReport;
 
 /// An administrator's command. A keyspace is given by its name, or by its id as text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -250,6 +249,29 @@ pub struct BarrierView {
     pub token: Bytes,
 }
 
+/// A member's state in a membership barrier.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MemberReport {
+    /// The member.
+    pub server_id: u32,
+    /// The write sets that it has on disk, without those of its base.
+    pub applied: AppliedSet,
+    /// The digest of its records, or of those of the requested keyspace.
+    pub digest: u128,
+    /// Whether it rejects all client writes, or those to the requested keyspace.
+    pub is_quiesced: bool,
+    /// Its wall clock, in Unix milliseconds.
+    pub clock_ms: u64,
+}
+
+impl MemberReport {
+    #[doc(hidden)]
+    pub fn new(server_id: u32, applied: AppliedSet, digest: u128, is_quiesced: bool, clock_ms: u64) -> Self {
+        Self { server_id, applied, digest, is_quiesced, clock_ms }
+    }
+}
+
 /// A node's part in the coordination of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -296,6 +318,13 @@ pub struct QuiesceView {
     pub keyspace: Option<String>,
     /// The time limit, in Unix milliseconds.
     pub until_ms: u64,
+}
+
+impl QuiesceView {
+    #[doc(hidden)]
+    pub fn new(gtid: Dot, keyspace: Option<String>, until_ms: u64) -> Self {
+        Self { gtid, keyspace, until_ms }
+    }
 }
 
 /// Totals since the process started.

@@ -57,7 +57,9 @@ impl From<Vec<Edit>> for Commit {
 
 impl Commit {
     /// Whether the commit can only remove data.
-    pub(crate) fn only_deletes(&self) -> bool {
+    #[doc(hidden)]
+    #[inline]
+    pub fn only_deletes(&self) -> bool {
         self.expiries.is_empty() && self.edits.iter().all(Edit::only_deletes)
     }
 

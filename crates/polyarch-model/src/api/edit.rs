@@ -32,7 +32,8 @@ pub struct Edit {
 
 impl Edit {
     /// Whether the edit can only remove data.
-    pub(crate) fn only_deletes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn only_deletes(&self) -> bool {
         matches!(self.action, Action::Delete | Action::Remove(_))
     }
 }
@@ -60,7 +61,8 @@ pub enum Action {
 
 impl Action {
     /// The action's name in error messages.
-    pub(crate) fn name(&self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Put(_) => "a put",
             Self::Delete => "a delete",
@@ -72,7 +74,8 @@ impl Action {
     }
 
     /// A lower bound on the number of changes, known before any read.
-    pub(crate) fn changes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn changes(&self) -> usize {
         match self {
             Self::Add(elements) | Self::Remove(elements) => elements.len(),
             Self::SetFields(edits) => edits.len(),
@@ -81,7 +84,8 @@ impl Action {
     }
 
     /// The size of the action's largest value, in bytes.
-    pub(crate) fn value_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn value_bytes(&self) -> usize {
         match self {
             Self::Put(value) | Self::Patch(value) => value.len(),
             Self::SetFields(edits) => {

@@ -175,7 +175,7 @@ pub enum Event {
         key: String,
     },
     /// Alarm: of the writes of a keyspace within a minute more are in conflict than may be
-    /// ([`ReplicaConfig::conflicts_per_million_max`](crate::ReplicaConfig::conflicts_per_million_max)).
+    /// (`ReplicaConfig::conflicts_per_million_max`).
     ConflictRate {
         /// What requests call the keyspace.
         keyspace: String,
@@ -538,7 +538,7 @@ pub struct LostEpoch {
 }
 
 /// The failure of a snapshot that is an alarm.
-pub(crate) const SNAPSHOT_FAILURES_ALARM: u32 = 6;
+pub const SNAPSHOT_FAILURES_ALARM: u32 = 6;
 
 impl Event {
     /// What it is called, for ever: scripts go by it, and each alarm has a section of this name in

@@ -1,8 +1,7 @@
 //! The client API: requests, responses, errors and events.
 
-pub(crate) mod adapter;
+pub mod adapter;
 pub mod admin;
-pub(crate) mod batch;
 pub mod certificates;
 mod class;
 pub(crate) mod codecs;
@@ -12,21 +11,20 @@ pub mod conflict_rate;
 pub mod disk;
 pub(crate) mod documents;
 pub mod edit;
-pub(crate) mod event;
+pub mod event;
 mod event_text;
-pub(crate) mod forward;
 pub mod health;
 pub mod history;
 pub mod placements;
 pub mod ranges;
 pub mod redis;
-pub(crate) mod redis_limit;
+pub mod redis_limit;
 mod refusal;
 pub mod rules;
 pub(crate) mod state;
 mod status;
 pub mod users;
-pub(crate) mod v3;
+pub mod v3;
 pub mod voter;
 pub(crate) mod watch;
 

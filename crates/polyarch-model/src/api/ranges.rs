@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::api::commit::WriteConcern;
+use crate::cluster::ownership::Ownership;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::range::{KeyOrder, KeyRange, Owner, RoutingPolicy};
 
@@ -27,6 +28,11 @@ pub struct RangesView {
 }
 
 impl RangesView {
+    #[doc(hidden)]
+    pub fn new(keyspace: KeyspaceId, ownership: &Ownership, counts: RoutingCounts) -> Self {
+        Self { keyspace, order: ownership.order(), policy: ownership.policy(), ranges: ownership.ranges(), counts }
+    }
+
     /// The owner of a key.
     pub fn owner(&self, key: &[u8]) -> Owner {
         let is_at_or_before = |range: &KeyRange| range.order.with_position(key, |at| *range.start <= *at);

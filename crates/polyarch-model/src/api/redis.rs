@@ -80,6 +80,7 @@ impl DatabaseId {
     }
 
     /// The name of the keyspace.
+    #[inline]
     pub fn keyspace(self) -> &'static str {
         KEYSPACES[usize::from(self.0)]
     }
@@ -132,8 +133,10 @@ pub struct Commands {
     form: Form,
     may_be_large: bool,
     /// How often the leader has discarded a run to build an index.
-    pub(crate) postponements: u8,
-    pub(crate) has_fallback: bool,
+    #[doc(hidden)]
+    pub postponements: u8,
+    #[doc(hidden)]
+    pub has_fallback: bool,
 }
 
 /// The form in which [`Commands`] are sent and their replies return.
@@ -201,6 +204,11 @@ impl Replies {
         Self { replies, values: Vec::new(), is_aborted: false, written }
     }
 
+    #[doc(hidden)]
+    pub fn with_aborted(self, is_aborted: bool) -> Self {
+        Self { is_aborted, ..self }
+    }
+
     pub(super) fn of_values(values: Vec<Value>, written: Written) -> Self {
         Self { values, ..Self::new(Vec::new(), written) }
     }
@@ -261,7 +269,8 @@ impl Commands {
         Self { has_fallback: true, ..self.clone() }
     }
 
-    pub(crate) fn may_be_large(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_large(&self) -> bool {
         self.may_be_large
     }
 
@@ -306,7 +315,8 @@ impl Commands {
     }
 
     /// Whether the request writes, and each of its writing commands can only remove data.
-    pub(crate) fn only_deletes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn only_deletes(&self) -> bool {
         let adds_nothing = |invocation: &Invocation| !invocation.writes() || DELETING.contains(&invocation.spec().name);
         self.has(Flag::Write) && self.invocations.iter().all(|(_, invocation)| adds_nothing(invocation))
     }
@@ -317,6 +327,7 @@ impl Commands {
     }
 
     /// Whether any command is a write that at most one of several competing clients should win.
+    #[inline]
     pub fn is_conditional(&self) -> bool {
         self.has(Flag::Conditional)
     }
@@ -406,7 +417,8 @@ impl Commands {
     }
 
     /// Gives the request a [typed](Self::typed) form for owners of release 0.3, if that release has all its commands.
-    pub(crate) fn translate(&mut self, now_ms: u64) {
+    #[doc(hidden)]
+    pub fn translate(&mut self, now_ms: u64) {
         let translate = |(database, invocation): &(DatabaseId, Invocation)| {
             to_typed(invocation, now_ms).map(|(command, shape)| ((*database, command), shape))
         };
@@ -419,7 +431,8 @@ impl Commands {
     }
 
     /// Like [`Commands::replies`], from the replies of the owner to which the request was forwarded.
-    pub(crate) fn forwarded_replies(&self, replies: Vec<Reply>, written: Written) -> Replies {
+    #[doc(hidden)]
+    pub fn forwarded_replies(&self, replies: Vec<Reply>, written: Written) -> Replies {
         match &self.form {
             Form::Invocations => Replies::new(replies, written).with_decoded_values(),
             Form::Typed => Replies::new(replies, written),
@@ -454,7 +467,8 @@ impl ReplyBytes {
         if self.bytes > self.max { Err(Refusal::ReplyTooLong { max: self.max as u64 }) } else { Ok(()) }
     }
 
-    pub(crate) fn total_mut(&mut self) -> &mut usize {
+    /// The bytes counted so far.
+    pub fn total_mut(&mut self) -> &mut usize {
         &mut self.bytes
     }
 }

@@ -16,7 +16,7 @@ use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StatePage, StateRequest};
-use crate::api::{ClientRequest, ClientResponse, Request, Response, Written, forward};
+use crate::api::{ClientRequest, ClientResponse, Request, Response, Written};
 use crate::codec::{self, CodecError, Kind};
 
 /// A request of client protocol 3.
@@ -205,7 +205,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
-            EncodedResponse::Values { values: values.iter().map(forward::encode).collect(), is_aborted, written }
+            EncodedResponse::Values { values: values.iter().map(codec::encode_unframed).collect(), is_aborted, written }
         }
         ResponseV3::Frozen(Response::Coordination(mut view)) => {
             let eviction = take(&mut view.eviction);

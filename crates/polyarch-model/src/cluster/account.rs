@@ -54,7 +54,7 @@ impl AccountHistory {
     }
 
     /// The history after the write set `dot` has replaced the account.
-    pub(crate) fn changed(&self, account: Account, dot: Dot) -> Self {
+    pub fn changed(&self, account: Account, dot: Dot) -> Self {
         let revoked = self.account.grants.iter().filter(|grant| !account.grants.contains(grant));
         let mut withdrawals = self.withdrawals.clone();
         withdrawals.extend(revoked.map(|grant| (dot, Withdrawn::Grant(grant.clone()))));

@@ -85,7 +85,7 @@ impl BasedSet {
     }
 
     /// Whether this is `applied`, relative to the base that `applied` uses.
-    pub(crate) fn is_of(&self, applied: &AppliedSet) -> bool {
+    pub fn is_of(&self, applied: &AppliedSet) -> bool {
         self.base == applied.base().map(|base| base.name()) && self.rest.is_rest_of(applied)
     }
 

@@ -32,7 +32,7 @@ impl VoterSet {
     }
 
     /// Whether both have the same single node, so that there is only one Raft log.
-    pub(crate) fn shares_sole_node(&self, other: &Self) -> bool {
+    pub fn shares_sole_node(&self, other: &Self) -> bool {
         self.nodes().len() == 1 && self.nodes() == other.nodes()
     }
 }
@@ -76,7 +76,7 @@ impl Certification {
     }
 
     /// The write set of [`Certification::leader`].
-    pub(crate) fn leader_dot(&self) -> Option<Dot> {
+    pub fn leader_dot(&self) -> Option<Dot> {
         self.leader.as_ref().map(|(dot, _)| *dot)
     }
 
@@ -84,7 +84,7 @@ impl Certification {
     ///
     /// A leader's record supersedes only those of its own Raft history. The records of two histories remain siblings until
     /// a new group starts, so every member that has both finds this, also after a restart or a snapshot.
-    pub(crate) fn diverged_voters(&self) -> Option<&BTreeSet<u32>> {
+    pub fn diverged_voters(&self) -> Option<&BTreeSet<u32>> {
         self.diverged.as_ref()
     }
 
@@ -111,17 +111,19 @@ impl Certification {
     }
 
     /// Whether only a certified Redis database may have this name. That begins with its conversion, and outlasts a drop.
+    #[inline]
     pub fn is_reserved(&self, name: &str) -> bool {
         self.reserved.contains(name)
     }
 
     /// Whether a keyspace is being replaced with a certified copy, or is that copy.
+    #[inline]
     pub fn is_converting(&self, keyspace: KeyspaceId) -> bool {
         self.converting.contains(&keyspace)
     }
 
     /// Whether a Redis database is certified or being converted.
-    pub(crate) fn has_databases(&self) -> bool {
+    pub fn has_databases(&self) -> bool {
         !self.reserved.is_empty() || self.databases().next().is_some()
     }
 
@@ -155,7 +157,7 @@ pub fn leader_key() -> Bytes {
 }
 
 /// Follows the name of a database in the name of its unfinished copy.
-pub(crate) const COPY_SUFFIX: &str = ".certifying";
+pub const COPY_SUFFIX: &str = ".certifying";
 
 /// The key of the record that reserves a name for a certified Redis database.
 pub fn reservation_key(name: &str) -> Bytes {

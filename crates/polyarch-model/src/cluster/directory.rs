@@ -38,11 +38,12 @@ impl Directory {
     }
 
     /// Whether a member holds a placement from which it is not drained.
-    pub(crate) fn needs(&self, server_id: u32) -> bool {
+    pub fn needs(&self, server_id: u32) -> bool {
         self.placements.values().any(|holders| holders.get(&server_id).is_some_and(|status| !status.has_left()))
     }
 
-    pub(crate) fn records(&self) -> usize {
+    /// The number of holders, summed over all placements.
+    pub fn records(&self) -> usize {
         self.placements.values().map(BTreeMap::len).sum()
     }
 
@@ -58,12 +59,13 @@ impl Directory {
     }
 }
 
-pub(crate) fn holder_key(placement: &str, server_id: u32) -> Bytes {
+/// The key of the system record that advertises a holder of a placement.
+pub fn holder_key(placement: &str, server_id: u32) -> Bytes {
     format!("{KEY_PREFIX}{placement}/{server_id:010}").into()
 }
 
 /// Placements are named as clusters are.
-pub(crate) fn is_placement_name(name: &str) -> bool {
+pub fn is_placement_name(name: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     name.len() <= 63 && name.starts_with(is_alphanumeric) && name.chars().all(|c| is_alphanumeric(c) || c == '-')
 }

@@ -44,7 +44,7 @@ pub fn order_key(id: KeyspaceId) -> Bytes {
 }
 
 /// The key of the hash of a keyspace's assignments.
-pub(crate) fn assignment_key(id: KeyspaceId) -> Bytes {
+pub fn assignment_key(id: KeyspaceId) -> Bytes {
     format!("range-assignment/{id}").into()
 }
 
@@ -60,8 +60,9 @@ pub fn sequence_key(id: KeyspaceId) -> Bytes {
 
 /// One boundary for as long as the same records keep it in force. An owner confirms each tenure with a barrier.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Tenure {
-    pub(crate) keyspace: KeyspaceId,
+pub struct Tenure {
+    /// The keyspace of the boundary.
+    pub keyspace: KeyspaceId,
     start: Bytes,
     boundary: Dot,
     order: Option<Dot>,
@@ -69,7 +70,7 @@ pub(crate) struct Tenure {
 
 impl Tenure {
     /// The write sets that establish it.
-    pub(crate) fn dots(&self) -> impl Iterator<Item = Dot> + use<> {
+    pub fn dots(&self) -> impl Iterator<Item = Dot> + use<> {
         self.order.into_iter().chain([self.boundary])
     }
 }
@@ -88,7 +89,8 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    pub(crate) fn new(keyspace: KeyspaceId) -> Self {
+    /// The ownership of a keyspace without ranges.
+    pub fn new(keyspace: KeyspaceId) -> Self {
         Self {
             keyspace,
             order: None,
@@ -126,20 +128,22 @@ impl Ownership {
     }
 
     /// The owner from each boundary on.
-    pub(crate) fn owners(&self) -> BTreeMap<Bytes, Owner> {
+    pub fn owners(&self) -> BTreeMap<Bytes, Owner> {
         self.boundaries.iter().map(|(start, (_, owner))| (start.clone(), *owner)).collect()
     }
 
-    pub(crate) fn assignment(&self) -> [u8; 16] {
+    /// The hash of all changes of the boundaries, except handovers by the present owner.
+    pub fn assignment(&self) -> [u8; 16] {
         self.assignment
     }
 
-    pub(crate) fn losers(&self) -> &BTreeMap<Bytes, Dot> {
+    /// The settings that lost against a concurrent one, by the key of their record.
+    pub fn losers(&self) -> &BTreeMap<Bytes, Dot> {
         &self.losers
     }
 
     /// The boundary that a key belongs to, if any.
-    pub(crate) fn tenure_of(&self, key: &[u8]) -> Option<(Tenure, Owner)> {
+    pub fn tenure_of(&self, key: &[u8]) -> Option<(Tenure, Owner)> {
         self.order().unwrap_or(KeyOrder::Bytes).with_position(key, |position| self.tenure_at(position))
     }
 
@@ -149,13 +153,14 @@ impl Ownership {
     }
 
     /// The boundaries that the keys of a range belong to.
-    pub(crate) fn tenures_in(&self, range: &KeyRange) -> Vec<(Tenure, Owner)> {
+    pub fn tenures_in(&self, range: &KeyRange) -> Vec<(Tenure, Owner)> {
         let is_inside = |start: &Bytes| *start > range.start && range.end.as_ref().is_none_or(|end| start < end);
         let inner = self.boundaries.iter().filter(|(start, _)| is_inside(start)).map(|boundary| self.tenure(boundary));
         self.tenure_at(&range.start).into_iter().chain(inner).collect()
     }
 
-    pub(crate) fn tenures(&self) -> impl Iterator<Item = (Tenure, Owner)> {
+    /// Every boundary, in order, with its owner.
+    pub fn tenures(&self) -> impl Iterator<Item = (Tenure, Owner)> {
         self.boundaries.iter().map(|boundary| self.tenure(boundary))
     }
 

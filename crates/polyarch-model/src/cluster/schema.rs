@@ -41,6 +41,7 @@ impl Schema {
     }
 
     /// Whether every member supports a feature.
+    #[inline]
     pub fn supports(&self, feature: Feature) -> bool {
         self.level >= feature.level()
     }
@@ -60,11 +61,13 @@ impl Schema {
         self.dropped.keys().copied()
     }
 
-    pub(crate) fn dropped_creations(&self) -> &BTreeMap<Dot, String> {
+    /// The write sets that created or redefined a keyspace concurrently with its drop.
+    pub fn dropped_creations(&self) -> &BTreeMap<Dot, String> {
         &self.dropped_creations
     }
 
-    pub(crate) fn renamed_creations(&self) -> &BTreeMap<Dot, (KeyspaceId, String)> {
+    /// The write sets that created a keyspace concurrently with its renaming.
+    pub fn renamed_creations(&self) -> &BTreeMap<Dot, (KeyspaceId, String)> {
         &self.renamed_creations
     }
 

@@ -1,7 +1,7 @@
 //! Topologies: the configured links between members.
 //!
 //! A topology is a pure function from the reachable members to the links between them. It does not route data: the link
-//! that feeds each origin follows from the links that are up ([`crate::Distances`]), whichever topology planned them.
+//! that feeds each origin follows from the links that are up, whichever topology planned them.
 //! Every topology, and every transition between two topologies, therefore uses the same feed logic.
 
 use std::collections::BTreeSet;
@@ -100,7 +100,7 @@ impl Topology {
     ///
     /// # Examples
     /// ```
-    /// use polyarch_protocol::{Edge, Topology};
+    /// use polyarch_model::{Edge, Topology};
     ///
     /// let edges = Topology::Ring.edges(&[1, 2, 5].into());
     /// assert_eq!(edges, [Edge::new(1, 2), Edge::new(2, 5), Edge::new(5, 1)].into());
@@ -155,7 +155,8 @@ impl Topology {
 
     /// The order in which `me` dials unreachable members. Members that are more likely to become its planned neighbours
     /// come first, so that fewer links have to be dropped later.
-    pub(crate) fn preference(&self, me: u32, members: &BTreeSet<u32>) -> Vec<u32> {
+    #[doc(hidden)]
+    pub fn preference(&self, me: u32, members: &BTreeSet<u32>) -> Vec<u32> {
         let others = || members.iter().copied().filter(|id| *id != me);
         match self {
             Self::Ring => {
@@ -274,7 +275,7 @@ fn validate_edges(edges: &[(u32, u32)], members: &BTreeSet<u32>) -> Result<(), T
 }
 
 /// The servers that are reachable from `from` over these links, including `from`.
-pub(crate) fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
+pub fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
     let mut parts = Parts::default();
     edges.iter().for_each(|edge| _ = parts.join(*edge));
     let part = parts.part_of(from);
@@ -284,13 +285,13 @@ pub(crate) fn component(from: u32, edges: &BTreeSet<Edge>) -> BTreeSet<u32> {
 
 /// The connected components of a graph to which links are added (a union-find forest).
 #[derive(Debug, Default)]
-pub(crate) struct Parts {
+pub struct Parts {
     parents: std::collections::BTreeMap<u32, u32>,
 }
 
 impl Parts {
     /// Adds a link. Returns whether it joined two components.
-    pub(crate) fn join(&mut self, edge: Edge) -> bool {
+    pub fn join(&mut self, edge: Edge) -> bool {
         let [one, two] = edge.ends().map(|id| self.part_of(id));
         if one != two {
             self.parents.insert(two, one);
@@ -299,7 +300,7 @@ impl Parts {
     }
 
     /// The representative of the component that contains `id`.
-    pub(crate) fn part_of(&mut self, id: u32) -> u32 {
+    pub fn part_of(&mut self, id: u32) -> u32 {
         let mut root = id;
         while let Some(parent) = self.parents.get(&root) {
             root = *parent;

@@ -101,7 +101,7 @@ impl Users {
     }
 
     /// The history of a user's account, which is empty if there is no such user.
-    pub(crate) fn history(&self, name: &str) -> AccountHistory {
+    pub fn history(&self, name: &str) -> AccountHistory {
         self.histories.get(name).cloned().unwrap_or_default()
     }
 
@@ -177,13 +177,14 @@ impl Token {
         self.hash[..6].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    pub(crate) fn key(&self, name: &str) -> Bytes {
+    /// The key of the token's record, for the user with this name.
+    pub fn key(&self, name: &str) -> Bytes {
         format!("user/{name}/token/{}", self.id()).into()
     }
 }
 
 /// Whether a user can have this name. The rule is that of client certificates.
-pub(crate) fn is_user_name(name: &str) -> bool {
+pub fn is_user_name(name: &str) -> bool {
     let is_alphanumeric = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
     let is_allowed = |c: char| is_alphanumeric(c) || matches!(c, '.' | '_' | '-');
     name.len() <= 63 && name.starts_with(is_alphanumeric) && name.chars().all(is_allowed) && name != ANONYMOUS

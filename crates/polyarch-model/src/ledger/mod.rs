@@ -28,7 +28,7 @@
 
 pub(crate) mod pending;
 pub(crate) mod recent_values;
-pub(crate) mod review;
+pub mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -255,7 +255,7 @@ pub(crate) fn is_element(key: &RecordKey, value: &[u8]) -> bool {
 }
 
 /// Whether concurrent values of a changed field can differ. Those of Redis type markers and set members cannot.
-pub(crate) fn can_differ(change: &Change) -> bool {
+pub fn can_differ(change: &Change) -> bool {
     match change.keyspace.is_redis() {
         true => change.field.as_str().is_empty() && !Place::is_member(&change.key),
         false => change.field.is_of_the_application(),

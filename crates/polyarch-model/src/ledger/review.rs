@@ -44,7 +44,7 @@ impl Review {
     }
 
     /// The change that identifies the client that resolves a record's conflicts. `key` is the record's [`Review::key`].
-    pub(crate) fn settled_by(reviewer: &str, key: &RecordKey) -> Change {
+    pub fn settled_by(reviewer: &str, key: &RecordKey) -> Change {
         let (keyspace, key, field) = (key.keyspace(), key.key_bytes(), reviewer.into());
         Change { keyspace, key, field, supersedes: Vec::new(), effect: Effect::Delete }
     }

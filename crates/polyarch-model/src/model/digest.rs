@@ -78,7 +78,7 @@ impl Digest {
 }
 
 /// What a record adds to its bucket.
-pub(crate) fn record_hash(key: &RecordKey, record: &Record) -> u128 {
+pub fn record_hash(key: &RecordKey, record: &Record) -> u128 {
     let siblings = record.fields().iter().flat_map(|field| field.siblings().iter().map(move |s| (field.path(), s)));
     siblings.fold(0, |sum, (path, sibling)| sum.wrapping_add(hash(key, path, sibling)))
 }

@@ -46,17 +46,20 @@ impl KeyspaceId {
     pub const BYTES: usize = 18;
 
     /// The id of a keyspace with this name and these settings. `generation` counts the earlier ones.
-    pub(crate) fn derived(name: &str, settings: &str, generation: u64) -> Self {
+    #[doc(hidden)]
+    pub fn derived(name: &str, settings: &str, generation: u64) -> Self {
         let hash = blake3::hash(format!("{name}/{settings}/{generation}").as_bytes());
         let seq = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes"));
         Self { dot: Dot::new(Self::SYSTEM.dot.origin, seq.max(1)), index: 0 }
     }
 
-    pub(crate) fn derived_redis(name: &str, generation: u64) -> Self {
+    #[doc(hidden)]
+    pub fn derived_redis(name: &str, generation: u64) -> Self {
         Self { index: 1, ..Self::derived(name, "redis", generation) }
     }
 
-    pub(crate) fn derived_certified_redis(name: &str, generation: u64) -> Self {
+    #[doc(hidden)]
+    pub fn derived_certified_redis(name: &str, generation: u64) -> Self {
         Self { index: 1, ..Self::derived(name, "certified,redis", generation) }
     }
 
@@ -66,7 +69,9 @@ impl KeyspaceId {
         self.index == 1 && self.is_derived()
     }
 
-    pub(crate) fn is_derived(self) -> bool {
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_derived(self) -> bool {
         self.dot.origin == Self::SYSTEM.dot.origin && self.is_of_clients()
     }
 
@@ -79,6 +84,7 @@ impl KeyspaceId {
     }
 
     /// Whether this is a keyspace that clients write to.
+    #[inline]
     pub fn is_of_clients(self) -> bool {
         self.dot != Self::SYSTEM.dot && !self.is_of_the_ledger()
     }
@@ -142,6 +148,7 @@ enum KeyBytes {
 }
 
 impl PartialEq for RecordKey {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.as_bytes() == other.as_bytes()
     }
@@ -150,12 +157,14 @@ impl PartialEq for RecordKey {
 impl Eq for RecordKey {}
 
 impl PartialOrd for RecordKey {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
 impl Ord for RecordKey {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         self.as_bytes().cmp(other.as_bytes())
     }
@@ -197,12 +206,14 @@ impl RecordKey {
     }
 
     /// The keyspace.
+    #[inline]
     pub fn keyspace(&self) -> KeyspaceId {
         let prefix = self.as_bytes().first_chunk().expect("both constructors see to 18 bytes");
         KeyspaceId::from_bytes(*prefix)
     }
 
     /// The key within the keyspace.
+    #[inline]
     pub fn key(&self) -> &[u8] {
         &self.as_bytes()[KeyspaceId::BYTES..]
     }
@@ -214,6 +225,7 @@ impl RecordKey {
     }
 
     /// A copy of the key within the keyspace.
+    #[inline]
     pub fn key_bytes(&self) -> Bytes {
         Bytes::copy_from_slice(self.key())
     }

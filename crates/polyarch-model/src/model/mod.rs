@@ -1,9 +1,10 @@
-//! The data model: keyspaces, write sets, their hash chains, and digests.
+//! The data model: cluster ids, keyspaces, write sets, their hash chains, and digests.
 
-pub(crate) mod chain;
-pub(crate) mod digest;
-pub(crate) mod grant;
-pub(crate) mod keyspace;
+pub mod chain;
+pub mod cluster_id;
+pub mod digest;
+pub mod grant;
+pub mod keyspace;
 pub mod range;
 pub mod sequence;
-pub(crate) mod write_set;
+pub mod write_set;

@@ -150,13 +150,26 @@ impl KeyRange {
         self.order
     }
 
+    /// The first position in the range.
+    #[doc(hidden)]
+    pub fn start(&self) -> &Bytes {
+        &self.start
+    }
+
+    /// The first position after the range, if there is one.
+    #[doc(hidden)]
+    pub fn end(&self) -> Option<&Bytes> {
+        self.end.as_ref()
+    }
+
     /// Whether a key is in the range.
     pub fn contains(&self, key: &[u8]) -> bool {
         self.order.with_position(key, |at| *self.start <= *at && self.end.as_deref().is_none_or(|end| at < end))
     }
 
     /// Validates a range, also one that a client has encoded.
-    pub(crate) fn checked(self) -> Result<Self, RangeError> {
+    #[doc(hidden)]
+    pub fn checked(self) -> Result<Self, RangeError> {
         let lengths = [self.start.len(), self.end.as_ref().unwrap_or(&self.start).len()];
         match self.order {
             _ if self.end.as_ref().is_some_and(|end| *end <= self.start) => {

@@ -44,12 +44,12 @@ impl Sequence {
 }
 
 /// The index of the first Snowflake id of a millisecond.
-pub(crate) fn snowflake_index(wall_ms: u64) -> u64 {
+pub fn snowflake_index(wall_ms: u64) -> u64 {
     wall_ms.saturating_sub(SNOWFLAKE_EPOCH_MS).min(1 << TIME_BITS) << COUNTER_BITS
 }
 
 /// 41 bits of milliseconds, 10 of server id and 12 of counter. `None` if the server id or the time does not fit.
-pub(crate) fn snowflake_id(server_id: u32, index: u64) -> Option<u64> {
+pub fn snowflake_id(server_id: u32, index: u64) -> Option<u64> {
     let (millis, counter) = (index >> COUNTER_BITS, index & ((1 << COUNTER_BITS) - 1));
     let fits = server_id <= SNOWFLAKE_SERVER_ID_MAX && millis < 1 << TIME_BITS;
     fits.then(|| (millis << SERVER_BITS | u64::from(server_id)) << COUNTER_BITS | counter)

@@ -94,11 +94,13 @@ impl Effect {
 }
 
 impl Change {
-    pub(crate) fn of_field(keyspace: KeyspaceId, key: Bytes, FieldWrite { path, supersedes, put }: FieldWrite) -> Self {
+    #[doc(hidden)]
+    pub fn of_field(keyspace: KeyspaceId, key: Bytes, FieldWrite { path, supersedes, put }: FieldWrite) -> Self {
         Self { keyspace, key, field: path, supersedes, effect: put.map_or(Effect::Delete, Effect::Put) }
     }
 
-    pub(crate) fn into_field_write(self) -> FieldWrite {
+    #[doc(hidden)]
+    pub fn into_field_write(self) -> FieldWrite {
         FieldWrite { put: self.effect.value().cloned(), path: self.field, supersedes: self.supersedes }
     }
 
@@ -171,7 +173,8 @@ impl WriteSet {
         Ok(stamp)
     }
 
-    pub(crate) fn check(&self) -> Result<(), WriteSetError> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), WriteSetError> {
         let malformed = |what| Err(WriteSetError::Malformed(what));
         if self.dot.seq == 0 || self.dot.origin == Origin::RESERVED {
             return malformed("a dot's sequence number must be at least 1, and its origin must not be reserved");
@@ -206,7 +209,7 @@ impl WriteSet {
 }
 
 /// Whether two changes are of the same field.
-pub(crate) fn has_duplicate_field(changes: &[Change]) -> bool {
+pub fn has_duplicate_field(changes: &[Change]) -> bool {
     if changes.len() < 2 {
         return false;
     }

@@ -107,7 +107,7 @@ impl BucketReader {
 impl BucketKeys {
     /// The buckets whose keys do not add up to the digest of the same applied-set. This cannot be determined if keys
     /// are missing.
-    pub(crate) fn not_adding_up_to(&self, digest: &Digest) -> Vec<u16> {
+    pub fn not_adding_up_to(&self, digest: &Digest) -> Vec<u16> {
         if self.cut_short {
             return Vec::new();
         }
@@ -164,17 +164,17 @@ impl fmt::Display for DifferingKey {
 
 /// The result of comparing keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct KeysCompared {
+pub struct KeysCompared {
     /// The first that differ, in order.
-    pub(crate) first: Vec<(RecordKey, HeldBy)>,
+    pub first: Vec<(RecordKey, HeldBy)>,
     /// How many differ.
-    pub(crate) count: u64,
+    pub count: u64,
     /// Whether all keys of the buckets were compared.
-    pub(crate) is_all: bool,
+    pub is_all: bool,
 }
 
 /// Compares two nodes' keys of the same buckets at the same applied-set.
-pub(crate) fn compare(ours: &BucketKeys, theirs: &BucketKeys, keys_max: usize) -> KeysCompared {
+pub fn compare(ours: &BucketKeys, theirs: &BucketKeys, keys_max: usize) -> KeysCompared {
     let end = match (ours.end(), theirs.end()) {
         (Some(one), Some(other)) => Some(one.min(other)),
         (one, other) => one.or(other),

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, CodecError, Kind};
 use crate::frontier::Frontier;
 use crate::model::chain::ChainHeads;
+use crate::model::cluster_id::ClusterId;
 use crate::model::write_set::WriteSet;
-use crate::replication::peer::ClusterId;
 use crate::replication::snapshot::{FrontierOutline, PART_BYTES, SnapshotBegin, SnapshotId, SnapshotPart};
 use crate::storage::{LogPosition, LogReadError, LogSource};
 

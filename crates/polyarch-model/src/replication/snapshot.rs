@@ -18,7 +18,7 @@
 //!  merge
 //! ```
 //!
-//! [`SnapshotSource`] is the donor's side. Like a [`crate::Feed`], it runs concurrently with the replica and stores
+//! [`SnapshotSource`] is the donor's side. Like a feed, it runs concurrently with the replica and stores
 //! only its position. An interrupted fetch resumes at its position ([`Resume`]) as long as the donor still holds its
 //! pin.
 
@@ -33,9 +33,9 @@ use crate::codec::{self, CodecError, Kind};
 use crate::frontier::Frontier;
 use crate::limits::wire::{self, PART_RECORDS_MAX};
 use crate::model::chain::ChainHeads;
+use crate::model::cluster_id::ClusterId;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::WriteSet;
-use crate::replication::peer::ClusterId;
 use crate::scan::{ScanBudget, ScanPage};
 use crate::storage::{LogPosition, LogSource};
 

@@ -13,6 +13,7 @@ use crate::api::ranges::IdRequest;
 use crate::api::redis::Commands;
 use crate::api::{Refusal, Written};
 use crate::codec;
+pub(crate) use crate::codec::encode_unframed as encode;
 use crate::model::range::KeyRange;
 
 /// A client's request, with what is needed to forward it.
@@ -140,15 +141,6 @@ pub(crate) struct ForwardedResults {
 pub(crate) struct ForwardedReplies {
     #[serde(deserialize_with = "codec::many_changes")]
     pub(crate) replies: Vec<Reply>,
-}
-
-pub(crate) fn encode(value: &impl Serialize) -> Bytes {
-    let mut bytes = Vec::new();
-    polyarch_crdt::append_encoded(value, &mut bytes);
-    if bytes.len() > 1 << 20 {
-        bytes.shrink_to_fit();
-    }
-    bytes.into()
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {

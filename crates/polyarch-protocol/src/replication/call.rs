@@ -6,6 +6,7 @@ use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot};
 use serde::{Deserialize, Serialize};
 
+pub use crate::api::admin::MemberReport;
 use crate::codec::Kind;
 use crate::model::keyspace::KeyspaceId;
 use crate::replication::LinkId;
@@ -162,20 +163,4 @@ pub enum Report {
     NodeOfLevel4,
     /// The same for peer protocol 5 and release 0.5.
     NodeOfLevel5,
-}
-
-/// A member's state in a membership barrier.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct MemberReport {
-    /// The member.
-    pub server_id: u32,
-    /// The write sets that it has on disk, without those of its base.
-    pub applied: AppliedSet,
-    /// The digest of its records, or of those of the requested keyspace.
-    pub digest: u128,
-    /// Whether it rejects all client writes, or those to the requested keyspace.
-    pub is_quiesced: bool,
-    /// Its wall clock, in Unix milliseconds.
-    pub clock_ms: u64,
 }

@@ -12,8 +12,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use polyarch_model::redis::DatabaseId;
 use polyarch_node::{GatewayStats, PlacementName, Tally};
-use polyarch_protocol::redis::DatabaseId;
 use polyarch_redis::{Flag, KeySpec, Value};
 
 use crate::Gateway;

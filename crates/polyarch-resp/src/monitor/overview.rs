@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use polyarch_model::admin::KeyspaceStats;
+use polyarch_model::client::{Request, Response};
+use polyarch_model::redis::DatabaseId;
+use polyarch_model::users::Access;
 use polyarch_node::{Connector, LocalConnection};
-use polyarch_protocol::admin::KeyspaceStats;
-use polyarch_protocol::client::{Request, Response};
-use polyarch_protocol::redis::DatabaseId;
-use polyarch_protocol::users::Access;
 use polyarch_redis::Place;
 use tokio::time::timeout;
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use polyarch_model::redis::DatabaseId;
 use polyarch_node::PlacementName;
-use polyarch_protocol::redis::DatabaseId;
 use polyarch_redis::{Arguments, ErrorReply, Value};
 
 use super::Call;

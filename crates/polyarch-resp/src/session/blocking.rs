@@ -9,9 +9,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use polyarch_model::client::Request;
+use polyarch_model::redis::{Commands, Mode};
 use polyarch_node::KeyWaiter;
-use polyarch_protocol::client::Request;
-use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_redis::{CommandError, ErrorReply, Flag, Invocation, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};

@@ -1,7 +1,7 @@
 //! `POLYARCH.EXPLAIN`: the stored values behind a key, with the writes that made them.
 
-use polyarch_protocol::client::{Refusal, Request, Response, SiblingView};
-use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
+use polyarch_model::client::{Refusal, Request, Response, SiblingView};
+use polyarch_model::edit::{ExplainedField, FieldOutcome};
 use polyarch_redis::{Arguments, ErrorReply, Value};
 
 use super::Session;

@@ -1,7 +1,7 @@
 //! `FLUSHALL`, which is a `FLUSHDB` in each database.
 
-use polyarch_protocol::client::{Refusal, Request, Response};
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
+use polyarch_model::client::{Refusal, Request, Response};
+use polyarch_model::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{ErrorReply, Invocation, Value};
 
 use super::Session;

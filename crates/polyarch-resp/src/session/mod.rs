@@ -15,9 +15,9 @@ mod transaction;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use polyarch_model::client::Request;
+use polyarch_model::redis::{Commands, DatabaseId, Mode};
 use polyarch_node::{LocalConnection, Principal, Subscriber};
-use polyarch_protocol::client::Request;
-use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Flag, Invocation, Value};
 use tokio::sync::watch;
 

@@ -6,10 +6,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use polyarch_crdt::SessionToken;
+use polyarch_model::client::{Refusal, Request, Response};
+use polyarch_model::commit::{Commit, WriteConcern};
+use polyarch_model::redis::{Commands, Mode};
 use polyarch_node::LocalConnection;
-use polyarch_protocol::client::{Refusal, Request, Response};
-use polyarch_protocol::commit::{Commit, WriteConcern};
-use polyarch_protocol::redis::{Commands, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Value};
 use tokio::time::Instant;
 

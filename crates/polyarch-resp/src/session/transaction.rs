@@ -1,9 +1,9 @@
 //! `MULTI`, `EXEC`, `DISCARD` and `WATCH`. A transaction is one request to the node.
 
 use bytes::Bytes;
+use polyarch_model::client::Request;
+use polyarch_model::redis::{COMMANDS_MAX, Commands, Mode};
 use polyarch_node::work_on;
-use polyarch_protocol::client::Request;
-use polyarch_protocol::redis::{COMMANDS_MAX, Commands, Mode};
 use polyarch_redis::{Arguments, ErrorReply, Invocation, KeySpec, Value, command_named};
 
 use super::replies::{Layout, Step};

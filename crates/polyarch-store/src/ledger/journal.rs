@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use polyarch_crdt::{Hlc, SiblingRef};
-use polyarch_protocol::{Settled, SettledCopy, SettledField, SettledFields};
+use polyarch_model::{Settled, SettledCopy, SettledField, SettledFields};
 
 use crate::ledger::retention::Extent;
 
@@ -143,7 +143,7 @@ fn has_more(abbreviated: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Dot, FieldPath, Origin};
-    use polyarch_protocol::{KeyspaceId, RecordKey};
+    use polyarch_model::{KeyspaceId, RecordKey};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

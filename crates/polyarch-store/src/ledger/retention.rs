@@ -11,7 +11,7 @@ use std::mem;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use polyarch_protocol::RecordKey;
+use polyarch_model::RecordKey;
 use tracing::{info, warn};
 
 use crate::ledger::{SortedRuns, newest_under};

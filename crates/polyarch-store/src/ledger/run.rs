@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, SiblingRef, append_encoded};
-use polyarch_protocol::{RecordKey, Settled, SettledCopy};
+use polyarch_model::{RecordKey, Settled, SettledCopy};
 use serde::Deserialize;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -274,7 +274,7 @@ fn damaged() -> StateError {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::{KeyspaceId, SettledField, SettledFields};
+    use polyarch_model::{KeyspaceId, SettledField, SettledFields};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

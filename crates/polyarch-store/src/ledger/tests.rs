@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling, SiblingRef};
-use polyarch_protocol::{KeyspaceId, LedgerScope, RecordKey, Settled, SettledField, SettledFields};
+use polyarch_model::{KeyspaceId, LedgerScope, RecordKey, Settled, SettledField, SettledFields};
 use proptest::collection::vec;
 use proptest::prelude::*;
 

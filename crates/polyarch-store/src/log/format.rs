@@ -61,8 +61,8 @@
 //!   states up to where the previous segment must be intact. It also lets a position at that end be resolved after the
 //!   previous segment is removed.
 
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::limits::wire;
+use polyarch_model::{ChainHeads, LogPosition};
 
 pub(crate) const MAGIC: [u8; 8] = *b"polyalog";
 pub(crate) const VERSION: u32 = 1;

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::{ChainHeads, LogPosition};
 
 use super::error::LogError;
 use super::walk::{Frame, Segment, SegmentHeaders, Step, Walk, read_headers};

@@ -54,8 +54,8 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::seeded_bug;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{Bases, ChainHeads, LogPosition, LogReadError};
+use polyarch_model::limits::wire;
+use polyarch_model::{Bases, ChainHeads, LogPosition, LogReadError};
 
 pub use check::{LogCheck, LogChecked};
 #[cfg(feature = "seeded-bugs")]

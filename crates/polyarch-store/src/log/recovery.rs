@@ -2,7 +2,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::{ChainHeads, LogPosition};
 
 use super::error::LogError;
 use super::format::{SegmentHeader, segment_name};

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_protocol::LogPosition;
+use polyarch_model::LogPosition;
 
 use super::error::LogError;
 use super::format::{

@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::{ChainHeads, LogPosition};
 
 use super::error::{Damage, LogError};
 use super::format::{

@@ -17,9 +17,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin};
-use polyarch_protocol::catalog::stored_level;
-use polyarch_protocol::schema::level_key;
-use polyarch_protocol::{
+use polyarch_model::catalog::stored_level;
+use polyarch_model::schema::level_key;
+use polyarch_model::{
     ChainHead, ChainHeads, KeyspaceId, Level, LogPosition, SnapshotBegin, SnapshotId, SnapshotPart, WriteSet,
     WriteSetError, one_line,
 };

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Hlc};
-use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{ChainHeads, Frontier, KeyspaceId, SnapshotPart, WriteSet, WriteSetError};
+use polyarch_model::ClusterId;
+use polyarch_model::{ChainHeads, Frontier, KeyspaceId, SnapshotPart, WriteSet, WriteSetError};
 
 use super::backup::{BackupManifest, BackupReport, BackupSurvey, verify_backup};
 use super::verify::VerifyError;

@@ -10,7 +10,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use polyarch_protocol::{ChainHeads, LogPosition, LogReadError, LogSource};
+use polyarch_model::{ChainHeads, LogPosition, LogReadError, LogSource};
 
 use crate::files::{Directory, Files};
 use crate::log::{Log, LogConfig, LogError, LogInspection, LogReader};

@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{OpenEntry, RecordKey};
+use polyarch_model::{OpenEntry, RecordKey};
 
 use super::Entry;
 use crate::state::{BatchRecord, StateError, decode, encode, record_footprint};

@@ -24,7 +24,7 @@ use std::{iter, mem};
 
 use parking_lot::RwLock;
 use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, RecordKey, SettledFields};
+use polyarch_model::{KeyspaceId, RecordKey, SettledFields};
 
 use crate::ledger::Journal;
 use crate::ledger::retention::Extent;
@@ -50,7 +50,7 @@ pub struct Changed {
     /// The record. An empty record removes the key.
     pub record: Arc<Record>,
     /// Whether the record may have entered or left a conflict. Readers then find its [open
-    /// entry](polyarch_protocol::open_entry) as if that had been published with it.
+    /// entry](polyarch_model::open_entry) as if that had been published with it.
     pub is_contested: bool,
 }
 
@@ -399,7 +399,7 @@ mod tests {
 
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_protocol::{open_entry, open_key};
+    use polyarch_model::{open_entry, open_key};
     use proptest::collection::vec;
     use proptest::prelude::*;
 

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, RecordKey};
+use polyarch_model::{KeyspaceId, RecordKey};
 
 use crate::ledger::append_entries;
 use crate::memtable::{Entry, Found, Memtable, MemtablePage, newest_first};
@@ -158,7 +158,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use polyarch_crdt::{AppliedSet, Dot, FieldChange, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_protocol::SettledFields;
+    use polyarch_model::SettledFields;
     use proptest::collection::btree_map;
     use proptest::prelude::*;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use indexmap::IndexMap;
 use indexmap::map::Entry as MapEntry;
 use polyarch_crdt::Record;
-use polyarch_protocol::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
+use polyarch_model::{KeyspaceId, LedgerNotes, RecordKey, Records, StorageError, open_entry, open_key};
 
 use crate::memtable::hashing::BuildKeyHasher;
 use crate::memtable::published::Published;

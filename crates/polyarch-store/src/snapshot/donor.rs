@@ -1,9 +1,7 @@
 use std::sync::Arc;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{
-    ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, SnapshotRecords,
-};
+use polyarch_model::{ChainHeads, LogBatch, LogMark, LogPosition, LogReadError, LogSource, RecordKey, SnapshotRecords};
 
 use crate::files::Files;
 use crate::log::LogReader;

@@ -34,9 +34,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_protocol::codec::CodecError;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{ChainHeads, KeysHeld, Resume, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart};
+use polyarch_model::codec::CodecError;
+use polyarch_model::limits::wire;
+use polyarch_model::{ChainHeads, KeysHeld, Resume, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart};
 
 use crate::files::{Files, LogFile};
 pub use sequence::SequenceError;
@@ -368,7 +368,7 @@ fn progress(sequence: &Sequence, bytes: u64) -> SnapshotProgress {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_protocol::peer::ClusterId;
+    use polyarch_model::ClusterId;
 
     use super::*;
     use crate::files::simulated::SimulatedDisk;
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn the_bytes_are_frozen() {
         let disk = SimulatedDisk::new(1, 512);
-        let start = polyarch_protocol::FrontierOutline::default();
+        let start = polyarch_model::FrontierOutline::default();
         let begin = SnapshotBegin { id: SnapshotId(1), cluster_id: ClusterId(2), donor: 3, start };
         let part = SnapshotPart::Begin(begin).encode();
         drop(SnapshotReceiver::begin(disk.clone(), &part).unwrap());

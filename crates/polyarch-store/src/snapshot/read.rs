@@ -2,8 +2,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_protocol::limits::wire;
-use polyarch_protocol::{RecordKey, SnapshotPart, SnapshotRecord};
+use polyarch_model::limits::wire;
+use polyarch_model::{RecordKey, SnapshotPart, SnapshotRecord};
 
 use super::sequence::Sequence;
 use super::{FRAME_HEADER_BYTES, HEADER_BYTES, MAGIC, SnapshotError, header};

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use polyarch_crdt::AppliedSet;
-use polyarch_protocol::{
+use polyarch_model::{
     ChainHeads, LogPosition, RecordKey, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord, WriteSet,
 };
 

@@ -10,7 +10,7 @@
 use std::borrow::Cow;
 
 use polyarch_crdt::append_encoded;
-use polyarch_protocol::compression::{compress, decompress};
+use polyarch_model::compression::{compress, decompress};
 
 use super::StateError;
 use super::layout::{decode, encode};

@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, append_encoded};
-use polyarch_protocol::{ChainHeads, Frontier, FrontierV1, LogPosition, RecordKey};
+use polyarch_model::{ChainHeads, Frontier, FrontierV1, LogPosition, RecordKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -114,7 +114,7 @@ fn read<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use polyarch_crdt::{Dot, Origin};
-    use polyarch_protocol::KeyspaceId;
+    use polyarch_model::KeyspaceId;
     use proptest::prelude::*;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{Digest, RecordKey};
+use polyarch_model::{Digest, RecordKey};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::check::add_to_digest;

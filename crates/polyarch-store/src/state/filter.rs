@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use polyarch_crdt::Record;
-use polyarch_protocol::RecordKey;
+use polyarch_model::RecordKey;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{BatchEntry, Checkpoint, ScanRange, StateError, StateStore};
@@ -201,7 +201,7 @@ mod tests {
 
     use bytes::Bytes;
     use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Sibling};
-    use polyarch_protocol::KeyspaceId;
+    use polyarch_model::KeyspaceId;
 
     use super::*;
     use crate::state::sled::SledState;

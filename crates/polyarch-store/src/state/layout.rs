@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use polyarch_crdt::{Record, append_encoded};
-use polyarch_protocol::RecordKey;
+use polyarch_model::RecordKey;
 use serde::{Deserialize, Serialize};
 
 use super::bundle::{Packer, Unpacked};

@@ -34,7 +34,7 @@ use std::{io, iter};
 
 use bytes::Bytes;
 use polyarch_crdt::Record;
-use polyarch_protocol::{Digest, KeyspaceId, RecordKey};
+use polyarch_model::{Digest, KeyspaceId, RecordKey};
 
 use crate::files::is_full;
 use crate::host::HostFault;
@@ -48,7 +48,7 @@ pub use disk::{DiskState, StateBackend, StateConfig};
 pub(crate) use footprint::{footprint, record_footprint};
 pub(crate) use layout::{decode, encode};
 pub use memory::{MemoryOpener, MemoryState, Rollback};
-pub use polyarch_protocol::{ScanBudget, ScanPage};
+pub use polyarch_model::{ScanBudget, ScanPage};
 
 /// One record of a batch; `None` removes it.
 pub type BatchEntry<'a> = (RecordKey, Option<BatchRecord<'a>>);

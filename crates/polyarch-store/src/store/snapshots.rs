@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::seeded_bug;
-use polyarch_protocol::{ChainHeads, Frontier};
+use polyarch_model::{ChainHeads, Frontier};
 
 use super::Store;
 use crate::checkpointer::Checkpointer;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{FieldPath, Hlc, Record, Sibling};
-use polyarch_protocol::{ChainHeads, Frontier, LogPosition, RecordKey, Settled, Storage, StorageError, WriteSet};
+use polyarch_model::{ChainHeads, Frontier, LogPosition, RecordKey, Settled, Storage, StorageError, WriteSet};
 use polyarch_store::files::Files;
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::log::{Log, LogConfig, LogError};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use polyarch_crdt::{Dot, FieldPath, Hlc, Record};
-use polyarch_protocol::{
+use polyarch_model::{
     Change, Dependencies, Effect, FrontierV1, KeyspaceId, RecordKey, Review, Settled, Storage, WriteSet,
 };
 use polyarch_store::files::Files;

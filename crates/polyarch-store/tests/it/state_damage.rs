@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use polyarch_protocol::{Frontier, RecordKey};
+use polyarch_model::{Frontier, RecordKey};
 use polyarch_store::files::Directory;
 use polyarch_store::log::LogConfig;
 use polyarch_store::state::{

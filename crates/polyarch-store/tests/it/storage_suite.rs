@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Record};
-use polyarch_protocol::{KeyspaceId, LogPosition, RecordKey, Settled};
+use polyarch_model::{KeyspaceId, LogPosition, RecordKey, Settled};
 use polyarch_store::state::{
     BatchEntry, BatchRecord, Checkpoint, DiskState, MemoryOpener, MemoryState, ScanBudget, ScanRange, StateBackend,
     StateConfig, StateDirectory, StateOpener, StateStore,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record};
-use polyarch_protocol::{
+use polyarch_model::{
     Change, Dependencies, Effect, Frontier, KeyspaceId, LogPosition, RecordKey, Records, Storage, StorageError,
     WriteSet,
 };

@@ -11,8 +11,8 @@ mod groups;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use polyarch_protocol::client::{Request, Written};
-use polyarch_protocol::redis::{Commands, DatabaseId};
+use polyarch_model::client::{Request, Written};
+use polyarch_model::redis::{Commands, DatabaseId};
 use polyarch_redis::{ErrorReply, Invocation, Value};
 use serde::Deserialize;
 use utoipa::ToSchema;

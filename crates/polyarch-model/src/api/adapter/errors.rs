@@ -4,7 +4,8 @@
 //! carries the text of the original.
 
 use crate::api::admin::Command;
-use crate::api::{Refusal, RefusalOutcome, Request, RetryAdvice, forward};
+use crate::api::{Refusal, RefusalOutcome, Request, RetryAdvice};
+use crate::codec;
 
 /// The errors that a client can decode: the variants of [`Refusal`] before this number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +47,7 @@ impl KnownErrors {
     }
 
     fn includes(self, refusal: &Refusal) -> bool {
-        postcard::take_from_bytes::<u32>(&forward::encode(refusal)).is_ok_and(|(variant, _)| variant < self.0)
+        postcard::take_from_bytes::<u32>(&codec::encode_unframed(refusal)).is_ok_and(|(variant, _)| variant < self.0)
     }
 }
 

@@ -11,4 +11,5 @@ mod redis;
 mod reports;
 
 pub(super) use errors::KnownErrors;
-pub(super) use redis::{EncodedCommands, NotFromClients, batched_commands, forwarded_commands};
+pub(super) use redis::{EncodedCommands, NotFromClients};
+pub use redis::{batched_commands, forwarded_commands};

@@ -5,9 +5,8 @@ use std::borrow::Cow;
 use polyarch_redis::{Command, Invocation, Reply};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::api::batch::WatchId;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value, malformed_value};
-use crate::api::{Request, Response, forward};
+use crate::api::{Request, Response};
 use crate::codec;
 
 /// The first five variants have the numbers of their modes.
@@ -43,13 +42,15 @@ impl From<NotFromClients> for Vec<(DatabaseId, Invocation)> {
     }
 }
 
-pub(in crate::api) fn forwarded_commands<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Commands, D::Error> {
+/// Reads the commands that a member has forwarded, which may be large.
+pub fn forwarded_commands<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Commands, D::Error> {
     EncodedCommands::<FromMembers>::deserialize(deserializer).map(Commands::from)
 }
 
-pub(in crate::api) fn batched_commands<'de, D: Deserializer<'de>>(
+/// Reads the requests of a member's batch, each with the id of its watch.
+pub fn batched_commands<'de, D: Deserializer<'de>, W: Deserialize<'de>>(
     deserializer: D,
-) -> Result<Vec<(Commands, Option<WatchId>)>, D::Error> {
+) -> Result<Vec<(Commands, Option<W>)>, D::Error> {
     let requests: Vec<(EncodedCommands<FromMembers>, _)> = codec::link_states(deserializer)?;
     Ok(requests.into_iter().map(|(request, watch)| (request.into(), watch)).collect())
 }
@@ -89,11 +90,12 @@ impl<L: Into<Vec<(DatabaseId, Invocation)>>> From<EncodedCommands<L>> for Comman
 
 impl Replies {
     /// The replies as they are sent. A value travels encoded in a [`Reply::Value`].
-    pub(crate) fn encoded(&self) -> Cow<'_, [Reply]> {
+    #[doc(hidden)]
+    pub fn encoded(&self) -> Cow<'_, [Reply]> {
         if self.values.is_empty() {
             return Cow::Borrowed(&self.replies);
         }
-        self.values.iter().map(|value| Reply::Value(Some(forward::encode(value)))).collect()
+        self.values.iter().map(|value| Reply::Value(Some(codec::encode_unframed(value)))).collect()
     }
 
     /// Restores [`Replies::values`] in the response to argument lists that came over the network.

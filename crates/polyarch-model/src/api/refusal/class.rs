@@ -129,7 +129,8 @@ impl Refusal {
     }
 
     /// Whether the error reports that the node which returned it accepts no writes.
-    pub(crate) fn is_of_node(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_node(&self) -> bool {
         self.class().is_of_node
     }
 

@@ -4,6 +4,7 @@ mod class;
 mod text;
 
 use bytes::Bytes;
+use polyarch_crdt::document::DocumentError;
 use polyarch_crdt::{ContextError, Dot, Origin};
 use polyarch_redis::CommandError;
 use serde::{Deserialize, Serialize};
@@ -592,5 +593,11 @@ pub enum Refusal {
 impl From<ContextError> for Refusal {
     fn from(error: ContextError) -> Self {
         Self::Context(error.to_string())
+    }
+}
+
+impl From<DocumentError> for Refusal {
+    fn from(error: DocumentError) -> Self {
+        Self::Document(error.to_string())
     }
 }

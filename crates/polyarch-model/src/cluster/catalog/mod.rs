@@ -77,7 +77,7 @@ impl Catalog {
     }
 
     /// The name of a keyspace for messages, also after it was dropped.
-    pub(crate) fn name_of(&self, id: KeyspaceId) -> String {
+    pub fn name_of(&self, id: KeyspaceId) -> String {
         let dropped = || self.schema.dropped_name(id).map_or_else(|| id.to_string(), str::to_owned);
         self.called(id).map_or_else(dropped, |(name, _)| name)
     }
@@ -98,6 +98,7 @@ impl Catalog {
     }
 
     /// Whether any keyspace has ever had an owner or a routing policy.
+    #[inline]
     pub fn has_ranges(&self) -> bool {
         !self.ownerships.is_empty()
     }
@@ -113,6 +114,7 @@ impl Catalog {
     }
 
     /// The ranges and the routing policy of a keyspace, if it has either.
+    #[inline]
     pub fn ownership(&self, id: KeyspaceId) -> Option<&Ownership> {
         self.ownerships.get(&id)
     }
@@ -137,7 +139,9 @@ impl Catalog {
         &self.size_limits
     }
 
-    pub(crate) fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {
+    /// The kind of a keyspace, if it exists.
+    #[inline]
+    pub fn kind(&self, id: KeyspaceId) -> Option<KeyspaceKind> {
         self.keyspaces.get(&id).map(|definition| definition.kind)
     }
 

@@ -26,7 +26,8 @@ impl FieldRules {
 
     /// Adds an assignment, or replaces the one with the same pattern. A new one comes before the first pattern that
     /// would hide it, and otherwise last.
-    pub(crate) fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
+    #[doc(hidden)]
+    pub fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
         let covers = |other: &FieldRule| other.pattern.parse().is_ok_and(|other: PathPattern| other.covers(pattern));
         // A pattern covers itself, so no assignment before this position is removed.
         let position = self.rules.iter().position(covers);
@@ -62,7 +63,8 @@ impl FieldRule {
         Self { pattern: pattern.into(), rule: rule.into(), is_unlawful: false }
     }
 
-    pub(crate) fn has_pattern(&self, pattern: &PathPattern) -> bool {
+    #[doc(hidden)]
+    pub fn has_pattern(&self, pattern: &PathPattern) -> bool {
         self.pattern.parse().is_ok_and(|own: PathPattern| own == *pattern)
     }
 }

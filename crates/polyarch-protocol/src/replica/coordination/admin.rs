@@ -23,6 +23,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Returns `None` if the command responds by itself, usually after waiting for other members.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn start_command(
         &mut self,
         tag: RequestTag,
@@ -98,6 +99,7 @@ impl<S: Storage> Replica<S> {
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),
+            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
     }
 

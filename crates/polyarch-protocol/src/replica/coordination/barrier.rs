@@ -155,8 +155,10 @@ impl<S: Storage> Replica<S> {
                 self.answer(tag, Err(Refusal::MembersMissing { missing }));
             }
             Purpose::Report(tag) => {
-                let token = SessionToken { seen: self.frontier.heads.applied().beyond_base() }.to_bytes().into();
-                let view = BarrierView { reached: target, members: reports, token };
+                let mut view = BarrierView::default();
+                view.reached = target;
+                view.members = reports;
+                view.token = SessionToken { seen: self.frontier.heads.applied().beyond_base() }.to_bytes().into();
                 self.answer_when_durable(tag, Ok(Response::Barrier(Box::new(view))));
             }
             Purpose::FinishUpgrade(tag) => {

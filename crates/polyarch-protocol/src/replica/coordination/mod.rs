@@ -239,15 +239,15 @@ impl<S: Storage> Replica<S> {
     }
 
     pub(super) fn coordination_view(&self) -> CoordinationView {
-        CoordinationView {
-            is_upgraded: self.catalog.schema().is_upgrade_finished(),
-            is_confirmed: self.is_fully_confirmed(),
-            excused: self.coordination.confirmation.excused().iter().copied().collect(),
-            quiesces: self.quiesce_views(),
-            counters: self.coordination.counters.clone(),
-            certification: self.certification_view(),
-            eviction: self.coordination.eviction.view(&self.catalog),
-        }
+        let mut view = CoordinationView::default();
+        view.is_upgraded = self.catalog.schema().is_upgrade_finished();
+        view.is_confirmed = self.is_fully_confirmed();
+        view.excused = self.coordination.confirmation.excused().iter().copied().collect();
+        view.quiesces = self.quiesce_views();
+        view.counters = self.coordination.counters.clone();
+        view.certification = self.certification_view();
+        view.eviction = self.coordination.eviction.view(&self.catalog);
+        view
     }
 
     pub(super) fn coordination_alarms(&self) -> Vec<Event> {

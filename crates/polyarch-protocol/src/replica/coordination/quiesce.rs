@@ -55,6 +55,7 @@ impl<S: Storage> Replica<S> {
         })
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn release(&mut self, release: &Release, now: Now) -> Result<Written, Refusal> {
         self.check_feature(Feature::Quiesce)?;
         self.check_administrable()?;
@@ -65,6 +66,7 @@ impl<S: Storage> Replica<S> {
                 let keyspace = self.keyspace_id(name)?;
                 self.quiesce_deletes(|_, held| held.keyspace == Some(keyspace))?
             }
+            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         };
         if changes.is_empty() { Ok(self.nothing_written()) } else { self.write_changes(now, |_, _| changes) }
     }
@@ -96,10 +98,8 @@ impl<S: Storage> Replica<S> {
 
     pub(super) fn quiesce_views(&self) -> Vec<QuiesceView> {
         let quiesces = self.catalog.schema().quiesces().iter();
-        let view = |(gtid, held): (&Dot, &Quiesce)| QuiesceView {
-            gtid: *gtid,
-            keyspace: held.keyspace.map(|id| self.catalog.name_of(id)),
-            until_ms: held.until_ms,
+        let view = |(gtid, held): (&Dot, &Quiesce)| {
+            QuiesceView::new(*gtid, held.keyspace.map(|id| self.catalog.name_of(id)), held.until_ms)
         };
         let exists = |held: &Quiesce| held.keyspace.is_none_or(|id| self.catalog.kind(id).is_some());
         quiesces.filter(|(_, held)| held.until_ms > self.writes.wall_ms() && exists(held)).map(view).collect()

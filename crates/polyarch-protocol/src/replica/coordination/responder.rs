@@ -118,13 +118,9 @@ impl<S: Storage> Replica<S> {
 
     fn report(&mut self, caller: Caller, keyspace: Option<KeyspaceId>, digest: u128, now: Now) {
         let server_id = self.config.server_id;
-        let report = MemberReport {
-            server_id,
-            applied: self.frontier.heads.applied().beyond_base(),
-            digest,
-            is_quiesced: self.catalog.schema().quiesced_until(keyspace, self.writes.wall_ms()).is_some(),
-            clock_ms: now.wall_ms,
-        };
+        let applied = self.frontier.heads.applied().beyond_base();
+        let is_quiesced = self.catalog.schema().quiesced_until(keyspace, self.writes.wall_ms()).is_some();
+        let report = MemberReport::new(server_id, applied, digest, is_quiesced, now.wall_ms);
         if caller.server_id == server_id {
             self.coordination.barriers.take_report(server_id, caller.id, report);
         } else {

@@ -64,6 +64,7 @@ impl<S: Storage> Replica<S> {
 }
 
 /// The record that an update writes, and the keys that it deletes.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn plan(users: &Users, name: &str, update: UserUpdate) -> Result<(Option<UserPart>, Vec<Bytes>), Refusal> {
     let user = users.get(name).ok_or_else(|| Refusal::NoSuchUser(shortened(name)));
     let put = |part| (Some(part), Vec::new());
@@ -89,9 +90,10 @@ fn plan(users: &Users, name: &str, update: UserUpdate) -> Result<(Option<UserPar
             let tokens = user?.tokens.iter().map(|token| token.key(name));
             return Ok((Some(UserPart::Account(None)), tokens.chain([UserPart::Password(None).key(name)]).collect()));
         }
-        UserChange::CreateToken { .. } | UserChange::SetPassword(Some(_)) => {
+        UserChange::CreateToken { .. } | UserChange::SetPassword(_) => {
             return invalid("the secret is not hashed");
         }
+        _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
     };
     Ok(put(UserPart::Account(Some(account))))
 }

@@ -94,13 +94,14 @@ impl<S: Storage> Replica<S> {
                 Ok(Some(self.no_replies()))
             }
             (Mode::Watched, Requester::Client(tag)) if !self.is_connection_watch_intact(tag.connection) => {
-                Ok(Some(Replies { is_aborted: true, ..self.no_replies() }))
+                Ok(Some(self.no_replies().with_aborted(true)))
             }
             (Mode::Single | Mode::Transaction | Mode::Watched, _) => {
                 let mut opened = Opened::new();
                 let result = self.run_commands(request, &mut opened, now);
                 result.inspect_err(|refusal| self.report_limit_of(refusal, request, &opened))
             }
+            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
         };
         self.refresh_indexes(&[]);
         if has_scripts {

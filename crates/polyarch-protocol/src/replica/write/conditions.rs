@@ -77,7 +77,7 @@ impl<S: Storage> Replica<S> {
             (Check::Value(text), KeyspaceKind::Counter) => {
                 counter::value(record) == Some(super::resolve::number(text)?)
             }
-            (Check::Unchanged(_) | Check::Value(_), _) => {
+            _ => {
                 let keyspace = condition.keyspace.clone();
                 let action = "this condition".to_owned();
                 return Err(Refusal::WrongKind { keyspace, kind, action });

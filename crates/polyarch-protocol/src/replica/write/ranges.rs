@@ -42,16 +42,16 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Written, Refusal> {
         let keyspace = self.keyspace_for_ranges(name)?;
-        let order = ranges.first().map(|(range, _)| range.order).ok_or_else(|| invalid("no range is given"))?;
-        ranges.sort_by(|(one, _), (other, _)| one.start.cmp(&other.start));
+        let order = ranges.first().map(|(range, _)| range.order()).ok_or_else(|| invalid("no range is given"))?;
+        ranges.sort_by(|(one, _), (other, _)| one.start().cmp(other.start()));
         for (range, server_id) in &ranges {
             self.check_range(keyspace, range.clone(), *server_id)?;
-            if range.order != order {
+            if range.order() != order {
                 return Err(invalid("integer ranges and byte ranges cannot be mixed"));
             }
         }
         let overlaps = |(first, _): &(KeyRange, u32), (next, _): &(KeyRange, u32)| {
-            first.end.as_ref().is_none_or(|end| *end > next.start)
+            first.end().is_none_or(|end| end > next.start())
         };
         if let Some([(one, its), (other, others)]) = ranges.windows(2).find(|pair| overlaps(&pair[0], &pair[1])) {
             return Err(invalid(format!("the ranges {one}={its} and {other}={others} overlap")));
@@ -91,7 +91,7 @@ impl<S: Storage> Replica<S> {
         let is_owner = kept.iter().all(|(start, owner)| owner_at(&owners, start) == *owner);
         let transfer = if is_owner { Transfer::Handover } else { Transfer::Assignment };
         assign(&mut owners, &range, Owner::Server(to));
-        self.write_owners(keyspace, Some(range.order), &owners, transfer, now)
+        self.write_owners(keyspace, Some(range.order()), &owners, transfer, now)
     }
 
     pub(in crate::replica) fn check_move(
@@ -129,7 +129,7 @@ impl<S: Storage> Replica<S> {
         let range = range.checked().map_err(invalid)?;
         self.check_owner(&format!("the range {range}"), server_id)?;
         match self.catalog.ownership(keyspace).and_then(Ownership::order) {
-            Some(order) if order != range.order => Err(invalid(format!(
+            Some(order) if order != range.order() => Err(invalid(format!(
                 "the ranges of keyspace `{}` are in {} order, which cannot change",
                 self.catalog.name_of(keyspace),
                 order.as_str()
@@ -206,13 +206,7 @@ impl<S: Storage> Replica<S> {
         let keyspace = self.keyspace_id(name)?;
         let ownership = self.ownership(keyspace);
         let counts = self.coordination.routing.counts(keyspace);
-        Ok(RangesView {
-            keyspace,
-            order: ownership.order(),
-            policy: ownership.policy(),
-            ranges: ownership.ranges(),
-            counts,
-        })
+        Ok(RangesView::new(keyspace, &ownership, counts))
     }
 }
 
@@ -237,13 +231,12 @@ fn owner_at(owners: &Owners, position: &Bytes) -> Owner {
 
 /// Gives a range to `owner`, and leaves all other keys with their owners.
 fn assign(owners: &mut Owners, range: &KeyRange, owner: Owner) {
-    if let Some(end) = &range.end {
+    if let Some(end) = range.end() {
         owners.insert(end.clone(), owner_at(owners, end));
     }
-    owners.insert(range.start.clone(), owner);
-    let inside = owners
-        .range_mut(range.start.clone()..)
-        .take_while(|(start, _)| range.end.as_ref().is_none_or(|end| *start < end));
+    owners.insert(range.start().clone(), owner);
+    let inside =
+        owners.range_mut(range.start().clone()..).take_while(|(start, _)| range.end().is_none_or(|end| *start < end));
     inside.for_each(|(_, held)| *held = owner);
 }
 

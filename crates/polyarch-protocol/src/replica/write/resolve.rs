@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::document::{self, DocumentError, FieldEdit, FieldWrite};
+use polyarch_crdt::document::{self, FieldEdit, FieldWrite};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, SealedContext, Sibling, counter, seeded_bug};
 
 use super::coordinator::context_scope;
@@ -437,10 +437,4 @@ impl DocumentSize {
 
 fn dots(record: &Record, path: &FieldPath) -> Vec<Dot> {
     record.siblings(path).iter().map(|sibling| sibling.dot).collect()
-}
-
-impl From<DocumentError> for Refusal {
-    fn from(error: DocumentError) -> Self {
-        Self::Document(error.to_string())
-    }
 }

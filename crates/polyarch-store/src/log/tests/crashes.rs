@@ -4,7 +4,7 @@
 //! prefix of the frames staged after that, and nothing else.
 
 use bytes::Bytes;
-use polyarch_protocol::LogPosition;
+use polyarch_model::LogPosition;
 use proptest::prelude::*;
 
 use super::life::{Life, small_config};

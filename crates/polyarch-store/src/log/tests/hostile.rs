@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use polyarch_protocol::{ChainHeads, LogPosition, LogReadError, LogSource};
+use polyarch_model::{ChainHeads, LogPosition, LogReadError, LogSource};
 use proptest::prelude::*;
 
 use super::life::{Life, small_config};

@@ -25,7 +25,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Origin};
-use polyarch_protocol::{LogPosition, WriteSet, one_line};
+use polyarch_model::{LogPosition, WriteSet, one_line};
 use serde::{Deserialize, Serialize};
 
 use crate::config::StoreConfig;

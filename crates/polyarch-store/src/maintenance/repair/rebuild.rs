@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Dot, Origin};
-use polyarch_protocol::{ChainHeads, LogPosition, WriteSet};
+use polyarch_model::{ChainHeads, LogPosition, WriteSet};
 
 use super::{Parting, RepairError, RepairReport};
 use crate::files::Files;

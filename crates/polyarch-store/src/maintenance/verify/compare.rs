@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Record};
-use polyarch_protocol::{ChainHeads, Digest, Frontier, LogPosition, RecordKey, Records, StorageError, WriteSet};
+use polyarch_model::{ChainHeads, Digest, Frontier, LogPosition, RecordKey, Records, StorageError, WriteSet};
 
 use super::fingerprint::{is_fingerprint_of, with_fingerprints};
 use super::{Findings, VerifyError};

@@ -18,7 +18,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use polyarch_protocol::{Frontier, LogPosition};
+use polyarch_model::{Frontier, LogPosition};
 
 use crate::files::{Directory, Files};
 use crate::host::HostFault;

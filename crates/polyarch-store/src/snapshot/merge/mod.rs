@@ -25,7 +25,7 @@ use std::{mem, thread};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, Hlc, Origin, Record, seeded_bug};
-use polyarch_protocol::{
+use polyarch_model::{
     ChainHeads, Frontier, LogPosition, LogReadError, LogSource, Settled, StorageError, WriteSet, WriteSetError,
     is_of_the_ledger, is_open_entry,
 };

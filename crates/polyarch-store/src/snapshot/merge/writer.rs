@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
 use polyarch_crdt::Record;
-use polyarch_protocol::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry, open_key};
+use polyarch_model::{Digest, RecordKey, Settled, is_of_the_ledger, open_entry, open_key};
 
 use super::JoinConfig;
 use crate::ledger::{Journal, SortedRuns};

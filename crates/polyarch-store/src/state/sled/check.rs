@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use polyarch_protocol::Digest;
+use polyarch_model::Digest;
 
 use super::SledState;
 use super::files::{COOKIE, Entry, Index, checked, invalid_frame};

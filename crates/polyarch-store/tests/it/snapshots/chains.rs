@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Hlc};
-use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{
+use polyarch_model::ClusterId;
+use polyarch_model::{
     ChainHeads, Dependencies, IncrementError, IncrementSource, KeyspaceId, SnapshotPart, Storage, WriteSet,
 };
 use polyarch_store::files::simulated::SimulatedDisk;

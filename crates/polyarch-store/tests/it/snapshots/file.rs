@@ -1,7 +1,7 @@
 //! Tests of the file of an incoming snapshot.
 
 use bytes::Bytes;
-use polyarch_protocol::{KeysHeld, SnapshotId, SnapshotPart, SnapshotRecord};
+use polyarch_model::{KeysHeld, SnapshotId, SnapshotPart, SnapshotRecord};
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::state::{MemoryOpener, MemoryState};
 use polyarch_store::{CheckpointConfig, JoinConfig, SnapshotError, SnapshotPhase, SnapshotReceiver, StoreConfig};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_protocol::{LogPosition, RecordKey};
+use polyarch_model::{LogPosition, RecordKey};
 use polyarch_store::files::simulated::SimulatedDisk;
 use polyarch_store::files::{Directory, Files};
 use polyarch_store::state::{DiskState, MemoryOpener, MemoryState, StateBackend, StateConfig, StateStore};

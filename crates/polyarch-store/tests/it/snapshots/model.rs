@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc};
-use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{
+use polyarch_model::ClusterId;
+use polyarch_model::{
     Change, Dependencies, Digest, Effect, KeysHeld, LogPosition, LogSource, RecordKey, SnapshotBegin, SnapshotId,
     SnapshotPart, SnapshotRecord, Storage, WriteSet,
 };
@@ -55,7 +55,7 @@ enum NodeFiles {
     Beginning(KeysHeld),
     Behind(Option<RecordKey>),
     Pieces(RecordKey, Vec<polyarch_crdt::Record>),
-    Log(LogPosition, LogPosition, polyarch_protocol::ChainHeads),
+    Log(LogPosition, LogPosition, polyarch_model::ChainHeads),
     Done,
 }
 
@@ -428,7 +428,7 @@ impl Walk {
         Ok(Some(part))
     }
 
-    fn heads(&self) -> polyarch_protocol::ChainHeads {
+    fn heads(&self) -> polyarch_model::ChainHeads {
         self.begin.start.heads.clone()
     }
 

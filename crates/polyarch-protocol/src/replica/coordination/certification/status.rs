@@ -41,22 +41,25 @@ impl Certification<'_> {
     pub(super) fn view(&self) -> CertificationView {
         let certification = self.catalog.certification();
         let voters = certification.leader().map(|leader| leader.voters.clone()).unwrap_or_default();
-        CertificationView {
-            group: certification.group(),
-            leader: certification.leader().map(|leader| leader.server_id),
-            term: certification.leader().map_or(0, |leader| leader.term),
-            has_leader: self.has_leader(),
-            voters: voters.voters.into_iter().collect(),
-            learners: voters.learners.into_iter().collect(),
-            keyspaces: certification.keyspaces().iter().copied().collect(),
-            voter: self.voter_status(),
-        }
+        let mut view = CertificationView::default();
+        view.group = certification.group();
+        view.leader = certification.leader().map(|leader| leader.server_id);
+        view.term = certification.leader().map_or(0, |leader| leader.term);
+        view.has_leader = self.has_leader();
+        view.voters = voters.voters.into_iter().collect();
+        view.learners = voters.learners.into_iter().collect();
+        view.keyspaces = certification.keyspaces().iter().copied().collect();
+        view.voter = self.voter_status();
+        view
     }
 
     /// A node outside the group knows only which voters are unreachable.
     pub(super) fn voter_status(&self) -> VoterStatus {
         if let Some(alarm) = self.divergence_alarm() {
-            return VoterStatus { role: VoterRole::Failed, failure: Some(alarm.to_string()), ..VoterStatus::default() };
+            let mut status = VoterStatus::default();
+            status.role = VoterRole::Failed;
+            status.failure = Some(alarm.to_string());
+            return status;
         }
         let mut status = self.state.status.clone();
         if status.role == VoterRole::NonVoter && !self.has_leader() {

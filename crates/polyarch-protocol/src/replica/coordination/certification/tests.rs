@@ -106,7 +106,8 @@ fn voters_must_be_distinct_active_members() {
 #[test]
 fn a_missing_leader_is_one_alarm_after_ten_seconds() {
     let mut certifier = Certifier::default();
-    let status = VoterStatus { awaited: vec![2], ..VoterStatus::default() };
+    let mut status = VoterStatus::default();
+    status.awaited = vec![2];
     assert_eq!(certifier.update_alarms(false, &status, at(0)), []);
     assert_eq!(certifier.update_alarms(false, &status, at(10_000)), [Event::NoQuorum { awaited: vec![2] }]);
     assert_eq!(certifier.update_alarms(false, &status, at(11_000)), []);

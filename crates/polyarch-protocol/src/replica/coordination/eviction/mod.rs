@@ -280,11 +280,11 @@ impl Eviction {
 
     pub(super) fn view(&self, catalog: &Catalog) -> EvictionView {
         let size = |(id, database): (&KeyspaceId, &Database)| Some((catalog.name_of(*id), database.bytes?));
-        EvictionView {
-            limits: catalog.size_limits().iter().map(|(id, limit)| (catalog.name_of(*id), *limit)).collect(),
-            sizes: self.databases.iter().filter_map(size).collect(),
-            evicted_keys: self.evicted_keys,
-        }
+        let mut view = EvictionView::default();
+        view.limits = catalog.size_limits().iter().map(|(id, limit)| (catalog.name_of(*id), *limit)).collect();
+        view.sizes = self.databases.iter().filter_map(size).collect();
+        view.evicted_keys = self.evicted_keys;
+        view
     }
 
     /// Checks what must hold between two inputs.

@@ -315,8 +315,6 @@ fn of_owner(owner: u32, refusal: Refusal) -> Refusal {
     match refusal.outcome() {
         _ if !refusal.is_of_node() => refusal,
         RefusalOutcome::NoEffect => Refusal::OwnerUnavailable { owner, reason: refusal.to_string() },
-        RefusalOutcome::Unknown | RefusalOutcome::Partial | RefusalOutcome::Applied => {
-            Refusal::OutcomeUnknown { owner }
-        }
+        _ => Refusal::OutcomeUnknown { owner },
     }
 }

@@ -69,13 +69,7 @@ impl Node {
     fn pass_barrier(&mut self, keys: &[RecordKey], clocks_ms: &[u64], is_complete: bool) {
         assert!(matches!(self.sweeper().take_page(Some(Found::Keys(keys.to_vec(), None))), Next::Barrier));
         assert_eq!(self.tick(0), None);
-        let report = |clock_ms| MemberReport {
-            server_id: 2,
-            applied: AppliedSet::new(),
-            digest: 0,
-            is_quiesced: false,
-            clock_ms,
-        };
+        let report = |clock_ms| MemberReport::new(2, AppliedSet::new(), 0, false, clock_ms);
         self.sweeper().take_reports(&clocks_ms.iter().copied().map(report).collect::<Vec<_>>(), is_complete);
     }
 }

@@ -135,6 +135,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Returns the outcome, or `None` if the request has to run again later.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn run_request(
         &mut self,
         run: &mut Run,
@@ -155,9 +156,10 @@ impl<S: Storage> Replica<S> {
             }
             // A watch that began under another leader is unknown here.
             Mode::Watched if !watch.is_some_and(|id| self.is_watch_intact(watches, id, time_ms)) => {
-                return Ok(Some(outcome(Replies { is_aborted: true, ..no_replies })));
+                return Ok(Some(outcome(no_replies.with_aborted(true))));
             }
             Mode::Single | Mode::Transaction | Mode::Watched => {}
+            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
         let outcome = match self.decide_commands(run.stream, request, now)? {
             Decision::Later => return Ok(None),

@@ -184,7 +184,7 @@ impl OpenBatch {
                 let mut seen = session_of(&queued);
                 seen.join(&token.seen);
                 let written = Written { token: SessionToken { seen }.to_bytes().into(), ..written };
-                Response::Replies(Replies { is_aborted, ..commands_of(&queued).forwarded_replies(replies, written) })
+                Response::Replies(commands_of(&queued).forwarded_replies(replies, written).with_aborted(is_aborted))
             });
             (queued.tag, response)
         });

@@ -47,6 +47,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Ends the watch that a request replaces. Returns whether the request continues a watch that the leader has.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn follow_watch(
         &mut self,
         connection: u64,
@@ -62,6 +63,7 @@ impl<S: Storage> Replica<S> {
             Mode::Single | Mode::Transaction => return Ok(false),
             Mode::WatchMore | Mode::Watched if !is_mixed => return Ok(is_at_leader),
             Mode::Watch | Mode::Unwatch | Mode::WatchMore | Mode::Watched => {}
+            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
         batches.end_watch(connection);
         self.watches.remove(connection.into());

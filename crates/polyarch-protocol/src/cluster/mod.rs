@@ -1,0 +1,7 @@
+//! The cluster records of [`polyarch_model`], and the flooded link state and progress of each member.
+
+pub(crate) mod flood;
+pub(crate) mod link_state;
+pub(crate) mod progress;
+
+pub(crate) use polyarch_model::cluster::*;
