@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use polyarch_protocol::{ChainHeads, LogPosition};
+use polyarch_model::{ChainHeads, LogPosition};
 
 use super::error::LogError;
 use super::scan::{Frame, LogScan, Segment, SegmentHeaders, Step, read_headers};

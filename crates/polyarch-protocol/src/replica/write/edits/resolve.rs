@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use polyarch_crdt::document::{self, DocumentError, FieldEdit, FieldWrite};
+use polyarch_crdt::document::{self, FieldEdit, FieldWrite};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, Sibling, counter, seeded_bug};
 
 use super::under_review::keep_conflicts_open;
@@ -388,10 +388,4 @@ impl DocumentSize {
 
 fn dots(record: &Record, path: &FieldPath) -> Vec<Dot> {
     record.siblings(path).iter().map(|sibling| sibling.dot).collect()
-}
-
-impl From<DocumentError> for Refusal {
-    fn from(error: DocumentError) -> Self {
-        Self::Document(error.to_string())
-    }
 }

@@ -1,0 +1,164 @@
+//! Operations on one key, for every kind of keyspace.
+
+use bytes::Bytes;
+use polyarch_crdt::FieldPath;
+use polyarch_crdt::document::FieldEdit;
+use serde::{Deserialize, Serialize};
+
+use crate::api::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
+use crate::cluster::catalog::KeyspaceKind;
+use crate::codec;
+
+/// Changes that are applied atomically.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EditRequest {
+    /// The edits. No two can change the same field.
+    #[serde(deserialize_with = "codec::changes")]
+    pub edits: Vec<Edit>,
+}
+
+/// A client's change of one key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Edit {
+    /// The keyspace's name, or its id as text.
+    pub keyspace: String,
+    /// The key.
+    pub key: Bytes,
+    /// The operation.
+    pub action: Action,
+    /// The values to supersede. Set and counter operations always apply to the node's current value.
+    pub supersede: Supersede,
+}
+
+impl Edit {
+    /// Whether the edit can only remove data.
+    #[doc(hidden)]
+    pub fn only_deletes(&self) -> bool {
+        matches!(self.action, Action::Delete | Action::Remove(_))
+    }
+}
+
+/// An operation on a key. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    /// Puts a value: in a `doc` keyspace a whole document as JSON, in a `set` keyspace one element, in a `counter`
+    /// keyspace a number.
+    Put(Bytes),
+    /// Deletes the key, or resets a counter.
+    Delete,
+    /// Applies a JSON merge patch to a document (RFC 7396).
+    Patch(Bytes),
+    /// Changes fields of a document, and no others. In an `lww` or `mv` keyspace, the only field is the value, whose
+    /// path is empty. Unlike a put, it keeps the key's deadline.
+    SetFields(#[serde(deserialize_with = "codec::changes")] Vec<FieldEdit>),
+    /// Adds elements to a set.
+    Add(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
+    /// Removes elements from a set.
+    Remove(#[serde(deserialize_with = "codec::changes")] Vec<Bytes>),
+    /// Adds to a counter; a negative number decrements it.
+    Increment(i64),
+}
+
+impl Action {
+    /// The action's name in error messages.
+    #[doc(hidden)]
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Put(_) => "a put",
+            Self::Delete => "a delete",
+            Self::Patch(_) => "a patch",
+            Self::SetFields(_) => "a field edit",
+            Self::Add(_) | Self::Remove(_) => "a set update",
+            Self::Increment(_) => "an increment",
+        }
+    }
+
+    /// A lower bound on the number of changes, known before any read.
+    #[doc(hidden)]
+    pub fn changes(&self) -> usize {
+        match self {
+            Self::Add(elements) | Self::Remove(elements) => elements.len(),
+            Self::SetFields(edits) => edits.len(),
+            Self::Put(_) | Self::Delete | Self::Patch(_) | Self::Increment(_) => 1,
+        }
+    }
+
+    /// The size of the action's largest value, in bytes.
+    #[doc(hidden)]
+    pub fn value_bytes(&self) -> usize {
+        match self {
+            Self::Put(value) | Self::Patch(value) => value.len(),
+            Self::SetFields(edits) => {
+                edits.iter().filter_map(|edit| edit.put.as_ref()).map(Bytes::len).max().unwrap_or(0)
+            }
+            Self::Add(_) | Self::Remove(_) | Self::Delete | Self::Increment(_) => 0,
+        }
+    }
+}
+
+impl From<WriteChange> for Edit {
+    fn from(WriteChange { keyspace, key, put, supersede }: WriteChange) -> Self {
+        Self { keyspace, key, action: put.map_or(Action::Delete, Action::Put), supersede }
+    }
+}
+
+impl From<WriteRequest> for EditRequest {
+    fn from(WriteRequest { changes }: WriteRequest) -> Self {
+        Self { edits: changes.into_iter().map(Edit::from).collect() }
+    }
+}
+
+impl From<EditRequest> for Request {
+    /// Converts to the request form that all versions support, if possible.
+    fn from(EditRequest { edits }: EditRequest) -> Self {
+        if !edits.iter().all(|edit| matches!(edit.action, Action::Put(_) | Action::Delete)) {
+            return Self::Edit(EditRequest { edits });
+        }
+        let change = |Edit { keyspace, key, action, supersede }| {
+            let put = if let Action::Put(value) = action { Some(value) } else { None };
+            WriteChange { keyspace, key, put, supersede }
+        };
+        Self::Write(WriteRequest { changes: edits.into_iter().map(change).collect() })
+    }
+}
+
+/// An explanation of the value that a read of a key returns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Explanation {
+    /// The keyspace's kind.
+    pub kind: KeyspaceKind,
+    /// The fields, in order. A value that is not a document has one field with an empty path.
+    #[serde(deserialize_with = "crate::codec::large_items")]
+    pub fields: Vec<ExplainedField>,
+    /// The session token that covers this response.
+    pub token: Bytes,
+}
+
+/// An explanation of the value that a read of a field returns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExplainedField {
+    /// The field, a JSON Pointer.
+    pub path: FieldPath,
+    /// All live values, ordered by dot. If there are several, they were written concurrently.
+    pub siblings: Vec<SiblingView>,
+    /// The result of merging the siblings.
+    pub outcome: FieldOutcome,
+    /// The merge rule that matches this field, if any.
+    pub rule: Option<String>,
+}
+
+/// The result of merging a field's siblings. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FieldOutcome {
+    /// There is one sibling, or all siblings are equal.
+    Agreed(Bytes),
+    /// The merge rule produced this value.
+    Merged(Bytes),
+    /// All siblings are kept, and reads return this value, the latest.
+    Kept(Bytes),
+    /// The field is hidden by a later write to a field above or below it.
+    Hidden,
+    /// The merge rule is not applied, for the given reason. All siblings are kept, and reads return this value, the
+    /// latest.
+    NotMerged(Bytes, String),
+}

@@ -1,0 +1,13 @@
+//! The replicated records of a cluster: the catalog, the topology, key owners, voters and users.
+
+pub mod account;
+pub mod bases;
+pub mod catalog;
+pub mod certification;
+pub mod directory;
+pub mod level;
+pub mod ownership;
+pub mod revocation;
+pub mod schema;
+pub mod topology;
+pub mod users;

@@ -1,0 +1,222 @@
+//! The metadata of a node's state, and the application of a write set to it.
+
+use std::collections::BTreeMap;
+
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
+use polyarch_redis as redis;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+use crate::ledger::{self, AppliedChange, can_differ, is_element};
+use crate::limits::SIBLINGS_WARNING;
+use crate::model::chain::ChainHeads;
+use crate::model::digest::Digest;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+use crate::model::write_set::{Change, Dependencies, WriteSet};
+use crate::storage::{Records, StorageError};
+
+/// The metadata of a node's state: everything except the records.
+///
+/// The fields change together with each applied write set, whether it is local, from a peer, or replayed from the log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Frontier {
+    /// Which write sets were applied, and each origin's chain hash.
+    pub heads: ChainHeads,
+    /// The fingerprint of all live siblings.
+    pub digest: Digest,
+    /// The greatest HLC timestamp among the applied write sets.
+    pub hlc: Hlc,
+    /// The newest applied epoch of each server.
+    pub(crate) epochs: BTreeMap<u32, Origin>,
+    /// The greatest applied HLC timestamp of each server.
+    pub(crate) stamps: BTreeMap<u32, Hlc>,
+}
+
+/// A [`Frontier`] in a checkpoint of version 1, which has no per-server timestamps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FrontierV1 {
+    heads: ChainHeads,
+    digest: Digest,
+    hlc: Hlc,
+    epochs: BTreeMap<u32, Origin>,
+}
+
+impl From<FrontierV1> for Frontier {
+    /// The per-server timestamps are learned from later write sets. Until then, only the overall greatest timestamp
+    /// bounds those of a server.
+    fn from(FrontierV1 { heads, digest, hlc, epochs }: FrontierV1) -> Self {
+        Self { heads, digest, hlc, epochs, stamps: BTreeMap::new() }
+    }
+}
+
+/// The effects of applying a write set, for counters and events.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[must_use]
+pub struct ApplySummary {
+    /// Fields that now hold values written concurrently.
+    pub conflicts: usize,
+    /// Those fields that are in client keyspaces. It is empty for most write sets, and then allocates nothing.
+    pub contested: Vec<ContestedField>,
+    /// Values that were superseded before they arrived.
+    pub absorbed: usize,
+    /// Whether a record of the system keyspace changed.
+    pub system_changed: bool,
+    /// A record in which a field has just reached the sibling warning threshold ([`SIBLINGS_WARNING`]).
+    pub many_siblings: Option<RecordKey>,
+}
+
+/// A field to which a write set added a value without superseding all other values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContestedField {
+    /// The record.
+    pub key: RecordKey,
+    /// The field.
+    pub field: FieldPath,
+    /// Whether the write set superseded any value of the field.
+    pub replaces: bool,
+    /// The HLC timestamp and dot of each sibling that differs from the new value. Empty if all are equal, which is
+    /// benign.
+    pub others: Vec<(Hlc, Dot)>,
+}
+
+impl ContestedField {
+    /// `siblings` are the field's current values. Returns `None` for set elements, which have no values, and for parts
+    /// of a counter.
+    fn of(key: &RecordKey, change: &Change, siblings: &[Sibling]) -> Option<Self> {
+        let value = change.effect.value().filter(|_| can_differ(change))?;
+        let others = siblings.iter().filter(|sibling| sibling.value != *value);
+        let others: Vec<(Hlc, Dot)> = others.map(|sibling| (sibling.hlc, sibling.dot)).collect();
+        (!others.is_empty() || !is_element(key, value)).then(|| Self {
+            key: key.clone(),
+            field: change.field.clone(),
+            replaces: !change.supersedes.is_empty(),
+            others,
+        })
+    }
+}
+
+impl Frontier {
+    /// Applies a write set to `records` and adds it to the frontier. All paths use this: local writes, feeds, replay
+    /// after a crash, and offline verification.
+    ///
+    /// # Errors
+    /// When a record cannot be read. The write set may then be partly applied, so the caller must stop using both
+    /// `records` and this frontier.
+    ///
+    /// # Panics
+    /// When the write set is not the next of its origin.
+    pub fn apply(
+        &mut self,
+        records: &mut impl Records,
+        write_set: &WriteSet,
+        bytes: &[u8],
+    ) -> Result<ApplySummary, StorageError> {
+        self.apply_with_quota(records, write_set, bytes, || true)
+    }
+
+    /// Like [`Frontier::apply`], but `keeps_lone_value` decides whether the ledger keeps each singly superseded
+    /// sibling.
+    #[doc(hidden)]
+    pub fn apply_with_quota(
+        &mut self,
+        records: &mut impl Records,
+        write_set: &WriteSet,
+        bytes: &[u8],
+        mut keeps_lone_value: impl FnMut() -> bool,
+    ) -> Result<ApplySummary, StorageError> {
+        let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<[RecordKey; 1]>::new());
+        let settled_shapes = ledger::settled_shapes(&write_set.changes);
+        for (at, change) in write_set.changes.iter().enumerate() {
+            let key = change.record_key();
+            let record = records.record_mut(&key)?;
+            let field_change =
+                FieldChange { path: &change.field, supersedes: &change.supersedes, put: change.effect.value() };
+            let is_redis = change.keyspace.is_redis();
+            let hid_increments = is_redis && redis::hides_increments(record);
+            let increments = if hid_increments { redis::increments(record) } else { Vec::new() };
+            let outcome = record.apply(write_set.dot, write_set.hlc, &field_change, self.heads.applied());
+            let hides_increments = is_redis && redis::hides_increments(record);
+            summary.conflicts += usize::from(hides_increments && !hid_increments && outcome.added);
+            summary.conflicts += usize::from(outcome.is_conflict() && can_differ(change));
+            if outcome.is_conflict() && change.keyspace.is_of_clients() {
+                summary.contested.extend(ContestedField::of(&key, change, record.siblings(&change.field)));
+            }
+            if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) {
+                summary.many_siblings = Some(key.clone());
+            }
+            let meets_shape = record.has_another_shape(&change.field);
+            let meets_shape_of_others =
+                meets_shape && record.has_another_shape_with(&change.field, |value| value.dot != write_set.dot);
+            let left_alone = match !outcome.added && outcome.siblings == 1 && !outcome.dropped.is_empty() {
+                true => record.siblings(&change.field).first().cloned(),
+                false => None,
+            };
+            summary.absorbed += usize::from(outcome.absorbed);
+            summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
+            self.digest_change(&key, &field_change, &outcome, write_set);
+            let applied_change = AppliedChange {
+                key: &key,
+                write_set,
+                change,
+                outcome: &outcome,
+                meets_shape,
+                meets_shape_of_others,
+                left_alone,
+                settles_shape: settled_shapes.contains(&at),
+                increments: &increments,
+            };
+            let has_increments = hid_increments || hides_increments;
+            if records
+                .ledger()
+                .is_some_and(|notes| applied_change.write(notes, &mut keeps_lone_value) || has_increments)
+                && in_conflict.last() != Some(&key)
+            {
+                in_conflict.push(key);
+            }
+        }
+        // Once per record, not per change: a write may change thousands of fields of one document.
+        for key in &in_conflict {
+            records.note_contested(key)?;
+        }
+        self.heads.extend(write_set.dot, bytes);
+        self.hlc = self.hlc.max(write_set.hlc);
+        let stamp = self.stamps.entry(write_set.dot.origin.server_id).or_default();
+        *stamp = (*stamp).max(write_set.hlc);
+        if let Dependencies::Whole { .. } = write_set.dependencies {
+            self.epochs.insert(write_set.dot.origin.server_id, write_set.dot.origin);
+        }
+        Ok(summary)
+    }
+
+    /// The newest applied epoch of a server.
+    pub fn newest_epoch(&self, server_id: u32) -> Option<Origin> {
+        self.epochs.get(&server_id).copied()
+    }
+
+    /// The greatest HLC timestamp of a server's applied write sets; zero if there are none.
+    pub fn greatest_stamp(&self, server_id: u32) -> Hlc {
+        self.stamps.get(&server_id).copied().unwrap_or_default()
+    }
+
+    /// Whether the frontier was read from version 1, and nothing was applied since. Its records have no conflict
+    /// ledger.
+    pub fn is_of_version_1(&self) -> bool {
+        self.stamps.is_empty() && !self.heads.applied().is_empty()
+    }
+
+    /// The greatest HLC timestamp of each server.
+    pub fn stamps(&self) -> impl Iterator<Item = Hlc> + '_ {
+        self.stamps.values().copied()
+    }
+
+    fn digest_change(&mut self, key: &RecordKey, change: &FieldChange<'_>, outcome: &Outcome, write_set: &WriteSet) {
+        for sibling in &outcome.dropped {
+            self.digest.remove(key, change.path, sibling);
+        }
+        let is_counted = outcome.added || (outcome.absorbed && seeded_bug("digest-counts-absorbed"));
+        if let (true, Some(value)) = (is_counted, change.put) {
+            let added = polyarch_crdt::Sibling { dot: write_set.dot, hlc: write_set.hlc, value: value.clone() };
+            self.digest.add(key, change.path, &added);
+        }
+    }
+}

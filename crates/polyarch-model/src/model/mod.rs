@@ -1,0 +1,10 @@
+//! The data model: cluster ids, keyspaces, write sets, their hash chains, and digests.
+
+pub mod chain;
+pub mod cluster_id;
+pub mod digest;
+pub mod grant;
+pub mod keyspace;
+pub mod range;
+pub mod sequence;
+pub mod write_set;

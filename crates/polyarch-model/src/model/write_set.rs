@@ -1,0 +1,238 @@
+//! Write sets, the unit of logging and replication, and their encoding.
+
+use bytes::Bytes;
+use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, append_encoded};
+use serde::{Deserialize, Serialize};
+
+use crate::codec;
+use crate::limits::wire;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
+
+/// The first byte of an encoded write set.
+const KIND: u8 = b'W';
+/// The second byte: the layout that follows.
+const VERSION: u8 = 1;
+/// Size estimates that cover most write sets without their changes, and most changes without their key and value.
+const HEAD_BYTES: usize = 64;
+const CHANGE_BYTES: usize = 64;
+
+/// The atomic changes of one transaction, and their dependencies.
+///
+/// The bytes that the origin encoded are authoritative: they enter the log, the feeds and the hash chain unchanged, and
+/// are never encoded again. Layout: kind (1), version (1), then this struct in postcard, starting with the dot. The dot
+/// also comes first in later versions, so a node that does not know a version quarantines only that origin's feed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteSet {
+    /// Its identity.
+    pub dot: Dot,
+    /// The timestamp from its origin's hybrid logical clock.
+    pub hlc: Hlc,
+    /// The write sets that must be applied first.
+    pub dependencies: Dependencies,
+    /// Each change has a different `(keyspace, key, field)`.
+    #[serde(deserialize_with = "codec::many_changes")]
+    pub changes: Vec<Change>,
+}
+
+/// What a write set's origin had applied when it wrote it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dependencies {
+    /// The complete applied-set, in an epoch's first write set. It identifies the last write set that the server had of
+    /// its previous epoch.
+    Whole {
+        /// The last write set of the server's previous epoch, if there was one.
+        predecessor: Option<Dot>,
+        /// The whole applied-set.
+        applied: AppliedSet,
+    },
+    /// The changes of the applied-set since the origin's previous write set; often empty.
+    Changed(AppliedSet),
+}
+
+impl Dependencies {
+    /// The write sets that must be applied first.
+    pub fn applied(&self) -> &AppliedSet {
+        match self {
+            Self::Whole { applied, .. } | Self::Changed(applied) => applied,
+        }
+    }
+}
+
+/// What a write set does to one field of one record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// The keyspace.
+    pub keyspace: KeyspaceId,
+    /// The key in it.
+    pub key: Bytes,
+    /// The field; empty for opaque values.
+    pub field: FieldPath,
+    /// The exact dots this replaces.
+    pub supersedes: Vec<Dot>,
+    /// What replaces them. Variants are appended only.
+    pub effect: Effect,
+}
+
+/// The result of a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Effect {
+    /// Nothing: a delete.
+    Delete,
+    /// A value.
+    Put(Bytes),
+}
+
+impl Effect {
+    /// The value, unless this deletes.
+    pub fn value(&self) -> Option<&Bytes> {
+        match self {
+            Self::Delete => None,
+            Self::Put(value) => Some(value),
+        }
+    }
+}
+
+impl Change {
+    #[doc(hidden)]
+    pub fn of_field(keyspace: KeyspaceId, key: Bytes, FieldWrite { path, supersedes, put }: FieldWrite) -> Self {
+        Self { keyspace, key, field: path, supersedes, effect: put.map_or(Effect::Delete, Effect::Put) }
+    }
+
+    #[doc(hidden)]
+    pub fn into_field_write(self) -> FieldWrite {
+        FieldWrite { put: self.effect.value().cloned(), path: self.field, supersedes: self.supersedes }
+    }
+
+    /// The record it changes.
+    pub fn record_key(&self) -> RecordKey {
+        RecordKey::new(self.keyspace, &self.key)
+    }
+}
+
+/// Why bytes are not a write set.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum WriteSetError {
+    /// Not the kind byte of a write set.
+    #[error("not a write set (kind byte {0:#04x})")]
+    Kind(u8),
+    /// Written by a newer version: upgrade this node.
+    #[error("write set has format version {0}, which this version of polyarch does not support; upgrade this node")]
+    Version(u8),
+    /// Longer than any member may write.
+    #[error("write set is {len} bytes, the format's limit is {max}")]
+    TooLong {
+        /// Its length.
+        len: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// Truncated, corrupt, or not canonical.
+    #[error("malformed write set: {0}")]
+    Malformed(&'static str),
+}
+
+impl WriteSet {
+    /// The bytes that are sent and stored.
+    pub fn encode(&self) -> Bytes {
+        let values = self.changes.iter().map(|change| change.key.len() + change.effect.value().map_or(0, Bytes::len));
+        let mut bytes = Vec::with_capacity(HEAD_BYTES + values.map(|value| value + CHANGE_BYTES).sum::<usize>());
+        bytes.extend_from_slice(&[KIND, VERSION]);
+        append_encoded(self, &mut bytes);
+        bytes.into()
+    }
+
+    /// Reads and checks bytes from a peer or a disk.
+    ///
+    /// # Errors
+    /// When the bytes are not a write set of a known version, or break a rule of the format.
+    pub fn decode(bytes: &[u8]) -> Result<Self, WriteSetError> {
+        let write_set = match postcard::take_from_bytes::<Self>(body(bytes)?) {
+            Ok((write_set, [])) => write_set,
+            Ok(_) => return Err(WriteSetError::Malformed("trailing bytes")),
+            Err(_) => return Err(WriteSetError::Malformed("invalid postcard encoding")),
+        };
+        write_set.check()?;
+        Ok(write_set)
+    }
+
+    /// Reads only the dot, without checking the rest. It also works for later versions.
+    ///
+    /// # Errors
+    /// When the bytes do not begin as a write set does.
+    pub fn peek_dot(bytes: &[u8]) -> Result<Dot, WriteSetError> {
+        let (_, body) = versioned(bytes)?;
+        let (dot, _) = postcard::take_from_bytes::<Dot>(body).map_err(|_| WriteSetError::Malformed("no dot"))?;
+        Ok(dot)
+    }
+
+    /// Reads only the dot and the timestamp, without checking the rest.
+    pub(crate) fn peek_stamp(bytes: &[u8]) -> Result<(Dot, Hlc), WriteSetError> {
+        let (stamp, _) = postcard::take_from_bytes(body(bytes)?).map_err(|_| WriteSetError::Malformed("no dot"))?;
+        Ok(stamp)
+    }
+
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), WriteSetError> {
+        let malformed = |what| Err(WriteSetError::Malformed(what));
+        if self.dot.seq == 0 || self.dot.origin == Origin::RESERVED {
+            return malformed("a dot's sequence number must be at least 1, and its origin must not be reserved");
+        }
+        if matches!(self.dependencies, Dependencies::Changed(_)) == (self.dot.seq == 1) {
+            return malformed("the first write set of an epoch, and no other, must carry the complete applied-set");
+        }
+        if self.dependencies.applied().seq(self.dot.origin) != 0 {
+            return malformed("it lists its own origin as a dependency");
+        }
+        if self.changes.is_empty() || self.changes.len() > wire::LARGE_CHANGES_MAX {
+            return malformed("it must have 1 to 2,097,152 changes");
+        }
+        if self
+            .changes
+            .iter()
+            .any(|c| c.key.len() > wire::KEY_BYTES_MAX || c.field.as_str().len() > wire::FIELD_BYTES_MAX)
+        {
+            return malformed("a key or field path is too long");
+        }
+        if self.changes.iter().any(|c| c.keyspace.is_of_the_ledger()) {
+            return malformed("it changes the conflict ledger, which is local to each node");
+        }
+        if self.changes.iter().any(|c| c.supersedes.contains(&self.dot)) {
+            return malformed("a change supersedes its own write set");
+        }
+        match has_duplicate_field(&self.changes) {
+            true => malformed("two changes of one field"),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Whether two changes are of the same field.
+pub fn has_duplicate_field(changes: &[Change]) -> bool {
+    if changes.len() < 2 {
+        return false;
+    }
+    let mut places: Vec<_> = changes.iter().map(|change| (change.keyspace, &change.key, &change.field)).collect();
+    places.sort_unstable();
+    places.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+fn body(bytes: &[u8]) -> Result<&[u8], WriteSetError> {
+    match versioned(bytes)? {
+        (VERSION, body) => Ok(body),
+        (version, _) => Err(WriteSetError::Version(version)),
+    }
+}
+
+/// The version of a write set, and what follows it.
+fn versioned(bytes: &[u8]) -> Result<(u8, &[u8]), WriteSetError> {
+    match bytes {
+        _ if bytes.len() > wire::LARGE_WRITE_SET_BYTES_MAX => {
+            Err(WriteSetError::TooLong { len: bytes.len(), max: wire::LARGE_WRITE_SET_BYTES_MAX })
+        }
+        [KIND, version, body @ ..] => Ok((*version, body)),
+        [kind, ..] => Err(WriteSetError::Kind(*kind)),
+        [] => Err(WriteSetError::Malformed("empty")),
+    }
+}
