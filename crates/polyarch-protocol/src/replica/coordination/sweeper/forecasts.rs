@@ -4,10 +4,10 @@
 //! it. A keyspace without a forecast is scanned.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::expiry;
-use polyarch_redis::{Part, Place};
+use polyarch_redis::{CollectionType, Part, Place};
 
 use crate::background_scan::{BackgroundScan, Goal, Outlook, PageOutlook};
 use crate::cluster::catalog::Catalog;
@@ -54,11 +54,10 @@ impl Forecasts {
 
     /// Follows a write set. `has_absorbed`: whether one of its puts was superseded before it arrived, and so only deletes.
     pub(in crate::replica) fn note_changes(&mut self, changes: &[Change], has_absorbed: bool) {
-        let puts_element =
-            LazyCell::new(|| changes.iter().any(|change| is_put(change) && !Place::is_head(&change.key)));
+        let elements = LazyCell::new(|| PutElements::of(changes));
         for change in changes {
             let Some(forecast) = self.0.get_mut(&change.keyspace) else { continue };
-            if !has_absorbed && is_plain(change, || *puts_element) {
+            if !has_absorbed && is_plain(change, |of| elements.has_any(change, of)) {
                 forecast.is_changed = true;
             } else {
                 self.0.remove(&change.keyspace);
@@ -76,14 +75,33 @@ impl Forecasts {
     }
 }
 
-/// Whether a change leaves [plain](Outlook::is_plain) records plain and without garbage.
-fn is_plain(change: &Change, puts_element: impl FnOnce() -> bool) -> bool {
+/// The record keys of the elements that a write set puts.
+struct PutElements<'a>(BTreeSet<(KeyspaceId, &'a [u8])>);
+
+impl<'a> PutElements<'a> {
+    fn of(changes: &'a [Change]) -> Self {
+        let puts = changes.iter().filter(|change| is_put(change) && !Place::is_head(&change.key));
+        Self(puts.map(|change| (change.keyspace, &change.key[..])).collect())
+    }
+
+    /// Whether one of them is in the collection of this type that has this head.
+    fn has_any(&self, head: &Change, of: CollectionType) -> bool {
+        let Some(place) = Place::parse(&head.key) else { return false };
+        let prefix = Place::element(&place.key, of, b"");
+        let first = self.0.range((head.keyspace, &prefix[..])..).next();
+        first.is_some_and(|(keyspace, key)| *keyspace == head.keyspace && key.starts_with(&prefix))
+    }
+}
+
+/// Whether a change leaves [plain](Outlook::is_plain) records plain and without garbage. `puts_element` returns whether
+/// the write set puts an element of a type into the changed key.
+fn is_plain(change: &Change, puts_element: impl FnOnce(CollectionType) -> bool) -> bool {
     if !change.keyspace.is_redis() {
         return change.field.as_str() != expiry::FIELD;
     }
     // Deletes at two sites can leave the head of an empty collection, and so can a marker that comes without an element.
     match Part::of(&change.field).filter(|_| is_put(change)) {
-        Some(Part::Marker(_)) => puts_element(),
+        Some(Part::Marker(of)) => puts_element(of),
         Some(part) => part.is_content(),
         None => false,
     }
@@ -96,7 +114,7 @@ fn is_put(change: &Change) -> bool {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use polyarch_redis::SET;
+    use polyarch_redis::{HASH, SET};
 
     use super::*;
     use crate::model::write_set::Effect;
@@ -149,5 +167,20 @@ mod tests {
         assert!(is_due(&[head(Part::Value), head(Part::Ttl)], false));
         assert!(is_due(&[head(Part::Marks)], false));
         assert!(is_due(&[Change { effect: Effect::Delete, ..member }], false));
+    }
+
+    /// A transaction that adds and removes a member writes only the marker, which survives a concurrent delete.
+    #[test]
+    fn a_marker_is_plain_only_with_an_element_of_its_own_collection() {
+        let is_due_with = |element: Change| {
+            let changes = [put(Place::head(b"k"), Part::Marker(SET)), element];
+            after_pass(Outlook::PLAIN, &changes, false).is_due(database(), 999)
+        };
+        let element = |key: &[u8], of| put(Place::element(key, of, b"m"), Part::Value);
+        assert!(!is_due_with(element(b"k", SET)));
+        assert!(is_due_with(element(b"j", SET)));
+        assert!(is_due_with(element(b"k2", SET)));
+        assert!(is_due_with(element(b"k", HASH)));
+        assert!(is_due_with(Change { keyspace: KeyspaceId::derived_redis("redis-1", 0), ..element(b"k", SET) }));
     }
 }
