@@ -37,7 +37,7 @@ impl ToScript<'_> {
             })?,
             Value::Double(number) => stack.push_formatted(number),
             Value::Map(items) | Value::Entries(items) if self.is_resp3 => {
-                self.tagged("map", || self.keyed(items, 2))?
+                self.tagged("map", || self.keyed(items, 2))?;
             }
             Value::Set(items) if self.is_resp3 => self.tagged("set", || self.keyed(items, 1))?,
             Value::Pairs(items) if self.is_resp3 => self.sequence(items.chunks(2), |pair| self.array(pair))?,

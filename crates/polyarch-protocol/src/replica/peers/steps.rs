@@ -197,7 +197,7 @@ impl<S: Storage> Replica<S> {
                 }
             }
             Received::Digest { from, digest } => {
-                self.with_comparer(|comparer| comparer.take_digest(link, from, &digest))
+                self.with_comparer(|comparer| comparer.take_digest(link, from, &digest));
             }
             Received::BucketKeys { from, keys } => self.with_comparer(|comparer| comparer.take_keys(from, *keys)),
         }
