@@ -91,7 +91,9 @@ function profile(binary, prepare, measured) {
         control('zero');
         await measured(port);
         control('dump');
-        return fs.readFileSync(path.join(directory, 'callgrind.out.1'), 'utf8');
+        const dumped = fs.readFileSync(path.join(directory, 'callgrind.out.1'), 'utf8');
+        // A call that began before `zero` has a count of 0, and callgrind_annotate would add its cost to the caller's own.
+        return dumped.replaceAll(/^calls=0 /gm, 'calls=1 ');
     });
 }
 
