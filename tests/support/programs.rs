@@ -5,8 +5,8 @@ use std::process::{Child, Command};
 /// The POSIX shell, at the path that `system(3)` uses. Scripts may run its built-in commands and coreutils.
 pub(crate) const SHELL: &str = "/bin/sh";
 
-/// A curl command that prints errors but no progress, and ignores `.curlrc` and proxies. A test that runs it needs
-/// `#[ignore]`.
+/// A curl command that prints errors but no progress, and ignores `.curlrc` and proxies. A test that runs it must be
+/// ignored by default.
 pub(crate) fn curl() -> Command {
     let mut curl = Command::new("curl");
     // `--disable` has an effect only as the first argument.
