@@ -8,6 +8,9 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 use std::mem::MaybeUninit;
+use std::ptr;
+use std::sync::atomic::AtomicIsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The maximum CPU time of one input. A slower input could be used to keep a node busy.
@@ -68,11 +71,13 @@ pub fn check(name: &str, bound: MemoryBound, target: fn(&[u8]), data: &[u8]) -> 
 }
 
 fn measured(work: impl FnOnce()) -> Cost {
-    let (before, began) = (LIVE.get(), cpu_time());
-    PEAK.set(before);
+    let account = ACCOUNT.get().unwrap_or_else(|| Box::leak(Box::default()));
+    ACCOUNT.set(Some(account));
+    let (before, began) = (account.live.load(Relaxed), cpu_time());
+    account.peak.store(before, Relaxed);
     work();
-    let peak_bytes = usize::try_from(PEAK.get() - before).unwrap_or(0);
-    Cost { peak_bytes, left_bytes: LIVE.get() - before, time: cpu_time().saturating_sub(began) }
+    let peak_bytes = usize::try_from(account.peak.load(Relaxed) - before).unwrap_or(0);
+    Cost { peak_bytes, left_bytes: account.live.load(Relaxed) - before, time: cpu_time().saturating_sub(began) }
 }
 
 /// The CPU time of this thread.
@@ -86,50 +91,85 @@ fn cpu_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// The system allocator with counters.
+/// The system allocator with counters. Each allocation is followed by its [`Owner`], because another thread may free it.
 struct Counting;
 
+/// The memory that one thread has allocated.
+#[derive(Default)]
+struct Account {
+    live: AtomicIsize,
+    peak: AtomicIsize,
+}
+
+/// Only a thread that measures has an account.
+type Owner = Option<&'static Account>;
+
 thread_local! {
-    static LIVE: Cell<isize> = const { Cell::new(0) };
-    static PEAK: Cell<isize> = const { Cell::new(0) };
+    static ACCOUNT: Cell<Owner> = const { Cell::new(None) };
 }
 
-fn note(bytes: isize) {
-    // A thread can still free memory after its thread-local variables are destroyed.
-    let live = LIVE.try_with(|live| {
-        live.set(live.get() + bytes);
-        live.get()
-    });
-    let Ok(live) = live else { return };
-    let _gone = PEAK.try_with(|peak| peak.set(peak.get().max(live)));
+fn note(owner: Owner, bytes: isize) {
+    let Some(account) = owner else { return };
+    let live = account.live.fetch_add(bytes, Relaxed) + bytes;
+    account.peak.fetch_max(live, Relaxed);
 }
 
-// SAFETY: every call is forwarded unchanged to the system allocator.
+/// The layout of `size` bytes and their owner.
+fn with_owner(size: usize, align: usize) -> Option<Layout> {
+    Layout::from_size_align(size + size_of::<Owner>(), align).ok()
+}
+
+/// Allocates `size` bytes for this thread. `allocate` must return null, or memory of the layout that it gets.
+unsafe fn allocate_owned(size: usize, align: usize, allocate: impl FnOnce(Layout) -> *mut u8) -> *mut u8 {
+    let allocated = with_owner(size, align).map_or(ptr::null_mut(), allocate);
+    if !allocated.is_null() {
+        let owner = ACCOUNT.get();
+        note(owner, size as isize);
+        // SAFETY: the layout has room for it.
+        unsafe { allocated.add(size).cast::<Owner>().write_unaligned(owner) };
+    }
+    allocated
+}
+
+/// The owner and the whole layout of memory that [`allocate_owned`] has returned for `layout`.
+unsafe fn owned(allocated: *mut u8, layout: Layout) -> (Owner, Layout) {
+    // SAFETY: the allocation has checked that layout, and written the owner.
+    unsafe {
+        let owner = allocated.add(layout.size()).cast::<Owner>().read_unaligned();
+        (owner, with_owner(layout.size(), layout.align()).unwrap_unchecked())
+    }
+}
+
+// SAFETY: every call is forwarded to the system allocator, with the same additional bytes at the end.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        note(layout.size() as isize);
         // SAFETY: the caller's promise.
-        unsafe { System.alloc(layout) }
+        unsafe { allocate_owned(layout.size(), layout.align(), |whole| System.alloc(whole)) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        note(layout.size() as isize);
         // SAFETY: the caller's promise.
-        unsafe { System.alloc_zeroed(layout) }
+        unsafe { allocate_owned(layout.size(), layout.align(), |whole| System.alloc_zeroed(whole)) }
     }
 
     unsafe fn dealloc(&self, allocated: *mut u8, layout: Layout) {
-        note(-(layout.size() as isize));
         // SAFETY: the caller's promise.
-        unsafe { System.dealloc(allocated, layout) }
+        let (owner, whole) = unsafe { owned(allocated, layout) };
+        note(owner, -(layout.size() as isize));
+        // SAFETY: the caller's promise.
+        unsafe { System.dealloc(allocated, whole) }
     }
 
     unsafe fn realloc(&self, allocated: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // Both allocations exist during the copy.
-        note(size as isize);
-        note(-(layout.size() as isize));
         // SAFETY: the caller's promise.
-        unsafe { System.realloc(allocated, layout, size) }
+        let (owner, old) = unsafe { owned(allocated, layout) };
+        // SAFETY: the caller's promise.
+        let moved = unsafe { allocate_owned(size, layout.align(), |new| System.realloc(allocated, old, new.size())) };
+        // Both allocations exist during the copy.
+        if !moved.is_null() {
+            note(owner, -(layout.size() as isize));
+        }
+        moved
     }
 }
 
@@ -181,5 +221,14 @@ mod tests {
         static ONCE: Mutex<Vec<u8>> = Mutex::new(Vec::new());
         let once = |_: &[u8]| ONCE.lock().expect("nobody panics with it").reserve(100);
         assert!(outcome(room, once, &[]).unwrap().left_bytes >= 100);
+    }
+
+    #[test]
+    fn memory_that_another_thread_frees_is_not_retained() {
+        let hands_over = |_: &[u8]| {
+            let buffer = black_box(vec![0_u8; 1_000]);
+            std::thread::spawn(move || drop(buffer)).join().expect("it does not panic");
+        };
+        assert!(outcome(MemoryBound { ahead: 1 << 20, per_byte: 0 }, hands_over, &[]).unwrap().peak_bytes >= 1_000);
     }
 }
