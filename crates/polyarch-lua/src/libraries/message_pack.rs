@@ -65,8 +65,8 @@ fn unpack_limit(stack: Stack<'_>, meter: &Meter) -> Result<c_int> {
     let bytes = stack.string(1);
     let limit = stack.number(2);
     let offset = if matches!(stack.argument(3), Argument::Absent) { 0.0 } else { stack.number(3) };
-    if limit < 0.0 || offset < 0.0 {
-        return Err(Error::runtime("The limit and the offset must not be negative."));
+    if [limit, offset].iter().any(|number| !number.is_finite() || *number < 0.0) {
+        return Err(Error::runtime("The limit and the offset must be finite and not negative."));
     }
     let mut input = bytes.get(offset as usize..).ok_or_else(|| truncated(()))?;
     let count = unpack_values(stack, meter, &mut input, limit as usize)?;

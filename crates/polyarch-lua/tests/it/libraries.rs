@@ -62,6 +62,7 @@ fn errors_name_their_cause_and_line() {
         ("cmsgpack.unpack('\\129\\192\\1')", "nil"),
         ("cmsgpack.unpack(('\\1'):rep(9000))", "too many results"),
         ("cmsgpack.unpack_one('\\1', -1)", "negative"),
+        ("cmsgpack.unpack_one('\\1', 0/0)", "finite"),
         ("cmsgpack.unpack({})", "string expected"),
         ("bit.band(1, {})", "number expected"),
         ("bit.bxor()", "number expected"),
