@@ -59,7 +59,8 @@ arrival() {
 
 section_recovery() {
     arrival 'restart after 100,000 missed writes' catch-up --writes 100000
-    arrival 'restart after a crash, with 1,000,000 records' catch-up --writes 1000 --kill --records 1000000
+    # A checkpoint follows every 200,000 of these records, so a round million would leave no log to replay.
+    arrival 'restart after a crash, with 1,100,000 records' catch-up --writes 1000 --kill --records 1100000
     arrival 'new node, with 1,000,000 records' bootstrap --records 1000000
     harness it commits_resume_after_the_leader_is_killed
 }
@@ -73,7 +74,7 @@ section_growth() {
                 checkpoints: .put.nodes[0].checkpoints,
                 get_per_s: .get.sustained_per_s, get_cpu_us: (.get.cpu_s_per_100k.sum * 10),
                 memory_mib: (.get.nodes[0].rss_bytes / 1048576), state_mib: (.get.nodes[0].state_bytes / 1048576)}}' \
-            growth --records 100000,1000000,3000000 --nodes 2 --seconds 5 --warm-up 1 --checkpoint-log-mib 8 \
+            growth --records 100000,1000000,3000000 --nodes 2 --seconds 12 --warm-up 1 --checkpoint-log-mib 8 \
             --set "storage.state_backend=$backend"
     done
 }
