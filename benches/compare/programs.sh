@@ -61,7 +61,7 @@ install_missing() {
         read -ra names <<< "${packages[$name]}"
         if is_from_conda "$name"; then
             have micromamba || fail "this Debian has no $name; install micromamba, which fetches it from conda-forge"
-            micromamba create --quiet --yes --prefix "$tools/$name" --override-channels --channel conda-forge "${names[@]}"
+            micromamba create --yes --prefix "$tools/$name" --override-channels --channel conda-forge "${names[@]}"
         elif [ "$name" != jobs ] || ! have node npm; then
             DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${names[@]}"
         fi
