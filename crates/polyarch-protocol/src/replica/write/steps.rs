@@ -253,7 +253,7 @@ impl<S: Storage> Replica<S> {
             Ok(issued) => issued,
             Err(refusal) => return self.answer(tag, Err(refusal)),
         };
-        // The token includes the mark, so whoever has a record that this session writes has the mark too.
+        // The token includes the mark, so a node that has a later write of this session also has the mark.
         let response = Response::Ids { ids, token: self.nothing_written().token };
         match request.concern {
             Some(concern) => self.await_concern(tag, response, Some(mark), concern, deadline_ms),
