@@ -1,4 +1,4 @@
-//! The upgrade from level 4 to level 5, with nodes and clients of release 0.4.0.
+//! The upgrade from level 4 to the newest level, with nodes and clients of release 0.4.0.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -64,7 +64,7 @@ fn placements_work_during_an_upgrade_from_0_4_0_and_follow_the_level_of_the_root
     cluster.at(1, "upgrade finish").ok();
     cluster.at(1, "upgrade finish --placement eu").ok();
     for placement in ["eu", "us"] {
-        let is_raised = |id: &u32| format_of(&cluster, placement, *id) == 4;
+        let is_raised = |id: &u32| format_of(&cluster, placement, *id) == 5;
         eventually("the level of the placement", EQUAL_MAX, || [1, 2].iter().all(is_raised).then_some(()));
         assert_eq!(cluster.wait_until_equal_in(placement, &[1, 2])[0]["upgrade_finished"], true);
     }

@@ -91,7 +91,7 @@ fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_gated_features(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (4, 4));
+    assert_eq!(formats(&mut cluster, "after"), (5, 5));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_4_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (4, 4));
+    assert_eq!(formats(&mut cluster, "after"), (5, 5));
 }
 
 fn use_features_of_0_4_0(cluster: &Cluster, name: &str) {

@@ -15,8 +15,10 @@ impl Level {
     pub const V4: Self = Self(4);
     /// Every member runs 0.5 or later.
     pub const V5: Self = Self(5);
+    /// Every member runs 0.6 or later.
+    pub const V6: Self = Self(6);
     /// The level that `polyarch upgrade finish` sets.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// The level with this number in the system record `Level`.
     pub const fn from_number(number: u32) -> Self {
@@ -35,7 +37,8 @@ impl Level {
             ..3 => 1,
             3 => 2,
             4 => 3,
-            5.. => 4,
+            5 => 4,
+            6.. => 5,
         }
     }
 }

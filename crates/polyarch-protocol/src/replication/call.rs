@@ -86,6 +86,7 @@ impl Call {
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
+            CallBody::Reach { report: Report::NodeOfLevel6, .. } => PeerVersion::V6,
             CallBody::Reach { report: Report::NodeOfLevel5, .. } | CallBody::Stalled(_) | CallBody::ScriptMissing => {
                 PeerVersion::V5
             }
@@ -163,4 +164,6 @@ pub enum Report {
     NodeOfLevel4,
     /// The same for peer protocol 5 and release 0.5.
     NodeOfLevel5,
+    /// The same for peer protocol 6 and release 0.6.
+    NodeOfLevel6,
 }

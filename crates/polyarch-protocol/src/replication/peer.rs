@@ -21,7 +21,7 @@ use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
-/// `polyarch-peer/1` to `polyarch-peer/5`).
+/// `polyarch-peer/1` to `polyarch-peer/6`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
@@ -34,11 +34,13 @@ pub enum PeerVersion {
     V4,
     /// Version 4, and the barrier of level 5.
     V5,
+    /// Version 5, and the barrier of level 6.
+    V6,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
 
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
@@ -48,6 +50,7 @@ impl PeerVersion {
             3 => Some(Self::V3),
             4 => Some(Self::V4),
             5 => Some(Self::V5),
+            6 => Some(Self::V6),
             _ => None,
         }
     }

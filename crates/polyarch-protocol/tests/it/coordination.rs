@@ -240,7 +240,9 @@ fn gated_features_are_rejected_until_the_upgrade_is_finished() {
 
 #[test]
 fn an_older_member_prevents_the_upgrade_and_gets_no_link_after_it() {
-    [PeerVersion::V1, PeerVersion::V2, PeerVersion::V3, PeerVersion::V4].into_iter().for_each(check_older_member);
+    [PeerVersion::V1, PeerVersion::V2, PeerVersion::V3, PeerVersion::V4, PeerVersion::V5]
+        .into_iter()
+        .for_each(check_older_member);
 }
 
 #[test]
@@ -263,7 +265,7 @@ fn a_cluster_of_level_4_keeps_its_features_and_its_members_of_0_4_until_the_upgr
     cluster.nodes[0].handle(Input::RaiseLevel(Level::V4));
     cluster.heal();
     for node in &cluster.nodes {
-        assert_eq!(node.replica.catalog().schema().level(), Level::V5, "a level only rises");
+        assert_eq!(node.replica.catalog().schema().level(), Level::NEWEST, "a level only rises");
     }
 }
 

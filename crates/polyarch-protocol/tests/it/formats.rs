@@ -250,8 +250,11 @@ fn only_links_of_protocol_5_carry_the_report_of_a_missing_script() {
 #[test]
 fn only_links_of_its_level_carry_the_barrier_of_an_upgrade() {
     // A call from member 1 to member 2, whose body is `Reach` with an empty set. The last byte is the report.
-    for (frozen, version) in [("50010f0102030405000003", PeerVersion::V4), ("50010f0102030405000004", PeerVersion::V5)]
-    {
+    for (frozen, version) in [
+        ("50010f0102030405000003", PeerVersion::V4),
+        ("50010f0102030405000004", PeerVersion::V5),
+        ("50010f0102030405000005", PeerVersion::V6),
+    ] {
         let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
         assert_eq!(call.since(), version);
         assert_eq!(hex(&call.encode()), frozen);

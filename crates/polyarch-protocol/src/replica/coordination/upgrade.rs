@@ -71,7 +71,8 @@ fn oldest_version(level: Level) -> PeerVersion {
         ..3 => PeerVersion::V1,
         3 => PeerVersion::V3,
         4 => PeerVersion::V4,
-        5.. => PeerVersion::V5,
+        5 => PeerVersion::V5,
+        6.. => PeerVersion::V6,
     }
 }
 
@@ -80,6 +81,7 @@ fn oldest_release(level: Level) -> &'static str {
     match level.number() {
         ..4 => "0.3",
         4 => "0.4",
-        5.. => "0.5",
+        5 => "0.5",
+        6.. => "0.6",
     }
 }
