@@ -193,6 +193,23 @@ impl<S> Memtable<S> {
         MemtablePage { records: copies.decoded(), is_full, settled, state, freezes }
     }
 
+    /// The last `limit` keys of each generation, as for [`StateReader::last_keys`](crate::StateReader::last_keys), and
+    /// the underlying state store at that moment.
+    pub(crate) fn last_keys(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+    ) -> (Vec<RecordKey>, Arc<S>) {
+        self.put_in_order();
+        let generations = self.generations.read();
+        let mut keys = Vec::new();
+        for generation in generations.iter() {
+            keys.extend(range.last_of(&generation.records.keys(range), before).take(limit).cloned());
+        }
+        (keys, Arc::clone(&generations.state))
+    }
+
     /// Sorts most keys before a scan takes the lock, which would block the writer.
     fn put_in_order(&self) {
         let orders: Vec<_> = loop {

@@ -127,6 +127,26 @@ impl<S: StateStore> StateReader<S> {
         self.published.scan(range, budget)
     }
 
+    /// The last `limit` keys of `range` that are less than `before`, in descending order. `range` is a whole
+    /// [prefix](ScanRange::prefix) of a user's keyspace. The keys can include some whose records were removed.
+    ///
+    /// # Errors
+    /// When the state store cannot be read.
+    pub fn last_keys(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<RecordKey>, StateError> {
+        debug_assert!(range.is_whole_prefix());
+        let (mut keys, state) = self.published.memtable.last_keys(range, before, limit);
+        keys.extend(state.last_keys(range, before, limit)?);
+        keys.sort_unstable_by(|first, second| second.cmp(first));
+        keys.dedup();
+        keys.truncate(limit);
+        Ok(keys)
+    }
+
     /// Iterates over all records of a range, in key order, with one page of `budget` in memory at a time. Each page is read
     /// at its own moment. The iterator ends after an error.
     pub fn iter(&self, range: ScanRange, budget: ScanBudget) -> impl Iterator<Item = Result<Entry, StateError>> {

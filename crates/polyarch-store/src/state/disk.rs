@@ -135,6 +135,15 @@ impl StateStore for DiskState {
         self.backend.scan(range, budget)
     }
 
+    fn last_keys(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<RecordKey>, StateError> {
+        self.backend.last_keys(range, before, limit)
+    }
+
     fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
         self.backend.weigh(range, visit)
     }

@@ -226,6 +226,18 @@ impl StateStore for FjallState {
         self.read(|handles| LAYOUT.scan(range, budget, handles.entries(range)))
     }
 
+    fn last_keys(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<RecordKey>, StateError> {
+        self.read(|handles| {
+            let entries = handles.records.range(LAYOUT.places_before(range, before)).rev();
+            LAYOUT.last_keys(range, before, limit, entries.map(|entry| entry.into_inner().map_err(failed("read"))))
+        })
+    }
+
     fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
         self.read(|handles| LAYOUT.weigh(range, handles.entries(range), <[u8]>::len, visit))
     }

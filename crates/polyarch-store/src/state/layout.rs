@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow};
+use std::ops::{Bound, ControlFlow, Range};
 
 use polyarch_crdt::{Record, append_encoded};
 use polyarch_model::RecordKey;
@@ -94,6 +94,44 @@ impl Layout {
         while end.pop_if(|last| *last == u8::MAX).is_some() {}
         *end.last_mut().expect("the record prefix remains") += 1;
         end.max(self.first(range))
+    }
+
+    /// The backend keys that can hold the keys of `range` that are less than `before`.
+    pub(super) fn places_before(&self, range: &ScanRange, before: Option<&RecordKey>) -> Range<Vec<u8>> {
+        let first = self.first(range);
+        let end = match before {
+            // The bundle of `before` can also have smaller keys.
+            Some(before) => self.end(range).min([self.place(before), vec![0]].concat()).max(first.clone()),
+            None => self.end(range),
+        };
+        first..end
+    }
+
+    /// [`StateStore::last_keys`](super::StateStore::last_keys) over the backend's entries of [`Layout::places_before`],
+    /// in descending order.
+    pub(super) fn last_keys<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+        mut entries: impl Iterator<Item = Result<(K, V), StateError>>,
+    ) -> Result<Vec<RecordKey>, StateError> {
+        let is_wanted = |key: &RecordKey| range.reaches(key.as_bytes()) && before.is_none_or(|before| key < before);
+        let mut keys = Vec::new();
+        while keys.len() < limit
+            && let Some(entry) = entries.next()
+        {
+            let (place, value) = entry?;
+            let head = head_at(place.as_ref())?;
+            if self.parted(&head).1.is_none() {
+                keys.extend(Some(head).filter(is_wanted));
+                continue;
+            }
+            let bundle = Unpacked::of(value.as_ref())?;
+            keys.extend(bundle.entries()?.iter().rev().map(|(rest, _)| whole_key(&head, rest)).filter(is_wanted));
+        }
+        keys.truncate(limit);
+        Ok(keys)
     }
 
     /// The first records of `range` up to `budget`, read from the backend's entries from [`Layout::first`] on.

@@ -25,7 +25,7 @@ mod sled;
 mod watchdog;
 
 use std::borrow::{Borrow, Cow};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::{Bound, ControlFlow};
 use std::path::Path;
 use std::sync::Arc;
@@ -87,6 +87,29 @@ pub trait StateStore: Send + Sync + 'static {
     /// # Errors
     /// If they cannot be read or decoded.
     fn scan(&self, range: &ScanRange, budget: ScanBudget) -> Result<ScanPage<Record>, StateError>;
+
+    /// The last `limit` keys of `range` that are less than `before`, in descending order. `range` is a whole
+    /// [prefix](ScanRange::prefix). The default implementation reads the range from its start.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    fn last_keys(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<RecordKey>, StateError> {
+        let mut keys = VecDeque::new();
+        self.weigh(range, &mut |key, _| {
+            if before.is_some_and(|before| key >= *before) {
+                return ControlFlow::Break(());
+            }
+            keys.push_front(key);
+            keys.truncate(limit);
+            ControlFlow::Continue(())
+        })?;
+        Ok(keys.into())
+    }
 
     /// Calls `visit` in order with each key of `range` and the approximate uncompressed size of the key and record.
     /// `visit` may read the state store. The default implementation decodes each record.
@@ -462,6 +485,22 @@ impl ScanRange {
     pub(crate) fn of<'a>(&self, keys: &'a BTreeSet<RecordKey>) -> impl Iterator<Item = &'a RecordKey> {
         let from = keys.range::<RecordKey, _>((self.start(), Bound::Unbounded));
         from.take_while(|key| self.reaches(key.as_bytes()))
+    }
+
+    /// The keys of a set that have the range's prefix and are less than `before`, in descending order.
+    pub(crate) fn last_of<'a>(
+        &self,
+        keys: &'a BTreeSet<RecordKey>,
+        before: Option<&RecordKey>,
+    ) -> impl Iterator<Item = &'a RecordKey> {
+        let mut end = self.prefix.to_vec();
+        while end.pop_if(|last| *last == u8::MAX).is_some() {}
+        end.last_mut().into_iter().for_each(|last| *last += 1);
+        // A key has at least the bytes of a keyspace.
+        end.resize(end.len().max(KeyspaceId::BYTES), 0);
+        let end = RecordKey::from_bytes(end).expect("it has a keyspace");
+        let end = before.map_or(&end, |before| before.min(&end));
+        keys.range::<RecordKey, _>(..end).rev().take_while(|key| self.reaches(key.as_bytes()))
     }
 
     fn starting(mut self, start: Bound<RecordKey>) -> Self {

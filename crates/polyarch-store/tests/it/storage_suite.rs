@@ -262,6 +262,12 @@ fn keys_with_a_long_common_prefix_stay_distinct(backend: &mut impl Backend) {
     assert!(scan(ScanRange::everything().after(all[3].clone()), 2) == all[4..6]);
     assert!(scan(ScanRange::everything().from(all[3].clone()), 1) == all[3..4]);
     assert!(scan(ScanRange::prefix(keyspace(), all[3].key()), 10) == all[3..4]);
+    let last_keys =
+        |prefix: &[u8], before, limit| state.last_keys(&ScanRange::prefix(keyspace(), prefix), before, limit).unwrap();
+    assert!(last_keys(b"", None, 10).iter().eq(all.iter().rev()));
+    assert!(last_keys(b"k", Some(&all[4]), 3).iter().eq(all[1..4].iter().rev()));
+    assert!(last_keys(all[3].key(), None, 10) == all[3..4]);
+    assert!(last_keys(all[5].key(), Some(&all[0]), 10).is_empty());
     state.apply_sorted(vec![(all[3].clone(), None), put(all[4].clone(), "b")], &at(2)).unwrap();
     let found = [2, 3, 4, 5].map(|number: usize| state.get(&all[number]).unwrap());
     assert!(found == [Some(record("a")), None, Some(record("b")), Some(record("a"))]);
@@ -395,6 +401,17 @@ fn many_records_fit(backend: &mut impl Backend) {
     let expected: Vec<RecordKey> = (0..MANY).filter(|n| n % 3 != 1).map(key).collect();
     assert_eq!(keys(&found), expected);
     assert_eq!(state.get(&key(2)).unwrap(), Some(record("value 2 of round 2")));
+
+    // The deleted half leaves empty leaves.
+    let (kept, deleted) = expected.split_at(expected.len() / 2);
+    state.apply_sorted(deleted.iter().map(|key| (key.clone(), None)).collect(), &at(10)).unwrap();
+    let mut descending = Vec::new();
+    while descending.len() < kept.len() {
+        let page = state.last_keys(&ScanRange::prefix(keyspace(), b""), descending.last(), 1_000).unwrap();
+        assert!(!page.is_empty());
+        descending.extend(page);
+    }
+    assert!(descending.iter().eq(kept.iter().rev()));
 }
 
 fn a_state_set_aside_is_empty_again(backend: &mut impl Backend) {
@@ -468,6 +485,12 @@ fn it_behaves_like_an_ordered_map(mut backend: impl Backend, steps: Vec<Step>) -
                 state.scan(&ScanRange::with_ledger().after(place(number)), ScanBudget::records(3)).unwrap().records;
             let expected: Vec<_> = model.range(place(number)..).filter(|(k, _)| **k != place(number)).take(3).collect();
             prop_assert!(after.iter().map(|(k, v)| (k, v)).eq(expected));
+            let end = place(number);
+            if end.keyspace() == keyspace() {
+                let before = state.last_keys(&ScanRange::prefix(keyspace(), b""), Some(&end), 3).unwrap();
+                let expected = model.range(..&end).rev().map(|(key, _)| key).filter(|key| key.keyspace() == keyspace());
+                prop_assert!(before.iter().eq(expected.take(3)));
+            }
         }
     }
     Ok(())

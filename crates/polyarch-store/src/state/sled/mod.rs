@@ -329,6 +329,21 @@ impl StateStore for SledState {
         read.map(|()| found)
     }
 
+    fn last_keys(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+        limit: usize,
+    ) -> Result<Vec<RecordKey>, StateError> {
+        self.with_tree(|lent| {
+            let entries = lent.step().range(LAYOUT.places_before(range, before)).rev().map(|entry| {
+                lent.step();
+                entry.map_err(failed("read"))
+            });
+            LAYOUT.last_keys(range, before, limit, entries)
+        })
+    }
+
     fn weigh(&self, range: &ScanRange, visit: &mut WeightVisitor<'_>) -> Result<(), StateError> {
         let len = |value: &[u8]| Pointer::of(value).map_or(value.len(), |pointer| pointer.len);
         self.with_tree(|lent| LAYOUT.weigh(range, lent.entries(range), len, visit))
