@@ -7,8 +7,8 @@ use toml::Value;
 use super::{ConfigError, keys};
 
 const PREFIX: &str = "POLYARCH_";
-/// The variable of client commands, which may run in a node's environment.
-const PROFILE: &str = "POLYARCH_PROFILE";
+/// The variables of client commands and of the manual's programs, which may run in a node's environment.
+const OF_CLIENTS: [&str; 2] = ["POLYARCH_PROFILE", "POLYARCH_TOKEN"];
 /// The settings whose values are lists.
 const LISTS: &[&str] = &[
     "advertise",
@@ -66,7 +66,7 @@ pub(super) fn unknown(variable: &OsStr, value: &OsStr) -> Option<ConfigError> {
     let name = variable.to_string_lossy();
     let upper = name.to_uppercase();
     let rest = upper.strip_prefix(PREFIX)?;
-    if name == PROFILE || key_of(variable).is_some() || is_service_link(&upper, &value.to_string_lossy()) {
+    if OF_CLIENTS.contains(&&*name) || key_of(variable).is_some() || is_service_link(&upper, &value.to_string_lossy()) {
         return None;
     }
     let similarity = |known: &String| strsim::jaro_winkler(rest, &known[PREFIX.len()..]);

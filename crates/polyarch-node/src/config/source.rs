@@ -59,8 +59,8 @@ impl ConfigSource {
         environment::key_of(variable).is_some()
     }
 
-    /// An error for each `POLYARCH_` variable that is no setting. `POLYARCH_PROFILE` and the service links of Kubernetes
-    /// are exempt.
+    /// An error for each `POLYARCH_` variable that is no setting. `POLYARCH_PROFILE`, `POLYARCH_TOKEN` and the service
+    /// links of Kubernetes are exempt.
     pub fn unknown_variables(&self) -> Vec<ConfigError> {
         self.variables.iter().filter_map(|(name, value)| environment::unknown(name, value)).collect()
     }
