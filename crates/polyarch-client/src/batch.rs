@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use polyarch_model::client::{Refusal, Request, Response, Supersede, WriteChange, Written};
-use polyarch_model::commit::Commit;
+use polyarch_model::client::{Refusal, Request, RequestV3, Response, Supersede, WriteChange, Written};
+use polyarch_model::commit::{AuditedCommit, Commit};
 use polyarch_model::edit::{Action, Edit, EditRequest};
 use polyarch_model::limits::wire::CHANGES_MAX;
 
@@ -31,11 +31,12 @@ pub struct Batch {
     edits: Vec<Edit>,
     /// Conditions, expiries and the idempotency key.
     pub(crate) options: Commit,
+    audit_note: Option<String>,
 }
 
 impl Batch {
     pub(crate) fn new(client: Client) -> Self {
-        Self { client, edits: Vec::new(), options: Commit::default() }
+        Self { client, edits: Vec::new(), options: Commit::default(), audit_note: None }
     }
 
     /// Writes a value that replaces all values of the key on the node.
@@ -121,12 +122,25 @@ impl Batch {
         if changes > CHANGES_MAX {
             return Err(Error::Refused(Refusal::TooManyChanges { len: changes as u64, max: CHANGES_MAX as u64 }));
         }
-        let Self { client, edits, options: mut commit } = self;
-        if commit == Commit::default() {
-            return client.call(EditRequest { edits }.into(), written).await;
+        let Self { client, edits, options: mut commit, audit_note } = self;
+        if commit == Commit::default() && audit_note.is_none() {
+            return client.call(Request::from(EditRequest { edits }), written).await;
         }
-        (commit.edits, commit.timeout_ms) = (edits, UNTIL_DEADLINE);
-        client.call(Request::Commit(Box::new(commit)), written).await
+        commit.edits = edits;
+        commit.timeout_ms = UNTIL_DEADLINE;
+        let request = match audit_note {
+            Some(note) => RequestV3::AuditedCommit(Box::new(AuditedCommit::new(commit, note))),
+            None => Request::Commit(Box::new(commit)).into(),
+        };
+        client.call(request, written).await
+    }
+
+    /// Records the batch in the node's audit trail, as the action `write` with this note. The note must not be secret.
+    ///
+    /// The client needs write access to all keys of the batch's keyspaces, and the node must run 0.6 or later.
+    pub fn audited(mut self, note: impl Into<String>) -> Self {
+        self.audit_note = Some(note.into());
+        self
     }
 
     fn action(self, keyspace: &str, key: &[u8], action: Action) -> Self {
@@ -146,6 +160,16 @@ fn list_len(action: &Action) -> usize {
 
 pub(crate) fn change(keyspace: &str, key: &[u8], put: Option<Bytes>, supersede: Supersede) -> WriteChange {
     WriteChange { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), put, supersede }
+}
+
+/// A plain write as a commit, which can have a write concern and an idempotency key. Any other request is unchanged.
+pub(crate) fn as_commit(request: RequestV3) -> RequestV3 {
+    let edits = match request {
+        RequestV3::Frozen(Request::Write(write)) => EditRequest::from(write).edits,
+        RequestV3::Frozen(Request::Edit(edit)) => edit.edits,
+        request => return request,
+    };
+    Request::Commit(Box::new(edits.into())).into()
 }
 
 pub(crate) fn written(response: Response) -> Option<Written> {

@@ -12,15 +12,14 @@
 //! Retries continue until the deadline, with a backoff after each pass over all nodes. A session's call ends sooner if
 //! every node is behind the session, because each node has already waited for its share of the time.
 
-mod v3;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use polyarch_crdt::SessionToken;
 use polyarch_model::certification::CERTIFIED_SERVER_ID;
 use polyarch_model::client::{
-    BucketPage, ClientRequest, OpenConflict, Refusal, Request, RequestClass, Response, ResponseV3, RetryAdvice, Written,
+    BucketPage, ClientRequest, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, RetryAdvice, Written,
 };
 use polyarch_model::commit::WriteConcern;
 use polyarch_model::edit::Action;
@@ -51,40 +50,40 @@ impl Client {
     /// Sends a request. `extract` converts the response, and returns `None` for a response of the wrong type.
     pub(crate) async fn call<T: Send + Sync>(
         &self,
-        request: Request,
+        request: impl Into<RequestV3>,
         extract: fn(Response) -> Option<T>,
     ) -> Result<T, Error> {
         let mut slot = Slot::new(extract);
-        self.dispatch(request, self.concern, &mut slot).await?;
+        self.dispatch(request.into(), self.concern, &mut slot).await?;
         Ok(slot.into_value())
     }
 
-    /// Like [`call`](Self::call), for a read whose records can have open conflicts.
+    /// Like [`call`](Self::call), for a read whose response has no frozen form or can have open conflicts.
     pub(crate) async fn read<T: Send + Sync>(
         &self,
-        request: Request,
+        request: impl Into<RequestV3>,
         extract: fn(ResponseV3) -> Option<T>,
     ) -> Result<T, Error> {
         let mut slot = Slot::new(extract);
-        self.dispatch(request, None, &mut slot).await?;
+        self.dispatch(request.into(), None, &mut slot).await?;
         Ok(slot.into_value())
     }
 
     /// Like [`call`](Self::call) without the client's write concern, and also returns the index of the node that responded.
     pub(crate) async fn call_any<T: Send + Sync>(
         &self,
-        request: Request,
+        request: impl Into<RequestV3>,
         extract: fn(Response) -> Option<T>,
     ) -> Result<(usize, T), Error> {
         let mut slot = Slot::new(extract);
-        let node = self.dispatch(request, None, &mut slot).await?;
+        let node = self.dispatch(request.into(), None, &mut slot).await?;
         Ok((node, slot.into_value()))
     }
 
     /// Sends a request, passes its response to `sink`, and returns the index of the node that responded.
     pub(crate) fn dispatch<'a>(
         &'a self,
-        request: Request,
+        request: RequestV3,
         concern: Option<WriteConcern>,
         sink: &'a mut dyn Sink,
     ) -> Boxed<'a, Result<usize, Error>> {
@@ -94,13 +93,14 @@ impl Client {
         }
     }
 
-    async fn call_plain(&self, request: Request, sink: &mut dyn Sink) -> Result<usize, Error> {
+    async fn call_plain(&self, request: RequestV3, sink: &mut dyn Sink) -> Result<usize, Error> {
         let request = self.as_sent(request);
         let class = request.class();
         let mut deadline = Deadline::start(if class.is_bulk { self.timeout.for_bulk() } else { self.timeout });
         let token = match &self.seen {
             Some(seen) => seen.token(),
-            None if class.reads_values => self.nodes.routes.take_token(),
+            None if class.reads_values => self.nodes.take_token_of_return().or_else(|| self.nodes.routes.take_token()),
+            None if class.is_write => self.nodes.take_token_of_return(),
             None => None,
         };
         let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
@@ -114,7 +114,7 @@ impl Client {
     /// Sends a request until a node responds to it, or until another attempt could repeat its effect.
     pub(crate) async fn send(
         &self,
-        request: &mut ClientRequest,
+        request: &mut ClientRequest<RequestV3>,
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
@@ -129,10 +129,8 @@ impl Client {
         let mut course = Course { nodes, deadline, is_write, setbacks: 0, behind: Vec::new(), detour: None };
         let waits_for_members =
             request.request.timeout_ms_mut().is_some_and(|timeout_ms| *timeout_ms == UNTIL_DEADLINE);
-        let is_decided_by_receiver = matches!(
-            &request.request,
-            Request::Commit(commit) if commit.idempotency.is_some_and(|key| !key.is_retry && key.home.is_none())
-        );
+        let idempotency = request.request.commit().and_then(|commit| commit.idempotency);
+        let is_decided_by_receiver = idempotency.is_some_and(|key| !key.is_retry && key.home.is_none());
         let mut owner = self.nodes.routes.owner_of(&request.request).and_then(|owner| nodes.link_of(owner));
         loop {
             let is_direct = owner.is_some();
@@ -154,26 +152,27 @@ impl Client {
             } else if request.token.is_some() || is_write || course.deadline.timeout != Timeout::Default {
                 request.wait_ms = course.wait_ms(&link);
             }
-            if is_decided_by_receiver && let Request::Commit(commit) = &mut request.request {
+            if is_decided_by_receiver && let Some(commit) = request.request.commit_mut() {
                 commit.idempotency.iter_mut().for_each(|key| key.home = link.server_id());
             }
-            let mut conflicts = Vec::new();
-            let answer = link.call(request, course.deadline, &mut conflicts).await;
+            let answer = link.call(request, course.deadline).await;
             if let Ok(result) = &answer {
                 self.nodes.routes.certified.learn(&request.request, needs_leader, result);
                 needs_leader |= matches!(result, Err(Refusal::NoQuorum { .. } | Refusal::LeaderChanged));
             }
             match &answer {
-                Ok(Ok(
+                Ok(Ok(ResponseV3::Frozen(
                     Response::Written(Written { dot: Some(gtid), .. })
                     | Response::Replies(Replies { written: Written { dot: Some(gtid), .. }, .. }),
-                )) if gtid.origin.server_id != CERTIFIED_SERVER_ID => {
+                ))) if gtid.origin.server_id != CERTIFIED_SERVER_ID => {
                     let is_forwarded = Some(gtid.origin.server_id) != link.server_id();
                     if is_forwarded {
                         self.nodes.learn_routes(&request.request, &link);
                     }
                     if (is_direct || (is_forwarded && can_wait)) && self.seen.is_none() {
                         self.nodes.routes.note_written(*gtid);
+                    } else if self.seen.is_none() {
+                        self.nodes.preference.note_written(index, *gtid);
                     }
                 }
                 Ok(Err(
@@ -184,8 +183,11 @@ impl Client {
                 _ => {}
             }
             match answer {
-                Ok(Ok(response)) => match self.accept(request, response, conflicts, sink) {
-                    Ok(()) => return Ok(index),
+                Ok(Ok(response)) => match self.accept(request, response, sink) {
+                    Ok(()) => {
+                        self.nodes.probe_earlier_nodes(index, &link);
+                        return Ok(index);
+                    }
                     Err(cause) => {
                         link.end_garbled(cause);
                         course.setback(index, &link, Unanswered::Garbled(cause.into())).await?;
@@ -206,29 +208,15 @@ impl Client {
     /// Checks that a response matches the request, and adds its token to the session.
     fn accept(
         &self,
-        request: &ClientRequest,
-        response: Response,
-        conflicts: Vec<Vec<OpenConflict>>,
+        request: &ClientRequest<RequestV3>,
+        response: ResponseV3,
         sink: &mut dyn Sink,
     ) -> Result<(), &'static str> {
-        let token = match &response {
-            Response::Record { token, .. } | Response::Page { token, .. } | Response::ConflictValue { token, .. } => {
-                Some(token.clone())
-            }
-            Response::Written(written) => Some(written.token.clone()),
-            Response::Lifetime { token, .. } | Response::Ids { token, .. } => Some(token.clone()),
-            Response::Token(new) => Some(new.written.token.clone()),
-            Response::Replies(replies) => Some(replies.written.token.clone()),
-            Response::Barrier(barrier) => Some(barrier.token.clone()),
-            Response::Buckets(page) => Some(page.token.clone()),
-            Response::Explained(explanation) => Some(explanation.token.clone()),
-            Response::Conflicts(page) => Some(page.token.clone()),
-            _ => None,
-        };
-        if !moves_on(&request.request, &response) {
+        let token = response.frozen().and_then(token_of).cloned();
+        if response.frozen().is_some_and(|response| !moves_on(&request.request, response)) {
             return Err("the scan did not advance");
         }
-        if !sink.put(response, conflicts) {
+        if !sink.put(response) {
             return Err("the response does not match the request");
         }
         if let (Some(seen), Some(token)) = (&self.seen, token) {
@@ -386,8 +374,34 @@ impl Course<'_> {
     }
 }
 
+/// The session token of a response.
+fn token_of(response: &Response) -> Option<&Bytes> {
+    match response {
+        Response::Record { token, .. } | Response::Page { token, .. } | Response::ConflictValue { token, .. } => {
+            Some(token)
+        }
+        Response::Written(written) => Some(&written.token),
+        Response::Lifetime { token, .. } | Response::Ids { token, .. } => Some(token),
+        Response::Token(new) => Some(&new.written.token),
+        Response::Replies(replies) => Some(&replies.written.token),
+        Response::Barrier(barrier) => Some(&barrier.token),
+        Response::Buckets(page) => Some(&page.token),
+        Response::Explained(explanation) => Some(&explanation.token),
+        Response::Conflicts(page) => Some(&page.token),
+        _ => None,
+    }
+}
+
 /// Whether a page ends after its starting point. Otherwise the scan would never finish.
-fn moves_on(request: &Request, response: &Response) -> bool {
+fn moves_on(request: &RequestV3, response: &Response) -> bool {
+    let Some(request) = request.frozen() else {
+        return match (request, response) {
+            (RequestV3::ReverseScan { scan, .. }, Response::Page { next: Some(next), .. }) => {
+                scan.after.as_ref() != Some(next)
+            }
+            _ => true,
+        };
+    };
     match (request, response) {
         (Request::Scan(scan) | Request::StaleScan(scan), Response::Page { next: Some(next), .. }) => {
             scan.after.as_ref().is_none_or(|after| next > after)
@@ -401,8 +415,12 @@ fn moves_on(request: &Request, response: &Response) -> bool {
 }
 
 /// The error for an oversized request. Sending it would make the node close the connection and fail all other calls.
-fn too_long(request: &Request, len: usize) -> Error {
+fn too_long(request: &RequestV3, len: usize) -> Error {
     let refused = |len: usize, max: usize| (len as u64, max as u64);
+    let Some(request) = request.frozen() else {
+        let (len, max) = refused(len, FRAME_BYTES_MAX);
+        return Error::Refused(Refusal::WriteTooLong { len, max });
+    };
     Error::Refused(match request {
         // Splitting the write would not help.
         _ if let Some(len) = oversized_value(request) => {

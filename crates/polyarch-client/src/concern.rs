@@ -1,10 +1,9 @@
 //! Write concern.
 
-use polyarch_model::client::{Refusal, Request};
+use polyarch_model::client::{Refusal, Request, RequestV3};
 use polyarch_model::commit::{Commit, WriteConcern};
-use polyarch_model::edit::EditRequest;
 
-use crate::batch::written;
+use crate::batch::{as_commit, written};
 use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;
 use crate::error::Error;
@@ -25,35 +24,33 @@ impl Client {
     /// # Errors
     /// [`Refusal::Unreplicated`] at the timeout, and the errors of [`Client::get`].
     pub async fn await_replication(&self, concern: WriteConcern) -> Result<(), Error> {
-        self.call_any(with_concern(Commit::default(), concern, UNTIL_DEADLINE), written).await.map(drop)
+        self.call_any(only_waiting(concern, UNTIL_DEADLINE), written).await.map(drop)
     }
 
     /// Sends a write with a write concern.
     pub(crate) async fn call_replicated(
         &self,
-        request: Request,
+        request: RequestV3,
         concern: WriteConcern,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
-        let commit = match request {
-            Request::Write(write) => EditRequest::from(write).edits.into(),
-            Request::Edit(edit) => edit.edits.into(),
-            Request::Commit(commit) => *commit,
-            other => return self.call_then_await(other, concern, sink).await,
-        };
-        self.dispatch(with_concern(commit, concern, UNTIL_DEADLINE), None, sink).await
+        let mut request = as_commit(request);
+        let Some(commit) = request.commit_mut() else { return self.call_then_await(request, concern, sink).await };
+        commit.concern = Some(concern);
+        commit.timeout_ms = UNTIL_DEADLINE;
+        self.dispatch(request, None, sink).await
     }
 
     /// For writes that cannot carry a concern themselves, such as schema changes.
     async fn call_then_await(
         &self,
-        request: Request,
+        request: RequestV3,
         concern: WriteConcern,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
         let session = self.in_session();
         // A concern that can never be met must be rejected before anything is written.
-        match session.call_any(with_concern(Commit::default(), concern, 0), written).await {
+        match session.call_any(only_waiting(concern, 0), written).await {
             Ok(_) | Err(Error::Refused(Refusal::Unreplicated { .. })) => {}
             Err(error) => return Err(error),
         }
@@ -70,7 +67,10 @@ impl Client {
     }
 }
 
-fn with_concern(mut commit: Commit, concern: WriteConcern, timeout_ms: u32) -> Request {
-    (commit.concern, commit.timeout_ms) = (Some(concern), timeout_ms);
+/// A commit that writes nothing.
+fn only_waiting(concern: WriteConcern, timeout_ms: u32) -> Request {
+    let mut commit = Commit::default();
+    commit.concern = Some(concern);
+    commit.timeout_ms = timeout_ms;
     Request::Commit(Box::new(commit))
 }

@@ -17,7 +17,7 @@ impl Client {
             ResponseV3::FoundWrites(page) => Some(*page),
             _ => None,
         };
-        self.read_v3(RequestV3::FindWrites(Box::new(query.clone())), page).await
+        self.read(RequestV3::FindWrites(Box::new(query.clone())), page).await
     }
 
     /// Reads one node's audit trail, which has the requests that this node received. It needs the role `operate` or
@@ -30,6 +30,6 @@ impl Client {
             ResponseV3::Audit(page) => Some(page),
             _ => None,
         };
-        self.read_v3(RequestV3::Audit(Box::new(query.clone())), page).await
+        self.read(RequestV3::Audit(Box::new(query.clone())), page).await
     }
 }

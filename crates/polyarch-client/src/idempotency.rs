@@ -1,12 +1,12 @@
 //! Writes that take effect once, and are therefore retried when their response is lost.
 
-use polyarch_model::client::{ClientRequest, Refusal, Request};
-use polyarch_model::commit::{Commit, Idempotency};
+use polyarch_model::client::{ClientRequest, Refusal, Request, RequestV3};
+use polyarch_model::commit::Idempotency;
 use polyarch_model::edit::{Action, Edit};
 use tokio::time::{Instant, sleep_until};
 use uuid::Uuid;
 
-use crate::batch::Batch;
+use crate::batch::{Batch, as_commit};
 use crate::call::UNTIL_DEADLINE;
 use crate::client::Client;
 use crate::deadline::Deadline;
@@ -60,36 +60,30 @@ impl Client {
     }
 
     /// Whether a request has an idempotency key or gets one by default.
-    pub(crate) fn is_idempotent(&self, request: &Request) -> bool {
+    pub(crate) fn is_idempotent(&self, request: &RequestV3) -> bool {
         let is_increment = |edit: &Edit| matches!(edit.action, Action::Increment(_));
         let gets_key = |edits: &[Edit]| !self.has_plain_increments && edits.iter().any(is_increment);
         match request {
-            Request::Commit(commit) => commit.idempotency.is_some() || gets_key(&commit.edits),
-            Request::Edit(edit) => gets_key(&edit.edits),
-            _ => false,
+            RequestV3::Frozen(Request::Edit(edit)) => gets_key(&edit.edits),
+            request => request.commit().is_some_and(|commit| commit.idempotency.is_some() || gets_key(&commit.edits)),
         }
     }
 
     /// Sends a request for which [`Client::is_idempotent`] holds.
     pub(crate) async fn call_idempotent(
         &self,
-        mut plain: ClientRequest,
+        mut plain: ClientRequest<RequestV3>,
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
-        let mut commit = match &plain.request {
-            Request::Commit(commit) => Commit::clone(commit),
-            Request::Edit(edit) => edit.edits.clone().into(),
-            _ => unreachable!("no other request is idempotent"),
-        };
+        let mut keyed = plain.clone().map(as_commit);
+        let commit = keyed.request.commit_mut().expect("only edits and commits are idempotent");
         let is_optional = commit.idempotency.is_none();
         if is_optional && self.nodes.link(deadline).await?.1.version() < 2 {
             return self.send(&mut plain, deadline, sink).await;
         }
         commit.idempotency.get_or_insert_with(new_key);
         commit.timeout_ms = UNTIL_DEADLINE;
-        let mut keyed =
-            ClientRequest { id: 0, wait_ms: 0, token: plain.token.clone(), request: Request::Commit(commit.into()) };
         match self.send(&mut keyed, deadline, sink).await {
             Err(Error::Refused(Refusal::UpgradeNotFinished { .. } | Refusal::IdempotencyUnavailable(_)))
                 if is_optional =>
@@ -105,14 +99,14 @@ impl Client {
     /// the first attempt had no effect.
     async fn retry(
         &self,
-        mut request: ClientRequest,
+        mut request: ClientRequest<RequestV3>,
         unknown: Error,
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
         let mut failures = 0;
         while deadline.allows_retry() {
-            if let Request::Commit(commit) = &mut request.request {
+            if let Some(commit) = request.request.commit_mut() {
                 commit.idempotency.iter_mut().for_each(|key| key.is_retry = true);
                 commit.timeout_ms = UNTIL_DEADLINE;
             }

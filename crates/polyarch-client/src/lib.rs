@@ -90,6 +90,7 @@ mod keyspace;
 mod link;
 mod nodes;
 mod placements;
+mod preference;
 mod profile;
 mod quiesce;
 mod ranges;

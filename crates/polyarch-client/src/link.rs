@@ -16,9 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use polyarch_model::client::{
-    ClientCodec, ClientRequest, ClientResponse, OpenConflict, Refusal, RequestV3, Response, ResponseV3,
-};
+use polyarch_model::client::{ClientCodec, ClientRequest, ClientResponse, Refusal, RequestV3, Response, ResponseV3};
 use polyarch_model::limits::wire::{FRAME_BYTES_MAX, LARGE_FRAME_BYTES_MAX};
 use polyarch_transport::{CloseCode, CloseReason, Connection, ConnectionStats, FrameReader, FrameWriter, StreamError};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -86,28 +84,7 @@ impl Link {
     }
 
     /// Assigns the request an id, sends it and waits for the response. Dropping the future cancels an unsent request.
-    ///
-    /// `conflicts` receives the open conflicts of the response's records, if they have any.
     pub(crate) async fn call(
-        &self,
-        request: &mut ClientRequest,
-        deadline: &mut Deadline,
-        conflicts: &mut Vec<Vec<OpenConflict>>,
-    ) -> Result<Answer, Unanswered> {
-        request.id = self.requests.next_id.fetch_add(1, Ordering::Relaxed);
-        let codec = ClientCodec::new(self.version());
-        match self.exchange(request.id, codec.encode_frozen(request), deadline).await? {
-            Ok(ResponseV3::Documents(response, open)) => {
-                *conflicts = open;
-                Ok(Ok(response))
-            }
-            Ok(response) => codec.response_to_frozen(&request.request, response).map(Ok).ok_or_else(|| self.mismatch()),
-            Err(refusal) => Ok(Err(refusal)),
-        }
-    }
-
-    /// Like [`call`](Self::call), for a request of client protocol 3.
-    pub(crate) async fn call_v3(
         &self,
         request: &mut ClientRequest<RequestV3>,
         deadline: &mut Deadline,

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use polyarch_transport::{
     Alpn, ConnectError, DialError, Endpoint, Expect, Obstacle, PlacementName, first_success, nobody_listens,
 };
@@ -24,6 +25,7 @@ use crate::certificates::ProfileFiles;
 use crate::deadline::Deadline;
 use crate::error::{Error, Tried};
 use crate::link::Link;
+use crate::preference::Preference;
 use crate::routes::Routes;
 
 /// The backoff between failed rounds. It doubles from the minimum to the maximum, with jitter.
@@ -39,6 +41,7 @@ pub(crate) struct Nodes {
     rounds: AsyncMutex<Rounds>,
     waiting: OnceLock<Arc<Self>>,
     certified: OnceLock<Arc<Self>>,
+    pub(crate) preference: Arc<Preference>,
     pub(crate) routes: Routes,
 }
 
@@ -91,6 +94,7 @@ impl Nodes {
         assert!(!nodes.is_empty(), "a client has at least one node");
         Self {
             current: Arc::new(AtomicUsize::new(first % nodes.len())),
+            preference: Arc::new(Preference::new(first % nodes.len())),
             waiting: OnceLock::new(),
             certified: OnceLock::new(),
             dialler,
@@ -103,7 +107,9 @@ impl Nodes {
     /// The same nodes, with connections of their own.
     pub(crate) fn detached(&self) -> Self {
         let addresses = self.nodes.iter().map(|node| node.address.clone());
-        Self::new(self.dialler.clone(), addresses, self.current.load(Ordering::Acquire))
+        let detached = Self::new(self.dialler.clone(), addresses, self.preference.first);
+        detached.current.store(self.current(), Ordering::Release);
+        detached
     }
 
     /// The same nodes, with connections to a placement or to the root.
@@ -125,7 +131,11 @@ impl Nodes {
     }
 
     fn other_connections(&self) -> Arc<Self> {
-        Arc::new(Self { current: Arc::clone(&self.current), ..self.detached() })
+        Arc::new(Self {
+            current: Arc::clone(&self.current),
+            preference: Arc::clone(&self.preference),
+            ..self.detached()
+        })
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -163,12 +173,26 @@ impl Nodes {
 
     /// Fails over to the next node if `index` is the current node. With `is_gone`, the link is also discarded.
     pub(crate) fn leave(&self, index: usize, link: &Arc<Link>, is_gone: bool) {
-        let next = (index + 1) % self.nodes.len();
-        // An error means that another call has already failed over.
-        let _ = self.current.compare_exchange(index, next, Ordering::AcqRel, Ordering::Acquire);
+        self.preference.note_failover();
+        self.switch(index, (index + 1) % self.nodes.len());
         if is_gone {
             self.nodes[index].forget(link);
         }
+    }
+
+    /// The index of the node that calls go to.
+    pub(crate) fn current(&self) -> usize {
+        self.current.load(Ordering::Acquire)
+    }
+
+    /// Makes `to` the current node, unless another call has already left `from`.
+    pub(crate) fn switch(&self, from: usize, to: usize) {
+        let _ = self.current.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
+    }
+
+    /// As [`Preference::take_token`].
+    pub(crate) fn take_token_of_return(&self) -> Option<Bytes> {
+        self.preference.take_token(self.current())
     }
 
     /// An open link to the node with this server id.
@@ -178,7 +202,7 @@ impl Nodes {
     }
 
     pub(crate) fn current_link(&self) -> Option<(usize, Arc<Link>)> {
-        let index = self.current.load(Ordering::Acquire);
+        let index = self.current();
         self.nodes[index].live_link().map(|link| (index, link))
     }
 
@@ -201,7 +225,9 @@ impl Nodes {
                 Some(Ok(Ok(index))) => {
                     rounds.failed = 0;
                     rounds.not_before = None;
-                    self.current.store(index, Ordering::Release);
+                    if self.current.swap(index, Ordering::AcqRel) != index {
+                        self.preference.note_failover();
+                    }
                 }
                 Some(Ok(Err(failures))) => {
                     rounds.not_before = Some(Instant::now() + backoff(rounds.failed));
@@ -218,7 +244,7 @@ impl Nodes {
 
     /// Dials all nodes, starting with the current node, until one connects.
     fn round(&self) -> impl Future<Output = Result<usize, Vec<DialFailure>>> + Send + 'static {
-        let first = self.current.load(Ordering::Acquire);
+        let first = self.current();
         let attempts: Vec<_> = (0..self.nodes.len())
             .map(|offset| {
                 let (nodes, dialler) = (Arc::clone(&self.nodes), self.dialler.clone());

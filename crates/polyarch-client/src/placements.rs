@@ -53,7 +53,7 @@ impl Client {
             ResponseV3::Placements(views) => Some(views),
             _ => None,
         };
-        match self.read_v3(RequestV3::Placements, views).await {
+        match self.read(RequestV3::Placements, views).await {
             Err(Error::Refused(Refusal::Malformed(_) | Refusal::UpgradeNotFinished { .. })) => Ok(Vec::new()),
             result => result,
         }

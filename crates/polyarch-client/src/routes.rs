@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
-use polyarch_model::client::{ClientRequest, Request};
+use polyarch_model::client::{ClientRequest, Request, RequestV3, ResponseV3};
 use polyarch_model::range::Owner;
 use polyarch_model::ranges::RangesView;
 use tokio::time::Instant;
@@ -50,9 +50,9 @@ impl Routes {
     }
 
     /// The owner of a write's keys, if it is known.
-    pub(crate) fn owner_of(&self, request: &Request) -> Option<u32> {
+    pub(crate) fn owner_of(&self, request: &RequestV3) -> Option<u32> {
         let state = self.state()?;
-        keys(request).find_map(|(keyspace, key)| match state.keyspaces.get(keyspace)? {
+        request.write_keys().find_map(|(keyspace, key)| match state.keyspaces.get(keyspace)? {
             (since, Some(ranges)) if since.elapsed() < AGE_MAX => match ranges.owner(key) {
                 Owner::Server(server_id) => Some(server_id),
                 Owner::Anyone | Owner::Nobody => None,
@@ -62,20 +62,19 @@ impl Routes {
     }
 
     /// Whether a request can wait for another member than the node that receives it.
-    pub(crate) fn can_wait(&self, request: &Request) -> bool {
+    pub(crate) fn can_wait(&self, request: &RequestV3) -> bool {
         let asks_to_wait = match request {
-            Request::Commit(commit) => {
+            RequestV3::Frozen(Request::NextIds(ids)) => !ids.is_snowflake || ids.concern.is_some(),
+            request => request.commit().is_some_and(|commit| {
                 commit.concern.is_some()
                     || !(commit.conditions.is_empty() || commit.is_local)
                     || commit.idempotency.is_some_and(|key| key.is_retry)
-            }
-            Request::NextIds(ids) => !ids.is_snowflake || ids.concern.is_some(),
-            _ => false,
+            }),
         };
         let has_ranges =
             |state: &State, keyspace| state.keyspaces.get(keyspace).is_some_and(|(_, view)| view.is_some());
         asks_to_wait
-            || self.state().is_some_and(|state| keys(request).any(|(keyspace, _)| has_ranges(&state, keyspace)))
+            || self.state().is_some_and(|state| request.write_keys().any(|(keyspace, _)| has_ranges(&state, keyspace)))
     }
 
     pub(crate) fn note_written(&self, gtid: Dot) {
@@ -92,11 +91,11 @@ impl Routes {
 
 impl Nodes {
     /// Fetches the ranges of a write's keyspaces over `link` in the background, and connects to all nodes.
-    pub(crate) fn learn_routes(self: &Arc<Self>, request: &Request, link: &Arc<Link>) {
+    pub(crate) fn learn_routes(self: &Arc<Self>, request: &RequestV3, link: &Arc<Link>) {
         self.routes.is_used.store(true, Ordering::Relaxed);
         let Some(mut state) = self.routes.state() else { return };
         state.keyspaces.retain(|_, (since, _)| since.elapsed() < AGE_MAX);
-        for (keyspace, _) in keys(request) {
+        for (keyspace, _) in request.write_keys() {
             if state.keyspaces.get(keyspace).is_none_or(|(since, _)| since.elapsed() >= REFRESH_INTERVAL_MIN) {
                 state.keyspaces.entry(keyspace.to_owned()).or_insert((Instant::now(), None)).0 = Instant::now();
                 tokio::spawn(Arc::clone(self).fetch_routes(keyspace.to_owned(), Arc::clone(link)));
@@ -105,10 +104,15 @@ impl Nodes {
     }
 
     async fn fetch_routes(self: Arc<Self>, keyspace: String, link: Arc<Link>) {
-        let mut request =
-            ClientRequest { id: 0, wait_ms: 0, token: None, request: Request::Ranges { keyspace: keyspace.clone() } };
-        let response = link.call(&mut request, &mut Deadline::start(Timeout::Default), &mut Vec::new()).await;
-        let ranges = response.ok().and_then(Result::ok).and_then(ranges_view).filter(|view| !view.ranges.is_empty());
+        let mut request = ClientRequest {
+            id: 0,
+            wait_ms: 0,
+            token: None,
+            request: Request::Ranges { keyspace: keyspace.clone() }.into(),
+        };
+        let response = link.call(&mut request, &mut Deadline::start(Timeout::Default)).await;
+        let response = response.ok().and_then(Result::ok).map(ResponseV3::into_frozen);
+        let ranges = response.and_then(ranges_view).filter(|view| !view.ranges.is_empty());
         let has_ranges = ranges.is_some();
         if let Some(mut state) = self.routes.state() {
             state.keyspaces.entry(keyspace).and_modify(|(_, known)| *known = ranges);
@@ -118,18 +122,5 @@ impl Nodes {
             join_all((0..self.len()).map(|index| self.for_waiting().link_to(index, Instant::now() + SHORT_TIMEOUT)))
                 .await;
         }
-    }
-}
-
-/// The keys of a write, each with its keyspace.
-pub(crate) fn keys(request: &Request) -> Box<dyn Iterator<Item = (&str, &Bytes)> + '_> {
-    match request {
-        Request::Write(write) => Box::new(write.changes.iter().map(|change| (&*change.keyspace, &change.key))),
-        Request::Edit(edit) => Box::new(edit.edits.iter().map(|edit| (&*edit.keyspace, &edit.key))),
-        Request::Commit(commit) => Box::new(commit.keys()),
-        Request::Commands(commands) if commands.writes() => {
-            Box::new(commands.keys().map(|(database, key)| (database.keyspace(), key)))
-        }
-        _ => Box::new(std::iter::empty()),
     }
 }

@@ -79,7 +79,7 @@ impl Client {
             ResponseV3::Rules(RuleReport::List(rules)) => Some(rules),
             _ => None,
         };
-        self.read_v3(RequestV3::Rules(RuleQuery::List), list).await
+        self.read(RequestV3::Rules(RuleQuery::List), list).await
     }
 
     /// Checks a rule for convergence with generated values, `samples` and, optionally, values from a keyspace. Returns
@@ -100,7 +100,7 @@ impl Client {
             ResponseV3::Rules(RuleReport::Check(check)) => Some(check),
             _ => None,
         };
-        self.read_v3(RequestV3::Rules(query), check).await
+        self.read(RequestV3::Rules(query), check).await
     }
 
     /// Returns a rule's result for concurrent values, of which the last is the latest. Writes nothing.
@@ -114,7 +114,7 @@ impl Client {
             ResponseV3::Rules(RuleReport::Try(trial)) => Some(trial),
             _ => None,
         };
-        self.read_v3(RequestV3::Rules(RuleQuery::Try { rule, source, values: texts(values) }), trial).await
+        self.read(RequestV3::Rules(RuleQuery::Try { rule, source, values: texts(values) }), trial).await
     }
 
     /// Assigns a rule to fields of a `doc` keyspace, and keeps the other assignments. It replaces an assignment with the

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Fuse, FusedStream, Stream, StreamExt};
-use polyarch_model::client::{RecordRead, Request, ResponseV3, ScanRequest};
+use polyarch_model::client::{RecordRead, Request, RequestV3, ResponseV3, ScanRequest};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
@@ -35,13 +35,14 @@ pub struct Scan {
     rest: VecDeque<(Bytes, Record)>,
     /// How many more records the limit allows to be fetched.
     remaining: u64,
+    is_reverse: bool,
     is_done: bool,
 }
 
 /// One page of a [`Scan`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Keys and their records, in key order. A page can be empty even if more pages follow.
+    /// Keys and their records, in the order of the scan. A page can be empty even if more pages follow.
     pub records: Vec<(Bytes, Record)>,
     /// The position after this page, which [`Scan::after`] accepts. `None` if there are no more keys.
     pub next: Option<Bytes>,
@@ -59,11 +60,19 @@ impl Scan {
             },
             rest: VecDeque::new(),
             remaining: u64::MAX,
+            is_reverse: false,
             is_done: false,
         }
     }
 
-    /// Starts the scan after this key.
+    /// Returns the keys in descending order. The node must run 0.6 or later, and the keyspace must not be a Redis
+    /// database.
+    pub fn reverse(mut self) -> Self {
+        self.is_reverse = true;
+        self
+    }
+
+    /// Starts the scan after this key. A [reverse](Self::reverse) scan starts with the next smaller key.
     pub fn after(mut self, key: impl AsRef<[u8]>) -> Self {
         self.request.after = Some(Bytes::copy_from_slice(key.as_ref()));
         self
@@ -97,7 +106,10 @@ impl Scan {
             return Ok(None);
         }
         let limit = self.request.limit.min(u32::try_from(self.remaining).unwrap_or(u32::MAX));
-        let page = self.client.read(Request::Scan(ScanRequest { limit, ..self.request.clone() }), page).await?;
+        let scan = ScanRequest { limit, ..self.request.clone() };
+        let request =
+            if self.is_reverse { RequestV3::ReverseScan { scan, is_stale: false } } else { Request::Scan(scan).into() };
+        let page = self.client.read(request, page).await?;
         self.remaining = self.remaining.saturating_sub(page.records.len() as u64);
         match &page.next {
             Some(next) => self.request.after = Some(next.clone()),

@@ -39,6 +39,12 @@ impl Session {
     pub fn join(&self, token: &[u8]) -> Result<(), TokenError> {
         self.seen.join(token)
     }
+
+    /// Forgets the writes that the session has made or read, so that its handles continue at a node that is missing
+    /// them. Later reads can return older values than earlier ones.
+    pub fn reset(&self) {
+        *self.seen.state.lock().unwrap_or_else(PoisonError::into_inner) = State::default();
+    }
 }
 
 impl Deref for Session {

@@ -1,12 +1,11 @@
 //! The destination of a call's response. It hides the result's type, so that the retry loop is compiled only once.
 
-use polyarch_model::client::{OpenConflict, Response, ResponseV3};
+use polyarch_model::client::{Response, ResponseV3};
 
 /// Receives the responses of one call.
 pub(crate) trait Sink: Send + Sync {
-    /// Stores a response, whose records have these open conflicts. Returns `false` if it has the wrong type for the
-    /// request.
-    fn put(&mut self, response: Response, conflicts: Vec<Vec<OpenConflict>>) -> bool;
+    /// Stores a response. Returns `false` if it has the wrong type for the request.
+    fn put(&mut self, response: ResponseV3) -> bool;
 }
 
 /// A sink that converts the response to the call's result.
@@ -27,15 +26,16 @@ impl<T, R> Slot<T, R> {
 }
 
 impl<T: Send + Sync> Sink for Slot<T> {
-    fn put(&mut self, response: Response, _: Vec<Vec<OpenConflict>>) -> bool {
+    fn put(&mut self, response: ResponseV3) -> bool {
+        let (ResponseV3::Frozen(response) | ResponseV3::Documents(response, _)) = response else { return false };
         self.value = (self.extract)(response);
         self.value.is_some()
     }
 }
 
 impl<T: Send + Sync> Sink for Slot<T, ResponseV3> {
-    fn put(&mut self, response: Response, conflicts: Vec<Vec<OpenConflict>>) -> bool {
-        self.value = (self.extract)(ResponseV3::Documents(response, conflicts));
+    fn put(&mut self, response: ResponseV3) -> bool {
+        self.value = (self.extract)(response);
         self.value.is_some()
     }
 }

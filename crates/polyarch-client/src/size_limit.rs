@@ -27,6 +27,6 @@ impl Client {
             ResponseV3::SizeLimit(bytes) => Some(bytes),
             _ => None,
         };
-        self.read_v3(RequestV3::SizeLimit { keyspace: keyspace.to_owned() }, limit).await
+        self.read(RequestV3::SizeLimit { keyspace: keyspace.to_owned() }, limit).await
     }
 }

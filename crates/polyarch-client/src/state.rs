@@ -195,5 +195,5 @@ async fn fetch(client: Client, request: StateRequest) -> Result<StatePage, Error
         ResponseV3::State(page) if Seen::resumed(&page.token).is_ok() => Some(*page),
         _ => None,
     };
-    client.read_v3(RequestV3::State(Box::new(request)), page).await
+    client.read(RequestV3::State(Box::new(request)), page).await
 }

@@ -193,21 +193,30 @@ impl Call {
 
     /// Like [`Call::send`], for a read whose records can have open conflicts.
     pub(crate) async fn read(&self, request: Request) -> Result<ResponseV3, Refusal> {
-        let connection = self.connection()?;
-        let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
+        let token = self.session_token();
         let timeout = Duration::from_millis(self.timeout_ms.into());
-        let result = connection.send_after(request, token.clone(), timeout).await.v3().await;
-        if let Some(token) = token_of(&result, &token) {
-            *self.client.token.lock() = Some(token);
-        }
+        let result = self.connection()?.send_after(request, token.clone(), timeout).await.v3().await;
+        self.advance_session(&result, &token);
         result
     }
 
-    /// Sends a request that only client protocol 3 has. It leaves the session token as it is.
+    /// Sends a request that has no frozen form.
     pub(crate) async fn send_v3(&self, request: RequestV3) -> Result<ResponseV3, Refusal> {
-        let connection = self.connection()?;
-        let token = self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into());
-        connection.call_v3_after(request, token, Duration::from_millis(self.timeout_ms.into())).await
+        let token = self.session_token();
+        let timeout = Duration::from_millis(self.timeout_ms.into());
+        let result = self.connection()?.call_v3_after(request, token.clone(), timeout).await;
+        self.advance_session(&result, &token);
+        result
+    }
+
+    fn session_token(&self) -> Bytes {
+        self.client.token.lock().clone().unwrap_or_else(|| SessionToken::default().to_bytes().into())
+    }
+
+    fn advance_session(&self, result: &Result<ResponseV3, Refusal>, carried: &[u8]) {
+        if let Some(token) = token_of(result, carried) {
+            *self.client.token.lock() = Some(token);
+        }
     }
 
     pub(crate) fn headers(&self) -> &HeaderMap {

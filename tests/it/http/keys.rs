@@ -94,8 +94,13 @@ fn pages_list_each_key_prefix_and_element_once() {
     )
     .ok();
     for (keyspace, limit) in [("lww", 1), ("lww", 3), ("set", 1), ("set", 4)] {
-        let list =
-            |more: &str, list| all_pages(&api, &format!("/keyspaces/{keyspace}/keys?limit={limit}{more}"), list, "key");
+        let list = |more: &str, list| {
+            let query = format!("/keyspaces/{keyspace}/keys?limit={limit}{more}");
+            let ascending = all_pages(&api, &query, list, "key");
+            let descending = all_pages(&api, &format!("{query}&reverse"), list, "key");
+            assert!(descending.iter().rev().eq(&ascending), "{query}: {descending:?}");
+            ascending
+        };
         assert_eq!(list("", "items"), keys);
         assert_eq!(list("&prefix=a+", "items"), ["a b"]);
         assert_eq!(list("&separator=/", "items"), ["a", "a b", "a0", "c"]);

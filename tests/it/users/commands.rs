@@ -146,3 +146,51 @@ async fn a_user_with_a_prefix_cannot_exhaust_the_sequence_of_a_keyspace() {
     cluster.at(1, "user grant shop --write orders").ok();
     shop.insert("orders", IdScheme::Sequence, "v").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_reverse_scan_returns_and_names_only_granted_keys() {
+    let cluster = Cluster::start(1);
+    let shop = shop(&cluster);
+    for (keyspace, verb) in [("lww", "put"), ("set", "add")] {
+        run(&cluster, &format!("keyspace create {keyspace} --kind {keyspace}")).ok();
+        for key in ["a/1", "a/2", "b/hidden", "c/", "c/2", "d/hidden"] {
+            run(&cluster, &format!("{verb} {keyspace} {key} v")).ok();
+        }
+    }
+    run(&cluster, "user add shop --read *:a/ --read *:c/ --read *:e/").ok();
+    for (keyspace, page_records) in [("lww", 1), ("lww", 5), ("set", 1), ("set", 5)] {
+        let mut scan = shop.scan(keyspace, "").reverse().page_records(page_records);
+        let mut keys = Vec::new();
+        while let Some(page) = scan.next_page().await.unwrap() {
+            assert!(page.next.is_none_or(|next| next.starts_with(b"a/") || next.starts_with(b"c/")));
+            keys.extend(page.records.into_iter().map(|(key, _)| key));
+        }
+        assert_eq!(keys, ["c/2", "c/", "a/2", "a/1"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn an_audited_batch_needs_a_whole_keyspace_and_is_routed_and_retried_like_any_write() {
+    let cluster = Cluster::start(2);
+    let shop = shop(&cluster);
+    run(&cluster, "keyspace create stock --kind counter").ok();
+    run(&cluster, "keyspace pin stock 2").ok();
+    run(&cluster, "user add shop --write stock:eu/").ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    let key = polyarch_client::Uuid::now_v7();
+    let durable = shop.with_write_concern(polyarch_client::WriteConcern::All);
+    let batch = durable.batch().increment("stock", "eu/1", 5).idempotency_key(key).audited("stocktake\n");
+    let forbidden = batch.clone().commit().await.unwrap_err();
+    assert!(matches!(forbidden.refusal(), Some(Refusal::Forbidden { .. })), "{forbidden}");
+
+    run(&cluster, "user grant shop --write stock --write-concern all").ok();
+    let gtid = batch.clone().commit().await.unwrap().dot.unwrap();
+    assert_eq!(gtid.origin.server_id, 2);
+    assert_eq!(batch.commit().await.unwrap().dot, Some(gtid));
+    assert_eq!(cluster.client_of(1).counter("stock", "eu/1").await.unwrap(), Some(5));
+    let entries = run(&cluster, "audit --action write --json").ok().json_lines();
+    let outcomes: Vec<_> = entries.iter().map(|entry| entry["outcome"].as_str().unwrap()).collect();
+    assert_eq!(outcomes, ["forbidden", "ok", "ok"]);
+    assert_eq!(entries[1]["detail"], r#""stocktake\n""#);
+    assert_eq!(entries[1]["gtid"], gtid.to_string());
+}

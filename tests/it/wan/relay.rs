@@ -38,7 +38,8 @@ struct State {
     link: Link,
     rng: Rng,
     started: Instant,
-    is_down: bool,
+    /// By the site that datagrams go to.
+    is_down: [bool; 2],
     /// The sites of the nodes. Any other sender is a client at the opposite site of the node that it addresses.
     sites: HashMap<SocketAddr, Site>,
     /// By the site that they lead to.
@@ -81,7 +82,7 @@ impl Relay {
             Direction { busy_until: started, offered_bytes: 0, in_flight }
         });
         let (rng, sites, mappings) = (Rng::from_environment().1, HashMap::new(), HashMap::new());
-        let state = State { link, rng, started, is_down: false, sites, directions, mappings };
+        let state = State { link, rng, started, is_down: [false; 2], sites, directions, mappings };
         Self { shared: Arc::new(Mutex::new(state)), runtime }
     }
 
@@ -97,12 +98,22 @@ impl Relay {
 
     /// Drops all datagrams between the sites, or passes them again.
     pub(crate) fn set_down(&self, is_down: bool) {
-        lock(&self.shared).is_down = is_down;
+        lock(&self.shared).is_down = [is_down; 2];
+    }
+
+    /// Drops the datagrams towards one site.
+    pub(crate) fn set_down_towards(&self, site: Site) {
+        lock(&self.shared).is_down[site as usize] = true;
     }
 
     /// Gives every sender a new source port. Replies to the old ports are lost.
     pub(crate) fn rebind(&self) {
         lock(&self.shared).mappings.drain().for_each(|(_, mapping)| mapping.replies.abort());
+    }
+
+    /// How many pairs of a sender and a node have used the relay.
+    pub(crate) fn senders(&self) -> usize {
+        lock(&self.shared).mappings.len()
     }
 
     /// The bytes that were sent towards a site so far.
@@ -155,7 +166,9 @@ impl State {
         let (link, direction, now) = (self.link, &mut self.directions[to as usize], Instant::now());
         direction.offered_bytes += bytes;
         let begins = direction.busy_until.max(now);
-        if self.is_down || link.is_in_outage(now - self.started) || begins - now > Duration::from_millis(link.queue_ms)
+        if self.is_down[to as usize]
+            || link.is_in_outage(now - self.started)
+            || begins - now > Duration::from_millis(link.queue_ms)
         {
             return None;
         }

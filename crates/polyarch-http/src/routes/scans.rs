@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{PageRead, RecordRead, Request, ScanRequest, SiblingView};
+use polyarch_model::client::{PageRead, RecordRead, Request, RequestV3, ScanRequest, SiblingView};
 use polyarch_model::element_key;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -70,6 +70,9 @@ struct Listing {
     separator: Option<Bytes>,
     has_values: bool,
     is_set: bool,
+    is_reverse: bool,
+    start: Bytes,
+    end: Option<Bytes>,
     page: KeyPage,
 }
 
@@ -105,6 +108,36 @@ impl Listing {
         shortly_before(key).map(|earlier| self.position_of(&earlier))
     }
 
+    /// The position at which a page begins, if the previous page ended at `after`.
+    fn first_position(&self, after: Option<Bytes>) -> Option<Bytes> {
+        if self.is_reverse {
+            after.into_iter().chain(self.end.as_ref().map(|end| self.position_of(end))).min()
+        } else {
+            after.max(self.position_before(&self.start))
+        }
+    }
+
+    /// The position at which the listing continues after the node's `next`; `None` at its end.
+    fn next_position(&self, next: Bytes, last_key: Option<&Bytes>) -> Option<Bytes> {
+        if self.is_reverse {
+            let next = last_key.and_then(|key| self.start_of_entry(key)).into_iter().fold(next, Bytes::min);
+            Some(next).filter(|next| *next > self.position_of(&self.start))
+        } else {
+            let next = last_key.and_then(|key| self.end_of_entry(key)).into_iter().fold(next, Bytes::max);
+            Some(next).filter(|next| self.end.as_ref().is_none_or(|end| *next < self.position_of(end)))
+        }
+    }
+
+    fn includes(&self, key: &Bytes) -> bool {
+        *key >= self.start && self.end.as_ref().is_none_or(|end| key < end)
+    }
+
+    /// The position before the records that would add nothing to the entry of this key.
+    fn start_of_entry(&self, key: &[u8]) -> Option<Bytes> {
+        let entry = self.common_prefix(key).or((!self.has_values).then_some(key))?;
+        Some(self.position_of(entry))
+    }
+
     /// The position after the records that would add nothing to the entry of this key.
     fn end_of_entry(&self, key: &[u8]) -> Option<Bytes> {
         match self.common_prefix(key).map(|prefix| [prefix, &LAST_SUFFIX].concat()) {
@@ -124,6 +157,7 @@ impl Listing {
         ("separator" = Option<String>, Query, description = "Group the keys that contain this after the prefix."),
         ("after" = Option<String>, Query, description = "`next` of the previous page."),
         ("limit" = Option<u32>, Query, minimum = 1, maximum = 1000, description = "Default: 100."),
+        ("reverse" = Option<bool>, Query, description = "List in descending order. Not for Redis databases."),
         ("values" = Option<bool>, Query, description = "Also return values, contexts and open conflicts."),
         ("stale" = Option<bool>, Query, description = "Read a certified keyspace without contacting the leader."),
     ),
@@ -137,18 +171,21 @@ async fn list_keys(call: Call) -> Reply {
         separator: call.query_bytes("separator").filter(|separator| !separator.is_empty()),
         has_values: call.flag("values")?,
         is_set: is_set(&call).await?,
+        is_reverse: call.flag("reverse")?,
+        start: call.query_bytes("start").unwrap_or_default(),
+        end: call.query_bytes("end").filter(|end| !end.is_empty()),
         page: KeyPage::default(),
     };
-    let start = call.query_bytes("start").unwrap_or_default();
-    let end = call.query_bytes("end").filter(|end| !end.is_empty());
-    request.after = request.after.max(listing.position_before(&start));
+    request.after = listing.first_position(request.after);
     for _ in 0..SCANS_MAX {
-        let (mut records, next) = scan(&call, request.clone(), is_stale).await?;
-        records.retain(|(key, _)| *key >= start && end.as_ref().is_none_or(|end| key < end));
+        let (mut records, next) = if listing.is_reverse {
+            reverse_scan(&call, request.clone(), is_stale).await?
+        } else {
+            scan(&call, request.clone(), is_stale).await?
+        };
+        records.retain(|(key, _)| listing.includes(key));
         records.iter().for_each(|(key, read)| listing.add(key, read));
-        let end_of_entry = records.last().and_then(|(key, _)| listing.end_of_entry(key));
-        let next = next.map(|next| next.max(end_of_entry.unwrap_or_default()));
-        request.after = next.filter(|next| end.as_ref().is_none_or(|end| *next < listing.position_of(end)));
+        request.after = next.and_then(|next| listing.next_position(next, records.last().map(|(key, _)| key)));
         request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.prefixes.len()) as u32);
         if request.after.is_none() || request.limit == 0 || listing.has_values {
             break;
@@ -226,4 +263,8 @@ fn scan_request(call: &Call, prefix: Bytes) -> Result<ScanRequest, Problem> {
 async fn scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead, Problem> {
     let request = if is_stale { Request::StaleScan(scan) } else { Request::Scan(scan) };
     call.read(request).await?.into_page().ok_or_else(Problem::unexpected)
+}
+
+async fn reverse_scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead, Problem> {
+    call.send_v3(RequestV3::ReverseScan { scan, is_stale }).await?.into_page().ok_or_else(Problem::unexpected)
 }

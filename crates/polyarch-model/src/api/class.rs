@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::api::Request;
 use crate::api::admin::Command;
+use crate::api::commit::Commit;
 use crate::api::redis::Commands;
 use crate::api::v3::RequestV3;
 use crate::model::grant::Access;
@@ -130,6 +131,49 @@ impl RequestClass {
         Self { is_bulk: true, ..self }
     }
 
+    fn of_commit(since: u8, commit: &Commit) -> Self {
+        Self::new(since, Verb::Write, Execution::Routed)
+            .write_if(!commit.edits.is_empty() || !commit.expiries.is_empty())
+    }
+
+    fn of_command(command: &Command) -> Self {
+        let class = |since, execution| Self::new(since, Verb::Administer, execution);
+        match command {
+            Command::GetSizeLimit { .. } => Self::SIZE_LIMIT,
+            Command::ListPlacements => Self::PLACEMENTS,
+            Command::CreatePlacement(_) | Command::ErasePlacement { .. } => class(2, Execution::Deferred),
+            // The rule is checked first.
+            Command::DefineRule { .. } | Command::AssignRule { .. } => class(3, Execution::Deferred).write(),
+            Command::UndefineRule { .. } | Command::UnassignRule { .. } => class(3, Execution::Direct).write(),
+            Command::FinishUpgrade
+            | Command::Confirm { .. }
+            | Command::Drop { .. }
+            | Command::Truncate { .. }
+            | Command::Rename { .. }
+            | Command::Alter { .. }
+            | Command::Quiesce { .. }
+            | Command::Release(_)
+            | Command::Barrier { .. }
+            | Command::Create { .. }
+            | Command::SetRanges { .. }
+            | Command::MoveRange { .. }
+            | Command::SetPolicy { .. }
+            | Command::Pin { .. }
+            | Command::SkipIds { .. }
+            | Command::CreateCertified { .. }
+            | Command::SetVoters { .. }
+            | Command::Revoke(_)
+            | Command::CreateDatabase(_)
+            | Command::SetSizeLimit { .. }
+            | Command::CertifyDatabase(_)
+            | Command::CancelConversion(_)
+            | Command::ContinueConversion(_)
+            | Command::Advertise { .. } => {
+                class(2, Execution::Direct).write_if(!command.is_idempotent()).without_data()
+            }
+        }
+    }
+
     fn of_commands(commands: &Commands) -> Self {
         let class = if commands.writes() {
             Self::new(2, Verb::Write, Execution::Routed).write()
@@ -160,9 +204,7 @@ impl Request {
             Self::ScanBuckets(_) => class(1, Read, Published).bulk().operation(),
 
             Self::Write(_) | Self::Edit(_) | Self::Review(_) => class(1, Write, Routed).write(),
-            Self::Commit(commit) => {
-                class(2, Write, Routed).write_if(!commit.edits.is_empty() || !commit.expiries.is_empty())
-            }
+            Self::Commit(commit) => RequestClass::of_commit(2, commit),
             // Ids whose response is lost are only a gap.
             Self::NextIds(_) => class(2, Write, Routed),
             Self::Commands(commands) => RequestClass::of_commands(commands),
@@ -192,21 +234,7 @@ impl Request {
             Self::CutLink { .. } | Self::HealLink { .. } | Self::RetryOrigin { .. } => {
                 class(1, Administer, Direct).operation()
             }
-            Self::Administer { command: Command::GetSizeLimit { .. }, .. } => RequestClass::SIZE_LIMIT,
-            Self::Administer { command: Command::ListPlacements, .. } => RequestClass::PLACEMENTS,
-            Self::Administer { command: Command::CreatePlacement(_) | Command::ErasePlacement { .. }, .. } => {
-                class(2, Administer, Deferred)
-            }
-            // The rule is checked first.
-            Self::Administer { command: Command::DefineRule { .. } | Command::AssignRule { .. }, .. } => {
-                class(3, Administer, Deferred).write()
-            }
-            Self::Administer { command: Command::UndefineRule { .. } | Command::UnassignRule { .. }, .. } => {
-                class(3, Administer, Direct).write()
-            }
-            Self::Administer { command, .. } => {
-                class(2, Administer, Direct).write_if(!command.is_idempotent()).without_data()
-            }
+            Self::Administer { command, .. } => RequestClass::of_command(command),
         }
     }
 
@@ -240,6 +268,11 @@ impl RequestV3 {
             Self::State(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
             Self::FindWrites(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
             Self::Audit(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred).bulk().operation(),
+            Self::ReverseScan { is_stale, .. } => RequestClass {
+                is_stale: *is_stale,
+                ..RequestClass::new(4, Verb::Read, Execution::Published).values().bulk()
+            },
+            Self::AuditedCommit(audited) => RequestClass::of_commit(4, &audited.commit),
         }
     }
 

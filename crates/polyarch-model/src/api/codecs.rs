@@ -2,7 +2,7 @@
 
 use crate::api::adapter::KnownErrors;
 use crate::api::v3::{self, RequestV3, ResponseV3};
-use crate::api::{ClientRequest, ClientResponse, Refusal, Request, Response};
+use crate::api::{ClientRequest, ClientResponse, Refusal, Response};
 use crate::codec::CodecError;
 use crate::limits::wire;
 
@@ -90,11 +90,6 @@ impl ClientCodec {
         }
     }
 
-    /// Like [`encode`](Self::encode), for [`RequestV3::Frozen`].
-    pub fn encode_frozen(self, request: &ClientRequest) -> Vec<u8> {
-        if self.version >= V3 { v3::encode_frozen_request(request, &request.request) } else { request.encode() }
-    }
-
     /// Decodes a node's frame. The response of an older node is complete only after [`response_to`](Self::response_to).
     ///
     /// # Errors
@@ -112,15 +107,6 @@ impl ClientCodec {
         match response {
             ResponseV3::Frozen(response) if self.version < V3 => ResponseV3::from_frozen(request, response),
             response => Some(response),
-        }
-    }
-
-    /// Like [`response_to`](Self::response_to), for [`RequestV3::Frozen`].
-    pub fn response_to_frozen(self, request: &Request, response: ResponseV3) -> Option<Response> {
-        match response {
-            ResponseV3::Frozen(response) if self.version < V3 => Some(response.with_values_of(request)),
-            ResponseV3::Frozen(response) | ResponseV3::Documents(response, _) => Some(response),
-            _ => None,
         }
     }
 }

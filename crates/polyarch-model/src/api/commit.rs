@@ -35,6 +35,23 @@ pub struct Commit {
     pub idempotency: Option<Idempotency>,
 }
 
+/// A commit that the node records in its audit trail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AuditedCommit {
+    /// The write.
+    pub commit: Commit,
+    /// The purpose of the write, for the audit entry.
+    pub note: String,
+}
+
+impl AuditedCommit {
+    /// A commit with its note.
+    pub fn new(commit: Commit, note: String) -> Self {
+        Self { commit, note }
+    }
+}
+
 /// The idempotency key of a commit.
 ///
 /// One member decides each key: the owner of the commit's keys, or else the key's home. Any node that has the key's

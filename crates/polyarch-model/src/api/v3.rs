@@ -1,4 +1,4 @@
-//! The messages of client protocol 3. Unlike [`Request`] and [`Response`], they can gain variants.
+//! The messages of client protocol 3 and later. Unlike [`Request`] and [`Response`], they can gain variants.
 //!
 //! A frozen message that needs no disguise keeps its frame. The others have frames of their own kinds.
 
@@ -10,16 +10,17 @@ use polyarch_redis::Invocation;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::api::admin::{CoordinationView, EvictionView};
+use crate::api::commit::AuditedCommit;
 use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StatePage, StateRequest};
-use crate::api::{ClientRequest, ClientResponse, Request, Response, Written};
+use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::codec::{self, CodecError, Kind};
 
-/// A request of client protocol 3.
+/// A request of client protocol 3 or later. [`RequestV3::class`] has the first version of each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestV3 {
@@ -40,9 +41,18 @@ pub enum RequestV3 {
     FindWrites(Box<LogQuery>),
     /// Reads the node's audit trail.
     Audit(Box<AuditQuery>),
+    /// Reads records in descending key order. The response is that of a scan.
+    ReverseScan {
+        /// Its `after` is exclusive, and the page has smaller keys.
+        scan: ScanRequest,
+        /// Whether a certified keyspace is read without contacting the leader.
+        is_stale: bool,
+    },
+    /// Writes like [`Request::Commit`], and records the write in the audit trail.
+    AuditedCommit(Box<AuditedCommit>),
 }
 
-/// A response of client protocol 3.
+/// A response of client protocol 3 or later.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ResponseV3 {
@@ -75,6 +85,8 @@ enum EncodedRequest<'a> {
     State(Box<StateRequest>),
     FindWrites(Box<LogQuery>),
     Audit(Box<AuditQuery>),
+    ReverseScan(Cow<'a, ScanRequest>, bool),
+    AuditedCommit(Cow<'a, AuditedCommit>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -162,6 +174,12 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::State(state) => frame(Kind::RequestV3, request, &EncodedRequest::State(state.clone())),
         RequestV3::FindWrites(query) => frame(Kind::RequestV3, request, &EncodedRequest::FindWrites(query.clone())),
         RequestV3::Audit(query) => frame(Kind::RequestV3, request, &EncodedRequest::Audit(query.clone())),
+        RequestV3::ReverseScan { scan, is_stale } => {
+            frame(Kind::RequestV3, request, &EncodedRequest::ReverseScan(Cow::Borrowed(scan), *is_stale))
+        }
+        RequestV3::AuditedCommit(audited) => {
+            frame(Kind::RequestV3, request, &EncodedRequest::AuditedCommit(Cow::Borrowed(audited)))
+        }
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -169,7 +187,7 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
 }
 
 /// Encodes `request` with the id, wait and token of `header`.
-pub(super) fn encode_frozen_request<R>(header: &ClientRequest<R>, request: &Request) -> Vec<u8> {
+fn encode_frozen_request<R>(header: &ClientRequest<R>, request: &Request) -> Vec<u8> {
     match request {
         Request::Commands(commands) if commands.typed().is_none() || commands.mode == Mode::Unwatch => {
             frame(Kind::RequestV3, header, &EncodedRequest::Invocations(commands.mode, commands.invocations().into()))
@@ -190,6 +208,8 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::State(state) => RequestV3::State(state),
         EncodedRequest::FindWrites(query) => RequestV3::FindWrites(query),
         EncodedRequest::Audit(query) => RequestV3::Audit(query),
+        EncodedRequest::ReverseScan(scan, is_stale) => RequestV3::ReverseScan { scan: scan.into_owned(), is_stale },
+        EncodedRequest::AuditedCommit(audited) => RequestV3::AuditedCommit(Box::new(audited.into_owned())),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }

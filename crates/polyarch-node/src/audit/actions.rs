@@ -3,12 +3,15 @@
 //! **Architecture Invariant:** a description names its arguments one by one, so that no secret, value or source of a rule
 //! gets into it. Users' text is formatted with `{:?}`, which quotes and escapes it.
 
+// A new request, command or change of a user must be named here, as audited or not.
+#![deny(clippy::wildcard_enum_match_arm)]
+
 use std::collections::BTreeSet;
 use std::fmt::{self, Display, Write};
 
 use polyarch_protocol::admin::Command;
 use polyarch_protocol::catalog::{FieldRule, MemberChange};
-use polyarch_protocol::client::Request;
+use polyarch_protocol::client::{Request, RequestV3};
 use polyarch_protocol::redis::{Commands, DatabaseId, Mode};
 use polyarch_protocol::users::{Grant, Role, UserChange};
 
@@ -34,13 +37,19 @@ macro_rules! action {
 impl Action {
     /// `None` for a request that is not audited.
     #[inline]
-    pub(crate) fn of(request: &Request) -> Option<Self> {
+    pub(crate) fn of(request: &RequestV3) -> Option<Self> {
         match request {
-            Request::Edit(_) | Request::Commit(_) => None,
-            Request::Commands(commands) => of_commands(commands),
-            Request::Administer { command, .. } => of_command(command),
-            Request::ChangeUser { name, change } => Some(of_user(name, change)),
-            request => of_other(request),
+            RequestV3::Frozen(Request::Edit(_) | Request::Commit(_)) => None,
+            RequestV3::Frozen(request) => of_frozen(request),
+            RequestV3::AuditedCommit(audited) => Some(action!("write", "{:?}", audited.note).operation()),
+            RequestV3::Placements
+            | RequestV3::SizeLimit { .. }
+            | RequestV3::Rules(_)
+            | RequestV3::State(_)
+            | RequestV3::FindWrites(_)
+            | RequestV3::Audit(_)
+            | RequestV3::ReverseScan { .. } => None,
+            _ => None,
         }
     }
 
@@ -60,6 +69,7 @@ fn of_commands(commands: &Commands) -> Option<Action> {
     let place = match commands.mode {
         Mode::Single => "",
         Mode::Transaction | Mode::Watched => " in a transaction",
+        Mode::Watch | Mode::WatchMore | Mode::Unwatch => return None,
         _ => return None,
     };
     let databases: BTreeSet<DatabaseId> = flushes.map(|(database, _)| *database).collect();
@@ -70,8 +80,12 @@ fn of_commands(commands: &Commands) -> Option<Action> {
     Some(action!("flush", "{}{place}", names.join(", ")).operation())
 }
 
-fn of_other(request: &Request) -> Option<Action> {
+#[expect(clippy::wildcard_enum_match_arm, reason = "`Request` gains no variants")]
+fn of_frozen(request: &Request) -> Option<Action> {
     Some(match request {
+        Request::Commands(commands) => of_commands(commands)?,
+        Request::Administer { command, .. } => of_command(command)?,
+        Request::ChangeUser { name, change } => of_user(name, change),
         Request::CreateKeyspace { name, kind } => action!("keyspace-create", "{name:?} kind {}", kind.as_str()),
         Request::SetFieldRules { keyspace, rules } => {
             action!("rule-set", "{keyspace:?}{}", each(&rules.rules, assignment))
@@ -90,10 +104,6 @@ fn of_other(request: &Request) -> Option<Action> {
 }
 
 fn of_command(command: &Command) -> Option<Action> {
-    of_schema_command(command).or_else(|| of_rule_command(command)).or_else(|| of_cluster_command(command))
-}
-
-fn of_schema_command(command: &Command) -> Option<Action> {
     Some(match command {
         Command::Drop { keyspace } => action!("keyspace-drop", "{keyspace:?}"),
         Command::Truncate { keyspace } => action!("keyspace-truncate", "{keyspace:?}"),
@@ -112,12 +122,7 @@ fn of_schema_command(command: &Command) -> Option<Action> {
             action!("keyspace-limit", "{keyspace:?} bytes {}", or(bytes.as_ref(), "unlimited"))
         }
         Command::SkipIds { keyspace, count } => action!("keyspace-skip-ids", "{keyspace:?} {count}"),
-        _ => return None,
-    })
-}
 
-fn of_rule_command(command: &Command) -> Option<Action> {
-    Some(match command {
         Command::DefineRule { rule, .. } => action!("rule-define", "{rule:?}"),
         Command::UndefineRule { rule } => action!("rule-undefine", "{rule:?}"),
         Command::AssignRule { keyspace, assignment: rule } => {
@@ -133,17 +138,11 @@ fn of_rule_command(command: &Command) -> Option<Action> {
         }
         Command::SetPolicy { keyspace, policy } => action!("ranges-policy", "{keyspace:?} {policy:?}"),
         Command::Pin { keyspace, to } => action!("ranges-pin", "{keyspace:?} to {}", or(to.as_ref(), "none")),
-        _ => return None,
-    })
-}
 
-/// Barriers and listings change nothing, and a node advertises its placements by itself.
-fn of_cluster_command(command: &Command) -> Option<Action> {
-    Some(match command {
         Command::FinishUpgrade => action!("upgrade-finish", ""),
         Command::Confirm { without } if !without.is_empty() => action!("member-confirm", "without {without:?}"),
         Command::Quiesce { keyspace: Some(keyspace), for_ms } => action!("quiesce", "{keyspace:?} for {for_ms} ms"),
-        Command::Quiesce { keyspace: None, for_ms } => action!("quiesce", "all keyspaces for {for_ms} ms"),
+        Command::Quiesce { for_ms, .. } => action!("quiesce", "all keyspaces for {for_ms} ms"),
         Command::Release(release) => action!("quiesce-release", "{release:?}"),
         Command::SetVoters { voters, is_new_group } => {
             action!("member-voters", "{voters:?}{}", if *is_new_group { " as a new group" } else { "" })
@@ -153,6 +152,15 @@ fn of_cluster_command(command: &Command) -> Option<Action> {
         }
         Command::CreatePlacement(placement) => action!("placement-create", "{placement:?}"),
         Command::ErasePlacement { placement, force } => action!("placement-erase", "{placement:?}{}", forced(*force)),
+
+        // These change nothing.
+        Command::Alter { .. }
+        | Command::Confirm { .. }
+        | Command::Barrier { .. }
+        | Command::GetSizeLimit { .. }
+        | Command::ListPlacements => return None,
+        // These continue a command that is audited.
+        Command::ContinueConversion(_) | Command::Advertise { .. } => return None,
         _ => return None,
     })
 }
@@ -174,8 +182,8 @@ fn of_user(name: &str, change: &UserChange) -> Action {
             let id: String = id.chars().take(TOKEN_ID_CHARS).collect();
             action!("user-token-revoke", "{name:?} token {id:?}")
         }
-        UserChange::SetPassword(Some(_)) => action!("user-password-set", "{name:?}"),
-        UserChange::SetPassword(None) => action!("user-password-remove", "{name:?}"),
+        UserChange::SetPassword(password) if password.is_some() => action!("user-password-set", "{name:?}"),
+        UserChange::SetPassword(_) => action!("user-password-remove", "{name:?}"),
         UserChange::Remove => action!("user-remove", "{name:?}"),
         _ => action!("user-change", "{name:?}"),
     }

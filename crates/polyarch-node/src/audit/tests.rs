@@ -70,7 +70,7 @@ fn a_full_file_replaces_only_its_own_predecessor_and_a_torn_line_hides_no_other(
 #[test]
 fn a_description_escapes_and_truncates_the_text_of_users() {
     let detail = |keyspace: String| {
-        Action::of(&Request::Administer { command: Command::Drop { keyspace }, timeout_ms: 0 }).unwrap().detail
+        Action::of(&Request::Administer { command: Command::Drop { keyspace }, timeout_ms: 0 }.into()).unwrap().detail
     };
     assert_eq!(detail("a\n\x1b[2J\"".to_owned()), r#""a\n\u{1b}[2J\"""#);
     assert_eq!(detail("ä".repeat(100_000)), format!("\"{}…", "ä".repeat(499)));

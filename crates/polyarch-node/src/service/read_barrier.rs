@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{Refusal, Request, Response};
+use polyarch_protocol::client::{Refusal, RequestV3, Response};
 use polyarch_protocol::{Input, RequestTag, Submission, Work};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
@@ -36,13 +36,8 @@ impl Drop for Connection<'_> {
 
 impl Service {
     /// Whether a read must pass the barrier first.
-    pub(super) fn needs_barrier(&self, request: &Request) -> bool {
-        let name = match request {
-            _ if !self.view.routes_writes() => return false,
-            Request::Get { keyspace, .. } | Request::Lifetime { keyspace, .. } => keyspace,
-            Request::Scan(scan) => &scan.keyspace,
-            _ => return false,
-        };
+    pub(super) fn needs_barrier(&self, request: &RequestV3) -> bool {
+        let Some(name) = request.read_keyspace().filter(|_| self.view.routes_writes()) else { return false };
         let catalog = self.view.published().catalog;
         catalog.keyspace(name).is_some_and(|(id, _)| catalog.certification().certifies(id))
     }

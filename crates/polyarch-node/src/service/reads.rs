@@ -12,7 +12,8 @@ use bytes::Bytes;
 use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{
-    BucketScan, FieldRulesView, KeyspaceView, RecordRead, Refusal, Request, Response, ResponseV3, ScanRequest,
+    BucketScan, FieldRulesView, KeyspaceView, PageRead, RecordRead, Refusal, Request, RequestV3, Response, ResponseV3,
+    ScanRequest,
 };
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::edit::Explanation;
@@ -28,7 +29,7 @@ use crate::service::{Service, blocking};
 use crate::view::Published;
 
 /// The maximum number of records in one page of a scan.
-const PAGE_RECORDS_MAX: usize = 1_000;
+pub(super) const PAGE_RECORDS_MAX: usize = 1_000;
 /// Bytes of records that are read for one page.
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of a response with several records. It leaves room for the record that crosses [`PAGE_BYTES`], which would
@@ -52,6 +53,7 @@ pub(crate) enum Read {
 /// A read of many records.
 pub(crate) enum RangeRead {
     Scan(ScanRequest),
+    ReverseScan(ScanRequest),
     Buckets(BucketScan),
     Stats(String, Option<Bytes>),
     GetSet(KeyspaceId, Bytes),
@@ -62,6 +64,23 @@ pub(crate) enum RangeRead {
 }
 
 impl Service {
+    /// Like [`Service::read`], for a read of any client protocol.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(crate) fn read_v3(&self, request: RequestV3) -> Result<Read, Refusal> {
+        match request {
+            RequestV3::Frozen(request) => self.read(request),
+            RequestV3::ReverseScan { scan, .. } => Ok(Read::Range(RangeRead::ReverseScan(scan))),
+            RequestV3::Placements
+            | RequestV3::SizeLimit { .. }
+            | RequestV3::Rules(_)
+            | RequestV3::State(_)
+            | RequestV3::FindWrites(_)
+            | RequestV3::Audit(_)
+            | RequestV3::AuditedCommit(_) => Err(not_a_read()),
+            _ => Err(not_a_read()),
+        }
+    }
+
     /// Executes a [normalized](Request::normalized) read, unless it reads a key range.
     pub(crate) fn read(&self, request: Request) -> Result<Read, Refusal> {
         let done = |response| Read::Done(ResponseV3::Frozen(response));
@@ -85,7 +104,7 @@ impl Service {
             Request::Scan(scan) => Read::Range(RangeRead::Scan(scan)),
             Request::ScanBuckets(scan) => Read::Range(RangeRead::Buckets(scan)),
             Request::ListKeyspaces => done(Response::Keyspaces(keyspaces(&self.view.published().catalog))),
-            _ => return Err(Refusal::Malformed("not a read".to_owned())),
+            _ => return Err(not_a_read()),
         })
     }
 
@@ -100,6 +119,7 @@ impl Service {
             let _permit = ScanPermit::hold(permit);
             let result = match read {
                 RangeRead::Scan(scan) => return self.granted_scan(&scan, &permissions),
+                RangeRead::ReverseScan(scan) => return self.reverse_scan(&scan, &permissions),
                 RangeRead::Buckets(scan) => buckets::page(&self.view, &scan).map(Response::Buckets),
                 RangeRead::Stats(keyspace, after) => self.keyspace_stats(&keyspace, after.as_deref()),
                 RangeRead::GetSet(keyspace, key) => self.get_set(keyspace, &key),
@@ -215,13 +235,25 @@ impl Service {
         let read = self.view.records.scan(&range, ScanBudget::new(limit, PAGE_BYTES));
         let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let token = self.view.published().token;
-        let renderer = self.renderer(&found);
+        let has_more = read.is_full();
+        Ok(ResponseV3::of_page(self.render_page(&found, read.records.into_iter().map(Ok), has_more)?, token))
+    }
+
+    /// Renders as many of `records` as fit a response. `has_more`: whether the scan continues after the last of them.
+    pub(super) fn render_page(
+        &self,
+        found: &Found,
+        records: impl Iterator<Item = Result<(RecordKey, Arc<Record>), Refusal>>,
+        mut has_more: bool,
+    ) -> Result<PageRead, Refusal> {
+        let is_set = found.kind == KeyspaceKind::Set;
+        let renderer = self.renderer(found);
         let mut page = Vec::new();
         let mut bytes = 0;
         let mut last = None;
-        let mut has_more = read.is_full();
         let rules = RuleBudget::start();
-        for (record_key, record) in read.records {
+        for entry in records {
+            let (record_key, record) = entry?;
             let expiry_dots = record.expiry_dots();
             let record = self.view.visible(record);
             let len = bytes_of(&record);
@@ -241,8 +273,7 @@ impl Service {
                 page.push((key, shown));
             }
         }
-        let next = last.filter(|_| has_more);
-        Ok(ResponseV3::of_page((page, next), token))
+        Ok((page, last.filter(|_| has_more)))
     }
 
     pub(crate) fn resolve(&self, name: &str) -> Result<Found, Refusal> {
@@ -263,6 +294,10 @@ pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) kind: KeyspaceKind,
     pub(super) catalog: Arc<Catalog>,
+}
+
+fn not_a_read() -> Refusal {
+    Refusal::Malformed("not a read".to_owned())
 }
 
 pub(super) fn lifetime_at(deadline_ms: Option<u64>, now_ms: u64) -> Lifetime {

@@ -7,9 +7,11 @@ use polyarch_protocol::admin::{Command, CoordinationView};
 use polyarch_protocol::catalog::MemberStatus;
 use polyarch_protocol::client::{
     ClientCodec, ClientRequest, ClientResponse, NodeCodec, OpenConflict, RecordRead, RecordView, Refusal,
-    RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, SiblingView, StatePage, Written,
+    RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, ScanRequest, SiblingView, StatePage,
+    Written,
 };
 use polyarch_protocol::codec::CodecError;
+use polyarch_protocol::commit::{AuditedCommit, Commit};
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
 use polyarch_protocol::{Digest, PeerDigest};
@@ -143,10 +145,10 @@ fn an_error_is_replaced_only_if_a_client_of_the_connection_may_not_know_it() {
     let placed = NodeCodec::new(2, true, SERVER_ID);
     for refusal in every_refusal() {
         let frame = response::<Response>(Err(refusal.clone())).encode();
-        for (node, decoder) in [(&node(1), OF_0_2), (&node(2), OF_0_3), (&placed, OF_0_4)] {
+        for (node, decoder) in [(&node(1), OF_0_2), (&node(2), OF_0_3), (&placed, OF_0_4), (&node(3), OF_0_4)] {
             assert_eq!(received(node, &refusal) == refusal, decoder.accepts(&frame), "{refusal:?}");
         }
-        assert_eq!(received(&node(3), &refusal), refusal);
+        assert_eq!(received(&node(4), &refusal), refusal);
     }
 }
 
@@ -202,18 +204,14 @@ fn only_a_request_of_0_4_makes_a_stream_of_protocol_2_carry_the_errors_of_0_4() 
 }
 
 #[test]
-fn both_protocols_carry_the_same_requests_and_responses() {
-    for version in [2, 3] {
+fn protocols_2_to_4_carry_the_same_requests_and_responses() {
+    for version in [2, 3, 4] {
         let client = ClientCodec::new(version);
         let mut node = node(version);
         for (name, request, result) in exchanges() {
             let request = numbered(request);
             assert_eq!(node.decode(&client.encode(&request)).as_ref(), Ok(&request), "{name} on {version}");
             let decoded = client.decode(&node.encode(response(Ok(result.clone())))).expect(name).result.expect(name);
-            if let (Some(frozen), ResponseV3::Frozen(result)) = (request.request.frozen(), &result) {
-                assert_eq!(client.encode_frozen(&numbered(frozen.clone())), client.encode(&request));
-                assert_eq!(client.response_to_frozen(frozen, decoded.clone()).as_ref(), Some(result));
-            }
             assert_eq!(client.response_to(&request.request, decoded), Some(result), "{name} on {version}");
         }
     }
@@ -222,7 +220,7 @@ fn both_protocols_carry_the_same_requests_and_responses() {
 #[test]
 fn protocol_3_keeps_the_frames_of_frozen_requests() {
     for (name, request) in request_samples().into_iter().chain(coordination_samples::requests()) {
-        assert_eq!(ClientCodec::new(3).encode_frozen(&request), request.encode(), "{name}");
+        assert_eq!(ClientCodec::new(3).encode(&request.clone().map(RequestV3::Frozen)), request.encode(), "{name}");
         assert_eq!(node(3).decode(&request.encode()), Ok(request.map(RequestV3::Frozen)), "{name}");
     }
 }
@@ -289,6 +287,23 @@ fn only_protocol_3_carries_live_state() {
     page.keys = vec![("k".into(), RecordRead::document(RecordView::default(), Vec::new()))];
     let page = response(Ok(ResponseV3::State(page)));
     assert_eq!(ClientCodec::new(3).decode(&node(3).encode(page.clone())), Ok(page));
+}
+
+#[test]
+fn requests_since_client_protocol_4() {
+    let scan = ScanRequest { keyspace: "k".into(), prefix: "p".into(), after: Some("q".into()), limit: 7 };
+    let audited = AuditedCommit::new(Commit::default(), "n".into());
+    let samples: [(_, &[u8]); 2] = [
+        (RequestV3::ReverseScan { scan, is_stale: true }, b"\x07\x01k\x01p\x01\x01q\x07\x01"),
+        (RequestV3::AuditedCommit(audited.into()), b"\x08\0\0\0\0\0\0\0\x01n"),
+    ];
+    for (request, body) in samples {
+        assert_eq!(request.class().since, 4);
+        let request = numbered(request);
+        let frame = ClientCodec::new(4).encode(&request);
+        assert_eq!(frame, [b"q\x01\xac\x02\x05\x01\x01t", body].concat());
+        assert_eq!(node(4).decode(&frame), Ok(request));
+    }
 }
 
 #[test]

@@ -31,6 +31,7 @@ A scan is not a snapshot: keys that are written or deleted during the scan may o
 Examples:
   polyarch scan notes --prefix user/ --limit 10
   polyarch scan notes --after user/ada --before user/eve --keys-only
+  polyarch scan notes --reverse --limit 1
   polyarch scan notes --count")]
 pub(crate) struct ScanCommand {
     /// Keyspace name or id
@@ -44,6 +45,9 @@ pub(crate) struct ScanCommand {
     /// Only keys less than this one
     #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
     before: Option<OsString>,
+    /// List in descending order; pass the last key as --before to continue
+    #[arg(long)]
+    reverse: bool,
     /// Stop after this many keys; in a set keyspace, this many elements, except with --keys-only or --count
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
@@ -82,8 +86,11 @@ impl ScanCommand {
         let limit = self.limit.unwrap_or(u64::MAX);
         let mut scan = session.scan(&self.keyspace, self.prefix.as_bytes());
         scan = scan.page_records(u32::try_from(limit).unwrap_or(u32::MAX).min(PAGE_RECORDS));
-        if let Some(after) = &self.after {
-            scan = scan.after(after.as_bytes());
+        if self.reverse {
+            scan = scan.reverse();
+        }
+        if let Some(start) = if self.reverse { &self.before } else { &self.after } {
+            scan = scan.after(start.as_bytes());
         }
         // A set arrives as one record per element, and those records have no context. Each counts towards the limit,
         // unless only keys are printed or counted.
@@ -92,8 +99,7 @@ impl ScanCommand {
         while keys < limit || current_set.is_some() {
             let Some((key, record)) = scan.next().await? else { break };
             let is_new_key = current_set.as_ref() != Some(&key);
-            if (is_new_key && keys == limit) || self.before.as_ref().is_some_and(|before| key[..] >= *before.as_bytes())
-            {
+            if (is_new_key && keys == limit) || self.ends_at(&key) {
                 break;
             }
             keys += u64::from(is_new_key);
@@ -116,6 +122,15 @@ impl ScanCommand {
             note(&format!("concurrent values in {documents}; the latest are printed, and --json shows all of them"));
         }
         Ok(keys)
+    }
+
+    /// Whether the scan has left its range at this key.
+    fn ends_at(&self, key: &[u8]) -> bool {
+        if self.reverse {
+            self.after.as_ref().is_some_and(|after| key <= after.as_bytes())
+        } else {
+            self.before.as_ref().is_some_and(|before| key >= before.as_bytes())
+        }
     }
 
     fn print_key(&self, key: &[u8], output: &mut Output) -> Result<(), Failure> {

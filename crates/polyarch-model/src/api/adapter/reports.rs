@@ -28,6 +28,7 @@ impl RequestV3 {
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
             Self::Rules(_) | Self::State(_) => return None,
             Self::FindWrites(_) | Self::Audit(_) => return None,
+            Self::ReverseScan { .. } | Self::AuditedCommit(_) => return None,
         };
         // Neither command waits for other members.
         Some(Request::Administer { command, timeout_ms: 0 })
@@ -61,6 +62,7 @@ impl ResponseV3 {
             }
             (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
             (RequestV3::FindWrites(_) | RequestV3::Audit(_), _) => None,
+            (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
         }
     }
 }

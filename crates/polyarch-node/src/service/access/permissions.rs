@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, Request, RequestClass, RequestV3, WatchRequest};
+use polyarch_protocol::commit::Commit;
 use polyarch_protocol::users::{Access, Account, Grant, Role};
 use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
@@ -88,13 +89,7 @@ impl Permissions {
             Request::ConflictValue(query) => self.require(&query.keyspace, &query.key, Access::Read),
             Request::Edit(request) => request.edits.iter().try_for_each(|edit| write(&edit.keyspace, &edit.key)),
             Request::Review(review) => write(&review.keyspace, &review.key),
-            Request::Commit(commit) => {
-                // Even without edits, a commit can write a receipt.
-                self.demand(self.own_grants().any(|grant| grant.access == Access::Write), || verb.to_string())?;
-                commit.edits.iter().try_for_each(|edit| write(&edit.keyspace, &edit.key))?;
-                commit.expiries.iter().try_for_each(|expiry| write(&expiry.keyspace, &expiry.key))?;
-                commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
-            }
+            Request::Commit(commit) => self.check_commit(commit),
             Request::Commands(request) => request
                 .invocations()
                 .iter()
@@ -122,21 +117,42 @@ impl Permissions {
         }
     }
 
-    /// Authorizes a request that only client protocol 3 has.
+    /// Authorizes a request of any client protocol.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn check_v3(&self, request: &RequestV3) -> Result<(), Refusal> {
-        let RequestClass { verb, is_operation, .. } = request.class();
+        let verb = request.class().verb;
+        if self.has(verb) || self.account.is_none() {
+            return self.require_role(verb);
+        }
         match request {
-            _ if self.has(verb) || self.account.is_none() => self.require_role(verb),
+            RequestV3::Frozen(request) => self.check(request),
             RequestV3::Placements => Ok(()),
+            RequestV3::ReverseScan { scan, .. } => self.require_some(&scan.keyspace, Access::Read),
+            // It shares a file of the trail with flushes, so it needs the access of a flush.
+            RequestV3::AuditedCommit(audited) => {
+                let mut keyspaces = request.write_keys().map(|(keyspace, _)| keyspace).peekable();
+                self.demand(keyspaces.peek().is_some(), || "audit a write without keys".to_owned())?;
+                keyspaces.try_for_each(|keyspace| self.require(keyspace, b"", Access::Write))?;
+                self.check_commit(&audited.commit)
+            }
             // The service checks the grants for each page, because the keyspace may have been renamed.
             RequestV3::State(_) => Ok(()),
             // The result is filtered by the grants.
             RequestV3::FindWrites(query) => {
                 query.keyspace.as_ref().map_or(Ok(()), |keyspace| self.require_some(keyspace, Access::Read))
             }
-            _ if is_operation => self.require_operator(),
-            _ => self.require_role(verb),
+            RequestV3::SizeLimit { .. } | RequestV3::Audit(_) => self.require_operator(),
+            RequestV3::Rules(_) => self.require_role(verb),
+            _ => self.require_role(Verb::Administer),
         }
+    }
+
+    fn check_commit(&self, commit: &Commit) -> Result<(), Refusal> {
+        // Even without edits, a commit can write a receipt.
+        self.demand(self.own_grants().any(|grant| grant.access == Access::Write), || Verb::Write.to_string())?;
+        commit.edits.iter().try_for_each(|edit| self.require(&edit.keyspace, &edit.key, Access::Write))?;
+        commit.expiries.iter().try_for_each(|expiry| self.require(&expiry.keyspace, &expiry.key, Access::Write))?;
+        commit.conditions.iter().try_for_each(|read| self.require(&read.keyspace, &read.key, Access::Read))
     }
 
     fn require_operator(&self) -> Result<(), Refusal> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use polyarch_crdt::Dot;
-use polyarch_protocol::client::{Refusal, RefusalOutcome, Request, Response};
+use polyarch_protocol::client::{Refusal, RefusalOutcome, Request, RequestV3, Response};
 use polyarch_protocol::history::AuditEntry;
 use polyarch_protocol::redis::{DatabaseId, Mode};
 use polyarch_redis::Value;
@@ -43,9 +43,9 @@ impl Audits {
 
     /// `None` for a request that is not audited.
     #[inline]
-    pub(super) fn begin(&self, request: &Request) -> Option<Audited> {
+    pub(super) fn begin(&self, request: &RequestV3) -> Option<Audited> {
         let mut audited = self.audited(Action::of(request)?);
-        if let Request::Commands(commands) = request {
+        if let Some(Request::Commands(commands)) = request.frozen() {
             let invocations = commands.invocations().iter().enumerate();
             audited.flushes = invocations.filter(|(_, (_, one))| one.is_flush()).map(|(index, _)| index).collect();
             audited.is_flush_all =
@@ -55,7 +55,7 @@ impl Audits {
     }
 
     /// Records a request that does not start.
-    pub(super) fn reject(&self, request: &Request, refusal: &Refusal) {
+    pub(super) fn reject(&self, request: &RequestV3, refusal: &Refusal) {
         if let Some(mut audited) = self.begin(request) {
             audited.fail(refusal);
         }
@@ -63,7 +63,7 @@ impl Audits {
 
     /// Notes a request that goes to the driver.
     #[inline]
-    pub(super) fn send(&mut self, tag: u64, request: &Request) {
+    pub(super) fn send(&mut self, tag: u64, request: &RequestV3) {
         if let Some(audited) = self.begin(request) {
             self.sent.insert(tag, audited);
         }
@@ -72,7 +72,7 @@ impl Audits {
     /// Records the driver's result of a request, and removes the reports of scripts from it.
     pub(super) fn complete(&mut self, tag: u64, result: &mut Result<Response, Refusal>) {
         if let Some(audited) = self.sent.remove(&tag) {
-            audited.finish(result);
+            audited.finish(result.as_ref().map(Some));
         }
         let Ok(Response::Replies(replies)) = result else { return };
         for database in replies.values.iter_mut().filter_map(Value::take_flush) {
@@ -94,9 +94,10 @@ impl Audits {
 }
 
 impl Audited {
-    pub(super) fn finish(mut self, result: &Result<Response, Refusal>) {
+    /// A response is `None` if it has no frozen form.
+    pub(super) fn finish(mut self, result: Result<Option<&Response>, &Refusal>) {
         match result {
-            Ok(Response::Replies(replies)) => {
+            Ok(Some(Response::Replies(replies))) => {
                 let has_failed = |index: &usize| matches!(replies.values.get(*index), Some(Value::Error(_)));
                 if replies.is_aborted || self.flushes.iter().all(has_failed) {
                     self.reject("aborted");
@@ -104,8 +105,8 @@ impl Audited {
                     self.succeed(replies.written.dot);
                 }
             }
-            Ok(Response::Written(written)) => self.succeed(written.dot),
-            Ok(Response::Token(token)) => {
+            Ok(Some(Response::Written(written))) => self.succeed(written.dot),
+            Ok(Some(Response::Token(token))) => {
                 self.entry.detail = format!("{} token {:?}", self.entry.detail, token.id);
                 self.succeed(token.written.dot);
             }

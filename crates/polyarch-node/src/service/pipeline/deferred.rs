@@ -5,7 +5,7 @@ use polyarch_protocol::client::{
     Execution, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, StateRequest, WatchRequest,
 };
 use polyarch_protocol::users::NewToken;
-use polyarch_protocol::{Input, size_limit_of};
+use polyarch_protocol::{Input, RequestTag, size_limit_of};
 use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
@@ -36,7 +36,7 @@ impl<T: Transport> Pipeline<T> {
     /// Evaluates a deferred request. Before a slow one, it sends the responses that are queued.
     pub(super) async fn evaluate(
         &mut self,
-        request: Request,
+        request: RequestV3,
         class: RequestClass,
         since: Instant,
     ) -> Result<Result<ResponseV3, Refusal>, String> {
@@ -45,7 +45,7 @@ impl<T: Transport> Pipeline<T> {
             return Ok(Err(Refusal::Stopping));
         }
         // Access may have been revoked while the request waited.
-        if let Err(refusal) = self.service.authorize(self.permissions.current(), &request) {
+        if let Err(refusal) = self.service.authorize_v3(self.permissions.current(), &request) {
             self.audits.reject(&request, &refusal);
             return Ok(Err(refusal));
         }
@@ -54,35 +54,32 @@ impl<T: Transport> Pipeline<T> {
             let audited = self.audits.begin(&request);
             let result = self.report(request).await;
             if let Some(audited) = audited {
-                audited.finish(&result);
+                audited.finish(result.as_ref().map(ResponseV3::frozen));
             }
-            return Ok(result.map(ResponseV3::Frozen));
-        }
-        if let Request::Commands(commands) = request {
-            let result = self.read_commands(commands).await.map(ResponseV3::Frozen);
-            self.service.latencies.reads.note(since.elapsed());
             return Ok(result);
         }
-        let result = match self.service.read(request) {
-            Ok(Read::Done(response)) => Ok(response),
-            Ok(Read::Range(read)) => {
-                self.transport.flush().await?;
-                self.service.clone().read_range(read, self.permissions.current().clone()).await
+        let result = match request {
+            RequestV3::Frozen(Request::Commands(commands)) => {
+                self.read_commands(commands).await.map(ResponseV3::Frozen)
             }
-            Err(refusal) => Err(refusal),
+            request => match self.service.read_v3(request) {
+                Ok(Read::Done(response)) => Ok(response),
+                Ok(Read::Range(read)) => {
+                    self.transport.flush().await?;
+                    self.service.clone().read_range(read, self.permissions.current().clone()).await
+                }
+                Err(refusal) => Err(refusal),
+            },
         };
         self.service.latencies.reads.note(since.elapsed());
         Ok(result)
     }
 
-    /// Evaluates a request that only client protocol 3 has.
-    pub(super) async fn evaluate_v3(&mut self, request: RequestV3) -> Result<ResponseV3, Refusal> {
-        if self.answers.is_closed() {
-            return Err(Refusal::Stopping);
-        }
-        // Access may have been revoked while the request waited.
-        self.service.authorize_v3(self.permissions.current(), &request)?;
+    /// Evaluates a deferred request that needs the driver or a blocking thread.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    async fn report(&mut self, request: RequestV3) -> Result<ResponseV3, Refusal> {
         match request {
+            RequestV3::Frozen(request) => self.report_frozen(request).await.map(ResponseV3::Frozen),
             RequestV3::Placements => Ok(ResponseV3::Placements(self.service.placements.views())),
             RequestV3::SizeLimit { keyspace } => {
                 size_limit_of(&self.service.view.published().catalog, &keyspace).map(ResponseV3::SizeLimit)
@@ -103,12 +100,13 @@ impl<T: Transport> Pipeline<T> {
                 let page = blocking(move || service.find_writes(&query, &permissions)).await?;
                 Ok(ResponseV3::FoundWrites(Box::new(page)))
             }
-            _ => Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            // Their classes lead to other handlers.
+            RequestV3::State(_) | RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_) => Err(unsupported()),
+            _ => Err(unsupported()),
         }
     }
 
-    /// Evaluates a deferred request that needs the driver or a blocking thread.
-    async fn report(&mut self, request: Request) -> Result<Response, Refusal> {
+    async fn report_frozen(&mut self, request: Request) -> Result<Response, Refusal> {
         let service = self.service.clone();
         let tag = self.take_tag();
         let message = match request {
@@ -151,20 +149,56 @@ impl<T: Transport> Pipeline<T> {
             Request::Alarms => {
                 ToDriver::Alarms(tag, [service.certificates.alarms(), service.placements.alarms()].concat())
             }
-            Request::Administer {
-                command: command @ (Command::DefineRule { .. } | Command::AssignRule { .. }),
-                timeout_ms,
-            } => {
-                Input::Administer(tag, blocking(move || service.check_rule_command(command)).await?, timeout_ms).into()
-            }
-            Request::Administer { command, .. } => return service.placements.change(command).await,
+            Request::Administer { command, timeout_ms } => return self.run_command(tag, command, timeout_ms).await,
             Request::Certificates => {
                 let view = service.certificates.view(&service.scope.root_catalog.borrow());
                 return Ok(Response::Certificates(Box::new(view)));
             }
-            _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
+            _ => return Err(unsupported()),
         };
         self.call_driver(message).await
+    }
+
+    #[deny(clippy::wildcard_enum_match_arm)]
+    async fn run_command(&mut self, tag: RequestTag, command: Command, timeout_ms: u32) -> Result<Response, Refusal> {
+        let service = self.service.clone();
+        match command {
+            Command::DefineRule { .. } | Command::AssignRule { .. } => {
+                let command = blocking(move || service.check_rule_command(command)).await?;
+                self.call_driver(Input::Administer(tag, command, timeout_ms).into()).await
+            }
+            Command::CreatePlacement(_) | Command::ErasePlacement { .. } => service.placements.change(command).await,
+            // These are requests of their own, or go to the driver immediately.
+            Command::ListPlacements
+            | Command::GetSizeLimit { .. }
+            | Command::UndefineRule { .. }
+            | Command::UnassignRule { .. }
+            | Command::FinishUpgrade
+            | Command::Confirm { .. }
+            | Command::Drop { .. }
+            | Command::Truncate { .. }
+            | Command::Rename { .. }
+            | Command::Alter { .. }
+            | Command::Quiesce { .. }
+            | Command::Release(_)
+            | Command::Barrier { .. }
+            | Command::Create { .. }
+            | Command::SetRanges { .. }
+            | Command::MoveRange { .. }
+            | Command::SetPolicy { .. }
+            | Command::Pin { .. }
+            | Command::SkipIds { .. }
+            | Command::CreateCertified { .. }
+            | Command::SetVoters { .. }
+            | Command::Revoke(_)
+            | Command::CreateDatabase(_)
+            | Command::SetSizeLimit { .. }
+            | Command::CertifyDatabase(_)
+            | Command::CancelConversion(_)
+            | Command::ContinueConversion(_)
+            | Command::Advertise { .. } => Err(unsupported()),
+            _ => Err(unsupported()),
+        }
     }
 
     pub(super) async fn call_driver(&mut self, message: ToDriver) -> Result<Response, Refusal> {
@@ -173,4 +207,8 @@ impl<T: Transport> Pipeline<T> {
         let answer = self.answers.recv().await.and_then(|mut answers| answers.pop());
         answer.map_or(Err(Refusal::Stopping), |(_, result)| result)
     }
+}
+
+fn unsupported() -> Refusal {
+    Refusal::Malformed("this node does not support the request".to_owned())
 }

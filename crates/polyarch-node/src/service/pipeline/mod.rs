@@ -176,9 +176,7 @@ impl<T: Transport> Pipeline<T> {
             request = request.map(RequestV3::normalized);
         }
         if let Err(refusal) = self.service.authorize_v3(self.permissions.current(), &request.request) {
-            if let Some(request) = request.request.frozen() {
-                self.audits.reject(request, &refusal);
-            }
+            self.audits.reject(&request.request, &refusal);
             return self.reject(request.id, refusal);
         }
         match request.token.as_deref().map(SessionToken::from_bytes).transpose() {
@@ -207,9 +205,10 @@ impl<T: Transport> Pipeline<T> {
         }
         let routes_writes = self.service.view.routes_writes();
         let start = match request.request.frozen() {
-            Some(frozen @ Request::Commands(commands)) if routes_writes => self.order_commands(frozen, commands, class),
-            Some(frozen) => self.order.start(frozen, class, routes_writes),
-            None => Start::Defer,
+            Some(Request::Commands(commands)) if routes_writes => {
+                self.order_commands(&request.request, commands, class)
+            }
+            _ => self.order.start(&request.request, class, routes_writes),
         };
         match start {
             Start::Defer => {
@@ -225,9 +224,7 @@ impl<T: Transport> Pipeline<T> {
                 let written_since = (class.execution == Execution::Routed || is_commands).then(Instant::now);
                 let is_read = class.verb == super::authorize::Verb::Read;
                 self.order.push_sent(Sent { tag: tag.request, id, written_since, is_read, _permit: permit });
-                if let Some(request) = request.request.frozen() {
-                    self.audits.send(tag.request, request);
-                }
+                self.audits.send(tag.request, &request.request);
                 self.unsent.push(submission::input(tag, request, &self.client.name, routes_writes));
             }
         }
@@ -295,15 +292,8 @@ impl<T: Transport> Pipeline<T> {
                     self.transport.queue(ClientResponse { id, result });
                     continue;
                 }
-                let RequestV3::Frozen(request) = request else {
-                    // The request can be slow.
-                    self.transport.flush().await?;
-                    let result = self.evaluate_v3(request).await;
-                    self.transport.queue(ClientResponse { id, result });
-                    continue;
-                };
                 let result = match request {
-                    Request::Watch(request) => {
+                    RequestV3::Frozen(Request::Watch(request)) => {
                         self.transport.flush().await?;
                         // The client's other streams must not wait for a change.
                         drop(turn);

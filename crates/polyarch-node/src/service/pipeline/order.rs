@@ -85,10 +85,11 @@ impl Order {
 
     /// Decides how the next request starts. The caller then pushes it, unless it is held. `routes_writes`: whether the
     /// replica may forward writes.
-    pub(super) fn start(&mut self, request: &Request, class: RequestClass, routes_writes: bool) -> Start {
+    pub(super) fn start(&mut self, request: &RequestV3, class: RequestClass, routes_writes: bool) -> Start {
         let is_sent = |pending: &Pending| matches!(pending, Pending::Sent(_));
+        let frozen = request.frozen();
         // A Redis read goes to the driver with the writes before it, so that later writes share their sync.
-        let joins_group = matches!(request, Request::Commands(_))
+        let joins_group = matches!(frozen, Some(Request::Commands(_)))
             && !class.is_bulk
             && !routes_writes
             && self.pending.back().is_some_and(is_sent);
@@ -98,9 +99,9 @@ impl Order {
         if self.pending.is_empty() {
             self.pending_values = 0;
         }
-        let values = if let Request::Commands(commands) = request { commands.returned_values_max() } else { 0 };
+        let values = if let Some(Request::Commands(commands)) = frozen { commands.returned_values_max() } else { 0 };
         let could_overtake = routes_writes && class.execution != Execution::Routed && self.pending.iter().any(is_sent);
-        let is_large = matches!(request, Request::NextIds(ids) if ids.count > PIPELINED_IDS_MAX)
+        let is_large = matches!(frozen, Some(Request::NextIds(ids)) if ids.count > PIPELINED_IDS_MAX)
             || (values > 0 && self.pending_values >= PIPELINED_VALUES_MAX);
         if could_overtake || (is_large && !self.pending.is_empty()) || self.reads.would_see(request) {
             return Start::Hold;
@@ -187,20 +188,14 @@ mod tests {
 
     /// Starts a request whose tag is its id.
     fn start(order: &mut Order, id: u64, request: Request, routes_writes: bool) -> Start {
+        let request = RequestV3::from(request);
         let class = request.class();
         let start = order.start(&request, class, routes_writes);
         match start {
             Start::Send => order.push_sent(Sent { tag: id, id, written_since: None, is_read: false, _permit: None }),
             Start::Defer => {
                 let since = Instant::now();
-                order.push_deferred(Deferred {
-                    id,
-                    request: request.into(),
-                    class,
-                    since,
-                    wait: Duration::ZERO,
-                    permit: None,
-                });
+                order.push_deferred(Deferred { id, request, class, since, wait: Duration::ZERO, permit: None });
             }
             Start::Hold => {}
         }

@@ -55,14 +55,13 @@ impl PendingReads {
     }
 
     /// Whether a pending read could see the effect of this write.
-    pub(super) fn would_see(&self, write: &Request) -> bool {
-        match write {
+    pub(super) fn would_see(&self, write: &RequestV3) -> bool {
+        match write.frozen() {
             _ if self.everything > 0 => true,
             _ if self.keys.is_empty() => false,
-            Request::Edit(edit) => edit.edits.iter().any(|edit| self.keys.contains_key(&edit.key)),
-            Request::NextIds(_) => false,
-            Request::Commit(commit) => commit.keys().any(|(_, key)| self.keys.contains_key(key)),
-            _ => true,
+            Some(Request::Edit(edit)) => edit.edits.iter().any(|edit| self.keys.contains_key(&edit.key)),
+            Some(Request::NextIds(_)) => false,
+            _ => write.commit().is_none_or(|commit| commit.keys().any(|(_, key)| self.keys.contains_key(key))),
         }
     }
 }
@@ -74,14 +73,14 @@ mod tests {
 
     use super::*;
 
-    fn delete(keys: &[&'static str]) -> Request {
+    fn delete(keys: &[&'static str]) -> RequestV3 {
         let change = |key: &&'static str| WriteChange {
             keyspace: "k".to_owned(),
             key: Bytes::from_static(key.as_bytes()),
             put: None,
             supersede: Supersede::Held,
         };
-        Request::Write(WriteRequest { changes: keys.iter().map(change).collect() }).normalized()
+        Request::Write(WriteRequest { changes: keys.iter().map(change).collect() }).normalized().into()
     }
 
     #[test]
@@ -90,7 +89,7 @@ mod tests {
         let scope = ReadScope::Key("a".into());
         (0..2).for_each(|_| reads.add(&scope));
         assert!(!reads.would_see(&delete(&["b"])));
-        assert!(reads.would_see(&Request::CreateKeyspace { name: "k".to_owned(), kind: KeyspaceKind::Mv }));
+        assert!(reads.would_see(&Request::CreateKeyspace { name: "k".to_owned(), kind: KeyspaceKind::Mv }.into()));
         for _ in 0..2 {
             assert!(reads.would_see(&delete(&["b", "a"])));
             reads.remove(scope.clone());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use polyarch_crdt::{AppliedSet, SessionToken};
-use polyarch_protocol::client::{ClientRequest, Execution, Refusal, Request, RequestClass, RequestV3};
+use polyarch_protocol::client::{ClientRequest, Execution, Refusal, RequestClass, RequestV3};
 use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
@@ -46,9 +46,7 @@ impl<T: Transport> Pipeline<T> {
                 }
             }
             _ => {
-                if let RequestV3::Frozen(request) = &mut held.request.request
-                    && let Some(timeout_ms) = request.timeout_ms_mut()
-                {
+                if let Some(timeout_ms) = held.request.request.timeout_ms_mut() {
                     *timeout_ms =
                         timeout_ms.saturating_sub(u32::try_from(held.since.elapsed().as_millis()).unwrap_or(u32::MAX));
                 }
@@ -64,17 +62,17 @@ impl<T: Transport> Pipeline<T> {
     }
 
     /// Whether a read waits for other members.
-    pub(super) fn must_wait(&mut self, request: &Request, class: RequestClass) -> bool {
+    pub(super) fn must_wait(&mut self, request: &RequestV3, class: RequestClass) -> bool {
         class.execution == Execution::Published && (!self.has_forwarded_writes() || self.needs_barrier(request, class))
     }
 
-    fn needs_barrier(&self, request: &Request, class: RequestClass) -> bool {
+    fn needs_barrier(&self, request: &RequestV3, class: RequestClass) -> bool {
         !class.is_stale && self.service.needs_barrier(request)
     }
 
     pub(super) async fn wait_to_read(
         &mut self,
-        request: &Request,
+        request: &RequestV3,
         class: RequestClass,
         since: Instant,
         wait: Duration,

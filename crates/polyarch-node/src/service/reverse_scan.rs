@@ -1,0 +1,69 @@
+//! Scans in descending order.
+//!
+//! A page lists the last keys of its range, and then reads each of them.
+
+use bytes::Bytes;
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::{PageRead, Refusal, ResponseV3, ScanRequest};
+use polyarch_protocol::users::Access;
+use polyarch_protocol::{RecordKey, elements_prefix, sets_prefix, split_element};
+use polyarch_store::state::{ScanRange, StateError};
+
+use crate::service::Service;
+use crate::service::access::permissions::Permissions;
+use crate::service::reads::{Found, PAGE_RECORDS_MAX};
+
+impl Service {
+    /// Returns a page from the last granted prefix that has keys left. Like a forward scan, it reads no other key.
+    pub(super) fn reverse_scan(&self, scan: &ScanRequest, permissions: &Permissions) -> Result<ResponseV3, Refusal> {
+        let found = self.resolve(&scan.keyspace)?;
+        if found.keyspace.is_redis() {
+            let keyspace = scan.keyspace.clone();
+            return Err(Refusal::WrongKind { keyspace, kind: found.kind, action: "reverse scans".to_owned() });
+        }
+        let mut prefixes = vec![scan.prefix.clone()];
+        if !permissions.allows(&scan.keyspace, &scan.prefix, Access::Read) {
+            prefixes = permissions.prefixes(&scan.keyspace, Access::Read);
+            prefixes.retain(|prefix| prefix.starts_with(&scan.prefix));
+        }
+        let mut page = PageRead::default();
+        while let Some(prefix) = prefixes.pop().filter(|_| scan.limit > 0) {
+            page = self.last_page(&found, &prefix, scan)?;
+            let (records, next) = &mut page;
+            if next.is_none() && !records.is_empty() && !prefixes.is_empty() {
+                *next = Some(position_before(&found, prefix));
+            }
+            if next.is_some() {
+                break;
+            }
+        }
+        Ok(ResponseV3::of_page(page, self.view.published().token))
+    }
+
+    fn last_page(&self, found: &Found, prefix: &[u8], scan: &ScanRequest) -> Result<PageRead, Refusal> {
+        let unreadable = |error: StateError| Refusal::Unreadable(error.to_string());
+        let range = match found.kind {
+            KeyspaceKind::Set => ScanRange::prefix(found.keyspace, &sets_prefix(prefix)),
+            _ => ScanRange::prefix(found.keyspace, prefix),
+        };
+        // A page can end at an element of a set.
+        let before = scan.after.clone().map(|after| match split_element(&after) {
+            Some(_) => after,
+            None => position_before(found, after),
+        });
+        let before = before.map(|before| RecordKey::new(found.keyspace, &before));
+        let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
+        let keys = self.view.records.last_keys(&range, before.as_ref(), limit).map_err(unreadable)?;
+        let has_more = keys.len() == limit;
+        let records = keys.into_iter().map(|key| {
+            let record = self.view.records.get(&key).map_err(unreadable)?;
+            Ok((key, record))
+        });
+        self.render_page(found, records, has_more)
+    }
+}
+
+/// The position before all records of a key.
+fn position_before(found: &Found, key: Bytes) -> Bytes {
+    if found.kind == KeyspaceKind::Set { elements_prefix(&key).into() } else { key }
+}
