@@ -1,8 +1,9 @@
-//! The upgrade from level 4 to the newest level, with nodes and clients of release 0.4.0.
+//! The upgrade to the newest level, with nodes and clients of the releases 0.4.0 and 0.5.0.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::old_binary::{OldBinary, upgrade};
 use crate::support::{BINARY, Cluster, EQUAL_MAX, eventually, finish};
 
 /// The `format` in a holder's `identity.toml` of a placement.
@@ -69,4 +70,31 @@ fn placements_work_during_an_upgrade_from_0_4_0_and_follow_the_level_of_the_root
         assert_eq!(cluster.wait_until_equal_in(placement, &[1, 2])[0]["upgrade_finished"], true);
     }
     use_old_client(&cluster, &older);
+}
+
+#[test]
+#[ignore = "needs release 0.5.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
+fn clients_and_nodes_of_both_releases_work_during_an_upgrade_from_0_5_0() {
+    let older = OldBinary::at_least((0, 5)).path;
+    let mut cluster = Cluster::start_of(&older, 2, "");
+    cluster.at(1, "keyspace create k --kind lww").ok();
+    upgrade(&mut cluster, 1);
+    cluster.wait_until_linked(EQUAL_MAX);
+    for key in ["a", "b"] {
+        cluster.at(2, &format!("put k {key} value --write-concern all")).ok();
+    }
+    cluster.at(2, "scan k --reverse").exits(3).says("older release");
+    assert_eq!(cluster.at(1, "scan k --reverse --keys-only").ok().text(), "b\na\n");
+    cluster.at(1, "upgrade finish --timeout 2s").exits(4).says("older release");
+
+    upgrade(&mut cluster, 2);
+    cluster.wait_until_linked(EQUAL_MAX);
+    cluster.at(1, "upgrade finish").ok();
+    let mut old_client = Command::new(&older);
+    old_client.env("POLYARCH_PROFILE", cluster.profile()).args(["log", "find", "k", "--json"]);
+    assert!(finish(old_client, b"").ok().json_lines().len() >= 2);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.node(2).stop();
+    cluster.node(2).set_binary(&older);
+    assert!(!cluster.node(2).try_serve(), "0.5.0 must not open a data directory of format 5");
 }

@@ -4,7 +4,8 @@
 //! binary for a list of read commands as `expected.jsonl`. `make-fixtures.sh` writes the archives. They are never
 //! regenerated: a failure here means that the current binary cannot read data that users have.
 //!
-//! Since 0.4.0, the data has the certified database 1 and the placement `eu`, whose backup is `placements/eu/`.
+//! Since 0.4.0, the data has the certified database 1 and the placement `eu`, whose backup is `placements/eu/`. Since
+//! 0.5.0, it has a rule in Lua, a data directory has an audit trail, and `chain` has a backup with two increments.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -127,6 +128,60 @@ fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
     assert_eq!(formats(&mut cluster, "after"), (5, 5));
 }
 
+#[test]
+fn a_sled_data_directory_of_0_5_0_is_read() {
+    check_raft_log(check_data_directory("0.5.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_5_0_is_read() {
+    check_raft_log(check_data_directory("0.5.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_5_0_is_restored_into_sled() {
+    check_backup("0.5.0", "sled");
+}
+
+#[test]
+fn a_backup_chain_of_0_5_0_is_restored_into_fjall_and_continued() {
+    let fixture = Fixture::unpack("0.5.0", "chain");
+    let mut cluster = prepare(&fixture, "fjall");
+    let chain = ["data", "increment-1", "increment-2.tar"].map(|name| fixture.directory.path().join(name));
+    let chain = chain.each_ref().map(PathBuf::as_path);
+    let config = cluster.node(1).config();
+    let options = [Path::new("--other-ca"), Path::new("--config"), &config];
+    cluster.polyarch([&[Path::new("restore")], &chain[..], &options].concat()).ok();
+    start_new_group(&mut cluster);
+    check_node(&mut cluster, &fixture);
+
+    serve(&mut cluster, &fixture);
+    let increment = cluster.directory().join("increment-3");
+    cluster.polyarch([Path::new("backup"), &increment, Path::new("--since"), chain[2]]).ok();
+    cluster.polyarch([&[Path::new("verify")], &chain[..], &[&increment]].concat()).ok();
+}
+
+#[test]
+fn the_features_of_0_5_0_work_before_and_after_the_upgrade_is_finished() {
+    let fixture = Fixture::unpack("0.5.0", "sled");
+    let mut cluster = install(&fixture, "sled");
+    serve(&mut cluster, &fixture);
+    use_features_of_0_5_0(&cluster, "before");
+    assert_eq!(formats(&mut cluster, "before"), (4, 4), "0.5.0 can still open the data");
+
+    cluster.polyarch(["upgrade", "finish"]).ok();
+    use_features_of_0_5_0(&cluster, "after");
+    assert_eq!(formats(&mut cluster, "after"), (5, 5));
+}
+
+fn use_features_of_0_5_0(cluster: &Cluster, name: &str) {
+    use_features_of_0_4_0(cluster, name);
+    let rule = include_bytes!("../../examples/repairs/stage.lua");
+    cluster.at_with_input(1, &format!("merge define {name} - --sample \"new\" --sample \"repaired\""), rule).ok();
+    cluster.at(1, &format!("merge add doc /{name}={name}")).ok();
+    cluster.redis(1).expect(&format!("HSET {name}:long {} v", "f".repeat(40_000)), "1");
+}
+
 fn use_features_of_0_4_0(cluster: &Cluster, name: &str) {
     use_gated_features(cluster, name);
     let database = name.len();
@@ -227,15 +282,13 @@ fn check_backup(version: &str, backend: &str) {
 
     let (backup, config) = (fixture.data(), cluster.node(1).config());
     // The CA of the backup's cluster no longer exists.
-    cluster.polyarch([Path::new("restore"), &backup, Path::new("--other-ca"), Path::new("--config"), &config]).ok();
+    let options = ["--except-placement", PLACEMENT, "--other-ca", "--config"].map(Path::new);
+    cluster.polyarch([&[Path::new("restore"), &backup], &options[..], &[&config]].concat()).ok();
     if fixture.has_placement() {
         let backup = fixture.directory.path().join("placements").join(PLACEMENT);
         let options = ["--placement", PLACEMENT, "--other-ca", "--config"].map(Path::new);
         cluster.polyarch([&[Path::new("restore"), &backup], &options[..], &[&config]].concat()).ok();
-        // A backup has no Raft log, and the certified database needs a leader for reads too.
-        cluster.node(1).serve();
-        cluster.at(1, "certify voters 1 --new-group --timeout 60s").ok();
-        cluster.stop();
+        start_new_group(&mut cluster);
     }
     check_node(&mut cluster, &fixture);
 
@@ -245,6 +298,13 @@ fn check_backup(version: &str, backend: &str) {
     cluster.polyarch([Path::new("backup"), &increment, Path::new("--since"), &backup]).ok();
     let report = cluster.polyarch([Path::new("verify"), &backup, &increment, Path::new("--json")]).ok().json();
     assert!(report["others"][0]["backup"]["write_sets"].as_u64() > Some(0), "{report}");
+}
+
+/// A backup has no Raft log, and the certified database needs a leader for reads too.
+fn start_new_group(cluster: &mut Cluster) {
+    cluster.node(1).serve();
+    cluster.at(1, "certify voters 1 --new-group --timeout 60s").ok();
+    cluster.stop();
 }
 
 /// Starts the node, and waits until it serves all of the fixture's data.

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Writes sled.tar.gz, fjall.tar.gz, backup.tar.gz and openapi.json with a released binary. Needs curl, jq, redis-cli
-# and GNU tar, and a release that has placements.
+# Writes sled.tar.gz, fjall.tar.gz, backup.tar.gz, chain.tar.gz and openapi.json with a released binary. Needs curl,
+# jq, redis-cli and GNU tar, and release 0.5.0 or later.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
 # Each archive holds a data directory or a backup as `data/`, and `expected.jsonl`: one line for each read command, with
 # its arguments and the output of the released binary. The nodes use two UDP and three TCP ports on loopback, from BASE_PORT (7401).
-# The backup of the placement `eu` is `placements/eu/`.
+# The backup of the placement `eu` is `placements/eu/`. In chain.tar.gz, `increment-1/` and `increment-2.tar` continue
+# `data/`, and all three cover the placement.
 set -euo pipefail
 
 binary=$(realpath "${1:?the path of the released binary}")
@@ -17,6 +18,13 @@ scratch=$(mktemp -d)
 trap 'jobs -p | xargs -r kill -KILL; rm -rf "$scratch"' EXIT
 export POLYARCH_PROFILE=client.toml
 pids=()
+widest_rule='local best
+for _, candidate in ipairs(candidates) do
+  if type(candidate.value) ~= "string" then return nil end
+  local value = candidate.value
+  if not best or #value > #best.value or (#value == #best.value and value > best.value) then best = candidate end
+end
+return best'
 
 # on NODE ARGUMENT...: runs a client command on one node.
 on() { "$binary" "${@:2}" --node "127.0.0.1:$((port + $1 - 1))"; }
@@ -67,6 +75,7 @@ write_all_kinds() {
             on "$node" put mv "$1/$key" "from $node"
             on "$node" put doc "$1/$key" "{\"title\": \"from $node\", \"score\": $node, \"only\": {\"$node\": true}}"
         done
+        on "$node" put doc "$1/ruled" "{\"label\": \"$(seq -s '' "$((3 - node))")\"}"
         on "$node" put mv "$1/benign" same
         on "$node" add set "$1/tags" "from $node"
         on "$node" increment counter "$1/sum" "$node"
@@ -243,6 +252,7 @@ record_all() {
     for kind in lww mv doc set counter; do record scan "$kind" --json; done
     for prefix in checkpointed tail; do
         record explain doc "$prefix/open" --json
+        record get doc "$prefix/ruled" --json
         record get set "$prefix/tags" --json
         record_redis_keys "$prefix"
         record_each_type 0 "$prefix"
@@ -258,6 +268,7 @@ record_all() {
     record scan accounts --stale --json
     record ranges list orders --json
     record user list --json
+    record merge show widest --json
     record conflicts list --all
 }
 
@@ -287,7 +298,8 @@ make_data_directory() {
     "$binary" join --config node-2.toml
     serve 2
     for kind in lww mv doc set counter; do on 1 keyspace create "$kind" --kind "$kind"; done
-    on 1 merge set doc /score=max
+    on 1 merge define widest - --sample '"a"' --sample '"ab"' <<< "$widest_rule"
+    on 1 merge set doc /score=max /label=widest
     on 1 keyspace create orders --kind doc --id-span 1000
     on 1 ranges set orders --integer 1-1000=1 5001-6000=1
     on 1 certify voters 1,2 --timeout 30s
@@ -321,6 +333,8 @@ make_data_directory() {
     stop 2 TERM
     on 1 node remove 2
     record_all > expected.jsonl
+    # A backup has no audit trail.
+    for action in user rule link; do record audit --action "$action" --json; done >> expected.jsonl
     stop 1 KILL
     # make_backup continues from the original.
     cp -a data/node-1 copy
@@ -331,7 +345,7 @@ make_data_directory() {
 backup_has_log_tail() {
     rm -rf saved
     for _ in 1 2 3 4 5; do on 1 increment counter during-backup 1; done &
-    on 1 backup saved
+    on 1 backup saved --except-placement eu
     wait $!
     ! grep -qx 'write_sets = 0' saved/manifest.toml
 }
@@ -344,7 +358,7 @@ make_backup() {
     on 1 backup backup/placements/eu --placement eu
     stop 1 TERM
     rm -r data/node-1
-    "$binary" restore saved --config node-1.toml
+    "$binary" restore saved --except-placement eu --config node-1.toml
     "$binary" restore backup/placements/eu --placement eu --config node-1.toml
     serve 1
     # A backup has no Raft log.
@@ -354,8 +368,32 @@ make_backup() {
     pack backup saved
 }
 
+# write_increment NAME: changes the root and the placement.
+write_increment() {
+    on 1 put lww "$1" "in $1"
+    on 1 patch doc tail/ruled "{\"$1\": true}"
+    on 1 increment counter tail/sum 10
+    on 1 put local "$1" "in $1" --placement eu
+}
+
+make_chain() {
+    serve 1
+    eventually is_holder 1
+    mkdir chain
+    on 1 backup full
+    write_increment first
+    on 1 backup chain/increment-1 --since full
+    write_increment second
+    on 1 delete lww first
+    on 1 backup - --since chain/increment-1 > chain/increment-2.tar
+    record_all > expected.jsonl
+    stop 1 TERM
+    pack chain full
+}
+
 {
     make_data_directory fjall
     make_data_directory sled
     make_backup
+    make_chain
 } > /dev/null

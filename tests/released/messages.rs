@@ -1,12 +1,12 @@
 //! The messages and records that releases send. Each line of a fixture is a name and the bytes in hexadecimal. The
-//! fixtures of 0.4.0 have what that release added to those of 0.3.0.
+//! fixtures of a later release than 0.3.0 have what that release added.
 //!
 //! The tests of `polyarch-certify` read the Raft fixtures of the same folders, because those types are private.
 
 use std::fmt::Debug;
 
 use polyarch_protocol::catalog::SystemRecord;
-use polyarch_protocol::client::{ClientRequest, ClientResponse, Response};
+use polyarch_protocol::client::{ClientCodec, ClientRequest, ClientResponse, NodeCodec, Response};
 use polyarch_protocol::peer::{PeerMessage, PeerVersion};
 use polyarch_protocol::placements::PlacementView;
 use polyarch_protocol::pubsub::Packet;
@@ -96,4 +96,32 @@ fn responses_of_0_4_0_keep_their_meaning() {
 #[test]
 fn replicated_data_of_0_4_0_keeps_its_bytes() {
     check("0.4.0", "system_record", |bytes| SystemRecord::decode(bytes).map(|record| record.encode().to_vec()));
+}
+
+#[test]
+fn peer_messages_of_0_5_0_keep_their_bytes_and_can_be_sent_to_it() {
+    check("0.5.0", "peer_message", |bytes| {
+        let message = PeerMessage::decode(bytes);
+        message.inspect(|message| assert_eq!(message.since(), PeerVersion::V5)).map(|message| message.encode())
+    });
+}
+
+/// The requests are those that a node of 0.5.0 accepted, and the responses are that node's. Each name ends with a
+/// variant that the message has.
+#[test]
+fn client_messages_of_0_5_0_keep_their_bytes_and_their_meaning() {
+    let client = ClientCodec::new(3);
+    let mut node = NodeCodec::new(3, false, 1);
+    let has_variant =
+        |name: &str, message: &dyn Debug| format!("{message:?}").contains(name.rsplit('/').next().unwrap());
+    for (name, bytes) in samples("0.5.0", "client_request") {
+        let request = node.decode(&bytes).expect(&name);
+        assert!(has_variant(&name, &request) && request.request.class().since <= 3, "{name}: {request:?}");
+        assert_eq!(client.encode(&request), bytes, "{name}");
+    }
+    for (name, bytes) in samples("0.5.0", "client_response") {
+        let response = client.decode(&bytes).expect(&name);
+        assert!(has_variant(&name, &response), "{name}: {response:?}");
+        assert_eq!(node.encode(response), bytes, "{name}");
+    }
 }

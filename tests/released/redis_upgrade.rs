@@ -60,7 +60,7 @@ fn a_large_transaction_waits_for_the_end_of_the_upgrade() {
     let large = format!("MSET a {0} b {0}", "v".repeat(9 << 20));
     let many = format!("SADD s {}", (0..70_000).map(|member| member.to_string()).collect::<Vec<_>>().join(" "));
     let mut redis = cluster.redis(1);
-    if !older.is_current() {
+    if older.is_before((0, 5)) {
         redis.rejects(&large, "the limit is 8388608");
         redis.rejects(&many, "the limit is 65534");
         redis.expect(&format!("SET c {}; SELECT 1; SET k 1", "v".repeat(7 << 20)), "OK; OK; OK");

@@ -96,8 +96,13 @@ fn pages_list_each_key_prefix_and_element_once() {
     for (keyspace, limit) in [("lww", 1), ("lww", 3), ("set", 1), ("set", 4)] {
         let list = |more: &str, list| {
             let query = format!("/keyspaces/{keyspace}/keys?limit={limit}{more}");
-            let ascending = all_pages(&api, &query, list, "key");
-            let descending = all_pages(&api, &format!("{query}&reverse"), list, "key");
+            let mut ascending = all_pages(&api, &query, list, "key");
+            let mut descending = all_pages(&api, &format!("{query}&reverse"), list, "key");
+            // The elements of a set can continue on the next page.
+            if keyspace == "set" && more.ends_with("&values") {
+                ascending.dedup();
+                descending.dedup();
+            }
             assert!(descending.iter().rev().eq(&ascending), "{query}: {descending:?}");
             ascending
         };

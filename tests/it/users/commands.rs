@@ -149,7 +149,7 @@ async fn a_user_with_a_prefix_cannot_exhaust_the_sequence_of_a_keyspace() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_reverse_scan_returns_and_names_only_granted_keys() {
-    let cluster = Cluster::start(1);
+    let cluster = Cluster::start(2);
     let shop = shop(&cluster);
     for (keyspace, verb) in [("lww", "put"), ("set", "add")] {
         run(&cluster, &format!("keyspace create {keyspace} --kind {keyspace}")).ok();
@@ -158,6 +158,7 @@ async fn a_reverse_scan_returns_and_names_only_granted_keys() {
         }
     }
     run(&cluster, "user add shop --read *:a/ --read *:c/ --read *:e/").ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     for (keyspace, page_records) in [("lww", 1), ("lww", 5), ("set", 1), ("set", 5)] {
         let mut scan = shop.scan(keyspace, "").reverse().page_records(page_records);
         let mut keys = Vec::new();
