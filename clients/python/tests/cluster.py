@@ -1,12 +1,14 @@
 """Clusters of real nodes, and a proxy that loses messages."""
 
 import contextlib
+import json
 import os
 import random
 import socket
 import subprocess
 import threading
 import time
+import urllib.request
 
 import polyarch
 
@@ -26,9 +28,15 @@ def eventually(check):
     return result
 
 
-def free_ports():
+def get_json(url, headers=None):
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(urllib.request.Request(url, headers=headers or {}), timeout=DEADLINE_SECONDS) as response:
+        return json.load(response)
+
+
+def free_ports(bases):
     """The first of seven free ports, below the range that the system gives to outgoing connections."""
-    base = random.randrange(21100, 21990)
+    base = random.choice(bases)
     with contextlib.ExitStack() as sockets:
         for port in range(base, base + 7):
             for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
@@ -40,12 +48,12 @@ def free_ports():
 
 
 class Cluster:
-    """Three nodes with the ports of `polyarch dev`."""
+    """Three nodes with the ports of `polyarch dev`, from one of `bases` on."""
 
-    def __init__(self, directory, scheme="http"):
+    def __init__(self, directory, scheme="http", bases=range(21100, 21590)):
         self.binary = os.environ["POLYARCH_BINARY"]
         self.directory = directory / "polyarch-dev"
-        self.base_port = eventually(free_ports)
+        self.base_port = eventually(lambda: free_ports(bases))
         self.urls = [f"{scheme}://127.0.0.1:{self.base_port + 3 + node}" for node in (1, 2, 3)]
         self.options = {"timeout": DEADLINE_SECONDS}
         self.processes = {}
@@ -76,6 +84,7 @@ class Cluster:
             process.terminate()
         for process in self.processes.values():
             process.wait(DEADLINE_SECONDS)
+        self.processes.clear()
 
     def token(self, user, *permissions, placement=()):
         self.run("user", "add", user, *permissions, *placement)
@@ -108,6 +117,10 @@ class Proxy:
     def __init__(self, url):
         self.faults = []
         self.is_down = False
+        self.bytes_per_second = None
+        self.delay_seconds = 0
+        self.accepted = 0
+        self.response_bytes = 0
         self._node = ("127.0.0.1", int(url.rpartition(":")[2]))
         self._connections = []
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -127,11 +140,14 @@ class Proxy:
         with contextlib.suppress(OSError):
             while True:
                 client, _ = self._listener.accept()
+                client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                self.accepted += 1
                 self._connections.append(client)
                 threading.Thread(target=self._serve, args=(client,), daemon=True).start()
 
     def _serve(self, client):
-        with client, socket.create_connection(self._node) as node, contextlib.suppress(OSError):
+        with client, contextlib.suppress(OSError), socket.create_connection(self._node) as node:
+            node.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             pending = []
             threading.Thread(target=self._respond, args=(node, client, pending), daemon=True).start()
             while (data := client.recv(1 << 16)) and (pending or not self.is_down):
@@ -139,12 +155,14 @@ class Proxy:
                     self.faults.clear()
                     client.sendall(WATCH_GAP)
                     break
-                is_write = data.startswith((b"POST /v1/batch", b"POST /v1/conflicts"))
+                is_write = data.startswith((b"POST /v1/batch", b"POST /v1/conflicts", b"PUT "))
                 if is_write and self.faults and (fault := self.faults.pop(0)):
                     pending.append(fault)
                     self.is_down = fault == "lose response and stay down"
                 if pending == ["lose request"]:
                     break
+                if self.bytes_per_second:
+                    time.sleep(len(data) / self.bytes_per_second)
                 node.sendall(data)
             end(node)
 
@@ -155,6 +173,8 @@ class Proxy:
                     client.sendall(b"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
                 if pending:
                     break
+                time.sleep(self.delay_seconds)
+                self.response_bytes += len(data)
                 client.sendall(data)
         end(client)
 

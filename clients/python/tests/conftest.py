@@ -1,11 +1,11 @@
 import uuid
 
-import httpx
 import pytest
-from cluster import DEADLINE_SECONDS, Cluster, Proxy, eventually
+from cluster import Cluster, Proxy, eventually, get_json
 from openapi import Contract
 
-from polyarch._core import streams
+from polyarch._core import streams, views
+from polyarch._http import blocking
 
 
 @pytest.fixture(scope="session")
@@ -50,20 +50,20 @@ def secure(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def openapi_document(dev):
-    return httpx.get(f"{dev.urls[0]}/v1/openapi.json", trust_env=False, timeout=DEADLINE_SECONDS).json()
+    return get_json(f"{dev.urls[0]}/v1/openapi.json")
 
 
 @pytest.fixture(autouse=True)
 def contract(dev, openapi_document, monkeypatch):
     """Checks all requests, responses and events of each test against the OpenAPI document."""
     contract = Contract(openapi_document)
-    send = httpx.Client.send
+    send = blocking.Pool.send
 
-    def checked_send(client, request, **options):
+    def checked_send(pool, request):
         operation = contract.check_request(request)
-        response = send(client, request, **options)
+        response, stream = send(pool, request)
         contract.check_response(operation, response)
-        return response
+        return response, stream
 
     def checked(on_event):
         def checked_on_event(follower, name, cursor, data):
@@ -72,8 +72,8 @@ def contract(dev, openapi_document, monkeypatch):
 
         return checked_on_event
 
-    monkeypatch.setattr(httpx.Client, "send", checked_send)
-    for follower in (streams.Watch, streams.LiveView):
+    monkeypatch.setattr(blocking.Pool, "send", checked_send)
+    for follower in (streams.Watch, views.LiveView):
         monkeypatch.setattr(follower, "on_event", checked(follower.on_event))
     yield contract
     dev.close_clients()

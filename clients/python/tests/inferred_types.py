@@ -14,7 +14,9 @@ class Job:
 def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
     jobs = db.documents("doc", Job)
     assert_type(jobs.get("a").value, Job | None)
-    assert_type(next(jobs.live()), dict[str, polyarch.Document[Job]])
+    view: dict[str, polyarch.Document[Job]] = assert_type(next(jobs.live()), polyarch.View[polyarch.Document[Job]])
+    assert_type(jobs.get_many(jobs.keys()), dict[str, polyarch.Document[Job]])
+    jobs.put_many({key: Job("new") for key in view})
     assert_type(db.documents("doc").get("a").value, dict[str, Any] | None)
     assert_type(db.values("lww").get("a"), bytes | None)
     assert_type(db.siblings("mv", set[str]).get("a"), list[set[str]])

@@ -2,6 +2,7 @@
 
 import json
 import re
+from urllib.parse import parse_qs
 
 STANDARD_HEADERS = {"host", "authorization", "content-type", "content-length"}
 
@@ -13,7 +14,7 @@ class Contract:
 
     def check_request(self, request):
         """Returns the operation of the request."""
-        path = request.url.raw_path.decode().partition("?")[0]
+        path, _, query = request.target.partition("?")
         for route, operations in self.document["paths"].items():
             if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", route), path) and request.method.lower() in operations:
                 operation = operations[request.method.lower()]
@@ -23,19 +24,19 @@ class Contract:
             return None
         parameters = [self.resolve(one) for one in operation["parameters"]]
         known = {(one["in"], one["name"].lower()) for one in parameters}
-        used = {("query", name) for name in request.url.params}
-        used |= {("header", name) for name in request.headers if name not in STANDARD_HEADERS}
+        used = {("query", name) for name in parse_qs(query, keep_blank_values=True)}
+        used |= {("header", name) for name in map(str.lower, request.headers) if name not in STANDARD_HEADERS}
         self.violations += [f"{route} has no {place} {name}" for place, name in used - known]
-        if request.content:
+        if request.body:
             schema = operation["requestBody"]["content"]["application/json"]["schema"]
-            self.check_value(json.loads(request.content), schema, f"request of {route}")
+            self.check_value(json.loads(request.body), schema, f"request of {route}")
         return operation
 
     def check_response(self, operation, response):
         """The client can use only the members that responses have, so all of those must be documented."""
         if operation and response.is_success and response.headers.get("content-type") == "application/json":
-            schema = operation["responses"][str(response.status_code)]["content"]["application/json"]["schema"]
-            self.check_value(response.json(), schema, f"response of {operation['operationId']}")
+            schema = operation["responses"][str(response.status)]["content"]["application/json"]["schema"]
+            self.check_value(json.loads(response.body), schema, f"response of {operation['operationId']}")
 
     def check_event(self, data):
         if "token" in data:

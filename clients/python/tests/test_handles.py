@@ -1,12 +1,13 @@
+import json
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
-import httpx
 import pytest
 from cluster import eventually
 
 import polyarch
 from polyarch._core import session, streams, wire
+from polyarch._core.effects import Send
 
 
 def test_any_key_and_value_survives_a_read_a_scan_and_a_watch(db, key):
@@ -174,7 +175,7 @@ def test_keyspaces_and_rules(db, admin):
 
 
 def test_bad_input_is_rejected_with_its_cause(dev, db, key):
-    for urls in ([], "localhost:7405", "http://user:secret@127.0.0.1"):
+    for urls in ([], "localhost:7405", "http://user:secret@127.0.0.1", "http://127.0.0.1:port", "http://a b"):
         with pytest.raises(ValueError, match="URL"):
             polyarch.connect(urls)
     with pytest.raises(TypeError, match="tokn"):
@@ -203,7 +204,7 @@ def test_a_slow_response_does_not_replace_a_newer_session_token():
 
 def test_the_comparison_with_the_openapi_document_finds_unknown_names(contract):
     body = {"edits": [{"fields": [{"pointer": ""}]}]}
-    contract.check_request(httpx.Request("POST", "http://node/v1/batch?fast", headers={"Other": "1"}, json=body))
-    contract.check_request(httpx.Request("GET", "http://node/v1/batch"))
+    contract.check_request(Send("POST", "", "/v1/batch?fast", {"Other": "1"}, json.dumps(body), 1, 1))
+    contract.check_request(Send("GET", "", "/v1/batch", {}, None, 1, 1))
     assert len(contract.violations) == 4
     contract.violations.clear()

@@ -3,6 +3,7 @@
 from ._batch import Batch, Transaction
 from ._client import Client, connect, connect_async
 from ._core.streams import Change, Event
+from ._core.views import View
 from ._documents import REMOVE, Candidate, Document, Documents, Resolvers
 from ._drivers import Async, Blocking
 from ._errors import (
@@ -12,6 +13,7 @@ from ._errors import (
     NoEffect,
     OpenConflict,
     OutcomeUnknown,
+    PartialWrite,
     Rejected,
     SessionBehind,
     Unavailable,
@@ -38,6 +40,7 @@ __all__ = [
     "NoEffect",
     "OpenConflict",
     "OutcomeUnknown",
+    "PartialWrite",
     "Rejected",
     "Resolvers",
     "SessionBehind",
@@ -47,6 +50,7 @@ __all__ = [
     "Unavailable",
     "Unreplicated",
     "Values",
+    "View",
     "connect",
     "connect_async",
 ]

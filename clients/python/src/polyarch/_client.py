@@ -7,20 +7,21 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Literal, TypeAlias, TypedDict, Unpack, overload
+from urllib.parse import quote, urlsplit
 
-import httpx
 from typing_extensions import TypeVar
 
 from ._batch import Batch, Transaction
 from ._core import wire
-from ._core.calls import Call, Node, Nodes, Scope
+from ._core.calls import Call, Scope
 from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
+from ._core.nodes import Nodes, TokenFunction
 from ._core.session import Session
 from ._documents import Documents
 from ._drivers import Async, Blocking
 from ._errors import Rejected
-from ._forms import Block, Bound, F, operation
+from ._forms import Block, Bound, F, Opened, operation
 from ._handles import Counters, Sets, Siblings, Values
 
 DocumentType = TypeVar("DocumentType", default=dict[str, Any])
@@ -39,8 +40,8 @@ class CallOptions(TypedDict, total=False):
 
 
 class Options(CallOptions, total=False):
-    token: str | None
-    """A user's token."""
+    token: str | TokenFunction | None
+    """A user's token, or a function that returns one. It is called again after a node rejects its token."""
     tls: str | os.PathLike[str] | ssl.SSLContext | None
     """The certificate file of a private CA, or complete settings. Default: the system's CAs."""
     placement: str | None
@@ -60,6 +61,10 @@ class Client(Bound[F]):
     def new_session(self, token: str | None = None) -> "Client[F]":
         """A client with the same connections and its own session, which is empty or continues from `token`."""
         return Client(self._driver, replace(self._scope, session=Session(token)))
+
+    def reset_session(self) -> None:
+        """Empties the session, so that the handles continue at a node that is missing its writes."""
+        self._scope.session.reset()
 
     def with_options(self, **options: Unpack[CallOptions]) -> "Client[F]":
         """A client with the same connections and session."""
@@ -88,10 +93,10 @@ class Client(Bound[F]):
     def batch(self, *, local: bool = False) -> Block[F, Batch[F]]:
         """A `with` block whose changes are atomic. `local` allows conditions that hold only on one node."""
 
-        def begin() -> Steps[tuple[Batch[F], Callable[[], Steps[None]]]]:
+        def begin() -> Steps[Opened[Batch[F]]]:
             yield from ()
             batch = Batch(self._driver, self._scope)
-            return batch, lambda: batch._commit(local)
+            return Opened(batch, lambda: batch._commit(local))
 
         return Block(self._driver, begin)
 
@@ -204,16 +209,11 @@ def connect_async(urls: str | Iterable[str], **options: Unpack[Options]) -> Clie
 def scope_of(urls: str | Iterable[str], options: Options) -> Scope:
     if unknown := options.keys() - Options.__optional_keys__:
         raise TypeError(f"unknown options: {', '.join(sorted(unknown))}")
-    nodes = [node_of(url) for url in ([urls] if isinstance(urls, str) else urls)]
-    if not nodes:
+    checked = [url_of(url) for url in ([urls] if isinstance(urls, str) else urls)]
+    if not checked:
         raise ValueError("give the URL of at least one node")
-    headers = {}
-    if (token := options.get("token")) is not None:
-        headers["Authorization"] = "Bearer " + header_word("token", token.strip())
-    if (placement := options.get("placement")) is not None:
-        headers["Polyarch-Placement"] = header_word("placement", placement)
     return Scope(
-        Nodes(nodes, headers),
+        Nodes(checked, options.get("token"), options.get("placement")),
         Session(options.get("session")),
         timeout=options.get("timeout", 15),
         write_concern=options.get("write_concern"),
@@ -221,17 +221,23 @@ def scope_of(urls: str | Iterable[str], options: Options) -> Scope:
     )
 
 
-def node_of(text: str) -> Node:
-    url = httpx.URL(text)
-    if url.scheme not in ("http", "https") or not url.host or url.userinfo or url.query or url.fragment:
-        raise ValueError("a node's URL must be like http://HOST:PORT or https://HOST:PORT, without credentials")
-    return Node(text.rstrip("/"))
-
-
-def header_word(name: str, text: str) -> str:
-    if not re.fullmatch(r"[!-~]+", text):
-        raise ValueError(f"`{name}` must be printable ASCII without spaces, and not empty")
-    return text
+def url_of(text: str) -> str:
+    """A node's URL in ASCII, without a slash at its end."""
+    message = "a node's URL must be like http://HOST:PORT or https://HOST:PORT, without credentials"
+    try:
+        url = urlsplit(text)
+        host = (url.hostname or "").encode("idna").decode()
+        port = "" if url.port is None else f":{url.port}"
+    except ValueError as error:
+        raise ValueError(message) from error
+    if url.scheme not in ("http", "https") or not re.fullmatch("[!-~]+", host):
+        raise ValueError(message)
+    if url.username or url.password or url.query or url.fragment:
+        raise ValueError(message)
+    if ":" in host:
+        host = f"[{host}]"
+    path = quote(url.path.rstrip("/"), safe="/%:@!$&'()*+,;=")
+    return f"{url.scheme}://{host}{port}{path}"
 
 
 def tls_of(options: Options) -> ssl.SSLContext:

@@ -3,23 +3,27 @@
 import base64
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
-from typing import Any, Final, Generic, TypeAlias, cast
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final, Generic, NoReturn, TypeAlias, cast
 
 from ._core import wire
-from ._core.calls import Call
+from ._core.calls import Call, Scope
 from ._core.codec import T
 from ._core.effects import Steps
-from ._core.fields import ABSENT, difference, dump, field_edit, overlaps, rebased
+from ._core.fields import ABSENT, difference, dump, field_edit, overlaps
+from ._core.models import first_difference
+from ._core.queues import Turn
+from ._core.rebase import Element, Rebase, elements_of
 from ._core.wire import Json, Key
 from ._errors import InvalidValue, NoEffect, OpenConflict, OutcomeUnknown, Rejected
-from ._forms import Block, F, operation
+from ._forms import Block, F, Opened, operation
 from ._handles import Register
 
 REMOVE: Final = ABSENT
 """The result of a resolver that removes its field."""
 
 RESOLUTIONS_MAX = 3
+ALREADY_SAVED = "this read of the document was already saved; read it again, or use `edit`"
 
 
 @dataclass(frozen=True)
@@ -49,6 +53,39 @@ class Document(Generic[T]):
     _stored: Any = field(compare=False, repr=False)
     _before: Any = field(compare=False, repr=False)
     _is_saved: bool = field(default=False, compare=False, repr=False)
+    _elements: tuple[Element, ...] = field(default=(), compare=False, repr=False)
+
+    @property
+    def json(self) -> Any:
+        """A copy of the stored document as plain JSON, with all members. None if the key is absent."""
+        return None if self._stored is ABSENT else json.loads(dump(self._stored))
+
+    def to_json(self) -> str:
+        """This read as text, without later changes of `value`. `Documents.restore` returns a `Document` for it."""
+        if self._is_saved:
+            raise ValueError(ALREADY_SAVED)
+        conflicts = {path: list(map(asdict, candidates)) for path, candidates in self.conflicts.items()}
+        item = wire.member("key", wire.key_bytes(self.key)) | {"context": self._context, "conflicts": conflicts}
+        if self._stored is not ABSENT:
+            item["document"] = self._stored
+        return wire.to_stored(self._keyspace, {"item": item})
+
+
+class UnreadableDocument(Document[T]):
+    """A document that does not match the model. Reading `value` raises the error, until a new value is assigned."""
+
+    _error: Exception
+
+    def __getattr__(self, name: str) -> NoReturn:
+        if name == "value":
+            raise self._error.with_traceback(None)
+        raise AttributeError(name)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, UnreadableDocument) and (self.key, self._stored) == (other.key, other._stored)
+
+    def __repr__(self) -> str:
+        return f"UnreadableDocument(key={self.key!r})"
 
 
 class Documents(Register[F, T, Document[T]]):
@@ -63,9 +100,16 @@ class Documents(Register[F, T, Document[T]]):
         Without `ttl`, the key keeps its deadline. Raises `OpenConflict` if a changed field has an open conflict.
         """
 
-        def begin() -> Steps[tuple[T, Callable[[], Steps[None]]]]:
-            document = yield from self._open(key, default, resolve or {})
-            return cast(T, document.value), lambda: self._save(document, ttl)
+        def begin() -> Steps[Opened[T]]:
+            turn = yield from wire.take_turn(self._scope, self.keyspace, [key])
+            try:
+                document = yield from self._open(key, default, resolve or {}, turn)
+                value = cast(T, document.value)
+            except BaseException:
+                turn.end()
+                raise
+            turn.enter_application()
+            return Opened(value, lambda: self._save(document, ttl, wire.commit_in_turn), turn)
 
         return Block(self._driver, begin)
 
@@ -82,21 +126,31 @@ class Documents(Register[F, T, Document[T]]):
         """Like `edit`, with a function that returns the new document. In a certified keyspace, it can run again."""
 
         def attempt() -> Steps[T]:
-            document = yield from self._open(key, default, resolve or {})
-            value = change(cast(T, document.value))
+            document = yield from self._open(key, default, resolve or {}, turn)
+            with turn.application():
+                value = change(cast(T, document.value))
             if value is None or (isinstance(document.value, dict) and not isinstance(value, dict)):
                 message = f"the function must return the new document, not {type(value).__name__}; nothing was written"
                 raise InvalidValue(message, "invalid-value")
             document.value = value
-            yield from self._save(document, ttl)
+            yield from self._save(document, ttl, wire.commit_in_turn)
             return value
 
-        return wire.until_unchanged(self._scope, attempt)
+        with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
+            return (yield from wire.until_unchanged(self._scope, attempt))
 
     @operation
     def save(self, document: Document[T], *, ttl: float | None = None) -> Steps[None]:
         """Writes the changes of `document.value` since its read. Each read can be saved once."""
-        return self._save(document, ttl)
+        return self._save(document, ttl, wire.commit)
+
+    def restore(self, text: str | bytes) -> Document[T]:
+        """The read that `Document.to_json` has stored, which can be changed and saved. This sends no request."""
+        stored = wire.from_stored(self.keyspace, text)
+        try:
+            return self._decode_listed(stored["item"])
+        except (AttributeError, KeyError, TypeError, Rejected) as error:
+            raise ValueError(f"the stored document is damaged: {error!r}") from error
 
     @operation
     def patch(self, key: Key, patch: Mapping[str, object], *, ttl: float | None = None) -> Steps[None]:
@@ -106,33 +160,36 @@ class Documents(Register[F, T, Document[T]]):
     @operation
     def resolve(self, target: Key | Document[T], resolvers: Resolvers) -> Steps[None]:
         """Resolves the open conflicts of the named fields, as they are now or in a `Document` that was read earlier."""
-        if isinstance(target, Document):
-            yield from self._resolve(target, resolvers)
-            return
-        try:
-            yield from self._resolve(self._decode((yield from self._read(target))), resolvers)
-        except Rejected as error:
-            if error.code != "no-conflict":
-                raise
+        key = target.key if isinstance(target, Document) else target
+        with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
+            if isinstance(target, Document):
+                yield from self._resolve(target, resolvers, turn)
+                return
+            try:
+                yield from self._resolve(self._decode_listed((yield from self._read(key))), resolvers, turn)
+            except Rejected as error:
+                if error.code != "no-conflict":
+                    raise
 
-    def _resolve(self, document: Document[T], resolvers: Resolvers) -> Steps[None]:
+    def _resolve(self, document: Document[T], resolvers: Resolvers, turn: Turn) -> Steps[None]:
         self._check_own(document)
         fields = []
         for path, candidates in document.conflicts.items():
             if path in resolvers:
-                decision = resolvers[path](candidates)
+                with turn.application():
+                    decision = resolvers[path](candidates)
                 fields.append(field_edit(path, decision.value if isinstance(decision, Candidate) else decision))
         if fields:
             name = base64.urlsafe_b64encode(f"{self.keyspace}/".encode() + wire.key_bytes(document.key))
             path = f"/v1/conflicts/{name.decode().rstrip('=')}/resolve"
             yield from Call(self._scope, "write", "POST", path, {"context": document._context, "fields": fields}).send()
 
-    def _open(self, key: Key, default: T | None, resolvers: Resolvers) -> Steps[Document[T]]:
-        document = yield from self._read_resolved(key, resolvers)
+    def _open(self, key: Key, default: T | None, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
+        document = yield from self._read_resolved(key, resolvers, turn)
         if document.exists:
             return document
         if default is not None:
-            document.value = self._codec.parse(dump(self._codec.to_json(default)), document.key)
+            document.value = self._codec.parse(dump(self._codec.to_valid_json(default)), document.key)
             return document
         try:
             document.value = self._codec.parse("{}", document.key)
@@ -141,23 +198,26 @@ class Documents(Register[F, T, Document[T]]):
         document._before = self._codec.to_json(document.value)
         return document
 
-    def _read_resolved(self, key: Key, resolvers: Resolvers) -> Steps[Document[T]]:
+    def _read_resolved(self, key: Key, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
         for _ in range(RESOLUTIONS_MAX):
-            document = self._decode((yield from self._read(key)))
+            item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
+            document = self._decode_listed(item)
             if document.conflicts.keys().isdisjoint(resolvers):
                 return document
             # The next read shows whether the conflicts are resolved, by this write or by another.
             try:
-                yield from self._resolve(document, resolvers)
+                yield from self._resolve(document, resolvers, turn)
             except (OutcomeUnknown, Rejected) as error:
                 if error.code not in ("outcome-unknown", "no-conflict"):
                     raise
         raise OpenConflict(f"{key!r} keeps having conflicts, so the edit was not written; try again", "open-conflict")
 
-    def _save(self, document: Document[T], ttl: float | None) -> Steps[None]:
+    def _save(
+        self, document: Document[T], ttl: float | None, commit: Callable[[Scope, list[Json]], Steps[None]]
+    ) -> Steps[None]:
         edits = self._edits(document, ttl)
         try:
-            yield from wire.commit(self._scope, edits)
+            yield from commit(self._scope, edits)
         except NoEffect:
             document._is_saved = False
             raise
@@ -170,19 +230,35 @@ class Documents(Register[F, T, Document[T]]):
         """The stored JSON with the changes of `document.value`."""
         if document.value is None and not document.exists:
             return ABSENT
-        after = self._codec.to_valid_json(cast(T, document.value))
-        if document.exists:
-            return rebased(document._stored, document._before, after)
-        if document._before is ABSENT:
-            return after
-        # Defaults are not written, so that they do not conflict with the values of another first writer.
-        return rebased({}, document._before, after) or ABSENT
+        value = cast(T, document.value)
+        after = self._codec.to_json(value)
+        # An empty model may have been assigned its defaults, so only an empty dictionary is certainly unchanged.
+        if document._stored is ABSENT and document._before == after == {}:
+            return ABSENT
+        return after if self._codec.model is None else self._rebased(document, value, after)
+
+    def _rebased(self, document: Document[T], value: T, after: Any) -> Any:
+        """The JSON to store, from which a read returns `value`."""
+        stored = {} if document._stored is ABSENT else document._stored
+        if document._before is not ABSENT:
+            edited = Rebase(document._elements).apply(stored, document._before, after, value)
+        elif isinstance(stored, dict) and isinstance(after, dict):
+            edited = stored | after
+        else:
+            edited = after
+        read = self._codec.read_back(edited)
+        if first_difference(value, read) is not None:
+            # A default can depend on other fields, or on the time.
+            before = self._codec.to_json(read)
+            edited = Rebase().apply(edited, before, after, value)
+            self._codec.check_read(value, self._codec.read_back(edited))
+        return edited
 
     def _edits(self, document: Document[T], ttl: float | None) -> list[Json]:
         self._check_own(document)
         # A second difference from the same read would omit a field that was changed back.
         if document._is_saved:
-            raise ValueError("this read of the document was already saved; read it again, or use `edit`")
+            raise ValueError(ALREADY_SAVED)
         fields = list(difference(document._stored, self._edited(document)))
         blocked = [path for path in document.conflicts if any(overlaps(path, one["path"]) for one in fields)]
         if blocked:
@@ -201,16 +277,31 @@ class Documents(Register[F, T, Document[T]]):
         return {"patch": json.loads(dump(dict(patch)))}
 
     def _decode(self, item: Json) -> Document[T]:
+        document = self._undecoded(item, Document)
+        if not document.exists:
+            return document
+        document.value = self._codec.parse(dump(document._stored), document.key)
+        if self._codec.model is not None:
+            document._before = self._codec.to_json(document.value)
+            document._elements = tuple(elements_of(document._stored, document._before, document.value))
+        return document
+
+    def _decode_listed(self, item: Json) -> Document[T]:
+        try:
+            return self._decode(item)
+        except Exception as error:  # noqa: BLE001 - Pydantic passes on what validators raise, such as a KeyError
+            document = cast(UnreadableDocument[T], self._undecoded(item, UnreadableDocument))
+            document._error = error
+            del document.value
+            return document
+
+    def _undecoded(self, item: Json, kind: type[Document[T]]) -> Document[T]:
         if "conflicts" not in item:
             raise Rejected(f"{self.keyspace!r} is not a keyspace of kind `doc`", "wrong-kind")
-        key = wire.key_of(item)
         conflicts = {
             path: [Candidate(one["value"], one["server_id"], one["gtid"], one["hlc"]) for one in candidates]
             for path, candidates in item["conflicts"].items()
         }
-        if "document" not in item:
-            return Document(key, None, False, conflicts, self.keyspace, item["context"], ABSENT, ABSENT)
-        stored = item["document"]
-        value = self._codec.parse(dump(stored), key)
-        before = stored if self._codec.model is None else self._codec.to_json(value)
-        return Document(key, value, True, conflicts, self.keyspace, item["context"], stored, before)
+        stored = item.get("document", ABSENT)
+        exists = stored is not ABSENT
+        return kind(wire.key_of(item), None, exists, conflicts, self.keyspace, item["context"], stored, ABSENT)

@@ -1,25 +1,29 @@
 """The two forms of I/O. Each performs the effects of the core's generators."""
 
 import asyncio
+import functools
 import inspect
 import ssl
+import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncGenerator, Generator, Iterator
-from contextlib import AsyncExitStack, ExitStack, aclosing
-from typing import Any
+from collections.abc import AsyncGenerator, Generator
+from concurrent import futures
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, NoReturn, Self
 
-import httpx
-from httpx_sse import EventSource, ServerSentEvent
+from ._core.effects import Effect, Emit, Invoke, R, Receive, Response, Send, Sleep, Spawn, Steps, Wait
+from ._core.process import PerProcess
+from ._errors import OutcomeUnknown, PartialWrite
+from ._http import blocking
 
-from ._core.effects import Effect, Emit, Invoke, R, Receive, Send, Sleep, Steps
-from ._errors import OutcomeUnknown
-
-# Each stream keeps a connection, so a limit could block all other requests.
-LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=64)
+if TYPE_CHECKING:
+    from ._http import asynchronous
 
 
 class Driver(ABC):
+    _is_closed = False
+
     @abstractmethod
     def run(self, steps: Steps[Any]) -> Any:
         """The result of the steps, or a coroutine that returns it."""
@@ -38,128 +42,199 @@ class Driver(ABC):
     async def run_async(self, steps: Steps[R]) -> R:
         raise TypeError("the client is blocking; use `with` and `retry`, or `connect_async`")
 
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise RuntimeError("the client has been closed")
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a client or handle cannot be pickled; use a global client, or `connect` again")
+
 
 class Progress:
-    """Advances steps by the outcome of their last effect."""
+    """Advances steps by the outcome of their last effect, and holds their stream."""
 
     def __init__(self, driver: Driver, steps: Steps[Any]) -> None:
         self._driver = driver
         self._steps = steps
+        self.stream: Any = None
         self.value: Any = None
         self.error: Exception | None = None
 
-    def __iter__(self) -> Iterator[Effect]:
-        """Yields the effects. Afterwards, `value` is the result of the steps."""
-        while True:
-            try:
-                effect = self._steps.send(self.value) if self.error is None else self._steps.throw(self.error)
-            except StopIteration as end:
-                self.value = end.value
-                return
-            except OutcomeUnknown as unknown:
+    def advance(self) -> Effect | None:
+        """The next effect. After the last, `value` is the result of the steps."""
+        value, error = self.value, self.error
+        self.value = self.error = None
+        try:
+            return self._steps.send(value) if error is None else self._steps.throw(error)
+        except StopIteration as end:
+            self.value = end.value
+            return None
+        except (OutcomeUnknown, PartialWrite) as failure:
+            unknown = failure.__cause__ if isinstance(failure, PartialWrite) else failure
+            if isinstance(unknown, OutcomeUnknown):
                 unknown._driver = unknown._driver or self._driver
-                raise
-            self.value = self.error = None
-            yield effect
+            raise
+
+    def close_stream(self) -> None:
+        if self.stream:
+            self.stream.close()
+            self.stream = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """After a cancellation, this lets the steps leave their queues."""
+        self.close_stream()
+        self._steps.close()
 
 
 class Blocking(Driver):
     """The form of a client whose calls block."""
 
     def __init__(self, tls: ssl.SSLContext) -> None:
-        self._http = httpx.Client(verify=tls, limits=LIMITS, trust_env=False)
+        self._pool = PerProcess(lambda: blocking.Pool(tls))
 
     def run_blocking(self, steps: Steps[R]) -> R:
-        progress = Progress(self, steps)
-        for _ in self._perform(progress):
-            raise AssertionError("only streams emit items")
-        result: R = progress.value
-        return result
+        with Progress(self, steps) as progress:
+            emit = self._perform(progress)
+            assert emit is None, "only streams emit items"
+            result: R = progress.value
+            return result
 
     def run(self, steps: Steps[Any]) -> Any:
         return self.run_blocking(steps)
 
     def iterate(self, steps: Steps[Any]) -> Generator[Any, None, None]:
-        return self._perform(Progress(self, steps))
+        with Progress(self, steps) as progress:
+            while emit := self._perform(progress):
+                yield emit.item
 
     def close(self) -> None:
-        self._http.close()
+        self._is_closed = True
+        self._pool.get().close()
 
-    def _perform(self, progress: Progress) -> Generator[Any, None, None]:
-        events: Iterator[ServerSentEvent]
-        with ExitStack() as stream:
-            for effect in progress:
-                if isinstance(effect, Emit):
-                    yield effect.item
-                    continue
-                try:
-                    match effect:
-                        case Send(request, is_stream):
-                            stream.close()
-                            progress.value = response = self._http.send(request, stream=is_stream)
-                            stream.callback(response.close)
-                            if is_stream and response.is_success:
-                                events = EventSource(response).iter_sse()
-                            else:
-                                response.read()
-                        case Receive():
-                            progress.value = next(events, None)
-                        case Sleep(seconds):
-                            time.sleep(seconds)
-                        case Invoke(function):
-                            progress.value = function()
-                            if inspect.iscoroutine(progress.value):
-                                progress.value.close()
-                                raise TypeError("the client is blocking, so the function must not be `async`")
-                except Exception as error:  # noqa: BLE001 - the steps handle it or raise it again
-                    progress.error = error
+    def _perform(self, progress: Progress) -> Emit | None:
+        """Performs effects until the steps emit an item or end."""
+        while effect := progress.advance():
+            try:
+                match effect:
+                    case Send():
+                        progress.close_stream()
+                        self._check_open()
+                        progress.value, progress.stream = self._pool.get().send(effect)
+                    case Emit():
+                        return effect
+                    case Receive(seconds):
+                        progress.value = progress.stream.receive(seconds)
+                    case Sleep(seconds):
+                        time.sleep(seconds)
+                    case Wait(future, seconds):
+                        futures.wait([future], seconds)
+                    case Spawn(steps):
+                        # A call in an exit handler cannot start a thread, and does without the probe.
+                        with suppress(RuntimeError):
+                            threading.Thread(target=self.run, args=(steps,), name="polyarch probe", daemon=True).start()
+                    case Invoke(function):
+                        progress.value = function()
+                        if inspect.iscoroutine(progress.value):
+                            progress.value.close()
+                            raise TypeError("the client is blocking, so the function must not be `async`")
+            except Exception as error:  # noqa: BLE001 - the steps handle it or raise it again
+                progress.error = error
+        return None
 
 
 class Async(Driver):
     """The form of a client for asyncio."""
 
     def __init__(self, tls: ssl.SSLContext) -> None:
-        self._http = httpx.AsyncClient(verify=tls, limits=LIMITS, trust_env=False)
+        # Imported here, so that blocking programs start faster.
+        from ._http import asynchronous
+
+        self._new_pool = functools.partial(asynchronous.Pool, tls)
+        self._pools = PerProcess[dict[asyncio.AbstractEventLoop, asynchronous.Pool]](dict)
+        self._tasks: set[asyncio.Task[None]] = set()
 
     async def run_async(self, steps: Steps[R]) -> R:
-        progress = Progress(self, steps)
-        async for _ in self._perform(progress):
-            raise AssertionError("only streams emit items")
-        result: R = progress.value
-        return result
+        with Progress(self, steps) as progress:
+            emit = await self._perform(progress)
+            assert emit is None, "only streams emit items"
+            result: R = progress.value
+            return result
 
     def run(self, steps: Steps[Any]) -> Any:
         return self.run_async(steps)
 
-    def iterate(self, steps: Steps[Any]) -> AsyncGenerator[Any, None]:
-        return self._perform(Progress(self, steps))
+    async def iterate(self, steps: Steps[Any]) -> AsyncGenerator[Any, None]:
+        with Progress(self, steps) as progress:
+            while emit := await self._perform(progress):
+                yield emit.item
 
     async def close(self) -> None:
-        await self._http.aclose()
+        self._is_closed = True
+        running = asyncio.get_running_loop()
+        tasks = [task for task in list(self._tasks) if task.get_loop() is running]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for loop, pool in list(self._pools.get().items()):
+            if loop is running:
+                await pool.close()
+            elif loop.is_running():
+                asyncio.run_coroutine_threadsafe(pool.close(), loop)
 
-    async def _perform(self, progress: Progress) -> AsyncGenerator[Any, None]:
-        events: AsyncGenerator[ServerSentEvent, None]
-        async with AsyncExitStack() as stream:
-            for effect in progress:
-                if isinstance(effect, Emit):
-                    yield effect.item
-                    continue
-                try:
-                    match effect:
-                        case Send(request, is_stream):
-                            await stream.aclose()
-                            progress.value = response = await self._http.send(request, stream=is_stream)
-                            stream.push_async_callback(response.aclose)
-                            if is_stream and response.is_success:
-                                events = await stream.enter_async_context(aclosing(EventSource(response).aiter_sse()))
-                            else:
-                                await response.aread()
-                        case Receive():
-                            progress.value = await anext(events, None)
-                        case Sleep(seconds):
-                            await asyncio.sleep(seconds)
-                        case Invoke(function):
-                            result = function()
-                            progress.value = await result if inspect.isawaitable(result) else result
-                except Exception as error:  # noqa: BLE001 - the steps handle it or raise it again
-                    progress.error = error
+    async def _send(self, request: Send) -> "tuple[Response, asynchronous.Stream | None]":
+        self._check_open()
+        pools = self._pools.get()
+        loop = asyncio.get_running_loop()
+        if loop not in pools or pools[loop].is_closed:
+            for other in list(pools):
+                if other.is_closed():
+                    pools.pop(other, None)
+            pools[loop] = self._new_pool()
+            await pools[loop].open()
+        return await pools[loop].send(request)
+
+    async def _perform(self, progress: Progress) -> Emit | None:
+        """Performs effects until the steps emit an item or end."""
+        while effect := progress.advance():
+            try:
+                match effect:
+                    case Send():
+                        progress.close_stream()
+                        progress.value, progress.stream = await self._send(effect)
+                    case Emit():
+                        return effect
+                    case Receive(seconds):
+                        progress.value = await progress.stream.receive(seconds)
+                    case Sleep(seconds):
+                        await asyncio.sleep(seconds)
+                    case Wait(future, seconds):
+                        await wait(future, seconds)
+                    case Spawn(steps):
+                        task = asyncio.create_task(self.run_async(steps))
+                        self._tasks.add(task)
+                        task.add_done_callback(self._tasks.discard)
+                    case Invoke(function):
+                        result = function()
+                        progress.value = await result if inspect.isawaitable(result) else result
+            except Exception as error:  # noqa: BLE001 - the steps handle it or raise it again
+                progress.error = error
+        return None
+
+
+async def wait(future: futures.Future[None], seconds: float | None) -> None:
+    """Unlike `asyncio.wrap_future`, this never cancels the future, for which other calls may wait."""
+    loop = asyncio.get_running_loop()
+    done = asyncio.Event()
+
+    def wake(_: object) -> None:
+        # The loop can have been closed since.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(done.set)
+
+    future.add_done_callback(wake)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await done.wait()

@@ -1,6 +1,6 @@
 """Errors, grouped by the effect of the failed write."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from ._core.effects import Steps
@@ -32,7 +32,7 @@ class Unavailable(NoEffect):
 
 
 class SessionBehind(Unavailable):
-    """The reachable nodes are missing writes of the session. `Client.new_session` continues without them."""
+    """The reachable nodes are missing writes of the session. `Client.reset_session` continues without them."""
 
 
 class OpenConflict(NoEffect):
@@ -47,12 +47,26 @@ class Unreplicated(Error):
     """The write stands, but its write concern was not met in time. Do not repeat it."""
 
 
+class PartialWrite(Error):
+    """`put_many` failed after it may have written some keys. `__cause__` is the error of the batch that failed.
+
+    `written` has the keys that were written, and `uncertain` those of a batch whose outcome is unknown.
+    """
+
+    written: Sequence[str] = ()
+    uncertain: Sequence[str] = ()
+
+
 class OutcomeUnknown(Error):
     """The write was sent, and may have taken effect. Use `retry` instead of making the call again."""
 
     # The core sets the steps that repeat the write, and the driver sets itself.
     _steps: Callable[[], Steps[object]] | None = None
     _driver: Any = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A worker process can return the error, but only its own client can repeat the write."""
+        return type(self), self.args, vars(self) | {"_steps": None, "_driver": None}
 
     @property
     def can_retry(self) -> bool:

@@ -5,10 +5,13 @@ The type parameter `F` of a client or handle is its form, `Blocking` or `Async`,
 
 import functools
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
+from contextlib import nullcontext
+from dataclasses import dataclass
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, overload
 
 from ._core.calls import Scope
 from ._core.effects import R, Steps
+from ._core.queues import Turn
 from ._drivers import Async, Blocking, Driver
 
 F = TypeVar("F", bound=Driver)
@@ -65,26 +68,42 @@ def bind(method: Callable[..., Any], bound: object, perform: Callable[[Any], Any
     return functools.wraps(bound_method)(lambda *args, **options: perform(bound_method(*args, **options)))
 
 
+@dataclass
+class Opened(Generic[R]):
+    """The value of a block, the steps that write at its end, and the keys that it holds until then."""
+
+    value: R
+    write: Callable[[], Steps[None]]
+    turn: Turn | None = None
+
+    def end(self, is_failed: bool) -> Steps[None]:
+        with self.turn or nullcontext():
+            if self.turn:
+                self.turn.leave_application()
+            if not is_failed:
+                yield from self.write()
+
+
 class Block(Generic[F, R]):
     """A `with` or `async with` block that writes at its end, unless it raises an exception."""
 
-    def __init__(self, driver: F, begin: Callable[[], Steps[tuple[R, Callable[[], Steps[None]]]]]) -> None:
+    def __init__(self, driver: F, begin: Callable[[], Steps[Opened[R]]]) -> None:
         self._driver = driver
         self._begin = begin
-        self._end: Callable[[], Steps[None]] | None = None
+        self._opened: list[Opened[R]] = []
 
     def __enter__(self: "Block[Blocking, R]") -> R:
-        value, self._end = self._driver.run_blocking(self._begin())
-        return value
+        self._opened.append(self._driver.run_blocking(self._begin()))
+        return self._opened[-1].value
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None and self._end:
-            self._driver.run_blocking(self._end())
+        if self._opened:
+            self._driver.run_blocking(self._opened.pop().end(kind is not None))
 
     async def __aenter__(self: "Block[Async, R]") -> R:
-        value, self._end = await self._driver.run_async(self._begin())
-        return value
+        self._opened.append(await self._driver.run_async(self._begin()))
+        return self._opened[-1].value
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        if kind is None and self._end:
-            await self._driver.run_async(self._end())
+        if self._opened:
+            await self._driver.run_async(self._opened.pop().end(kind is not None))

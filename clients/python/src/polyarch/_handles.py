@@ -2,17 +2,18 @@
 
 import base64
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
-from ._core import wire
+from ._core import bulk, wire
 from ._core.calls import Scope
 from ._core.codec import Codec, T
 from ._core.effects import Emit, Steps
-from ._core.streams import Event, Listing, LiveView, Watch
+from ._core.streams import Event, Listing, Watch
+from ._core.views import LiveView, View
 from ._core.wire import Json, Key
-from ._errors import OpenConflict, Rejected
+from ._errors import InvalidValue, OpenConflict, Rejected
 from ._forms import Bound, F, Items, iteration, operation
 
 V = TypeVar("V")
@@ -32,19 +33,47 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         return self._decode((yield from self._read(key)))
 
     @operation
+    def get_many(self, keys: Iterable[Key]) -> Steps[dict[str, V]]:
+        """Reads any number of keys, and returns those that exist. Keys of different requests are not a snapshot."""
+        if isinstance(keys, str | bytes):
+            raise TypeError("`keys` must be a collection of keys, not one key")
+        distinct = list(dict.fromkeys(map(wire.key_text, keys)))
+        items = yield from bulk.read_many(self._scope, self.keyspace, distinct, self._read)
+        return {wire.key_of(item): self._decode_listed(item) for item in items if item["siblings"]}
+
+    @operation
     def delete(self, key: Key) -> Steps[None]:
         """Removes the values that the node has. Concurrent writes at other nodes are kept."""
         return self._write(key, {"delete": True})
 
     @iteration
-    def scan(self, prefix: Key = "", *, start: Key = "", end: Key = "") -> Items[tuple[str, V]]:
-        """Yields the keys with this prefix, from `start` and before `end`, in byte order and with their values."""
-        return Items(self._scan(Listing(self._scope, self.keyspace, prefix, start, end)))
+    def scan(
+        self, prefix: Key = "", *, start: Key = "", end: Key = "", limit: int | None = None, reverse: bool = False
+    ) -> Items[tuple[str, V]]:
+        """Yields the keys with this prefix, from `start` and before `end`, in byte order and with their values.
+
+        `reverse` yields the same keys in descending order, and `limit` only the first ones of that order.
+        """
+        return Items(self._scan(Listing(self._scope, self.keyspace, prefix, start, end, limit=limit, reverse=reverse)))
 
     @iteration
-    def live(self, prefix: Key = "") -> Items[dict[str, V]]:
-        """Yields all keys with this prefix, and again after each change. Successive views share unchanged values."""
-        return Items(LiveView(self._scope, self.keyspace, prefix, self._decode).follow())
+    def keys(
+        self, prefix: Key = "", *, start: Key = "", end: Key = "", limit: int | None = None, reverse: bool = False
+    ) -> Items[str]:
+        """Like `scan`, without the values."""
+        listing = Listing(
+            self._scope, self.keyspace, prefix, start, end, limit=limit, reverse=reverse, has_values=False
+        )
+        return Items(self._keys(listing))
+
+    @iteration
+    def live(self, prefix: Key = "", *, stored: str | bytes | None = None, in_place: bool = False) -> Items[View[V]]:
+        """Yields all keys with this prefix, and again after changes. Successive views share unchanged values.
+
+        With the result of `View.to_json` as `stored`, it yields that view first, and then receives only the changes.
+        `in_place` saves a copy for each view, which is then read-only, and valid only until the next iteration.
+        """
+        return Items(LiveView(self._scope, self.keyspace, prefix, self._decode_listed, stored, in_place).follow())
 
     @iteration
     def watch(self, prefix: Key = "", *, after: str | None = None) -> Items[Event]:
@@ -53,6 +82,10 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
 
     @abstractmethod
     def _decode(self, item: Json) -> V: ...
+
+    def _decode_listed(self, item: Json) -> V:
+        """Decodes one of several records."""
+        return self._decode(item)
 
     def _values(self, item: Json) -> list[T]:
         distinct = dict.fromkeys(wire.bytes_of(sibling, "value") for sibling in item["siblings"])
@@ -65,9 +98,23 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         return wire.commit(self._scope, [wire.place(self.keyspace, key) | change])
 
     def _scan(self, listing: Listing) -> Steps[None]:
+        """A key that cannot be read must not hide the later ones, so its error is raised at the end."""
+        first_error = None
         while not listing.is_done:
             for item in (yield from listing.next_page()):
-                yield Emit((wire.key_of(item), self._decode(item)))
+                try:
+                    value = self._decode_listed(item)
+                except (InvalidValue, OpenConflict) as error:
+                    first_error = first_error or error
+                else:
+                    yield Emit((wire.key_of(item), value))
+        if first_error:
+            raise first_error
+
+    def _keys(self, listing: Listing) -> Steps[None]:
+        while not listing.is_done:
+            for item in (yield from listing.next_page()):
+                yield Emit(wire.key_of(item))
 
 
 class Register(Handle[F, T, V]):
@@ -77,6 +124,18 @@ class Register(Handle[F, T, V]):
     def put(self, key: Key, value: T, *, ttl: float | None = None) -> Steps[None]:
         """Replaces all values that the node has. The key expires after `ttl` seconds, rounded up, or else never."""
         return self._write(key, self._put(value) | wire.lifetime(ttl))
+
+    @operation
+    def put_many(
+        self, items: Mapping[str, T] | Mapping[bytes, T] | Iterable[tuple[Key, T]], *, ttl: float | None = None
+    ) -> Steps[None]:
+        """Puts any number of keys in order, in batches. This is not atomic: `PartialWrite` lists the written keys."""
+        pairs = items.items() if isinstance(items, Mapping) else items
+        lifetime = wire.lifetime(ttl)
+        edits = {
+            wire.key_text(key): wire.place(self.keyspace, key) | self._put(value) | lifetime for key, value in pairs
+        }
+        return bulk.write_many(self._scope, self.keyspace, list(edits.values()))
 
     @operation
     def expire(self, key: Key, ttl: float) -> Steps[None]:
@@ -117,12 +176,15 @@ class Siblings(Register[F, T, list[T]]):
         """Replaces the key's siblings with the result of `merge`. An absent key has none. `ttl` is as for `put`."""
 
         def attempt() -> Steps[T]:
-            item = yield from self._read(key)
-            value = merge(self._decode(item))
-            yield from self._write(key, self._put(value) | wire.lifetime(ttl) | {"context": item["context"]})
+            item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
+            with turn.application():
+                value = merge(self._decode(item))
+            change = self._put(value) | wire.lifetime(ttl) | {"context": item["context"]}
+            yield from wire.commit_in_turn(self._scope, [wire.place(self.keyspace, key) | change])
             return value
 
-        return wire.until_unchanged(self._scope, attempt)
+        with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
+            return (yield from wire.until_unchanged(self._scope, attempt))
 
     def _decode(self, item: Json) -> list[T]:
         return self._values(item)

@@ -13,13 +13,10 @@ import random
 import secrets
 import time
 import uuid
-from contextlib import suppress
+from concurrent.futures import Future
 from dataclasses import dataclass, field
-from email.utils import parsedate_to_datetime
 from typing import Any, Literal
 from urllib.parse import urlencode
-
-import httpx
 
 from .._errors import (
     ConditionFailed,
@@ -30,37 +27,28 @@ from .._errors import (
     Unavailable,
     Unreplicated,
 )
-from .effects import Send, Sleep, Steps
+from .effects import NetworkError, Response, Send, Sleep, Spawn, Steps, Wait
+from .nodes import Node, Nodes
 from .session import Session
 
 BODY_BYTES_MAX = 16 << 20
 NODE_WAIT_SECONDS_MAX = 60.0
 # The time for a response to arrive after the node has stopped waiting.
 RESPONSE_SECONDS = 2.0
-# A node sends an event at least every 10 s.
-STREAM_SILENCE_SECONDS = 30.0
+# The slowest upload for which an attempt gets more time than its share of the timeout.
+UPLOAD_BYTES_PER_SECOND = 16_000
+# A write to a node that hangs is in doubt until the node returns, so a node that was silent this long is asked first.
+TRUSTED_SECONDS = 1.0
+# How long a probed node may wait for the session's writes, and how long a call waits for the probe.
+PROBE_SECONDS = 1.0
+PROBE_WAIT_SECONDS = 0.25
 IDEMPOTENCY_KEY_SECONDS = 600.0
 # The codes after which no attempt with the same idempotency key can succeed.
 KEY_SPENT = ("retry-too-late", "idempotency-mismatch")
-NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 # The statuses of a node that does not hold the placement or the key. It cannot verify a placement's token.
 MISDIRECTED = (401, 421)
 
-
-@dataclass
-class Node:
-    url: str
-    server_id: int | None = None
-    clock_ahead_seconds: float = 0
-
-
-@dataclass
-class Nodes:
-    """What all sessions of one `connect` share."""
-
-    all: list[Node]
-    headers: dict[str, str] = field(repr=False)
-    preferred: int = 0
+encode_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 @dataclass(frozen=True)
@@ -88,38 +76,109 @@ class Call:
     path: str
     body: object = None
     query: dict[str, str | bytes] = field(default_factory=dict)
+    is_divisible: bool = False
+    """Whether the caller splits the request if a node is too busy for it."""
+    waited_seconds: float = 0
+    """How long the call has waited for earlier writes of its keys."""
+    _content: bytes | None = field(default=None, init=False)
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
     _is_key_rejected: bool = field(default=False, init=False)
     _in_doubt_since: float | None = field(default=None, init=False)
+    _is_token_renewed: bool = field(default=False, init=False)
 
     def json(self) -> Steps[Any]:
-        return (yield from self.send()).json()
+        return json.loads((yield from self.send()).body)
 
-    def send(self) -> Steps[httpx.Response]:
+    def send(self) -> Steps[Response]:
+        if self.body is not None and self._content is None:
+            self._content = encode_body(self.body)
+        if self.kind == "stream":
+            return (yield from self._try_nodes())
         nodes = self.scope.nodes
-        first = nodes.preferred
+        slots = nodes.slots.get()
+        queued_at = time.monotonic() - self.waited_seconds
+        self.waited_seconds = 0
+        yield from slots.acquire()
+        try:
+            # Otherwise, a long queue would need one timeout for every few calls to fail.
+            outage = nodes.outage or self.scope.session.outage
+            if outage and time.monotonic() - queued_at > self.scope.timeout:
+                raise self._give_up_in_queue(outage)
+            return (yield from self._try_nodes())
+        finally:
+            slots.release()
+
+    def _try_nodes(self) -> Steps[Response]:
+        nodes = self.scope.nodes
         deadline = time.monotonic() + self.scope.timeout
-        failures: dict[int, Error] = {}
+        if not nodes.all[0].is_up:
+            yield from probe_preferred_nodes(self.scope)
+        order = nodes.in_order()
+        failures: dict[Node, Error] = {}
         attempts = 0
         while True:
-            index = (first + attempts) % len(nodes.all)
-            try:
-                response = yield from self._attempt(nodes.all[index], deadline)
-            except Error as error:
-                self._check_retry(error)
-                failures[index] = error
-                # The address may lead to another member next time, as behind a load balancer.
-                nodes.all[index].server_id = None
-            else:
-                nodes.preferred = index
-                return response
+            node = order[attempts % len(order)]
+            started = time.monotonic()
+            outcome = yield from self._attempt_with_token(node, deadline)
+            if isinstance(outcome, Response):
+                node.is_up = True
+                nodes.outage = self.scope.session.outage = None
+                return outcome
+            if self.is_divisible and outcome.code == "busy":
+                raise outcome
+            self._judge(node, outcome, time.monotonic() - started)
+            self._check_retry(outcome)
+            failures[node] = outcome
             attempts += 1
-            if attempts < len(nodes.all):
+            if attempts < len(order):
                 continue
             if time.monotonic() >= deadline or all(map(is_final_at_node, failures.values())):
                 raise self._give_up(failures)
-            if attempts % len(nodes.all) == 0:
-                yield backoff(attempts // len(nodes.all))
+            if attempts % len(order) == 0:
+                yield backoff(attempts // len(order))
+
+    def _attempt_with_token(self, node: Node, deadline: float) -> Steps[Response | Error]:
+        """Returns the error of an attempt, so that it is not confused with one that the token function raises."""
+        nodes = self.scope.nodes
+        try:
+            if nodes.token_function and nodes.token_version == 0:
+                yield from self._renew_token(0)
+            while True:
+                version = nodes.token_version
+                try:
+                    return (yield from self._attempt(node, deadline))
+                except Error as error:
+                    if error.status != 401 or not nodes.token_function or self._is_token_renewed:
+                        return error
+                self._is_token_renewed = True
+                yield from self._renew_token(version)
+        except Exception as error:
+            if self._in_doubt_since is None:
+                raise
+            raise self._unknown(str(error)) from error
+
+    def _renew_token(self, rejected_version: int) -> Steps[None]:
+        try:
+            yield from self.scope.nodes.renew_token(rejected_version)
+        except Exception as error:
+            # A stream outlasts an outage of the service that issues the tokens.
+            if self.kind == "stream":
+                raise Unavailable(f"the token function failed: {error!r}", "token-function") from error
+            raise
+
+    def _judge(self, node: Node, error: Error, seconds: float) -> None:
+        """Records what a failed attempt shows about its node."""
+        if isinstance(error, Rejected | Unreplicated) and error.status not in MISDIRECTED:
+            node.is_up = True
+            self.scope.nodes.outage = self.scope.session.outage = None
+            return
+        # The address may lead to another member next time, as behind a load balancer.
+        node.server_id = None
+        if error.status is None or error.code in ("behind", "http"):
+            node.mark_down()
+        elif self._in_doubt_since is None:
+            # A probe does not show such a cause as a missing quorum, so limit the time that calls lose to it.
+            node.mark_down(4 * seconds)
 
     def _check_retry(self, error: Error) -> None:
         """Raises the error of the call, unless another attempt is safe and can succeed."""
@@ -138,12 +197,23 @@ class Call:
         if self._is_key_expired():
             raise self._unknown(str(error))
 
-    def _give_up(self, failures: dict[int, Error]) -> Error:
-        causes = "; ".join(f"{self.scope.nodes.all[index].url}: {error}" for index, error in failures.items())
+    def _give_up(self, failures: dict[Node, Error]) -> Error:
+        causes = "; ".join(f"{node.url}: {error}" for node, error in failures.items())
+        error = max(failures.values(), key=relevance)
         if self._in_doubt_since is not None:
             return self._unknown(causes)
-        error = max(failures.values(), key=relevance)
-        return type(error)(f"no node served the request, so it had no effect ({causes})", error.code, error.status)
+        message = f"no node served the request, so it had no effect ({causes})"
+        if isinstance(error, SessionBehind):
+            self.scope.session.outage = SessionBehind(causes, error.code, error.status)
+        elif isinstance(error, Unavailable):
+            self.scope.nodes.outage = type(error)(causes, error.code, error.status)
+        return type(error)(message, error.code, error.status)
+
+    def _give_up_in_queue(self, outage: Error) -> Error:
+        message = f"the request was not sent, because no node served the calls before it ({outage})"
+        if self._in_doubt_since is not None:
+            return self._unknown(message)
+        return type(outage)(message, outage.code, outage.status)
 
     def _is_key_expired(self) -> bool:
         return self._in_doubt_since is not None and time.time() - self._in_doubt_since > IDEMPOTENCY_KEY_SECONDS
@@ -156,23 +226,26 @@ class Call:
             error._steps = self._retry
         return error
 
-    def _retry(self) -> Steps[httpx.Response]:
+    def _retry(self) -> Steps[Response]:
         if not self._idempotency or self._is_key_expired():
             raise self._unknown("its idempotency key has expired")
+        self._is_token_renewed = False
         return (yield from self.send())
 
-    def _attempt(self, node: Node, deadline: float) -> Steps[httpx.Response]:
-        if self.kind != "commit" or self._is_key_rejected:
+    def _attempt(self, node: Node, deadline: float) -> Steps[Response]:
+        if self.kind in ("read", "stream"):
             return (yield from self._exchange(node, deadline, {}))
         if self._in_doubt_since is not None:
             return (yield from self._exchange(node, deadline, self._idempotency))
-        # The receiving node decides, so that a site that is cut off keeps writing.
         server_id = node.server_id
-        if server_id is None:
+        if server_id is None or time.monotonic() - node.responded_at > TRUSTED_SECONDS:
             me = yield from Call(self.scope, "read", "GET", "/v1/me")._exchange(node, deadline, {})
-            server_id = node.server_id = me.json()["server_id"]
+            server_id = node.server_id = json.loads(me.body)["server_id"]
+        if self.kind == "write" or self._is_key_rejected:
+            return (yield from self._exchange(node, deadline, {}))
         # Nodes reject a key whose time is far from theirs, and this machine's clock can be wrong.
         key = uuid7(time.time() + node.clock_ahead_seconds)
+        # The receiving node decides, so that a site that is cut off keeps writing.
         self._idempotency = {"Idempotency-Key": key, "Polyarch-Deciding-Member": str(server_id)}
         try:
             return (yield from self._exchange(node, deadline, self._idempotency | {"Polyarch-First-Attempt": "true"}))
@@ -183,59 +256,86 @@ class Call:
         self._is_key_rejected = True
         return (yield from self._exchange(node, deadline, {}))
 
-    def _exchange(self, node: Node, deadline: float, headers: dict[str, str]) -> Steps[httpx.Response]:
+    def _exchange(self, node: Node, deadline: float, headers: dict[str, str]) -> Steps[Response]:
+        session = self.scope.session
+        resets = session.resets
         request = self._request(node, deadline, headers)
-        is_write = self.kind in ("commit", "write")
-        uncertain = OutcomeUnknown if is_write else Unavailable
+        uncertain = OutcomeUnknown if self.kind in ("commit", "write") else Unavailable
         try:
-            response: httpx.Response = yield Send(request, is_stream=self.kind == "stream")
-        except NOT_SENT as error:
+            response: Response = yield request
+        except NetworkError as error:
+            if error.is_sent:
+                raise uncertain(str(error), "unreachable") from error
             code = "untrusted-certificate" if "CERTIFICATE_VERIFY_FAILED" in str(error) else "unreachable"
-            raise Unavailable(describe(error), code) from error
-        except httpx.RequestError as error:
-            raise uncertain(describe(error), "unreachable") from error
-        with suppress(ValueError):
-            node.clock_ahead_seconds = parsedate_to_datetime(response.headers.get("Date", "")).timestamp() - time.time()
-        if token := response.headers.get("Polyarch-Token"):
-            carried = request.headers["Polyarch-Token"] if response.is_success else None
-            self.scope.session.record(token, carried)
-        if response.is_success and (response.status_code == 204 or media_type(response) == self._expected_type()):
+            raise Unavailable(str(error), code) from error
+        node.record_response(response.headers.get("date"))
+        if token := response.headers.get("polyarch-token"):
+            session.record(token, request.headers["Polyarch-Token"] if response.is_success else None, resets)
+        if response.is_success and (response.status == 204 or media_type(response) == self._expected_type()):
             return response
         if media_type(response) == "application/problem+json":
-            raise error_of(response.json(), uncertain)
+            raise error_of(json.loads(response.body), uncertain)
         # Only a node's own 503 shows that a write had no effect. This response is from a proxy or another server.
-        kind = Rejected if 300 <= response.status_code < 500 else uncertain
-        raise kind(f"the response with status {response.status_code} is not from a node", "http", response.status_code)
+        kind = Rejected if 300 <= response.status < 500 else uncertain
+        raise kind(f"the response with status {response.status} is not from a node", "http", response.status)
 
     def _expected_type(self) -> str:
         return "text/event-stream" if self.kind == "stream" else "application/json"
 
-    def _request(self, node: Node, deadline: float, headers: dict[str, str]) -> httpx.Request:
+    def _request(self, node: Node, deadline: float, headers: dict[str, str]) -> Send:
         scope = self.scope
         remaining = min(max(deadline - time.monotonic(), 0.1), NODE_WAIT_SECONDS_MAX)
         # A node that hangs must leave time for the others.
         share = min(remaining, scope.timeout / min(len(scope.nodes.all), 3))
         wait = share
-        headers = scope.nodes.headers | headers | {"Polyarch-Token": scope.session.token}
+        headers = {**scope.nodes.headers, **headers, "Polyarch-Token": scope.session.token}
         if self.kind == "commit" and scope.write_concern is not None:
             headers["Polyarch-Write-Concern"] = str(scope.write_concern)
             wait = remaining
         headers["Polyarch-Timeout-Ms"] = str(max(int(wait * 1000), 1))
-        timeout = httpx.Timeout(wait + RESPONSE_SECONDS, connect=max(share, RESPONSE_SECONDS))
-        if self.kind == "stream":
-            timeout.read = wait + STREAM_SILENCE_SECONDS
-        elif self.kind != "read" and "Idempotency-Key" not in headers:
-            timeout.read = remaining + RESPONSE_SECONDS
-        content = None
-        if self.body is not None:
+        silence = wait
+        if self.kind in ("commit", "write") and "Idempotency-Key" not in headers:
+            silence = remaining
+        if self._content is not None:
             headers["Content-Type"] = "application/json"
-            content = json.dumps(self.body, ensure_ascii=False, separators=(",", ":")).encode()
-            # The node would close the connection during the upload, which would leave the write in doubt.
-            if len(content) > BODY_BYTES_MAX:
-                raise Rejected(f"the request has {len(content)} bytes, the limit is {BODY_BYTES_MAX}", "too-large")
-        url = node.url + self.path + ("?" + urlencode(self.query) if self.query else "")
-        extensions = {"timeout": timeout.as_dict()}
-        return httpx.Request(self.method, url, headers=headers, content=content, extensions=extensions)
+            # The system's buffers hide the progress of an upload, so a slow line looks like a silent node.
+            silence = max(silence, min(silence + len(self._content) // UPLOAD_BYTES_PER_SECOND, scope.timeout))
+        target = self.path + "?" + urlencode(self.query) if self.query else self.path
+        connect = max(share, RESPONSE_SECONDS)
+        silence += RESPONSE_SECONDS
+        return Send(self.method, node.url, target, headers, self._content, connect, silence, self.kind == "stream")
+
+
+def probe_preferred_nodes(scope: Scope) -> Steps[None]:
+    """Starts the probes that are due. The short wait lets an idle client return to a node with its next call."""
+    for node in scope.nodes.due_for_probe():
+        node.mark_down(PROBE_SECONDS + RESPONSE_SECONDS)
+        ended: Future[None] = Future()
+        yield Spawn(probe(scope, node, ended))
+        yield Wait(ended, PROBE_WAIT_SECONDS)
+
+
+def probe(scope: Scope, node: Node, ended: Future[None]) -> Steps[None]:
+    """Marks a node as up if it responds, and has the writes of the session."""
+    call = Call(scope, "read", "GET", "/v1/keyspaces")
+    try:
+        yield from call._exchange(node, time.monotonic() + PROBE_SECONDS, {})
+        node.is_up = True
+    except Error as error:
+        call._judge(node, error, 0)
+    except RuntimeError:
+        # The client was closed.
+        pass
+    finally:
+        ended.set_result(None)
+
+
+def encode_body(body: object) -> bytes:
+    content = encode_json(body).encode()
+    # The node would close the connection during the upload, which would leave the write in doubt.
+    if len(content) > BODY_BYTES_MAX:
+        raise Rejected(f"the request has {len(content)} bytes, the limit is {BODY_BYTES_MAX}", "too-large")
+    return content
 
 
 def error_of(problem: dict[str, Any], uncertain: type[Error] = Unavailable) -> Error:
@@ -267,12 +367,8 @@ def relevance(error: Error) -> tuple[bool, ...]:
     return error.status not in MISDIRECTED, isinstance(error, SessionBehind), error.status is not None
 
 
-def media_type(response: httpx.Response) -> str:
-    return str(response.headers.get("Content-Type", "")).partition(";")[0]
-
-
-def describe(error: Exception) -> str:
-    return str(error) or type(error).__name__
+def media_type(response: Response) -> str:
+    return (response.headers.get("content-type") or "").partition(";")[0]
 
 
 def backoff(failures: int) -> Sleep:

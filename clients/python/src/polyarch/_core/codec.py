@@ -6,6 +6,7 @@ from typing import Any, Generic, TypeVar, cast
 
 from .._errors import InvalidValue
 from .fields import dump
+from .models import MASK, first_difference, reveal_secrets
 
 T = TypeVar("T")
 
@@ -40,19 +41,35 @@ class Codec(Generic[T]):
         if self.model is None:
             return json.loads(dump(value))
         try:
-            return adapter(self.model).dump_python(value, mode="json", by_alias=True, round_trip=True, warnings="error")
+            plain = to_plain(self.model, value)
+            if MASK in json.dumps(plain):
+                plain = reveal_secrets(value, plain, lambda secret: to_plain(Any, secret))
+        except ValueError as error:
+            raise self._invalid("the new value", error) from error
+        return plain
+
+    def to_valid_json(self, value: T) -> Any:
+        """Like `to_json`, for a write that replaces the whole value."""
+        plain = self.to_json(value)
+        if self.model is not None:
+            self.check_read(value, self.read_back(plain))
+        return plain
+
+    def read_back(self, plain: object) -> T:
+        """What a read would return. Models do not validate assignments, and reads reject invalid values."""
+        text = dump(plain)
+        try:
+            return cast(T, adapter(self.model).validate_json(text))
         except ValueError as error:
             raise self._invalid("the new value", error) from error
 
-    def to_valid_json(self, value: T) -> Any:
-        """Like `to_json`, for a write. Models do not validate assignments, and reads reject invalid values."""
-        plain = self.to_json(value)
-        if self.model is not None:
-            try:
-                adapter(self.model).validate_json(dump(plain))
-            except ValueError as error:
-                raise self._invalid("the new value", error) from error
-        return plain
+    def check_read(self, value: T, read: T) -> None:
+        if (path := first_difference(value, read)) is not None:
+            message = (
+                f"nothing was written, because a read would return another value{f' at {path}' if path else ''};"
+                " check the model for excluded fields, validators that change values, and types that are too general"
+            )
+            raise InvalidValue(message, "invalid-value")
 
     def parse(self, text: str | bytes, key: str) -> T:
         try:
@@ -63,6 +80,10 @@ class Codec(Generic[T]):
     def _invalid(self, subject: str, cause: object) -> InvalidValue:
         name = getattr(self.model, "__name__", self.model)
         return InvalidValue(f"{subject} does not match the handle's type {name}: {cause}", "invalid-value")
+
+
+def to_plain(model: Any, value: object) -> Any:
+    return adapter(model).dump_python(value, mode="json", by_alias=True, round_trip=True, warnings="error")
 
 
 @functools.lru_cache(maxsize=256)

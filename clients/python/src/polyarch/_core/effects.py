@@ -1,44 +1,89 @@
 """What the core can ask of a driver. The driver sends the result into the generator, or throws the exception."""
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Mapping
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import Any, TypeAlias, TypeVar
-
-import httpx
 
 R = TypeVar("R")
 
 
-@dataclass
+@dataclass(slots=True)
 class Send:
-    """Returns the response. With `is_stream`, the body of a successful response is left to `Receive`."""
+    """Returns a `Response`, or raises `NetworkError`. The body of a successful stream is left to `Receive`."""
 
-    request: httpx.Request
+    method: str
+    url: str
+    """The node's URL."""
+    target: str
+    """The encoded path and query."""
+    headers: dict[str, str]
+    body: bytes | None
+    connect_seconds: float
+    silence_seconds: float
     is_stream: bool = False
 
 
+@dataclass(slots=True)
+class Response:
+    status: int
+    headers: Mapping[str, str]
+    """Looked up by names in lower case."""
+    body: bytes
+
+    @property
+    def is_success(self) -> bool:
+        return 200 <= self.status < 300
+
+
+class NetworkError(Exception):
+    """A failure of a connection. `is_sent` is false if no byte of the request has left."""
+
+    def __init__(self, cause: BaseException | str, is_sent: bool = True) -> None:
+        super().__init__(str(cause) or type(cause).__name__)
+        self.is_sent = is_sent
+
+
+@dataclass(slots=True)
 class Receive:
-    """Returns the next server-sent event of the last stream, or None at its end."""
+    """Returns the next bytes of the last stream, which are empty at its end, or None after `seconds`."""
+
+    seconds: float | None = None
 
 
-@dataclass
+@dataclass(slots=True)
 class Sleep:
     seconds: float
 
 
-@dataclass
+@dataclass(slots=True)
+class Wait:
+    """Returns when the future is done, or after `seconds`."""
+
+    future: Future[None]
+    seconds: float | None = None
+
+
+@dataclass(slots=True)
+class Spawn:
+    """Runs steps in the background."""
+
+    steps: "Steps[None]"
+
+
+@dataclass(slots=True)
 class Invoke:
     """Returns the result of the application's function, which is awaited in the asynchronous form."""
 
     function: Callable[[], Any]
 
 
-@dataclass
+@dataclass(slots=True)
 class Emit:
     """Passes an item to the application's loop."""
 
     item: Any
 
 
-Effect: TypeAlias = Send | Receive | Sleep | Invoke | Emit
+Effect: TypeAlias = Send | Receive | Sleep | Wait | Spawn | Invoke | Emit
 Steps: TypeAlias = Generator[Effect, Any, R]

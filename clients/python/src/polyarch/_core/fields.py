@@ -2,17 +2,26 @@
 
 import json
 from collections.abc import Iterator
+from enum import Enum
 from typing import Any, Final
 
 from .._errors import InvalidValue
 from .wire import Json
 
-ABSENT: Final = object()
+
+class Absent(Enum):
+    """An enum, so that the value keeps its identity in a pickled or copied `Document`."""
+
+    ABSENT = 0
+
+
+ABSENT: Final[object] = Absent.ABSENT
+encode_strictly = json.JSONEncoder(allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode
 
 
 def dump(value: object) -> str:
     try:
-        return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+        return encode_strictly(value)
     except (TypeError, ValueError) as error:
         raise InvalidValue(f"the value is not JSON, so nothing was written: {error}", "invalid-value") from error
 
@@ -24,21 +33,6 @@ def is_same(one: Any, other: Any) -> bool:
     if isinstance(one, list) and isinstance(other, list):
         return len(one) == len(other) and all(map(is_same, one, other))
     return isinstance(one, bool) == isinstance(other, bool) and bool(one == other)
-
-
-def rebased(stored: Any, before: Any, after: Any) -> Any:
-    """Applies the changes of a model to the stored document.
-
-    `before` is the model as it was read. It can have defaults that are not stored, and omit stored members.
-    """
-    if is_same(before, after):
-        return stored
-    if not (isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict)):
-        return after
-    result = dict(stored)
-    for name in before | after:
-        result[name] = rebased(stored.get(name, ABSENT), before.get(name, ABSENT), after.get(name, ABSENT))
-    return {name: value for name, value in result.items() if value is not ABSENT}
 
 
 def difference(before: Any, after: Any, path: str = "") -> Iterator[Json]:

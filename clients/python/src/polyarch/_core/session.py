@@ -5,8 +5,11 @@ is a version, a count, and for each origin a server id, an epoch and a sequence 
 """
 
 import base64
-import threading
 from typing import TypeAlias
+
+from .._errors import Error
+from .process import LOCK, PerProcess
+from .queues import WriteOrder
 
 VERSION = 1
 
@@ -17,14 +20,30 @@ class Session:
     """The writes that a client has made or read."""
 
     def __init__(self, token: str | None = None) -> None:
-        self._lock = threading.Lock()
         self.token = encode(decode(token))
+        self.resets = 0
+        # The error of the last call that ended, if the nodes were missing writes of this session.
+        self.outage: Error | None = None
+        self.write_order = PerProcess(WriteOrder)
 
-    def record(self, token: str, carried: str | None = None) -> None:
-        """Adds a node's token. It implies the token that the request `carried`, which keeps the session small."""
+    def reset(self) -> None:
+        with LOCK.get():
+            self.token = encode({})
+            self.resets += 1
+            self.outage = None
+
+    def record(self, token: str, carried: str | None = None, resets: int | None = None) -> None:
+        """Adds a node's token. It implies the token that the request `carried`, which keeps the session small.
+
+        `resets` is the count at the time of the request, so that a late response does not undo a reset.
+        """
+        if token == self.token:
+            return
         seen = decode(token)
         implied = decode(carried)
-        with self._lock:
+        with LOCK.get():
+            if resets not in (None, self.resets):
+                return
             for origin, sequence in decode(self.token).items():
                 if sequence > max(implied.get(origin, 0), seen.get(origin, 0)):
                     seen[origin] = sequence

@@ -1,18 +1,15 @@
-"""Scans, watches and live views."""
+"""Scans and watches, and the stream that watches and live views follow."""
 
 import json
 import logging
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-import httpx
-
 from .._errors import Rejected, SessionBehind, Unavailable
-from .calls import Call, Scope, backoff, describe, error_of, is_final_at_node
-from .effects import Emit, Receive, Steps
+from .calls import Call, Scope, backoff, error_of, is_final_at_node, probe_preferred_nodes
+from .effects import Emit, NetworkError, Receive, Steps
 from .wire import Json, Key, bytes_of, key_bytes, key_of, segment
 
 PAGE_KEYS = 1000
@@ -45,33 +42,80 @@ class Event:
 class Listing:
     """The pages of a scan."""
 
-    def __init__(self, scope: Scope, keyspace: str, prefix: Key, start: Key, end: Key) -> None:
-        self.is_done = False
+    def __init__(
+        self,
+        scope: Scope,
+        keyspace: str,
+        prefix: Key,
+        start: Key,
+        end: Key,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        has_values: bool = True,
+    ) -> None:
+        if limit is not None and (not isinstance(limit, int) or limit < 0):
+            raise ValueError("`limit` must be a number of keys, or None")
+        self.is_done = limit == 0
+        self._remaining = limit
         self._scope = scope
         self._path = f"/v1/keyspaces/{segment(keyspace)}/keys"
         self._query: dict[str, str | bytes] = {
             "prefix": key_bytes(prefix),
             "start": key_bytes(start),
             "end": key_bytes(end),
-            "limit": str(PAGE_KEYS),
-            "values": "true",
+            "limit": str(PAGE_KEYS if limit is None else min(limit + 1, PAGE_KEYS)),
+            "values": json.dumps(has_values),
             "stale": json.dumps(scope.stale),
         }
+        # Nodes of release 0.5 reject the parameter.
+        if reverse:
+            self._query["reverse"] = "true"
         self._held: list[Json] = []
 
     def next_page(self) -> Steps[list[Json]]:
+        items = yield from self._next_records()
+        if self._remaining is None:
+            return items
+        items = items[: self._remaining]
+        self._remaining -= len(items)
+        self.is_done |= self._remaining == 0
+        return items
+
+    def _next_records(self) -> Steps[list[Json]]:
         """Complete records. The last one of a page is held back, because a set can continue on the next page."""
         page = yield from Call(self._scope, "read", "GET", self._path, query=self._query).json()
         items: list[Json] = page["items"]
         if self._held and items and key_of(items[0]) == key_of(self._held[0]):
-            self._held[0]["siblings"] += items.pop(0)["siblings"]
+            self._held[0].setdefault("siblings", []).extend(items.pop(0).get("siblings", ()))
         items = self._held + items
         if page["next"] is None:
             self.is_done = True
             return items
-        self._query["after"] = page["next"]
+        self._query |= {"after": page["next"], "limit": str(PAGE_KEYS)}
         self._held = items[-1:]
         return items[:-1]
+
+
+class EventParser:
+    """Splits a node's stream into server-sent events, each with a name, an id and data."""
+
+    def __init__(self) -> None:
+        self._partial = bytearray()
+
+    def feed(self, chunk: bytes) -> list[tuple[str, str, Json]]:
+        searched = max(len(self._partial) - 1, 0)
+        self._partial += chunk
+        end = self._partial.rfind(b"\n\n", searched)
+        if end < 0:
+            return []
+        complete = self._partial[:end].decode()
+        del self._partial[: end + 2]
+        events = []
+        for event in complete.split("\n\n"):
+            fields = {name: value.strip() for name, _, value in (line.partition(":") for line in event.split("\n"))}
+            events.append((fields.get("event", ""), fields.get("id", ""), json.loads(fields.get("data") or "{}")))
+        return events
 
 
 class Follower(ABC):
@@ -81,50 +125,85 @@ class Follower(ABC):
         self.scope = scope
         self.query: dict[str, str | bytes] = {"keyspace": keyspace, "prefix": key_bytes(prefix)}
         self.cursor = cursor
+        self._parser = EventParser()
+        # The position in the list of the node that calls preferred when the stream began; None before the first.
+        self._rank: int | None = None
 
     def follow(self) -> Steps[None]:
-        yield from self.connect()
         failures = 0
         while True:
             started = time.monotonic()
             try:
                 if failures:
                     yield backoff(failures)
-                    yield from self.connect()
-                yield from self._receive()
+                yield from self.connect()
+                while (yield from self.receive()) and not (yield from self._should_move()):
+                    pass
             except SessionBehind:
                 # Only the application can decide to continue from an older state.
                 raise
-            except (Unavailable, httpx.RequestError) as error:
-                log.warning("the stream of %r will resume after an error: %s", self.query["keyspace"], describe(error))
+            except (Unavailable, NetworkError) as error:
+                if self._rank is None and not self.can_start_later(error):
+                    raise
+                log.warning("the stream of %r will resume after an error: %s", self.query["keyspace"], error)
+                if isinstance(error, Unavailable):
+                    yield from self.on_outage()
             failures = 1 if time.monotonic() - started > STABLE_SECONDS else failures + 1
-
-    def _receive(self) -> Steps[None]:
-        """Returns when the node cannot continue the stream."""
-        while event := (yield Receive()):
-            data = json.loads(event.data) if event.data else {}
-            if event.event == "problem":
-                error = error_of(data)
-                if is_final_at_node(error):
-                    return
-                raise error
-            if "token" in data:
-                self.scope.session.record(data["token"])
-            yield from self.on_event(event.event, event.id, data)
 
     def connect(self) -> Steps[None]:
         query = self.query | {"after": self.cursor or ""}
         yield from Call(self.scope, "stream", "GET", "/v1/changes", query=query).send()
+        self._parser = EventParser()
+        self._rank = self._preferred_rank()
+
+    def receive(self) -> Steps[bool]:
+        """Waits for events and handles them. Returns whether the node continues the stream."""
+        return (yield from self.handle((yield Receive())))
+
+    def handle(self, chunk: bytes) -> Steps[bool]:
+        for name, cursor, data in self._parser.feed(chunk):
+            if name == "problem":
+                error = error_of(data)
+                if is_final_at_node(error):
+                    return False
+                raise error
+            if "token" in data:
+                self.scope.session.record(data["token"])
+            yield from self.on_event(name, cursor, data)
+        return bool(chunk)
+
+    def can_start_later(self, error: Exception) -> bool:
+        """Whether to keep trying after the first request has failed."""
+        return getattr(error, "code", "") != "untrusted-certificate"
+
+    def on_outage(self) -> Steps[None]:
+        """Runs when no node continues the stream."""
+        yield from ()
 
     @abstractmethod
     def on_event(self, name: str, cursor: str, data: Json) -> Steps[None]:
         """Handles an event. An idle stream sends events that have only a cursor."""
+
+    def _should_move(self) -> Steps[bool]:
+        """A stream that stayed at another site would add that site's newest writes to the session."""
+        if not self._rank or self.cursor is None:
+            return False
+        yield from probe_preferred_nodes(self.scope)
+        return self._preferred_rank() < self._rank
+
+    def _preferred_rank(self) -> int:
+        nodes = self.scope.nodes
+        return nodes.all.index(nodes.in_order()[0])
 
 
 class Watch(Follower):
     """Emits an `Event` for each write."""
 
     _announcement: Literal["ready", "reset"] | None = "ready"
+
+    def can_start_later(self, error: Exception) -> bool:
+        """Without a cursor, a later start would silently miss the writes until then."""
+        return self.cursor is not None and super().can_start_later(error)
 
     def connect(self) -> Steps[None]:
         try:
@@ -143,40 +222,6 @@ class Watch(Follower):
             self._announcement = None
         elif "changes" in data:
             yield Emit(Event("write", cursor, data["gtid"], tuple(map(change_of, data["changes"]))))
-
-
-class LiveView(Follower):
-    """Emits a copy of the keys whenever it is complete and has changed."""
-
-    def __init__(self, scope: Scope, keyspace: str, prefix: Key, decode: Callable[[Json], object]) -> None:
-        super().__init__(scope, keyspace, prefix)
-        self.query["state"] = "true"
-        self._decode = decode
-        self._copy: dict[str, object] = {}
-        self._is_listing = True
-        self._is_synced = False
-
-    def connect(self) -> Steps[None]:
-        self._is_synced = False
-        yield from super().connect()
-
-    def on_event(self, name: str, cursor: str, data: Json) -> Steps[None]:
-        if name == "reset":
-            self._copy = {}
-            self.cursor = None
-            self._is_listing = True
-            self._is_synced = False
-        elif name == "synced":
-            self._is_listing = False
-            self._is_synced = True
-        for item in data.get("items", ()):
-            self._copy[key_of(item)] = self._decode(item)
-        for item in data.get("gone", ()):
-            self._copy.pop(key_of(item), None)
-        if not self._is_listing:
-            self.cursor = cursor or self.cursor
-        if self._is_synced and data:
-            yield Emit({key: self._copy[key] for key in sorted(self._copy, key=key_bytes)})
 
 
 def change_of(change: Json) -> Change:

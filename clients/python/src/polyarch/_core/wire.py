@@ -1,18 +1,24 @@
 """Keys, values and commits in the JSON of the HTTP API."""
 
 import base64
+import json
 import math
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 from urllib.parse import quote
 
-from .._errors import ConditionFailed
+from .._errors import ConditionFailed, Unavailable
 from .calls import Call, Scope, backoff
 from .effects import R, Steps
+from .queues import Name, Turn
 
 Key: TypeAlias = str | bytes
 Json: TypeAlias = dict[str, Any]
+
+# The members of edits whose order among themselves does not matter.
+COMMUTING = ("increment", "add_base64")
+STORED_VERSION = 1
 
 
 def key_bytes(key: Key) -> bytes:
@@ -39,7 +45,13 @@ def bytes_of(item: Json, name: str) -> bytes:
 
 
 def key_of(item: Json) -> str:
-    return bytes_of(item, "key").decode(errors="surrogateescape")
+    if "key" in item:
+        return str(item["key"])
+    return key_text(bytes_of(item, "key"))
+
+
+def key_text(key: Key) -> str:
+    return key_bytes(key).decode(errors="surrogateescape")
 
 
 def place(keyspace: str, key: Key) -> Json:
@@ -61,17 +73,56 @@ def segment(name: str) -> str:
     return quote(name, safe="")
 
 
-def read(scope: Scope, keyspace: str, key: Key) -> Steps[Json]:
-    """Reads one record. Unlike the route of a key, this one accepts every key."""
-    body = {"keys": [place(keyspace, key)], "stale": scope.stale}
-    item: Json = (yield from Call(scope, "read", "POST", "/v1/read", body).json())["items"][0]
-    return item
+def to_stored(keyspace: str, members: Json) -> str:
+    """The JSON in which an application keeps a view or a document."""
+    return json.dumps({"version": STORED_VERSION, "keyspace": keyspace} | members, separators=(",", ":"))
+
+
+def from_stored(keyspace: str, text: str | bytes) -> Json:
+    stored = json.loads(text)
+    if not isinstance(stored, dict) or stored.get("version") != STORED_VERSION:
+        raise ValueError("the text is not a result of `to_json`, or is that of a newer release")
+    if stored.get("keyspace") != keyspace:
+        raise ValueError(f"the stored copy belongs to the keyspace {stored.get('keyspace')!r}, not to {keyspace!r}")
+    return stored
+
+
+def read(scope: Scope, keyspace: str, key: Key, waited_seconds: float = 0) -> Steps[Json]:
+    return (yield from read_all(scope, keyspace, [key], waited_seconds))[0]
+
+
+def read_all(scope: Scope, keyspace: str, keys: Sequence[Key], waited_seconds: float = 0) -> Steps[list[Json]]:
+    """Reads records with one request. Unlike the route of a key, this one accepts every key."""
+    body = {"keys": [place(keyspace, key) for key in keys], "stale": scope.stale}
+    call = Call(scope, "read", "POST", "/v1/read", body, is_divisible=len(keys) > 1, waited_seconds=waited_seconds)
+    items: list[Json] = (yield from call.json())["items"]
+    if list(map(key_of, items)) != list(map(key_text, keys)):
+        raise Unavailable("the response has other keys than the request; is a proxy caching it?", "wrong-response")
+    return items
+
+
+def take_turn(scope: Scope, keyspace: str, keys: Sequence[Key]) -> Steps[Turn]:
+    """Waits for the session's earlier writes of the keys. Later ones wait until the turn ends."""
+    return scope.session.write_order.get().enter({(keyspace, key_bytes(key)): None for key in keys})
 
 
 def commit(scope: Scope, edits: Sequence[Json], conditions: Sequence[Json] = (), local: bool = False) -> Steps[None]:
+    """Writes after the session's earlier writes of the same keys."""
+    operations: dict[Name, str | None] = {}
+    for edit in (*edits, *conditions):
+        name = (edit["keyspace"], bytes_of(edit, "key"))
+        operation = next((one for one in COMMUTING if one in edit), None)
+        operations[name] = operation if operations.get(name, operation) == operation else None
+    with (yield from scope.session.write_order.get().enter(operations)) as turn:
+        yield from commit_in_turn(scope, edits, conditions, local, turn.waited_seconds)
+
+
+def commit_in_turn(
+    scope: Scope, edits: Sequence[Json], conditions: Sequence[Json] = (), local: bool = False, waited_seconds: float = 0
+) -> Steps[None]:
     if edits or conditions:
         body = {"edits": edits, "conditions": conditions, "local": local}
-        yield from Call(scope, "commit", "POST", "/v1/batch", body).send()
+        yield from Call(scope, "commit", "POST", "/v1/batch", body, waited_seconds=waited_seconds).send()
 
 
 def until_unchanged(scope: Scope, attempt: Callable[[], Steps[R]]) -> Steps[R]:

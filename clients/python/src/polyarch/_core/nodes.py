@@ -1,0 +1,96 @@
+"""What all sessions of one `connect` share: the nodes with their state, and the credentials."""
+
+import re
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from email.utils import parsedate_to_datetime
+from typing import TypeAlias
+
+from .._errors import Error
+from .effects import Invoke, Steps
+from .process import PerProcess
+from .queues import Slots
+
+CALLS_MAX = 32
+PROBE_INTERVAL_SECONDS = 1.0
+
+TokenFunction: TypeAlias = Callable[[], str | Awaitable[str]]
+
+
+@dataclass(eq=False)
+class Node:
+    """Times are those of the monotonic clock."""
+
+    url: str
+    server_id: int | None = None
+    is_up: bool = True
+    probe_at: float = 0
+    responded_at: float = 0
+    clock_ahead_seconds: float = 0
+    _date: str | None = None
+
+    def record_response(self, date: str | None) -> None:
+        self.responded_at = time.monotonic()
+        if date != self._date:
+            self._date = date
+            with suppress(ValueError):
+                self.clock_ahead_seconds = parsedate_to_datetime(date or "").timestamp() - time.time()
+
+    def mark_down(self, extra_seconds: float = 0) -> None:
+        self.is_up = False
+        self.probe_at = time.monotonic() + PROBE_INTERVAL_SECONDS + extra_seconds
+
+
+class Nodes:
+    def __init__(self, urls: list[str], token: str | TokenFunction | None, placement: str | None) -> None:
+        self.all = [Node(url) for url in urls]
+        self.slots = PerProcess(lambda: Slots(CALLS_MAX))
+        # The error of the last call that ended, if no node served it.
+        self.outage: Error | None = None
+        self.headers: dict[str, str] = {}
+        self.token_function = token if callable(token) else None
+        self.token_version = 0
+        self._renewal = PerProcess(lambda: Slots(1))
+        if placement is not None:
+            self.headers["Polyarch-Placement"] = header_word("placement", placement)
+        if token is not None and not callable(token):
+            self._set_token(token)
+
+    def in_order(self) -> list[Node]:
+        """The nodes that are up and then the others, each in the listed order."""
+        return [node for node in self.all if node.is_up] + [node for node in self.all if not node.is_up]
+
+    def due_for_probe(self) -> list[Node]:
+        """The nodes that calls would prefer if they were up. While all are down, the calls themselves try them."""
+        due: list[Node] = []
+        for node in self.all:
+            if node.is_up:
+                return due
+            if time.monotonic() >= node.probe_at:
+                due.append(node)
+        return []
+
+    def renew_token(self, rejected_version: int) -> Steps[None]:
+        """Calls the token function, unless another call has already replaced the token."""
+        assert self.token_function
+        renewal = self._renewal.get()
+        yield from renewal.acquire()
+        try:
+            if self.token_version == rejected_version:
+                self._set_token((yield Invoke(self.token_function)))
+        finally:
+            renewal.release()
+
+    def _set_token(self, token: object) -> None:
+        if not isinstance(token, str):
+            raise TypeError(f"`token` must be a str or a function that returns one, not {type(token).__name__}")
+        self.headers = self.headers | {"Authorization": "Bearer " + header_word("token", token.strip())}
+        self.token_version += 1
+
+
+def header_word(name: str, text: str) -> str:
+    if not re.fullmatch(r"[!-~]+", text):
+        raise ValueError(f"`{name}` must be printable ASCII without spaces, and not empty")
+    return text

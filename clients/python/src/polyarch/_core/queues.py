@@ -1,0 +1,166 @@
+"""The queues in which calls wait: for a connection, and for earlier writes of their keys."""
+
+import time
+from collections import deque
+from collections.abc import Iterator, Mapping
+from concurrent.futures import Future
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Self, TypeAlias
+
+from .effects import Steps, Wait
+from .process import LOCK
+
+# The code of an edit may itself wait for the write that is queued behind the edit.
+APPLICATION_SECONDS_MAX = 5.0
+
+Name: TypeAlias = tuple[str, bytes]
+"""A keyspace and a key."""
+
+
+class Slots:
+    """A fair semaphore for threads and for the tasks of any event loop."""
+
+    def __init__(self, count: int) -> None:
+        self._free = count
+        self._waiters: deque[Future[None]] = deque()
+        self._lock = LOCK.get()
+
+    def acquire(self) -> Steps[None]:
+        with self._lock:
+            if self._free:
+                self._free -= 1
+                return
+            granted: Future[None] = Future()
+            self._waiters.append(granted)
+        try:
+            yield Wait(granted)
+        except BaseException:
+            with self._lock:
+                if not granted.cancel():
+                    self.release()
+            raise
+
+    def release(self) -> None:
+        with self._lock:
+            while self._waiters:
+                granted = self._waiters.popleft()
+                if not granted.cancelled():
+                    granted.set_result(None)
+                    return
+            self._free += 1
+
+
+@dataclass(eq=False, slots=True)
+class Group:
+    """One write of a key, or consecutive writes that commute."""
+
+    operation: str | None
+    started: Future[None] | None
+    """None if the group never had to wait."""
+    members: int = 0
+    in_application_since: float | None = None
+
+
+class WriteOrder:
+    """The writes of each key that have not ended, in the order of their calls. The first group of a key is running."""
+
+    def __init__(self) -> None:
+        self._queues: dict[Name, deque[Group]] = {}
+        self._lock = LOCK.get()
+
+    def enter(self, operations: Mapping[Name, str | None]) -> Steps["Turn"]:
+        """Waits for the earlier writes of these keys. Each key has the name of its operation if that commutes."""
+        enclosing = [turn for turn in EDITS.get() if turn.order is self]
+        turn = Turn(self)
+        started = time.monotonic()
+        try:
+            with self._lock:
+                for name, operation in operations.items():
+                    if not any(name in edit.groups for edit in enclosing):
+                        turn.groups[name] = self._enqueue(name, operation)
+            for name, group in turn.groups.items():
+                while group.started and not group.started.done():
+                    yield Wait(group.started, self._pass_stalled_edit(name))
+        except BaseException:
+            turn.end()
+            raise
+        turn.waited_seconds = time.monotonic() - started
+        return turn
+
+    def leave(self, groups: dict[Name, Group]) -> None:
+        with self._lock:
+            while groups:
+                name, group = groups.popitem()
+                group.members -= 1
+                self._advance(name)
+
+    def _enqueue(self, name: Name, operation: str | None) -> Group:
+        queue = self._queues.setdefault(name, deque())
+        if not queue or operation is None or queue[-1].operation != operation:
+            queue.append(Group(operation, Future() if queue else None))
+        queue[-1].members += 1
+        return queue[-1]
+
+    def _advance(self, name: Name) -> None:
+        queue = self._queues.get(name)
+        while queue and queue[0].members <= 0:
+            queue.popleft()
+        if not queue:
+            self._queues.pop(name, None)
+        elif queue[0].started and not queue[0].started.done():
+            queue[0].started.set_result(None)
+
+    def _pass_stalled_edit(self, name: Name) -> float:
+        """Ends the turn of an edit whose code has run for too long. Returns the seconds until the next check."""
+        with self._lock:
+            queue = self._queues.get(name)
+            if not queue or queue[0].in_application_since is None:
+                return APPLICATION_SECONDS_MAX
+            remaining = queue[0].in_application_since + APPLICATION_SECONDS_MAX - time.monotonic()
+            if remaining > 0:
+                return remaining
+            queue[0].members = 0
+            self._advance(name)
+            return 0
+
+
+class Turn:
+    """The right to write some keys, until `end` or the end of a `with` block."""
+
+    def __init__(self, order: WriteOrder) -> None:
+        self.order = order
+        self.groups: dict[Name, Group] = {}
+        self.waited_seconds = 0.0
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.end()
+
+    def end(self) -> None:
+        self.order.leave(self.groups)
+
+    def enter_application(self) -> None:
+        """Lets the application's code write these keys itself, also from the tasks that it starts."""
+        EDITS.set((*(turn for turn in EDITS.get() if turn.groups and turn is not self), self))
+        for group in self.groups.values():
+            group.in_application_since = time.monotonic()
+
+    def leave_application(self) -> None:
+        for group in self.groups.values():
+            group.in_application_since = None
+
+    @contextmanager
+    def application(self) -> Iterator[None]:
+        self.enter_application()
+        try:
+            yield
+        finally:
+            self.leave_application()
+
+
+EDITS: ContextVar[tuple[Turn, ...]] = ContextVar("polyarch_edits", default=())
+"""The edits whose code the current thread or task is running. One that has ended holds no keys."""

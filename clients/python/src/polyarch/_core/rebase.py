@@ -1,0 +1,133 @@
+"""Applies the changes of a model to the stored document, which can have members that the model does not have.
+
+`stored` is the document, `before` the JSON of the model as it was read, and `after` that of the changed model `value`.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from .._errors import InvalidValue
+from .fields import ABSENT, dump, is_same
+from .models import SEQUENCES, Member, members_in_json, unwrapped
+
+
+class Element(NamedTuple):
+    """A nested object or array as it was read. The identity of `value` follows it when the program moves it."""
+
+    value: Any
+    stored: Any
+    before: Any
+
+
+def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
+    """The parts of all objects and arrays whose JSON the model does not reproduce."""
+    if stored == before:
+        return
+    value = unwrapped(value)
+    elements = []
+    if isinstance(stored, dict) and isinstance(before, dict):
+        found = members_in_json(value, before)
+        elements = [Element(one.value, stored[name], before[name]) for name, one in found.items() if name in stored]
+    elif is_parallel(stored, before, value):
+        elements = list(map(Element, value, stored, before))
+    for element in elements:
+        # Scalars and the empty tuple have no identity of their own.
+        if isinstance(element.stored, dict | list) and isinstance(element.before, dict | list) and element.before != []:
+            yield element
+            yield from elements_of(element.stored, element.before, element.value)
+
+
+def is_parallel(stored: Any, before: Any, value: Any) -> bool:
+    if not (isinstance(stored, list) and isinstance(before, list) and isinstance(value, SEQUENCES)):
+        return False
+    return len(stored) == len(before) == len(value)
+
+
+class Rebase:
+    def __init__(self, elements: tuple[Element, ...] = ()) -> None:
+        self._elements = {id(element.value): element for element in elements}
+        self._tracked = {id(element.stored) for element in elements}
+
+    def apply(self, stored: Any, before: Any, after: Any, value: Any) -> Any:
+        value = unwrapped(value)
+        if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
+            return self._object(stored, before, after, value)
+        if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
+            return self._array(stored, before, after, value)
+        return stored if is_same(before, after) else after
+
+    def _object(self, stored: dict[str, Any], before: dict[str, Any], after: dict[str, Any], value: Any) -> Any:
+        found = members_in_json(value, after)
+        result = dict(stored)
+        for name in before | after:
+            member = found.get(name)
+            if member and name not in stored and must_be_stored(member, after[name]):
+                result[name] = after[name]
+                continue
+            child = member.value if member else None
+            source = self._elements.get(id(child)) or Element(child, stored.get(name, ABSENT), before.get(name, ABSENT))
+            result[name] = self.apply(source.stored, source.before, after.get(name, ABSENT), child)
+        return {name: one for name, one in result.items() if one is not ABSENT}
+
+    def _array(self, stored: list[Any], before: list[Any], after: list[Any], value: Any) -> Any:
+        if not any(id(one) in self._tracked for one in stored):
+            if is_same(before, after):
+                return stored
+            if not isinstance(value, SEQUENCES) or len(stored) != len(before):
+                check_nothing_is_lost(stored, before, after)
+                return after
+        values = value if isinstance(value, SEQUENCES) and len(value) == len(after) else [None] * len(after)
+        sources = [self._elements.get(id(one)) for one in values]
+        # An element that the program has copied is found by its JSON.
+        kept = {id(source.stored) for source in sources if source}
+        unclaimed: defaultdict[str, deque[Element]] = defaultdict(deque)
+        for element in map(Element, stored, stored, before):
+            if id(element.stored) not in kept:
+                unclaimed[dump(element.before)].append(element)
+        result = []
+        new = []
+        for one, plain, source in zip(values, after, sources, strict=True):
+            if not source and (equal := unclaimed.get(dump(plain))):
+                source = equal.popleft()
+            result.append(self.apply(source.stored, source.before, plain, one) if source else plain)
+            if not source:
+                new.append(plain)
+        gone = [element for equal in unclaimed.values() for element in equal]
+        check_nothing_is_lost([one.stored for one in gone], [one.before for one in gone], new)
+        return result
+
+
+def must_be_stored(member: Member, plain: Any) -> bool:
+    """Other defaults are not written, so that they do not conflict with the values of another writer."""
+    return member.is_explicit or is_generated(member, plain)
+
+
+def is_generated(member: Member, plain: Any) -> bool:
+    """Whether the next read could have another default, such as a new id or a later date."""
+    if isinstance(plain, dict):
+        found = members_in_json(unwrapped(member.value), plain)
+        return any(is_generated(one, plain[name]) for name, one in found.items())
+    return member.has_factory and plain != []
+
+
+def check_nothing_is_lost(stored: list[Any], before: list[Any], new: list[Any]) -> None:
+    """A new element may be a changed copy of one that is gone, or may be unrelated. A guess could corrupt it."""
+    if not any(isinstance(one, dict | list) for one in new):
+        return
+    if unknown := set(member_paths(stored)) - set(member_paths(before)):
+        message = (
+            f"nothing was written, because the edit replaces array elements whose members {sorted(unknown)} the model"
+            " does not have; change the elements in place, or remove and add them in separate edits"
+        )
+        raise InvalidValue(message, "invalid-value")
+
+
+def member_paths(plain: Any, path: str = "") -> Iterator[str]:
+    if isinstance(plain, dict):
+        for name, one in plain.items():
+            yield f"{path}/{name}"
+            yield from member_paths(one, f"{path}/{name}")
+    elif isinstance(plain, list):
+        for one in plain:
+            yield from member_paths(one, path)

@@ -1,0 +1,6 @@
+"""The HTTP connections of the two forms. Neither follows a redirect, or repeats a write by itself."""
+
+# Nodes close a connection that is idle for 30 s.
+IDLE_SECONDS = 20.0
+# A node sends an event at least every 10 s.
+STREAM_SILENCE_SECONDS = 30.0
