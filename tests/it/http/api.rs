@@ -124,7 +124,7 @@ impl Api {
 
     fn curl(&self, path: &str) -> Command {
         let mut curl = programs::curl();
-        curl.args(["--globoff", "--no-buffer", "-H", "Expect:"]).args(&self.curl_options);
+        curl.args(["--http1.1", "--globoff", "--no-buffer", "-H", "Expect:"]).args(&self.curl_options);
         curl.args(self.headers().into_iter().flat_map(|header| ["-H", header]));
         curl.arg(format!("{}{path}", self.url));
         curl
