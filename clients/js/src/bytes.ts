@@ -12,6 +12,21 @@ export function toBytes(data: Data): Uint8Array {
     return new TextEncoder().encode(data);
 }
 
+/** The size of a text in UTF-8. That of a short text is an estimate. */
+export function byteLength(text: string): number {
+    return text.length < 1_000 ? text.length : new TextEncoder().encode(text).length;
+}
+
+/** A text that is equal for equal keys, whether they are strings or bytes. */
+export function identity({ key, key_base64: base64 = '' }: KeyText): string {
+    if (key !== undefined) return `text ${key}`;
+    try {
+        return `text ${new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(fromBase64(base64))}`;
+    } catch {
+        return `bytes ${base64}`;
+    }
+}
+
 export function toBase64(data: Data): string {
     return btoa(Array.from(toBytes(data), (byte) => String.fromCharCode(byte)).join(''));
 }

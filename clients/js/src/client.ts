@@ -1,11 +1,14 @@
-import { fetchTrusting } from '#runtime';
+import { defaultHttp, FETCH_CACHE } from '#runtime';
 import { Batch, type BatchOptions } from './batch.js';
 import { query, segment } from './bytes.js';
 import { bytes, type Codec, text } from './codecs.js';
+import { Credentials, headerValue, type Token } from './credentials.js';
 import { Documents } from './documents.js';
+import { fetching } from './http.js';
 import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
 import { Nodes } from './nodes.js';
+import { Queue } from './queue.js';
 import { Session } from './session.js';
 import { Transaction } from './transaction.js';
 import { type CallOptions, type Request, Transport } from './transport.js';
@@ -13,8 +16,8 @@ import type { Keyspace } from './wire.js';
 import { commit, hasCode, untilCertified, writeOnce } from './writes.js';
 
 export interface ConnectOptions extends CallOptions {
-    /** A user's token. */
-    token?: string;
+    /** A user's token, or a function that returns it. The function is called again after a 401. */
+    token?: Token;
     /** The certificates of a private CA as PEM text, which replace the default ones. Only in Node.js. */
     ca?: string;
     /** Default: the placement of the token. */
@@ -39,12 +42,12 @@ export function connect(urls: string | readonly string[], options: ConnectOption
     if (ca !== undefined && ownFetch) throw new TypeError('give either `ca` or `fetch`');
     if (ca !== undefined && !String(ca).includes('-----BEGIN')) throw new TypeError('`ca` is PEM text, not a path');
     const headers: Record<string, string> = {};
-    if (token !== undefined) headers.Authorization = `Bearer ${headerValue('token', token)}`;
     if (placement !== undefined) headers['Polyarch-Placement'] = headerValue('placement', placement);
     const nodes = new Nodes(typeof urls === 'string' ? [urls] : urls);
     const session = new Session();
     if (sessionToken !== undefined) session.join(sessionToken);
-    const connection = { nodes, headers, fetch: ca === undefined ? (ownFetch ?? fetch) : fetchTrusting(ca) };
+    const http = ownFetch ? fetching(ownFetch, FETCH_CACHE) : defaultHttp(ca);
+    const connection = { nodes, http, credentials: new Credentials(token), headers, queue: new Queue() };
     return new Client(new Transport(connection, session, callOptions));
 }
 
@@ -100,6 +103,11 @@ export class Client {
         return this.#transport.session.token;
     }
 
+    /** Forgets the session's writes, so that this client and its handles accept a node that is missing some. */
+    resetSession(): void {
+        this.#transport.session.reset();
+    }
+
     /** A client that has seen no writes, and so accepts a node that is missing some. Its reads can be older. */
     newSession(): Client {
         return new Client(new Transport(this.#transport.connection, new Session(), this.#transport.options));
@@ -153,9 +161,4 @@ export class Client {
     #administer(method: Request['method'], path: string, body?: JsonObject): Promise<void> {
         return writeOnce(this.#transport, { method, path, body: body && stringify(body) });
     }
-}
-
-function headerValue(option: string, value: string): string {
-    if (!/^[!-~]+$/.test(value.trim())) throw new TypeError(`\`${option}\` must be one word of ASCII characters`);
-    return value.trim();
 }

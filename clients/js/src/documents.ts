@@ -3,12 +3,14 @@
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
 import { difference, overlaps } from './difference.js';
-import { InvalidValueError, NoEffectError, OpenConflictError } from './errors.js';
-import { nameOf, Register, type WriteOptions } from './handle.js';
-import { type Json, type JsonObject, parse, stringify } from './json.js';
+import { NoEffectError, OpenConflictError, WrongKind } from './errors.js';
+import { type Hold, nameOf, Register, type WriteOptions } from './handle.js';
+import { isObject, type Json, type JsonObject, parse, stringify } from './json.js';
 import type { Transport } from './transport.js';
-import type { CandidateObject, EditInput, FieldInput, ListedKey } from './wire.js';
-import { hasCode, untilCertified, writeOnce } from './writes.js';
+import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey } from './wire.js';
+import { claimOf, hasCode, inOrder, writeOnce } from './writes.js';
+
+const DUMP_VERSION = 1;
 
 /** The result of a resolver that removes the field. */
 export const REMOVE: unique symbol = Symbol('REMOVE');
@@ -54,7 +56,7 @@ export class Document<T> {
 
     /** @internal */
     constructor(keyspace: string, item: ListedKey) {
-        if (!item.conflicts) throw new InvalidValueError(`keyspace ${JSON.stringify(keyspace)} has no documents`);
+        if (!item.conflicts) throw new WrongKind(`keyspace ${JSON.stringify(keyspace)} has no documents`);
         const conflicts = Object.entries(item.conflicts).map(([path, all]) => [path, all.map(candidateOf)]);
         this.key = keyOf(item);
         this.keyspace = keyspace;
@@ -63,6 +65,13 @@ export class Document<T> {
         this.exists = this.text !== undefined;
         this.value = this.text === undefined ? undefined : (parse(this.text) as T);
         this.conflicts = Object.fromEntries(conflicts);
+    }
+
+    /** This read and its present `value` as JSON text, for `Documents.restore`. */
+    dump(): string {
+        const { keyspace, context, text, value, conflicts, isSaved } = this;
+        const key = keyText(this.key);
+        return stringify({ version: DUMP_VERSION, keyspace, key, context, text, value, conflicts, isSaved });
     }
 }
 
@@ -77,38 +86,43 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * receives have no prototype. In a certified keyspace, it can run several times.
      */
     edit(key: Data, change: (draft: T) => unknown, options: EditOptions<T> = {}): Promise<void> {
-        return untilCertified(this.transport, async () => {
-            const document = await this.#getResolved(key, options.resolve);
-            const draft = parse(document.text ?? stringify(options.default ?? {}), true) as T;
-            await change(draft);
-            if (document.exists || stringify(draft) !== '{}') await this.save(document, draft, options);
+        return this.holding(key, async (hold) => {
+            const document = await this.#getResolved(hold.key, options.resolve);
+            const initial = document.text ?? stringify(options.default ?? {});
+            const draft = parse(initial, true) as T;
+            await hold.callBack(() => change(draft));
+            const staysAbsent = !document.exists && initial === '{}' && stringify(draft) === '{}';
+            if (!staysAbsent) await this.#save(hold.write, document, draft, options);
         });
     }
 
     /** Like `edit`, with a function that returns the new document. An absent key is `undefined`. */
     update(key: Data, change: (current: T | undefined) => T | Promise<T>, options: UpdateOptions = {}): Promise<T> {
-        return untilCertified(this.transport, async () => {
-            const document = await this.#getResolved(key, options.resolve);
-            const value = await change(document.value);
-            await this.save(document, value, options);
+        return this.holding(key, async (hold) => {
+            const document = await this.#getResolved(hold.key, options.resolve);
+            const value = await hold.callBack(() => change(document.value));
+            await this.#save(hold.write, document, value, options);
             return value;
         });
     }
 
     /** Writes the fields in which `value` differs from an earlier read. Each read can be saved once. */
     async save(document: Document<T>, value = document.value, options?: WriteOptions): Promise<void> {
-        const edit = this.saving(document, value, options);
-        try {
-            if (edit) await this.write(edit);
-        } catch (error) {
-            if (error instanceof NoEffectError) document.isSaved = false;
-            throw error;
-        }
+        await this.#save((edit) => this.write(edit), document, value, options);
+    }
+
+    /** The document whose `dump` returned this text, which can be saved as if it had been kept in memory. */
+    restore(dump: string): Document<T> {
+        const stored = parseDump(dump);
+        const siblings = stored.text === undefined ? [] : [{ value: stored.text, gtid: '', hlc: '', server_id: 0 }];
+        const item = { ...stored.key, context: stored.context, siblings, conflicts: {} };
+        const { value, conflicts, isSaved } = stored;
+        return this.own(Object.assign(new Document<T>(stored.keyspace, item), { value, conflicts, isSaved }));
     }
 
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
     async patch(key: Data, patch: JsonObject, { ttl }: WriteOptions = {}): Promise<void> {
-        await this.write({ ...this.place(key), patch, ttl });
+        await this.write({ ...this.place(key), patch: parse(stringify(patch)), ttl });
     }
 
     /**
@@ -116,8 +130,11 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * that was written since then is kept.
      */
     async resolve(target: Data | Document<T>, resolvers: Resolvers): Promise<void> {
-        if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
-        else await this.#getResolved(target, resolvers);
+        const place = this.place(target instanceof Document ? target.key : target);
+        await inOrder(this.transport, [claimOf(place)], async () => {
+            if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
+            else await this.#getResolved(keyOf(place), resolvers);
+        });
     }
 
     /** @internal */
@@ -145,6 +162,16 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     own(document: Document<T>): Document<T> {
         if (document.keyspace !== this.keyspace) throw new TypeError('the document was not read from this keyspace');
         return document;
+    }
+
+    async #save(write: Hold['write'], document: Document<T>, value = document.value, options?: WriteOptions) {
+        const edit = this.saving(document, value, options);
+        try {
+            if (edit) await write(edit);
+        } catch (error) {
+            if (error instanceof NoEffectError) document.isSaved = false;
+            throw error;
+        }
     }
 
     async #getResolved(key: Data, resolvers: Resolvers = {}): Promise<Document<T>> {
@@ -175,6 +202,23 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         await writeOnce(this.transport, { method: 'POST', path: `/v1/conflicts/${id}/resolve`, body });
         return true;
     }
+}
+
+interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'value' | 'conflicts' | 'isSaved'> {
+    key: KeyText;
+}
+
+function parseDump(dump: string): Dump {
+    const invalid = (cause?: unknown) => new TypeError('expected the text of `Document.dump`', { cause });
+    let stored: unknown;
+    try {
+        stored = parse(dump);
+    } catch (cause) {
+        throw invalid(cause);
+    }
+    if (!isObject(stored) || stored.version !== DUMP_VERSION) throw invalid();
+    if (!isObject(stored.key) || !isObject(stored.conflicts)) throw invalid();
+    return stored as unknown as Dump;
 }
 
 function candidateOf({ value, server_id, gtid, hlc }: CandidateObject): Candidate {

@@ -1,3 +1,4 @@
+import type { Data } from './bytes.js';
 import type { ProblemObject } from './wire.js';
 
 /** The base class of the client's errors. An invalid argument is a `TypeError` instead, and writes nothing. */
@@ -43,7 +44,7 @@ export class UnavailableError extends NoEffectError {
     }
 }
 
-/** The reachable nodes are missing writes of the session. `Client.newSession` continues without them. */
+/** The reachable nodes are missing writes of the session. `Client.resetSession` continues without them. */
 export class SessionBehindError extends UnavailableError {
     override name = 'SessionBehindError';
 }
@@ -64,7 +65,12 @@ export class OpenConflictError extends NoEffectError {
 /** A stored value does not match the handle's type. */
 export class InvalidValueError extends NoEffectError {
     override name = 'InvalidValueError';
+    /** The values of the key as they are stored. */
+    stored: Data[] = [];
 }
+
+/** The handle is for another kind of keyspace, so it can read no key. */
+export class WrongKind extends InvalidValueError {}
 
 /** The write stands, but has fewer copies so far than its write concern asks for. Do not repeat it. */
 export class UnreplicatedError extends PolyarchError {
@@ -93,6 +99,24 @@ export class OutcomeUnknownError extends PolyarchError {
     }
 }
 
+/** `putMany` has stopped after a part of its keys. `cause` is the error of the last batch. */
+export class PartialWriteError extends PolyarchError {
+    override name = 'PartialWriteError';
+
+    /**
+     * @param written The keys that were written, in order.
+     * @param uncertain The keys of a batch whose outcome is unknown. All other keys are unchanged.
+     */
+    constructor(
+        readonly written: Data[],
+        readonly uncertain: Data[],
+        cause: Error,
+    ) {
+        const doubt = uncertain.length > 0 ? `, and ${uncertain.length} more may have been` : '';
+        super(`${written.length} keys were written${doubt}. Cause: ${cause.message}`, { cause });
+    }
+}
+
 /** Whether another node may serve the request. A node that does not hold a placement cannot verify its tokens. */
 export function isMisdirected(error: unknown): boolean {
     return error instanceof RejectedError && (error.status === 401 || error.status === 421);
@@ -102,8 +126,13 @@ export function isMisdirected(error: unknown): boolean {
 export function errorOf(problem: ProblemObject): PolyarchError {
     const { code, status, detail } = problem;
     if (code === 'unreplicated') return new UnreplicatedError(detail);
-    if (code === 'behind') return new SessionBehindError(code, `${detail}. \`newSession()\` continues without them`);
+    if (code === 'behind') return new SessionBehindError(code, `${detail}. \`resetSession()\` continues without them`);
     if (status === 412) return new ConditionFailedError(problem);
     if (status < 400 || status >= 500) return new UnavailableError(code, detail);
     return new RejectedError(problem);
+}
+
+/** A program's function can throw any value. */
+export function errorFrom(thrown: unknown): Error {
+    return thrown instanceof Error ? thrown : new Error(String(thrown), { cause: thrown });
 }

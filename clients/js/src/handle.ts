@@ -1,13 +1,15 @@
 // What the handles of all kinds of keyspace have in common.
 
-import { type Data, keyOf, keyText, query, segment, valueOf, valueText } from './bytes.js';
+import { readMany, readRecords, writeMany } from './bulk.js';
+import { type Data, identity, keyOf, keyText, query, segment, valueOf, valueText } from './bytes.js';
 import type { Codec } from './codecs.js';
-import { InvalidValueError } from './errors.js';
-import { stringify } from './json.js';
-import { live, type StreamOptions, watch, type WatchEvent, type WatchOptions } from './streams.js';
+import type { View } from './copy.js';
+import { errorFrom, InvalidValueError, WrongKind } from './errors.js';
+import { live, type LiveOptions } from './live.js';
 import type { Transport } from './transport.js';
+import { watch, type WatchEvent, type WatchOptions } from './watch.js';
 import type { EditInput, KeyPage, ListedKey, Record } from './wire.js';
-import { commit } from './writes.js';
+import { claimOf, commit, commitNow, inOrder, untilCertified } from './writes.js';
 
 const PAGE_KEYS = 500;
 
@@ -17,11 +19,23 @@ export interface ScanOptions {
     start?: Data;
     /** The scan ends before this key. */
     end?: Data;
+    /** The scan ends after this many keys. */
+    limit?: number;
+    /** Yields the same range in descending order. It needs nodes of release 0.6. */
+    reverse?: boolean;
 }
 
 export interface WriteOptions {
     /** Seconds until the key expires. */
     ttl?: number;
+}
+
+/** What a read and its write can do while they hold their key. */
+export interface Hold {
+    key: Data;
+    /** Runs a function of the program. */
+    callBack<T>(body: () => T | Promise<T>): Promise<T>;
+    write(edit: EditInput): Promise<void>;
 }
 
 /** A keyspace whose reads return `R`. */
@@ -32,7 +46,22 @@ export abstract class Handle<R> {
     ) {}
 
     async get(key: Data): Promise<R> {
-        return this.decode(await this.read(key));
+        return this.decode(await this.readWhole(key));
+    }
+
+    /** Reads any number of keys, and returns those that exist, in the given order. It is not a snapshot. */
+    async getMany(keys: Iterable<Data>): Promise<Map<Data, R>> {
+        if (typeof keys === 'string') throw new TypeError('expected several keys, found one string');
+        const places = [...keys].map((key): [Data, EditInput] => [key, this.place(key)]);
+        const distinct = new Map(places.map(([, place]) => [identity(place), place]));
+        const items = await readMany(this.transport, [...distinct.values()], (place) => this.readWhole(keyOf(place)));
+        const found = new Map(items.filter((item) => item.siblings?.length).map((item) => [identity(item), item]));
+        const values = new Map<Data, R>();
+        for (const [key, place] of places) {
+            const item = found.get(identity(place));
+            if (item) values.set(key, this.decode(item));
+        }
+        return values;
     }
 
     /** Deletes all values of the key that the node has. */
@@ -40,31 +69,33 @@ export abstract class Handle<R> {
         await this.write({ ...this.place(key), delete: true });
     }
 
-    /** Yields keys in order with their values, and fetches pages as needed. It is not a snapshot. */
-    async *scan({ prefix, start, end }: ScanOptions = {}): AsyncGenerator<[Data, R]> {
-        const route = `/v1/keyspaces/${segment(this.keyspace)}/keys`;
-        const stale = this.transport.options.stale ? 'true' : undefined;
-        let after: string | undefined;
-        let held: ListedKey | undefined;
-        do {
-            const path = route + query({ prefix, start, end, after, stale, values: 'true', limit: String(PAGE_KEYS) });
-            const page = await this.transport.read<KeyPage>({ method: 'GET', path });
-            for (const item of page.items) {
-                // The elements of a set can continue on the next page.
-                if (held && held.key === item.key && held.key_base64 === item.key_base64) {
-                    held.siblings?.push(...(item.siblings ?? []));
-                    continue;
-                }
-                if (held) yield [keyOf(held), this.decode(held)];
-                held = item;
+    /**
+     * Yields keys in order with their values, and fetches pages as needed. It is not a snapshot. If it cannot read some
+     * values, it yields all others, and then throws the first error.
+     */
+    async *scan(options: ScanOptions = {}): AsyncGenerator<[Data, R]> {
+        let failure: unknown;
+        for await (const item of this.list(options, true)) {
+            let value: R;
+            try {
+                value = this.decode(item);
+            } catch (error) {
+                if (error instanceof WrongKind) throw error;
+                failure ??= error;
+                continue;
             }
-            after = page.next ?? undefined;
-        } while (after !== undefined);
-        if (held) yield [keyOf(held), this.decode(held)];
+            yield [keyOf(item), value];
+        }
+        if (failure) throw failure;
     }
 
-    /** Yields a map of all matching keys, in no order, and a new one after each change. It can skip versions. */
-    live(options: StreamOptions = {}): AsyncGenerator<Map<Data, R>> {
+    /** Like `scan`, without the values. */
+    async *keys(options: ScanOptions = {}): AsyncGenerator<Data> {
+        for await (const item of this.list(options, false)) yield keyOf(item);
+    }
+
+    /** Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions. */
+    live(options: LiveOptions = {}): AsyncGenerator<View<R>> {
         return live(this.transport, this.keyspace, options, (item) => this.decode(item));
     }
 
@@ -76,14 +107,17 @@ export abstract class Handle<R> {
     /** @internal */
     abstract decode(item: ListedKey): R;
 
+    /** @internal */
+    async read(key: Data): Promise<Record> {
+        return (await readRecords(this.transport, [this.place(key)]))![0];
+    }
+
     /**
-     * Sends the key in the body, because a URL cannot have `.` or `..` as a segment.
+     * Reads a key, in several requests if its kind allows that and it is too large for one.
      * @internal
      */
-    async read(key: Data): Promise<Record> {
-        const body = stringify({ keys: [this.place(key)], stale: this.transport.options.stale });
-        const { items } = await this.transport.read<{ items: Record[] }>({ method: 'POST', path: '/v1/read', body });
-        return items[0];
+    readWhole(key: Data): Promise<ListedKey> {
+        return this.read(key);
     }
 
     /** @internal */
@@ -104,6 +138,61 @@ export abstract class Handle<R> {
     protected write(edit: EditInput): Promise<void> {
         return commit(this.transport, { edits: [edit] });
     }
+
+    /**
+     * Runs a read and its write between the session's other writes of the key, and again if a certified key changed.
+     * @internal
+     */
+    protected async holding<T>(key: Data, body: (hold: Hold) => Promise<T>): Promise<T> {
+        const { transport } = this;
+        const place = this.place(key);
+        const claim = claimOf(place);
+        return inOrder(transport, [claim], (ticket) => {
+            const hold: Hold = {
+                // The caller can reuse its bytes while this call waits.
+                key: keyOf(place),
+                callBack: (callback) => transport.session.order.callBack(ticket, claim.id, callback),
+                write: (edit) => commitNow(transport, { edits: [edit] }),
+            };
+            return untilCertified(transport, () => body(hold));
+        });
+    }
+
+    /**
+     * Yields complete items, and fetches pages as needed.
+     * @internal
+     */
+    protected async *list(options: ScanOptions, hasValues: boolean): AsyncGenerator<ListedKey> {
+        const { prefix, start, end, limit = Infinity } = options;
+        if (limit !== Infinity && !(Number.isInteger(limit) && limit >= 0)) {
+            throw new TypeError(`\`limit\` must be a whole number that is not negative; found ${String(limit)}`);
+        }
+        const route = `/v1/keyspaces/${segment(this.keyspace)}/keys`;
+        const [stale, reverse, values] = [this.transport.options.stale, options.reverse, hasValues].map(flag);
+        let left = limit;
+        // The key after the last one shows that a set is complete.
+        let pageKeys = Math.min(limit + 1, PAGE_KEYS);
+        let after: string | undefined;
+        let held: ListedKey | undefined;
+        while (left > 0) {
+            const path = route + query({ prefix, start, end, after, stale, reverse, values, limit: String(pageKeys) });
+            const page = await this.transport.read<KeyPage>({ method: 'GET', path });
+            for (const item of page.items) {
+                // The elements of a set can continue on the next page.
+                if (held && held.key === item.key && held.key_base64 === item.key_base64) {
+                    held.siblings?.push(...(item.siblings ?? []));
+                    continue;
+                }
+                if (held) yield held;
+                if (held && --left === 0) return;
+                held = item;
+            }
+            if (!page.next) break;
+            after = page.next;
+            pageKeys = PAGE_KEYS;
+        }
+        if (held) yield held;
+    }
 }
 
 /** A keyspace whose keys have a value of type `T` that can be replaced, and a lifetime. */
@@ -120,6 +209,18 @@ export abstract class Register<T, R> extends Handle<R> {
     /** Replaces all values of the key that the node has, including those of conflicts. */
     async put(key: Data, value: T, options?: WriteOptions): Promise<void> {
         await this.write(this.putting(key, value, options));
+    }
+
+    /**
+     * Puts any number of keys, in as many batches as the node's limits need. It is not atomic: if it fails after some
+     * keys, it throws `PartialWriteError`. Of repeated keys, the last value is written.
+     */
+    async putMany(entries: Iterable<readonly [Data, T]>, options?: WriteOptions): Promise<void> {
+        const puts = [...entries].map((entry) => {
+            if (!Array.isArray(entry)) throw new TypeError('expected pairs of a key and a value, such as a `Map`');
+            return { key: entry[0] as Data, edit: this.putting(entry[0], entry[1], options) };
+        });
+        await writeMany(this.transport, [...new Map(puts.map((put) => [identity(put.edit), put])).values()]);
     }
 
     /** Lets the key expire after this many seconds. */
@@ -149,12 +250,16 @@ export function decodeAll<T>(codec: Pick<Codec<T>, 'decode'>, item: ListedKey): 
     try {
         return (item.siblings ?? []).map((sibling) => codec.decode(valueOf(sibling)));
     } catch (cause) {
-        const message = `the value of ${nameOf(item)} does not match the handle: ${(cause as Error).message}`;
-        throw new InvalidValueError(message, { cause });
+        const message = `the value of ${nameOf(item)} does not match the handle: ${errorFrom(cause).message}`;
+        throw Object.assign(new InvalidValueError(message, { cause }), { stored: item.siblings?.map(valueOf) });
     }
 }
 
 /** A key in a message. */
 export function nameOf(item: Pick<ListedKey, 'key' | 'key_base64'>): string {
     return JSON.stringify(item.key ?? item.key_base64);
+}
+
+function flag(isSet: boolean | undefined): string | undefined {
+    return isSet ? 'true' : undefined;
 }

@@ -2,6 +2,8 @@ export { Batch, type BatchOptions } from './batch.js';
 export type { Data } from './bytes.js';
 export { Client, connect, type ConnectOptions, type KeyspaceKind, type KeyspaceOptions } from './client.js';
 export { bytes, type Codec, json, text } from './codecs.js';
+export type { StoredView, View } from './copy.js';
+export type { Token } from './credentials.js';
 export { Document, Documents, REMOVE } from './documents.js';
 export type { Candidate, EditOptions, Resolvers, UpdateOptions } from './documents.js';
 export {
@@ -10,6 +12,7 @@ export {
     NoEffectError,
     OpenConflictError,
     OutcomeUnknownError,
+    PartialWriteError,
     PolyarchError,
     RejectedError,
     SessionBehindError,
@@ -19,6 +22,8 @@ export {
 export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
 export type { Json, JsonObject } from './json.js';
 export { Counters, Sets, Siblings, Values } from './kinds.js';
-export type { Change, StreamOptions, WatchEvent, WatchOptions } from './streams.js';
+export type { LiveOptions } from './live.js';
+export type { StreamOptions } from './streams.js';
 export { Transaction } from './transaction.js';
 export type { CallOptions } from './transport.js';
+export type { Change, WatchEvent, WatchOptions } from './watch.js';

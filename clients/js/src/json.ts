@@ -35,8 +35,14 @@ export function stringify(value: unknown, path = '', depth = 0): string {
         // Without an exponent, a large double would be read back as a `bigint`.
         return Math.abs(value) > Number.MAX_SAFE_INTEGER ? value.toExponential() : String(value);
     }
-    if (value instanceof Date) return JSON.stringify(value.toISOString());
+    if (value instanceof Date) {
+        if (Number.isNaN(value.getTime())) throw new TypeError(`${JSON.stringify(path)} is an invalid date`);
+        return JSON.stringify(value.toISOString());
+    }
     if (Array.isArray(value)) {
+        if (Object.keys(value).length > value.length) {
+            throw new TypeError(`${JSON.stringify(path)} is an array with named members, which JSON cannot store`);
+        }
         return `[${Array.from(value, (item, index) => stringify(item, `${path}/${index}`, depth + 1)).join(',')}]`;
     }
     if (!isObject(value)) {
@@ -50,11 +56,12 @@ export function stringify(value: unknown, path = '', depth = 0): string {
     return `{${texts.join(',')}}`;
 }
 
-/** Whether a value is a plain object, of this or another realm. */
+/** Whether a value is a plain object, of this or another realm, that inherits no data. */
 export function isObject(value: unknown): value is JsonObject {
     if (typeof value !== 'object' || value === null) return false;
     const prototype = Object.getPrototypeOf(value);
-    return prototype === null || Object.getPrototypeOf(prototype) === null;
+    if (prototype === null || prototype === Object.prototype) return true;
+    return Object.getPrototypeOf(prototype) === null && Object.keys(prototype).length === 0;
 }
 
 /** The JSON Pointer of a member. */

@@ -6,7 +6,7 @@ import { OpenConflictError } from './errors.js';
 import { decodeAll, Handle, nameOf, Register, type WriteOptions } from './handle.js';
 import type { Transport } from './transport.js';
 import type { EditInput, ListedKey } from './wire.js';
-import { hasCode, untilCertified } from './writes.js';
+import { hasCode } from './writes.js';
 
 /** An `lww` keyspace: of concurrent values, the latest wins. An absent key is `undefined`. */
 export class Values<T> extends Register<T, T | undefined> {
@@ -23,10 +23,11 @@ export class Values<T> extends Register<T, T | undefined> {
 export class Siblings<T> extends Register<T, T[]> {
     /** Replaces the siblings that `merge` received with its result, and keeps those that were written since. */
     update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
-        return untilCertified(this.transport, async () => {
-            const record = await this.read(key);
-            const value = await merge(this.decode(record));
-            await this.write({ ...this.putting(key, value, options), context: record.context ?? undefined });
+        return this.holding(key, async (hold) => {
+            const record = await this.read(hold.key);
+            const siblings = this.decode(record);
+            const value = await hold.callBack(() => merge(siblings));
+            await hold.write({ ...this.putting(hold.key, value, options), context: record.context ?? undefined });
             return value;
         });
     }
@@ -47,15 +48,8 @@ export class Sets<T> extends Handle<Set<T>> {
     }
 
     /** Reads a set of any size. One read is atomic, so only a set that is too large for it is read in pages. */
-    override async get(key: Data): Promise<Set<T>> {
-        try {
-            return await super.get(key);
-        } catch (error) {
-            if (!hasCode(error, ['document'])) throw error;
-        }
-        const end = Uint8Array.from([...toBytes(key), 0]);
-        for await (const [, elements] of this.scan({ prefix: key, end })) return elements;
-        return new Set();
+    override get(key: Data): Promise<Set<T>> {
+        return super.get(key);
     }
 
     async add(key: Data, ...elements: T[]): Promise<void> {
@@ -64,6 +58,18 @@ export class Sets<T> extends Handle<Set<T>> {
 
     async remove(key: Data, ...elements: T[]): Promise<void> {
         if (elements.length > 0) await this.write(this.changing(key, 'remove_base64', elements));
+    }
+
+    /** @internal */
+    override async readWhole(key: Data): Promise<ListedKey> {
+        try {
+            return await this.read(key);
+        } catch (error) {
+            if (!hasCode(error, ['document'])) throw error;
+        }
+        const end = Uint8Array.from([...toBytes(key), 0]);
+        for await (const item of this.list({ prefix: key, end }, true)) return item;
+        return this.place(key);
     }
 
     /** @internal */

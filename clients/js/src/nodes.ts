@@ -4,7 +4,9 @@ import { SessionBehindError, type UnavailableError } from './errors.js';
 
 const BACKOFF_MS_MIN = 25;
 const BACKOFF_MS_MAX = 1_000;
-const WAIT_MS_MAX = 60_000;
+const PROBE_INTERVAL_MS = 1_000;
+/** With more nodes than this, each still gets this share of the timeout. */
+const SHARES_MAX = 3;
 
 export interface Node {
     url: string;
@@ -13,50 +15,91 @@ export interface Node {
     respondedMs: number;
     /** How far the node's clock is ahead of this machine's, to the second. */
     clockAheadMs: number;
+    /** Whether the last attempt failed. Calls then try the other nodes first. */
+    isDown: boolean;
+    probeDueMs: number;
+    isProbed: boolean;
 }
 
 /** One attempt of a call. */
 export interface Turn {
     node: Node;
-    /** How long the node may wait for the session's writes and for other members. */
-    waitMs: number;
+    /** The node's share of the timeout. */
+    shareMs: number;
+    /** What all attempts of the call have in common. */
+    call: { deadlineMs: number; hasRenewedToken: boolean };
 }
 
 export class Nodes {
     readonly #all: Node[];
-    #current = 0;
 
     constructor(urls: readonly string[]) {
         if (urls.length === 0) throw new TypeError('give the URL of at least one node');
-        this.#all = urls.map((url) => ({ url: checked(url), respondedMs: -Infinity, clockAheadMs: 0 }));
+        const state = { respondedMs: -Infinity, clockAheadMs: 0, isDown: false, probeDueMs: 0, isProbed: false };
+        this.#all = urls.map((url) => ({ url: checked(url), ...state }));
     }
 
-    /** Yields each node in turn until the timeout, and at least once. The next call begins where this one stopped. */
-    async *turns(timeoutMs: number): AsyncGenerator<Turn> {
-        const deadlineMs = performance.now() + timeoutMs;
-        const waitMs = Math.ceil(Math.min(timeoutMs / this.#all.length, WAIT_MS_MAX));
-        const first = this.#current;
-        for (let round = 0; ; round++) {
-            for (let step = 0; step < this.#all.length; step++) {
-                const index = (first + step) % this.#all.length;
-                if (round + step > 0) this.#current = index;
-                yield { node: this.#all[index], waitMs };
-                const hasTriedAll = round > 0 || step === this.#all.length - 1;
-                if (hasTriedAll && performance.now() >= deadlineMs) return;
+    /** Yields each node in turn until the timeout, and at least once: first those that are up, in the listed order. */
+    async *turns(timeoutMs: number, signal?: AbortSignal): AsyncGenerator<Turn> {
+        const call = { deadlineMs: performance.now() + timeoutMs, hasRenewedToken: false };
+        const shareMs = timeoutMs / Math.min(this.#all.length, SHARES_MAX);
+        for (let round = 0; !signal?.aborted; round++) {
+            const ordered = [...this.#all].sort((one, other) => Number(one.isDown) - Number(other.isDown));
+            for (const node of ordered) {
+                yield { node, shareMs, call };
+                const hasTriedAll = round > 0 || node === ordered.at(-1);
+                if (hasTriedAll && performance.now() >= call.deadlineMs) return;
             }
-            await backoff(round);
+            await backoff(round, signal);
         }
     }
 
     get count(): number {
         return this.#all.length;
     }
+
+    /** The position of the first node that is up, or 0. */
+    get preferred(): number {
+        return Math.max(0, this.#all.findIndex((node) => !node.isDown));
+    }
+
+    /** Starts the probes that are due, of the nodes before the preferred one. `probe` rejects if the node is down. */
+    probe(probe: (node: Node) => Promise<unknown>): Promise<void>[] {
+        const isDue = (node: Node) => !node.isProbed && performance.now() >= node.probeDueMs;
+        const run = async (node: Node) => {
+            node.isProbed = true;
+            await probe(node).catch(() => markDown(node));
+            node.isProbed = false;
+        };
+        return this.#all.slice(0, this.preferred).filter(isDue).map(run);
+    }
+}
+
+/** Lets calls avoid a node until a probe succeeds, which is due after a second and `delayMs`. */
+export function markDown(node: Node, delayMs = 0): void {
+    node.isDown = true;
+    node.respondedMs = -Infinity;
+    node.probeDueMs = performance.now() + PROBE_INTERVAL_MS + delayMs;
 }
 
 /** Waits longer after each failure, and for a random time, so that clients do not retry in step. */
-export function backoff(failures: number): Promise<void> {
+export function backoff(failures: number, signal?: AbortSignal): Promise<void> {
     const limitMs = Math.min(BACKOFF_MS_MIN * 2 ** failures, BACKOFF_MS_MAX);
-    return new Promise((resolve) => setTimeout(resolve, limitMs * (0.5 + Math.random() / 2)));
+    return sleep(limitMs * (0.5 + Math.random() / 2), signal);
+}
+
+/** Resolves after a time, or when the signal is aborted. */
+export function sleep(delayMs: number, signal?: AbortSignal): Promise<void> {
+    if (signal?.aborted) return Promise.resolve();
+    return new Promise((resolve) => {
+        const wake = () => {
+            clearTimeout(timer);
+            signal?.removeEventListener('abort', wake);
+            resolve();
+        };
+        const timer = setTimeout(wake, delayMs);
+        signal?.addEventListener('abort', wake);
+    });
 }
 
 /** The error of two attempts that helps the caller more: a node's reason, and above all a blocked session. */

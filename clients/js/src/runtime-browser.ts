@@ -1,9 +1,52 @@
 // Replaces runtime-node.ts outside Node.js.
 
+import { fetching, type Http } from './http.js';
+
 /** A browser silently repeats a request whose kept-alive connection closes without a response. */
 export const REPEATS_REQUESTS = true;
 
-/** Always throws, because a page cannot choose the certificates that it trusts. */
-export function fetchTrusting(): typeof fetch {
-    throw new TypeError('`ca` needs Node.js; add the CA to the certificates that the browser trusts');
+/** With `no-store`, a browser sends a CORS preflight for every request. A node's responses forbid caching anyway. */
+export const FETCH_CACHE = undefined;
+
+export function defaultHttp(ca?: string): Http {
+    if (ca !== undefined) {
+        throw new TypeError('`ca` needs Node.js; add the CA to the certificates that the browser trusts');
+    }
+    return fetching(fetch);
+}
+
+/** A value that the code which a function calls can read. A browser cannot carry it across an `await`. */
+export class Scope<T> {
+    current: T | undefined;
+
+    async run<R>(value: T, body: () => R | Promise<R>): Promise<R> {
+        const outer = this.current;
+        this.current = value;
+        try {
+            return body();
+        } finally {
+            this.current = outer;
+        }
+    }
+}
+
+export function afterInput(): Promise<void> {
+    return new Promise((resolve) => setTimeout(resolve));
+}
+
+/** A page in the back/forward cache keeps its requests open, and so uses up the browser's six connections. */
+export function observePage(whenHidden: boolean, signal: AbortSignal, report: (isAway: boolean) => void): void {
+    if (typeof document === 'undefined' || typeof addEventListener === 'undefined') return;
+    let isSuspended = false;
+    const update = () => report(isSuspended || (whenHidden && document.visibilityState === 'hidden'));
+    const setSuspended = (value: boolean) => () => {
+        isSuspended = value;
+        update();
+    };
+    addEventListener('pagehide', setSuspended(true), { signal });
+    addEventListener('pageshow', setSuspended(false), { signal });
+    document.addEventListener('freeze', setSuspended(true), { signal });
+    document.addEventListener('resume', setSuspended(false), { signal });
+    document.addEventListener('visibilitychange', update, { signal });
+    update();
 }

@@ -1,33 +1,56 @@
 // Session tokens. A request has room for one token, so those of concurrent responses must be merged.
 
 import { fromBase64, toBase64 } from './bytes.js';
+import { Order } from './order.js';
 
 /** The last sequence number that was seen of each origin. An origin is a server id times 2^32, plus an epoch. */
 type Seen = ReadonlyMap<bigint, bigint>;
 
 const TOKEN_VERSION = 1;
 
+/** A session's token at the start of a request. */
+export interface Carried {
+    token: string;
+    seen: Seen;
+    resets: number;
+}
+
 /** The writes that a client has made or read. A node responds only when it has all of them. */
 export class Session {
-    #seen: Seen = new Map();
+    readonly order = new Order();
+    #state: Carried = { token: encode(new Map()), seen: new Map(), resets: 0 };
+
+    get carried(): Carried {
+        return this.#state;
+    }
 
     get token(): string {
-        return encode(this.#seen);
+        return this.#state.token;
     }
 
     /** Adds the writes of another session's token. Throws a `TypeError` if the text is no token. */
     join(token: string): void {
-        this.#seen = merged(this.#seen, decode(token));
+        if (token !== this.token) this.#set(merged(this.#state.seen, decode(token)));
     }
 
     /**
-     * Records the response to a request that carried a token. The new token implies the carried one, so only what was
-     * added in the meantime is kept with it.
+     * Records the response to a request that carried a token. The token of a success implies the carried one, so only
+     * what was added in the meantime is kept with it. That of an error can name only a repeated write, which is older.
      */
-    advance(carried: string, token: string): void {
-        const implied = decode(carried);
-        const added = [...this.#seen].filter(([origin, sequence]) => sequence > (implied.get(origin) ?? 0n));
-        this.#seen = merged(new Map(added), decode(token));
+    advance(carried: Carried, token: string, isSuccess: boolean): void {
+        if (token === carried.token || carried.resets !== this.#state.resets) return;
+        if (!isSuccess) return this.join(token);
+        const added = [...this.#state.seen].filter(([origin, last]) => last > (carried.seen.get(origin) ?? 0n));
+        this.#set(merged(new Map(added), decode(token)));
+    }
+
+    /** Forgets all writes, and ignores the responses to the requests that are under way. */
+    reset(): void {
+        this.#set(new Map(), this.#state.resets + 1);
+    }
+
+    #set(seen: Seen, resets = this.#state.resets): void {
+        this.#state = { token: encode(seen), seen, resets };
     }
 }
 

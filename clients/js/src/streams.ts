@@ -1,16 +1,28 @@
-// Watches and live views, which resume on the next node.
+// The connections of a watch or a live view, which resume on the next node.
 
 import { createParser, type EventSourceMessage } from 'eventsource-parser';
-import { type Data, keyOf, query, toBase64, valueOf } from './bytes.js';
-import { errorOf, isMisdirected, type PolyarchError, SessionBehindError, UnavailableError } from './errors.js';
+import { observePage } from '#runtime';
+import { type Data, query } from './bytes.js';
+import {
+    errorFrom,
+    errorOf,
+    isMisdirected,
+    PolyarchError,
+    RejectedError,
+    SessionBehindError,
+    UnavailableError,
+} from './errors.js';
+import { chunksOf, isUntrusted, networkError, type Outgoing, replyOf, Watchdog } from './http.js';
 import { parse } from './json.js';
-import { clearer, type Node, type Turn } from './nodes.js';
-import type { Transport } from './transport.js';
-import type { ChangeObject, KeyText, ListedKey, ProblemObject, StateObject, WatchObject } from './wire.js';
+import { backoff, clearer, markDown, type Node, type Turn } from './nodes.js';
+import { isSuccess, type Transport } from './transport.js';
+import type { ProblemObject } from './wire.js';
 import { hasCode } from './writes.js';
 
 /** A node sends something every 10 s. */
-const IDLE_MS_MAX = 30_000;
+const IDLE_MS_MAX = 32_000;
+/** A connection that lasted this long is replaced without a growing delay. */
+const STABLE_MS = 1_000;
 
 export interface StreamOptions {
     /** Only keys that begin with this. */
@@ -19,139 +31,203 @@ export interface StreamOptions {
     signal?: AbortSignal;
     /** Receives each failure after which the stream tries again. */
     onRetry?: (error: PolyarchError) => void;
-}
-
-export interface WatchOptions extends StreamOptions {
-    /** The `cursor` of an earlier event. Default: the present. */
-    after?: string;
-}
-
-export interface WatchEvent {
-    /** `ready` is the first event. After `reset`, writes were missed: scan again. */
-    kind: 'ready' | 'write' | 'reset';
-    cursor: string;
-    gtid?: string;
-    changes: Change[];
-}
-
-export interface Change {
-    /** `put`, `delete`, `add`, `remove` or `count`. */
-    op: string;
-    key: Data;
-    /** The JSON Pointer of a document's field, or else empty. */
-    field: string;
-    /** A string if it is UTF-8. A field is JSON text. */
-    value?: Data;
-}
-
-/** What is requested, and the position from which the next connection resumes. */
-interface Subscription extends StreamOptions {
-    keyspace: string;
-    isState: boolean;
-    cursor?: string;
-}
-
-export async function* watch(
-    transport: Transport,
-    keyspace: string,
-    options: WatchOptions,
-): AsyncGenerator<WatchEvent> {
-    const subscription: Subscription = { ...options, keyspace, isState: false, cursor: options.after };
-    let start: 'ready' | 'reset' | undefined = 'ready';
-    for await (const { event, id, data } of follow(transport, subscription)) {
-        subscription.cursor = id ?? subscription.cursor;
-        if (event === 'gap') {
-            subscription.cursor = undefined;
-            start = 'reset';
-        } else if (event === 'ready' && id && start) {
-            yield { kind: start, cursor: id, changes: [] };
-            start = undefined;
-        } else if (event === undefined && data) {
-            const write = parse(data) as WatchObject;
-            transport.session.join(write.token);
-            yield { kind: 'write', cursor: write.cursor, gtid: write.gtid, changes: write.changes.map(changeOf) };
-        }
-    }
-}
-
-export async function* live<R>(
-    transport: Transport,
-    keyspace: string,
-    options: StreamOptions,
-    decode: (item: ListedKey) => R,
-): AsyncGenerator<Map<Data, R>> {
-    const subscription: Subscription = { ...options, keyspace, isState: true };
-    const copy = new Map<string, [Data, R]>();
-    const identity = (key: KeyText) => toBase64(keyOf(key));
-    for await (const { event, id, data } of follow(transport, subscription)) {
-        if (!data && !id) continue;
-        // Only a complete copy has a cursor. A connection that ends between two of them must begin with a listing.
-        subscription.cursor = event === 'reset' ? undefined : id;
-        if (event === 'reset') copy.clear();
-        if (event === undefined && data) {
-            const state = parse(data) as StateObject;
-            transport.session.join(state.token);
-            for (const item of state.items) copy.set(identity(item), [keyOf(item), decode(item)]);
-            for (const key of state.gone) copy.delete(identity(key));
-        }
-        if (data && subscription.cursor) yield new Map(copy.values());
-    }
+    /** In a browser, gives up the connection while the page is hidden, and resumes when it is shown. */
+    pauseWhenHidden?: boolean;
 }
 
 /** The events of one connection after another. The event `gap` means that no reachable node can resume the cursor. */
-async function* follow(transport: Transport, subscription: Subscription): AsyncGenerator<EventSourceMessage> {
-    const { nodes } = transport.connection;
-    let hasStarted = false;
-    for (;;) {
+export class Stream {
+    readonly #closing = new AbortController();
+    /** Ends the present connection, or the wait for one. */
+    #interruption = new AbortController();
+    #isAway = false;
+    #hasConnected = false;
+    /** Whether an outage no longer ends the stream. A watch from the present would silently miss the writes in it. */
+    #isPersistent: boolean;
+
+    /** @param cursor The position from which the next connection resumes. */
+    constructor(
+        private readonly transport: Transport,
+        private readonly keyspace: string,
+        private readonly options: StreamOptions,
+        private readonly isState: boolean,
+        public cursor: string | undefined,
+    ) {
+        this.#isPersistent = isState || cursor !== undefined;
+    }
+
+    get isClosed(): boolean {
+        return this.#closing.signal.aborted || this.options.signal?.aborted === true;
+    }
+
+    readonly close = (): void => {
+        this.#closing.abort();
+        this.#interruption.abort();
+    };
+
+    async *follow(): AsyncGenerator<EventSourceMessage> {
+        const { signal, pauseWhenHidden = false } = this.options;
+        signal?.addEventListener('abort', this.close);
+        observePage(pauseWhenHidden, this.#closing.signal, (isAway) => {
+            if (isAway !== this.#isAway) this.#interruption.abort();
+            this.#isAway = isAway;
+        });
+        try {
+            let briefConnections = 0;
+            while (!this.isClosed) {
+                this.#interruption = new AbortController();
+                const interrupted = this.#interruption.signal;
+                const startMs = performance.now();
+                if (this.#isAway) await new Promise((resolve) => interrupted.addEventListener('abort', resolve));
+                else yield* this.#tryNodes(interrupted);
+                briefConnections = performance.now() - startMs < STABLE_MS ? briefConnections + 1 : 0;
+                await backoff(briefConnections, interrupted);
+            }
+        } finally {
+            signal?.removeEventListener('abort', this.close);
+            this.close();
+        }
+    }
+
+    /** Tries the nodes until the timeout, and yields the events of the first connection that has any. */
+    async *#tryNodes(interrupted: AbortSignal): AsyncGenerator<EventSourceMessage> {
+        const { nodes, credentials } = this.transport.connection;
+        const rejecting = new Set<Node>();
         let failure: UnavailableError | undefined;
         let failuresSinceGap = 0;
-        let hasProgressed = false;
-        const rejecting = new Set<Node>();
-        for await (const turn of transport.turns()) {
+        for await (const turn of nodes.turns(this.transport.timeoutMs, interrupted)) {
+            let hasProgressed = false;
             try {
-                for await (const message of connect(transport, turn, subscription)) {
-                    if (subscription.signal?.aborted) return;
+                for await (const message of this.#connect(turn, interrupted)) {
                     hasProgressed = true;
-                    failuresSinceGap = 0;
-                    rejecting.clear();
+                    this.#hasConnected = true;
+                    this.#isPersistent = true;
                     yield message;
                 }
+                return;
             } catch (error) {
-                if (subscription.signal?.aborted) return;
+                if (interrupted.aborted) return;
+                if (this.isState && this.cursor !== undefined && hasStatus(error, 400)) {
+                    // The cursor of a stored view is damaged, and a listing replaces the view.
+                    this.cursor = undefined;
+                    return;
+                }
                 const isGap = hasCode(error, ['watch-gap']);
+                const isRenewable = hasProgressed && credentials.isRenewable && hasStatus(error, 401);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
-                else if (isMisdirected(error)) rejecting.add(turn.node);
-                else if (!isGap) throw error;
+                else if (isMisdirected(error) && !isRenewable) rejecting.add(turn.node);
+                else if (!isGap && !isRenewable) throw error;
                 if (rejecting.size === nodes.count) throw error;
-                subscription.onRetry?.(error as PolyarchError);
-                hasStarted ||= isGap;
+                this.options.onRetry?.(error as PolyarchError);
+                if (hasProgressed) return;
+                this.#isPersistent ||= isGap;
                 if (isGap || failuresSinceGap > 0) failuresSinceGap++;
             }
-            if (failuresSinceGap === nodes.count) yield { event: 'gap', data: '' };
+            if (failuresSinceGap === nodes.count) {
+                yield { event: 'gap', data: '' };
+                return;
+            }
         }
-        hasStarted ||= hasProgressed;
-        if (!hasProgressed && (!hasStarted || failure instanceof SessionBehindError)) throw failure;
+        const isMisconfigured = !this.#hasConnected && isUntrusted(failure);
+        const isFinal = !this.#isPersistent || isMisconfigured || failure instanceof SessionBehindError;
+        if (isFinal && !interrupted.aborted) throw failure;
+    }
+
+    /** Yields the events of one connection. It returns if it is interrupted, or a preferred node is up again. */
+    async *#connect(turn: Turn, interrupted: AbortSignal): AsyncGenerator<EventSourceMessage> {
+        const { nodes } = this.transport.connection;
+        const { node } = turn;
+        const controller = new AbortController();
+        const messages: EventSourceMessage[] = [];
+        const parser = createParser({ onEvent: (one) => messages.push({ ...one, data: one.data.trim() }) });
+        if (interrupted.aborted) return;
+        const interruption = new Promise<void>((resolve) => {
+            const interrupt = () => resolve(controller.abort());
+            interrupted.addEventListener('abort', interrupt, { signal: controller.signal });
+        });
+        const preferredBefore = nodes.preferred;
+        try {
+            // A token function can take any time, and must not delay the end of the stream.
+            const response = await Promise.race([this.#open(turn, controller), interruption]);
+            if (!response) return;
+            const chunks = chunksOf(response, controller.signal);
+            const preferred = Math.max(preferredBefore, nodes.preferred);
+            while (nodes.preferred >= preferred || this.cursor === undefined) {
+                const chunk = await this.#within(node, IDLE_MS_MAX, controller, chunks.next());
+                if (interrupted.aborted) return;
+                if (chunk.done) throw down(node, new UnavailableError('unreachable', `${node.url} ended the stream`));
+                // The parser drops an event without data, such as an idle cursor. So each gets empty data lines.
+                parser.feed(chunk.value.replaceAll('\n', '\ndata:\n'));
+                for (const message of messages.splice(0)) {
+                    if (message.event === 'problem') throw down(node, errorOf(parse(message.data) as ProblemObject));
+                    yield message;
+                    if (interrupted.aborted) return;
+                }
+                void this.transport.probe();
+            }
+        } finally {
+            controller.abort();
+        }
+    }
+
+    async #open(turn: Turn, controller: AbortController): Promise<Response> {
+        const { http, credentials } = this.transport.connection;
+        const { keyspace, cursor, isState } = this;
+        const { node } = turn;
+        const { signal } = controller;
+        const state = isState ? 'true' : undefined;
+        const path = `/v1/changes${query({ keyspace, prefix: this.options.prefix, state, after: cursor })}`;
+        const send = async (outgoing: Outgoing, silenceMs: number) => {
+            const within = <T>(step: Promise<T>) => this.#within(node, silenceMs, controller, step);
+            const response = await within(http.fetch(node.url + path, { ...outgoing, signal }));
+            const { status, headers } = response;
+            const text = isSuccess(status) ? '' : (await within(replyOf(response))).text;
+            return { status, header: (name: string) => headers.get(name) ?? undefined, text, response };
+        };
+        const { response } = await this.transport.attempt(turn, { method: 'GET', path }, send).catch((cause) => {
+            if (cause instanceof PolyarchError || !credentials.isRenewable) throw cause;
+            // A page that is offline cannot fetch its token either.
+            const message = `the function \`token\` failed: ${errorFrom(cause).message}`;
+            throw new UnavailableError('token-function', message, { cause });
+        });
+        if (!response.body) throw new TypeError('watches and live views need a `fetch` whose responses have a `body`');
+        return response;
+    }
+
+    /** Waits for a step of a connection, and aborts the connection if the node is silent for too long. */
+    async #within<T>(node: Node, limitMs: number, controller: AbortController, step: Promise<T>): Promise<T> {
+        let isSilent = false;
+        const watchdog = new Watchdog(limitMs, (error) => {
+            isSilent = true;
+            controller.abort(error);
+        });
+        try {
+            return await step;
+        } catch (error) {
+            throw controller.signal.aborted && !isSilent ? error : down(node, networkError(node.url, error));
+        } finally {
+            watchdog.stop();
+        }
     }
 }
 
-async function* connect(transport: Transport, turn: Turn, subscription: Subscription) {
-    const { keyspace, prefix, isState, cursor, signal } = subscription;
-    const path = `/v1/changes${query({ keyspace, prefix, state: isState ? 'true' : undefined, after: cursor })}`;
-    const messages: EventSourceMessage[] = [];
-    const parser = createParser({ onEvent: (message) => messages.push({ ...message, data: message.data.trim() }) });
-    for await (const chunk of transport.receive(turn, { method: 'GET', path }, IDLE_MS_MAX, signal)) {
-        // The parser drops an event without data, such as the cursor of an idle stream. So each gets empty data lines.
-        parser.feed(chunk.replaceAll('\n', '\ndata:\n'));
-        for (const message of messages.splice(0)) {
-            if (message.event === 'problem') throw errorOf(parse(message.data) as ProblemObject);
-            yield message;
-        }
+/** Lets `return` and `throw` end a generator that is waiting for an event. They would otherwise wait behind it. */
+export function closable<T>(stream: Stream, generator: AsyncGenerator<T>): AsyncGenerator<T> {
+    for (const name of ['return', 'throw'] as const) {
+        const original = generator[name].bind(generator);
+        generator[name] = (value: unknown) => {
+            stream.close();
+            return original(value);
+        };
     }
-    throw new UnavailableError('unreachable', `${turn.node.url} ended the stream`);
+    return generator;
 }
 
-function changeOf(change: ChangeObject): Change {
-    const hasValue = change.value !== undefined || change.value_base64 !== undefined;
-    const value = hasValue ? valueOf(change) : undefined;
-    return { op: change.op, key: keyOf(change), field: change.field ?? '', value };
+function down(node: Node, error: PolyarchError): PolyarchError {
+    if (error instanceof UnavailableError) markDown(node);
+    return error;
+}
+
+function hasStatus(error: unknown, status: number): boolean {
+    return error instanceof RejectedError && error.status === status;
 }

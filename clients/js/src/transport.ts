@@ -1,13 +1,26 @@
-// Single requests, and reads that move to the next node.
+// Single requests, and calls that move to the next node.
 
-import { errorOf, isMisdirected, UnavailableError } from './errors.js';
+import { byteLength } from './bytes.js';
+import type { Credentials } from './credentials.js';
+import { errorOf, isMisdirected, RejectedError, SessionBehindError, UnavailableError } from './errors.js';
+import { type Http, LostAttempt, type Outgoing, type Reply } from './http.js';
 import { isObject, parse } from './json.js';
-import { clearer, type Node, type Nodes, type Turn } from './nodes.js';
+import { clearer, markDown, type Node, type Nodes, sleep, type Turn } from './nodes.js';
+import type { Queue } from './queue.js';
 import type { Session } from './session.js';
 import type { ProblemObject } from './wire.js';
 
 /** The time that a response may take beyond the node's own wait. */
 const GRACE_MS = 2_000;
+const WAIT_MS_MIN = 100;
+const WAIT_MS_MAX = 60_000;
+/** An upload at this speed is not mistaken for a silent node. */
+const UPLOAD_BYTES_PER_MS = 16;
+/** A read that every user may make, and that waits for the session's writes. */
+const PROBE: Request = { method: 'GET', path: '/v1/keyspaces' };
+const PROBE_WAIT_MS = 1_000;
+/** How long a call waits for the probes that it started, so that an idle client returns with its next call. */
+const PROBE_DELAY_MS_MAX = 250;
 
 /** The options that `Client.withOptions` can change. */
 export interface CallOptions {
@@ -22,21 +35,31 @@ export interface CallOptions {
 /** What all clients of one `connect` share. */
 export interface Connection {
     nodes: Nodes;
-    fetch: typeof fetch;
+    http: Http;
+    credentials: Credentials;
     headers: Record<string, string>;
+    queue: Queue;
+    /** Why the last call found no node, unless a call has succeeded since. */
+    outage?: { failure: UnavailableError; session: Session };
 }
 
 export interface Request {
-    method: 'GET' | 'POST' | 'PUT' | 'DELETE';
+    method: Outgoing['method'];
     path: string;
     body?: string;
     headers?: Record<string, string>;
     /** For a route that accepts no session token. */
     isSessionless?: boolean;
+    /** For a request that another node cannot continue, which gets the rest of the timeout instead of a share. */
+    isLastAttempt?: boolean;
+    /** For a write in doubt. A node's 503 then means that another member is down. */
+    isRepeated?: boolean;
+    /** A code of 503 that is no fault of the node. The attempt then returns `undefined`. */
+    tolerated?: string;
 }
 
-/** A failed attempt whose request may have taken effect. */
-export class LostAttempt extends UnavailableError {}
+/** Sends a request in some way, and returns the response, or at least its head. */
+type Sender<T extends Reply> = (outgoing: Outgoing, silenceMs: number) => Promise<T>;
 
 export class Transport {
     readonly timeoutMs: number;
@@ -50,103 +73,158 @@ export class Transport {
         if (!(this.timeoutMs > 0)) throw new TypeError('`timeoutMs` must be a positive number');
     }
 
-    turns(): AsyncGenerator<Turn> {
-        return this.connection.nodes.turns(this.timeoutMs);
+    read<T>(request: Request): Promise<T> {
+        return this.call((turn) => this.send<T>(turn, request));
+    }
+
+    /** Waits in the queue, and then runs `failOver`. */
+    async call<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
+        const { queue } = this.connection;
+        const slot = queue.enter();
+        try {
+            if (slot) await this.waitFor(slot);
+            const probes = this.probe();
+            if (probes.length > 0) await briefly(Promise.all(probes));
+            return await this.failOver(attempt);
+        } finally {
+            queue.leave();
+        }
+    }
+
+    /** Waits for other calls. If that takes a whole timeout and they found no node, this call fails without its own. */
+    async waitFor(others: Promise<unknown>): Promise<void> {
+        const startMs = performance.now();
+        await others;
+        const { outage } = this.connection;
+        if (!outage || performance.now() - startMs < this.timeoutMs) return;
+        const { code, message } = outage.failure;
+        if (!(outage.failure instanceof SessionBehindError)) throw new UnavailableError(code, message);
+        if (outage.session === this.session) throw new SessionBehindError(code, message);
     }
 
     /** Runs an attempt at each node in turn, while it throws `UnavailableError` or another node may serve it. */
     async failOver<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
+        const { nodes } = this.connection;
         let failure: UnavailableError | undefined;
         const rejecting = new Set<Node>();
-        for await (const turn of this.turns()) {
+        for await (const turn of nodes.turns(this.timeoutMs)) {
             try {
-                return await attempt(turn);
+                const result = await attempt(turn);
+                this.connection.outage = undefined;
+                return result;
             } catch (error) {
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
                 else if (isMisdirected(error)) rejecting.add(turn.node);
                 else throw error;
-                if (rejecting.size === this.connection.nodes.count) throw error;
+                if (rejecting.size === nodes.count) throw error;
             }
         }
+        this.connection.outage = failure && { failure, session: this.session };
         throw failure;
     }
 
-    read<T>(request: Request): Promise<T> {
-        return this.failOver((turn) => this.send<T>(turn, request));
+    /** Starts to check whether nodes that the client prefers are up again, and have the session's writes. */
+    probe(): Promise<void>[] {
+        return this.connection.nodes.probe(async (node) => {
+            const call = { deadlineMs: Infinity, hasRenewedToken: true };
+            try {
+                await this.send({ node, shareMs: PROBE_WAIT_MS, call }, PROBE);
+            } catch (error) {
+                // A proxy can forbid this route.
+                if (!(error instanceof RejectedError) || isMisdirected(error)) throw error;
+                node.isDown = false;
+            }
+        });
     }
 
     /** Makes one attempt, and returns the JSON of the response. */
     async send<T>(turn: Turn, request: Request): Promise<T> {
-        let text = '';
-        for await (const chunk of this.receive(turn, request)) text += chunk;
+        const { url } = turn.node;
+        const { status, text } = await this.attempt(turn, request, (outgoing, silenceMs) => {
+            return this.connection.http.exchange(url, request.path, outgoing, silenceMs);
+        });
+        if (!isSuccess(status) || (text === '' && request.method !== 'GET')) return undefined as T;
         try {
-            return (text === '' && request.method !== 'GET' ? undefined : parse(text)) as T;
+            return parse(text) as T;
         } catch (cause) {
-            throw new LostAttempt('unreachable', `${turn.node.url} sent no JSON; is it a node's HTTP port?`, { cause });
+            markDown(turn.node);
+            throw new LostAttempt('unreachable', `${url} sent no JSON; is it a node's HTTP port?`, { cause });
         }
     }
 
-    /** Makes one attempt, and yields the body as it arrives. The attempt fails if the node is silent for too long. */
-    async *receive(turn: Turn, request: Request, idleMs = 0, signal?: AbortSignal): AsyncGenerator<string> {
-        const controller = new AbortController();
-        const abort = () => controller.abort(new Error('no response in time'));
-        const within = async <T>(limitMs: number, step: Promise<T>): Promise<T> => {
-            const timer = setTimeout(abort, limitMs + GRACE_MS);
-            try {
-                return await step;
-            } catch (error) {
-                throw networkError(turn.node.url, error);
-            } finally {
-                clearTimeout(timer);
-            }
-        };
-        signal?.throwIfAborted();
-        signal?.addEventListener('abort', abort);
-        try {
-            const response = await within(turn.waitMs, this.#fetch(turn, request, controller.signal));
-            if (!response.ok) throw failureOf(turn.node.url, response, await within(turn.waitMs, response.text()));
-            const reader = response.body?.getReader();
-            const decoder = new TextDecoder();
-            while (reader) {
-                const chunk = await within(Math.max(turn.waitMs, idleMs), reader.read());
-                if (chunk.done) return;
-                yield decoder.decode(chunk.value, { stream: true });
-            }
-        } catch (error) {
-            if (error instanceof UnavailableError) turn.node.respondedMs = -Infinity;
-            throw error;
-        } finally {
-            signal?.removeEventListener('abort', abort);
-            controller.abort();
+    /** Makes one attempt, with a new token if the node rejects the old one, and records the state of the node. */
+    async attempt<T extends Reply>(turn: Turn, request: Request, sender: Sender<T>): Promise<T> {
+        const { credentials } = this.connection;
+        const { node, call } = turn;
+        const startMs = performance.now();
+        const pending = credentials.authorization;
+        const authorization = pending && (await pending);
+        const reply = await this.#exchange(turn, request, authorization, sender);
+        if (isSuccess(reply.status)) {
+            if (!request.isSessionless) node.isDown = false;
+            return reply;
         }
+        if (reply.status === 401 && credentials.isRenewable && !call.hasRenewedToken) {
+            call.hasRenewedToken = true;
+            credentials.discard(pending);
+            return this.attempt(turn, request, sender);
+        }
+        const failure = failureOf(node.url, reply);
+        if (failure instanceof UnavailableError) {
+            if (failure.code === request.tolerated) return reply;
+            // A probe does not see a cause such as a missing quorum, so calls must not spend most of their time on it.
+            const delayMs = failure.code === 'behind' ? 0 : 4 * (performance.now() - startMs);
+            if (!request.isRepeated || failure instanceof LostAttempt) markDown(node, delayMs);
+        } else if (isMisdirected(failure)) {
+            markDown(node);
+        }
+        throw failure;
     }
 
-    async #fetch({ node, waitMs }: Turn, request: Request, signal: AbortSignal): Promise<Response> {
-        const { fetch } = this.connection;
-        const { method, path, body } = request;
-        const carried = this.session.token;
+    async #exchange<T extends Reply>(turn: Turn, request: Request, token: string | undefined, sender: Sender<T>) {
+        const { node, shareMs, call } = turn;
+        const { method, body, isSessionless } = request;
+        const { carried } = this.session;
+        const limitMs = Math.min(call.deadlineMs - performance.now(), request.isLastAttempt ? Infinity : shareMs);
+        const waitMs = Math.ceil(Math.min(Math.max(limitMs, WAIT_MS_MIN), WAIT_MS_MAX));
+        const uploadMs = body === undefined ? 0 : byteLength(body) / UPLOAD_BYTES_PER_MS;
         const headers: Record<string, string> = { ...this.connection.headers, ...request.headers };
+        if (token !== undefined) headers.Authorization = token;
         if (body !== undefined) headers['Content-Type'] = 'application/json';
-        if (!request.isSessionless) {
-            headers['Polyarch-Token'] = carried;
+        if (!isSessionless) {
+            headers['Polyarch-Token'] = carried.token;
             headers['Polyarch-Timeout-Ms'] = String(waitMs);
         }
-        // A browser's cache could return an old listing, and a redirect would send a write to an unknown place.
-        const init = { method, headers, body, signal, cache: 'no-store', redirect: 'manual' } as const;
-        const response = await fetch(node.url + path, init);
+        let reply: T;
+        try {
+            reply = await sender({ method, headers, body }, Math.min(this.timeoutMs, waitMs + uploadMs) + GRACE_MS);
+        } catch (error) {
+            if (error instanceof UnavailableError) markDown(node);
+            throw error;
+        }
         node.respondedMs = performance.now();
-        node.clockAheadMs = Date.parse(response.headers.get('Date') ?? '') - Date.now() || 0;
-        const token = response.headers.get('Polyarch-Token');
-        if (!token || request.isSessionless) return response;
-        // The token of an error can name only a repeated write, which is older than the carried token.
-        if (response.ok) this.session.advance(carried, token);
-        else this.session.join(token);
-        return response;
+        node.clockAheadMs = Date.parse(reply.header('date') ?? '') - Date.now() || 0;
+        const sessionToken = isSessionless || request === PROBE ? undefined : reply.header('polyarch-token');
+        try {
+            if (sessionToken) this.session.advance(carried, sessionToken, isSuccess(reply.status));
+        } catch (cause) {
+            throw new LostAttempt('unreachable', `${node.url} sent an invalid session token`, { cause });
+        }
+        return reply;
     }
 }
 
-function failureOf(url: string, response: Response, text: string): Error {
-    const { status } = response;
+export function isSuccess(status: number): boolean {
+    return status >= 200 && status < 300;
+}
+
+async function briefly(probes: Promise<unknown>): Promise<void> {
+    const controller = new AbortController();
+    await Promise.race([probes, sleep(PROBE_DELAY_MS_MAX, controller.signal)]);
+    controller.abort();
+}
+
+function failureOf(url: string, { status, text }: Reply): Error {
     const problem = problemIn(text);
     const detail = `${url} responded with status ${status}`;
     // Only a node's own 503 and 507 promise that nothing was written. A proxy may have passed the request on.
@@ -163,14 +241,4 @@ function problemIn(text: string): ProblemObject | undefined {
     } catch {
         return undefined;
     }
-}
-
-/** Node.js reports whether a connection was made. Browsers do not, so there every failure may have sent the request. */
-function networkError(url: string, error: unknown): UnavailableError {
-    const cause = ((error as Error).cause ?? error) as Error & { code?: unknown; syscall?: unknown };
-    const isUnsent =
-        ['ECONNREFUSED', 'UND_ERR_CONNECT_TIMEOUT'].includes(String(cause.code)) ||
-        ['connect', 'getaddrinfo'].includes(String(cause.syscall));
-    const Failure = isUnsent ? UnavailableError : LostAttempt;
-    return new Failure('unreachable', `${url} is unreachable: ${cause.message || cause.code}`, { cause: error });
 }

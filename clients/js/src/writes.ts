@@ -2,18 +2,21 @@
 
 import { v7 as uuid7 } from 'uuid';
 import { REPEATS_REQUESTS } from '#runtime';
+import { identity } from './bytes.js';
 import {
     ConditionFailedError,
-    NoEffectError,
+    errorFrom,
     OutcomeUnknownError,
     RejectedError,
     UnavailableError,
     UnreplicatedError,
 } from './errors.js';
+import { LostAttempt } from './http.js';
 import { stringify } from './json.js';
 import { backoff, type Turn } from './nodes.js';
-import { LostAttempt, type Request, type Transport } from './transport.js';
-import type { BatchInput, Caller } from './wire.js';
+import type { Claim, Ticket } from './order.js';
+import type { Request, Transport } from './transport.js';
+import type { BatchInput, Caller, EditInput } from './wire.js';
 
 /** A write to a node that has died is in doubt until it returns. So a node that was silent this long is asked first. */
 const SILENCE_MS_MAX = 1_000;
@@ -22,12 +25,36 @@ const KEY_UNAVAILABLE = ['idempotency-unavailable', 'upgrade-not-finished'];
 /** The codes after which no attempt with the same key can succeed. */
 const KEY_SPENT = ['retry-too-late', 'idempotency-mismatch'];
 
-/** Writes keys atomically, with an idempotency key. */
-export async function commit(transport: Transport, batch: BatchInput): Promise<void> {
+/** Writes keys atomically, after the session's earlier writes of those keys and of the keys of its conditions. */
+export function commit(transport: Transport, batch: BatchInput): Promise<void> {
+    const claims = [...batch.edits, ...(batch.conditions ?? [])].map(claimOf);
+    return inOrder(transport, claims, () => commitNow(transport, batch));
+}
+
+/** Runs `body` after the session's earlier writes of the keys, and before its later ones. */
+export async function inOrder<T>(transport: Transport, claims: Claim[], body: (ticket: Ticket) => Promise<T>) {
+    const ticket = transport.session.order.enter(claims);
+    try {
+        if (ticket.turn) await transport.waitFor(ticket.turn);
+        return await body(ticket);
+    } finally {
+        ticket.release();
+    }
+}
+
+export function claimOf(edit: EditInput): Claim {
+    const id = `${edit.keyspace} ${identity(edit)}`;
+    if (edit.increment !== undefined) return { id, commutes: 'increment' };
+    return edit.add_base64 ? { id, commutes: 'add' } : { id };
+}
+
+/** Writes keys atomically, with an idempotency key. The caller keeps the order of writes. */
+export async function commitNow(transport: Transport, batch: BatchInput): Promise<void> {
     const { writeConcern } = transport.options;
     const headers: Record<string, string> = {};
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
-    const plain: Request = { method: 'POST', path: '/v1/batch', body: stringify(batch), headers };
+    const isLastAttempt = writeConcern !== undefined && writeConcern !== 1;
+    const plain: Request = { method: 'POST', path: '/v1/batch', body: stringify(batch), headers, isLastAttempt };
     const mayCountTwice = REPEATS_REQUESTS && batch.edits.some((edit) => edit.increment !== undefined);
     // The key stays the same at the next node, because a browser can have repeated a request by itself.
     let key: string | undefined;
@@ -50,17 +77,17 @@ export async function commit(transport: Transport, batch: BatchInput): Promise<v
         }
     };
     try {
-        await transport.failOver(attempt);
+        await transport.call(attempt);
     } catch (error) {
         const keyed = doubted;
-        if (!keyed || !(error instanceof NoEffectError) || error instanceof ConditionFailedError) throw error;
-        throw new OutcomeUnknownError(error, () => repeat(transport, keyed));
+        if (!keyed || isOutcome(error) || error instanceof OutcomeUnknownError) throw error;
+        throw new OutcomeUnknownError(errorFrom(error), () => repeat(transport, keyed, true));
     }
 }
 
 /** Sends a write to a route without idempotency keys. It is repeated only after attempts that had no effect. */
 export function writeOnce(transport: Transport, request: Request): Promise<void> {
-    return transport.failOver(async (turn) => {
+    return transport.call(async (turn) => {
         await serverIdOf(transport, turn);
         await sendOnce(transport, turn, request);
     });
@@ -85,20 +112,25 @@ export function hasCode(error: unknown, codes: string[]): error is RejectedError
 }
 
 /** Repeats a write whose outcome is unknown. That a later attempt had no effect says nothing about the first. */
-async function repeat(transport: Transport, keyed: Request): Promise<void> {
+async function repeat(transport: Transport, keyed: Request, isNewCall = false): Promise<void> {
+    const attempt = (turn: Turn) => transport.send(turn, { ...keyed, isRepeated: true });
     try {
-        await transport.failOver((turn) => transport.send(turn, keyed));
+        await (isNewCall ? transport.call(attempt) : transport.failOver(attempt));
     } catch (error) {
-        // The deciding member evaluates conditions only if it has no receipt of the write.
-        if (error instanceof ConditionFailedError || error instanceof UnreplicatedError) throw error;
-        const again = hasCode(error, KEY_SPENT) ? undefined : () => repeat(transport, keyed);
-        throw new OutcomeUnknownError(error as Error, again);
+        if (isOutcome(error)) throw error;
+        const again = hasCode(error, KEY_SPENT) ? undefined : () => repeat(transport, keyed, true);
+        throw new OutcomeUnknownError(errorFrom(error), again);
     }
+}
+
+/** Whether an error ends the doubt. The deciding member evaluates conditions only if it has no receipt of the write. */
+function isOutcome(error: unknown): boolean {
+    return error instanceof ConditionFailedError || error instanceof UnreplicatedError;
 }
 
 async function sendOnce(transport: Transport, turn: Turn, request: Request): Promise<void> {
     try {
-        await transport.send(turn, request);
+        await transport.send(turn, { ...request, isLastAttempt: true });
     } catch (error) {
         throw error instanceof LostAttempt ? new OutcomeUnknownError(error) : error;
     }

@@ -1,0 +1,86 @@
+// Requests through undici's lowest interface, which costs a fraction of the CPU time of `fetch`.
+
+import type { Dispatcher } from 'undici';
+import { networkError, type Outgoing, type Reply, Watchdog } from './http.js';
+
+export function dispatch(
+    dispatcher: Dispatcher,
+    url: string,
+    path: string,
+    { method, headers, body }: Outgoing,
+    silenceMs: number,
+): Promise<Reply> {
+    const slash = url.indexOf('/', 'https://'.length);
+    const origin = slash < 0 ? url : url.slice(0, slash);
+    const target = url.slice(origin.length) + path;
+    // Some firewalls reject a request without it.
+    headers['User-Agent'] = 'polyarch-js';
+    return new Promise((resolve, reject) => {
+        const options = { origin, path: target, method, headers, body, headersTimeout: 0, bodyTimeout: 0 };
+        dispatcher.dispatch(options, new Receiver(url, silenceMs, resolve, reject));
+    });
+}
+
+/** Collects one response. */
+class Receiver implements Dispatcher.DispatchHandlers {
+    readonly #watchdog: Watchdog;
+    readonly #chunks: Buffer[] = [];
+    #status = 0;
+    #headers: Buffer[] = [];
+    /** Set when the request is about to be written. */
+    #abort?: (error: Error) => void;
+    #expiry?: Error;
+
+    constructor(
+        private readonly url: string,
+        silenceMs: number,
+        private readonly resolve: (reply: Reply) => void,
+        private readonly reject: (error: Error) => void,
+    ) {
+        this.#watchdog = new Watchdog(silenceMs, (error) => {
+            this.#expiry = error;
+            this.onError(error);
+            this.#abort?.(error);
+        });
+    }
+
+    onConnect(abort: (error: Error) => void): void {
+        if (this.#expiry) abort(this.#expiry);
+        else this.#abort = abort;
+    }
+
+    onHeaders(status: number, headers: Buffer[]): boolean {
+        this.#watchdog.progress();
+        this.#status = status;
+        this.#headers = headers;
+        return true;
+    }
+
+    onData(chunk: Buffer): boolean {
+        this.#watchdog.progress();
+        this.#chunks.push(chunk);
+        return true;
+    }
+
+    onComplete(): void {
+        this.#watchdog.stop();
+        const body = this.#chunks.length === 1 ? this.#chunks[0] : Buffer.concat(this.#chunks);
+        const reply = { status: this.#status, header: (name: string) => this.#header(name), text: body.toString() };
+        // undici frees the connection in an immediate of its own. An earlier request would open another connection.
+        queueMicrotask(() => setImmediate(this.resolve, reply));
+    }
+
+    onError(error: Error): void {
+        this.#watchdog.stop();
+        this.reject(networkError(this.url, error, this.#abort === undefined));
+    }
+
+    #header(name: string): string | undefined {
+        const headers = this.#headers;
+        for (let at = 0; at < headers.length; at += 2) {
+            const isMatch = headers[at].length === name.length && headers[at].toString().toLowerCase() === name;
+            if (isMatch) return headers[at + 1].toString();
+        }
+        return undefined;
+    }
+}

@@ -1,0 +1,127 @@
+// Live views, which follow the node in the background and yield its latest state.
+
+import { afterInput } from '#runtime';
+import { identity, toBase64 } from './bytes.js';
+import { Copy, type Difference, loadView, type StoredView, type View } from './copy.js';
+import { parse } from './json.js';
+import { closable, Stream, type StreamOptions } from './streams.js';
+import type { Transport } from './transport.js';
+import type { ListedKey, StateObject } from './wire.js';
+
+/** How long a view is held back while more events keep arriving. */
+const CATCH_UP_MS_MAX = 100;
+
+export interface LiveOptions extends StreamOptions {
+    /** An earlier view, or its JSON. It is yielded first, and the node sends only the differences. */
+    stored?: StoredView | View<unknown> | string | null;
+    /** Updates one map between the iterations, instead of yielding a copy each time. */
+    inPlace?: boolean;
+}
+
+export function live<R>(
+    transport: Transport,
+    keyspace: string,
+    options: LiveOptions,
+    decode: (item: ListedKey) => R,
+): AsyncGenerator<View<R>> {
+    const stream = new Stream(transport, keyspace, options, true, undefined);
+    return closable(stream, views(transport, keyspace, options, decode, stream));
+}
+
+async function* views<R>(
+    transport: Transport,
+    keyspace: string,
+    { prefix = '', stored, inPlace = false }: LiveOptions,
+    decode: (item: ListedKey) => R,
+    stream: Stream,
+): AsyncGenerator<View<R>> {
+    const source = { keyspace, prefix_base64: toBase64(prefix) };
+    const copy = new Copy(source, decode, inPlace);
+    const start = stored === undefined || stored === null ? undefined : loadView(stored, source);
+    stream.cursor = start?.cursor;
+    const inbox = new Inbox(transport, stream);
+    try {
+        if (start && !stream.isClosed) yield copy.apply(start, false);
+        for (let difference = await inbox.take(); difference; difference = await inbox.take()) {
+            yield copy.apply(difference, true);
+        }
+    } finally {
+        stream.close();
+    }
+}
+
+/** Merges the events that arrive while the program is busy. It holds each key at most once. */
+class Inbox {
+    #changes: Difference['changes'] = new Map();
+    #isReset = false;
+    #hasNews = false;
+    #events = 0;
+    #hasEnded = false;
+    #failure?: { error: unknown };
+    #wake = () => {};
+
+    constructor(
+        private readonly transport: Transport,
+        private readonly stream: Stream,
+    ) {
+        void this.#receive();
+    }
+
+    /** Waits for a complete state that is newer than the last one. Returns `undefined` when the stream is closed. */
+    async take(): Promise<Difference | undefined> {
+        for (;;) {
+            await this.#catchUp();
+            const { cursor } = this.stream;
+            if (this.stream.isClosed && !this.#failure) return undefined;
+            if (this.#hasNews && cursor !== undefined) {
+                const difference = { changes: this.#changes, isReset: this.#isReset, cursor };
+                this.#changes = new Map();
+                this.#isReset = false;
+                this.#hasNews = false;
+                return difference;
+            }
+            if (this.#failure) throw this.#failure.error;
+            if (this.#hasEnded) return undefined;
+            await new Promise<void>((resolve) => (this.#wake = resolve));
+        }
+    }
+
+    /** A program that blocked its thread has left events in the socket. */
+    async #catchUp(): Promise<void> {
+        const deadlineMs = performance.now() + CATCH_UP_MS_MAX;
+        let events;
+        do {
+            events = this.#events;
+            await afterInput();
+        } while (events !== this.#events && performance.now() < deadlineMs);
+    }
+
+    async #receive(): Promise<void> {
+        try {
+            for await (const { event, id, data } of this.stream.follow()) {
+                if (data || id) this.#merge(event, id, data);
+            }
+        } catch (error) {
+            this.#failure = { error };
+        }
+        this.#hasEnded = true;
+        this.#wake();
+    }
+
+    #merge(event: string | undefined, id: string | undefined, data: string): void {
+        if (event === 'reset') {
+            this.#changes.clear();
+            this.#isReset = true;
+        } else if (event === undefined && data) {
+            const state = parse(data) as StateObject;
+            this.transport.session.join(state.token);
+            for (const item of state.items) this.#changes.set(identity(item), item);
+            for (const key of state.gone) this.#changes.set(identity(key), key);
+        }
+        // Only a complete copy has a cursor. A connection that ends between two of them must begin with a listing.
+        this.stream.cursor = event === 'reset' ? undefined : id;
+        this.#events++;
+        this.#hasNews ||= data !== '';
+        if (this.#hasNews && this.stream.cursor !== undefined) this.#wake();
+    }
+}
