@@ -1,16 +1,22 @@
-// The rules for the TypeScript. `.ci/console` lints the JavaScript of the whole repository.
+// The rules for the package and its tests. `.ci/console` also lints the JavaScript of the whole repository.
 
 import js from '@eslint/js';
+import globals from 'globals';
 import typescript from 'typescript-eslint';
 
+const SOURCE = ['src/**/*.ts'];
+
 export default [
+    { ignores: ['dist'] },
     js.configs.recommended,
-    ...typescript.configs.recommended,
+    { rules: { eqeqeq: 'error', 'max-len': ['error', 120], 'no-var': 'error', 'prefer-const': 'error' } },
+    { files: ['**/*.js'], languageOptions: { globals: globals.node } },
+    { files: ['example/page.js'], languageOptions: { globals: globals.browser } },
+    ...typescript.configs.recommended.map((config) => ({ ...config, files: SOURCE })),
     {
+        files: SOURCE,
         languageOptions: { parserOptions: { projectService: true } },
         rules: {
-            eqeqeq: 'error',
-            'max-len': ['error', 120],
             '@typescript-eslint/await-thenable': 'error',
             '@typescript-eslint/no-floating-promises': 'error',
             '@typescript-eslint/no-misused-promises': 'error',

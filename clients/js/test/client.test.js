@@ -8,7 +8,7 @@ import { Cluster, collect, DEADLINE_MS } from './cluster.js';
 import { checkInterfaces, checkRequest } from './openapi.js';
 
 describe('a client', () => {
-    const cluster = new Cluster();
+    const cluster = new Cluster(0);
     const requests = [];
     let db;
     let docs;
@@ -197,6 +197,28 @@ describe('a client', () => {
         const options = { timeoutMs: DEADLINE_MS, session: db.sessionToken, fetch: refusing };
         const paged = connect(cluster.urls, options).sets('set');
         assert.deepEqual([await paged.get('page/a'), await paged.get('page/')], [large, new Set()]);
+        assert.deepEqual(await paged.getMany(['page/a', 'page/', 'page/ab']), new Map(expected));
+    });
+
+    it('scans up to a limit, in reverse and without values', async () => {
+        const counters = db.counters('counter');
+        const names = Array.from({ length: 1200 }, (_, index) => `page/${1000 + index}`);
+        const prefix = 'page/';
+        for (const limit of [0, 1, 499, 500, 501, 1300]) {
+            assert.deepEqual(await collect(counters.keys({ prefix, limit })), names.slice(0, limit));
+        }
+        assert.deepEqual(await collect(counters.scan({ prefix, limit: 1 })), [[names[0], 2n]]);
+        await assert.rejects(counters.keys({ limit: -1 }).next(), TypeError);
+        const sets = db.sets('set');
+        const large = ['page/a', new Set(names.slice(1))];
+        assert.deepEqual(await collect(sets.scan({ prefix, limit: 1 })), [large]);
+        assert.deepEqual(await collect(sets.keys({ prefix })), ['page/a', 'page/ab']);
+
+        const reverse = true;
+        const range = { start: names[1], end: names.at(-1), reverse };
+        assert.deepEqual(await collect(counters.keys(range)), names.slice(1, -1).reverse());
+        assert.deepEqual(await collect(counters.scan({ prefix, reverse, limit: 1 })), [[names.at(-1), 2n]]);
+        assert.deepEqual(await collect(sets.scan({ prefix, reverse })), [['page/ab', new Set(['x'])], large]);
     });
 
     it('writes nothing of a batch whose condition fails', async () => {

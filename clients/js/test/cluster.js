@@ -1,4 +1,4 @@
-// Three real nodes in a temporary directory.
+// Real nodes in a temporary directory.
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
@@ -21,13 +21,23 @@ export class Cluster {
     /** The process of `polyarch dev` under 0, or of each node under its server id. */
     #processes = new Map();
 
+    #portRange;
+    #ids;
+
+    /** Each test file has its own `portRange`, from 0 to 7, so that no other file takes the port of a killed node. */
+    constructor(portRange, ids = IDS) {
+        this.#portRange = portRange;
+        this.#ids = ids;
+    }
+
     /** Starts `polyarch dev`, and creates the administrator whose token is `token`. */
     async start() {
         this.directory = await mkdtemp(join(tmpdir(), 'polyarch-js-'));
         this.profile = join(this.directory, 'client.toml');
-        this.basePort = await freePorts(7);
-        this.urls = IDS.map((id) => `http://127.0.0.1:${this.basePort + 3 + id}`);
-        await this.#spawn(0, ['dev', '--dir', this.directory, '--base-port', this.basePort], /cluster is ready/);
+        this.basePort = await freePorts(22100 + 100 * this.#portRange, 7);
+        const options = ['--dir', this.directory, '--base-port', this.basePort, '--nodes', this.#ids.length];
+        const [line] = await this.#spawn(0, ['dev', ...options], /(?<=console ).*(?=[^]*cluster is ready)/);
+        this.urls = line.match(/http:\S+/g);
         await this.cli('user', 'add', 'owner', '--role', 'admin');
         this.token = await this.cli('user', 'token', 'owner', '--write-concern', 'all');
     }
@@ -35,7 +45,7 @@ export class Cluster {
     /** Replaces `polyarch dev` with one process per node, which a test can kill. */
     async separate() {
         await this.kill(0, 'SIGTERM');
-        await Promise.all(IDS.map((id) => this.serve(id)));
+        await Promise.all(this.#ids.map((id) => this.serve(id)));
     }
 
     serve(id) {
@@ -44,6 +54,14 @@ export class Cluster {
 
     async kill(id, signal = 'SIGKILL') {
         await stop(this.#processes.get(id), signal);
+    }
+
+    signal(id, signal) {
+        this.#processes.get(id).kill(signal);
+    }
+
+    isRunning(id) {
+        return isRunning(this.#processes.get(id));
     }
 
     async remove() {
@@ -90,7 +108,11 @@ export async function printed(child, pattern) {
 }
 
 export async function stop(child, signal) {
-    if (child?.pid && child.exitCode === null && child.kill(signal)) await once(child, 'exit');
+    if (isRunning(child) && child.kill(signal)) await once(child, 'exit');
+}
+
+function isRunning(child) {
+    return child?.pid !== undefined && child.exitCode === null && child.signalCode === null;
 }
 
 /** Waits until `read` returns `expected`. */
@@ -108,9 +130,9 @@ export async function collect(iterable) {
 }
 
 /** The first of `count` free ports, below the range that the kernel assigns to clients. */
-async function freePorts(count) {
+async function freePorts(first, count) {
     for (let attempt = 0; attempt < 20; attempt++) {
-        const base = randomInt(22100, 22900);
+        const base = randomInt(first, first + 100 - count);
         const sockets = Array.from({ length: count }, (_, index) => base + index).flatMap((port) => [
             createServer().listen(port, '127.0.0.1'),
             createSocket('udp4').bind(port, '127.0.0.1'),

@@ -2,23 +2,15 @@
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { existsSync } from 'node:fs';
 import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
 import { delimiter, join } from 'node:path';
 import { after, before, describe, it } from 'node:test';
 import { build } from 'esbuild';
-import { chromium } from 'playwright-core';
 import { connect, json } from 'polyarch';
+import { launchChromium } from './chromium.js';
 import { BINARY, Cluster, collect, DEADLINE_MS, eventually, printed, run, stop } from './cluster.js';
 import { sendProblem, startProxy } from './proxy.js';
 
-const CHROMIUM_FLAGS = [
-    '--disable-background-networking',
-    '--disable-component-update',
-    '--disable-gpu',
-    '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
-    '--no-proxy-server',
-];
 const INCREMENT = `
     import { connect } from 'polyarch';
     globalThis.increment = async (urls) => {
@@ -28,7 +20,7 @@ const INCREMENT = `
     };`;
 
 describe('the examples', () => {
-    const cluster = new Cluster();
+    const cluster = new Cluster(2);
     before(() => cluster.start());
     after(() => cluster.remove());
 
@@ -69,9 +61,7 @@ describe('the examples', () => {
         const server = await startExample();
         context.after(() => stop(server, 'SIGTERM'));
         const [url] = await printed(server, /http:\S+/);
-        const candidates = process.env.PATH.split(delimiter).map((directory) => join(directory, 'chromium'));
-        const executablePath = process.env.CHROMIUM || candidates.find(existsSync);
-        const browser = await chromium.launch({ executablePath, args: CHROMIUM_FLAGS });
+        const browser = await launchChromium();
         context.after(() => browser.close());
         const page = await browser.newPage();
         page.setDefaultTimeout(DEADLINE_MS);

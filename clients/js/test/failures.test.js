@@ -15,7 +15,7 @@ const BRIEF = { timeoutMs: 300, fetch: patient };
 const errorOf = (call) => call.then(assert.fail, (error) => error);
 
 describe('a client in a failing cluster', () => {
-    const cluster = new Cluster();
+    const cluster = new Cluster(1);
     const open = (urls, options) => connect(urls, { timeoutMs: DEADLINE_MS, ...options });
     const isBatch = (request) => request.url === '/v1/batch';
 
@@ -264,7 +264,7 @@ describe('a client in a failing cluster', () => {
         await db.newSession().counters('counter').add('dead', 1);
         const down = { name: 'UnavailableError', code: 'unreachable' };
         await assert.rejects(open(cluster.urls[2], BRIEF).counters('counter').add('dead', 1), down);
-        await assert.rejects(open(cluster.urls[2], BRIEF).counters('counter').live().next(), down);
+        await assert.rejects(open(cluster.urls[2], BRIEF).counters('counter').watch().next(), down);
 
         await cluster.serve(3);
         await cluster.setLinks(3, 'heal');
@@ -286,6 +286,7 @@ describe('a client in a failing cluster', () => {
         await open(url, { ca }).counters('counter').add('alone', 1);
         assert.equal(await open(url, { ca }).counters('counter').get('alone'), 1n);
         await assert.rejects(open(url, BRIEF).counters('counter').add('alone', 1), /certificate/);
+        await assert.rejects(connect(url, { timeoutMs: 1 }).counters('counter').live().next(), /certificate/);
         await assert.rejects(open(url, { ca, token: 'wrong' }).counters('counter').get('alone'), { status: 401 });
 
         await Promise.all([cluster.serve(1), cluster.serve(2)]);

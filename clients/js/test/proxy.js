@@ -1,7 +1,9 @@
-// A proxy in front of one node, which loses or replaces responses.
+// Proxies in front of one node, which lose, replace or delay its traffic.
 
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
+import { connect, createServer as createTcpServer } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 /**
  * Starts a proxy for the duration of a test. `intercept(request, response, upstream)` runs when the node has responded.
@@ -31,4 +33,40 @@ export async function startProxy(context, target, intercept) {
 export function sendProblem(response, status, code) {
     const problem = { type: `urn:polyarch:problem:${code}`, code, status, detail: code };
     return response.writeHead(status).end(JSON.stringify(problem));
+}
+
+/**
+ * Starts a TCP relay for the duration of a test. It counts `line.connections`, limits uploads to `line.bytesPerSecond`,
+ * and closes the connection instead of passing on the response to the next write if `line.losesResponse`.
+ */
+export async function startRelay(context, target, line) {
+    const sockets = new Set();
+    const server = createTcpServer({ noDelay: true }, async (client) => {
+        const node = connect({ host: '127.0.0.1', port: new URL(target).port, noDelay: true });
+        const close = () => [client, node].forEach((socket) => socket.destroy());
+        let isDoomed = false;
+        line.connections++;
+        sockets.add(client);
+        client.on('error', close).on('close', close);
+        node.on('error', close).on('end', () => client.end());
+        node.on('data', (chunk) => (isDoomed ? close() : client.write(chunk)));
+        try {
+            for await (const chunk of client) {
+                if (line.losesResponse && chunk.includes('POST /v1/batch')) {
+                    line.losesResponse = false;
+                    isDoomed = true;
+                }
+                if (line.bytesPerSecond) await sleep((1000 * chunk.length) / line.bytesPerSecond);
+                node.write(chunk);
+            }
+        } catch {
+            close();
+        }
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    context.after(() => {
+        server.close();
+        for (const socket of sockets) socket.destroy();
+    });
+    return `http://127.0.0.1:${server.address().port}`;
 }

@@ -1,0 +1,186 @@
+// The client in Chromium, with its back/forward cache, on a page of another origin than the node.
+
+import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFile, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import { join } from 'node:path';
+import { after, before, describe, it } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { build } from 'esbuild';
+import { connect } from 'polyarch';
+import { launchChromium } from './chromium.js';
+import { Cluster, DEADLINE_MS, eventually, run, stop } from './cluster.js';
+import { startProxy } from './proxy.js';
+
+describe('a page', () => {
+    const cluster = new Cluster(6, [1]);
+    const scripts = new Map();
+    /** What the pages have passed to `report`. Playwright cannot look into a page that returns from the cache. */
+    let reports;
+    let server;
+    let browser;
+    let docs;
+
+    before(async () => {
+        const stdin = { contents: "export * from 'polyarch';", resolveDir: '.' };
+        const [bundle] = (await build({ stdin, bundle: true, write: false, format: 'esm' })).outputFiles;
+        server = createServer((request, response) => {
+            const { pathname, searchParams } = new URL(request.url, 'http://127.0.0.1');
+            if (pathname === '/report') reports.push(searchParams.get('text'));
+            const isBundle = pathname === '/polyarch.js';
+            response.setHeader('Content-Type', isBundle ? 'text/javascript' : 'text/html');
+            response.end(isBundle ? bundle.text : scripts.get(pathname));
+        });
+        await once(server.listen(0, '127.0.0.1'), 'listening');
+        await cluster.start();
+        docs = connect(cluster.urls, { timeoutMs: DEADLINE_MS }).documents('doc');
+        browser = await launchChromium({ ignoreDefaultArgs: ['--disable-back-forward-cache'] });
+    });
+    after(async () => {
+        await browser?.close();
+        server.close();
+        server.closeAllConnections();
+        await cluster.remove();
+    });
+
+    /** Opens a tab whose script has `connect`, `report`, and `docs` at the node with this URL. */
+    async function visit(context, url, script) {
+        const path = `/page-${scripts.size}`;
+        scripts.set(path, `<!doctype html><input><script type="module">
+            import { connect } from '/polyarch.js';
+            let reported;
+            const report = (text) => (reported = Promise.resolve(reported).then(() => fetch('/report?text=' + text)));
+            const docs = connect('${url}', { timeoutMs: ${DEADLINE_MS} }).documents('doc');
+            addEventListener('error', (event) => report(event.message));
+            ${script}</script>`);
+        reports = [];
+        const page = await browser.newPage({ ignoreHTTPSErrors: true });
+        context.after(() => page.close());
+        await page.goto(`http://127.0.0.1:${server.address().port}${path}`, { waitUntil: 'commit' });
+        return page;
+    }
+
+    it('loads twenty times with a view in one tab, and is live again after the cache', async (context) => {
+        await visit(context, cluster.urls[0], `
+            const number = Number(location.search.slice(1) || 1);
+            const loaded = new Promise((resolve) => addEventListener('load', () => setTimeout(resolve)));
+            addEventListener('pageshow', (event) => event.persisted && report('restored ' + number));
+            for await (const view of docs.live({ prefix: 'cached' })) {
+                if (view.size > 0) await report('changed ' + number);
+                if (view.size > 0 || globalThis.hasLeft) continue;
+                globalThis.hasLeft = true;
+                await Promise.all([report('live ' + number), loaded]);
+                if (number < 20) location.search = number + 1;
+                else history.back();
+            }`);
+        const loads = Array.from({ length: 20 }, (_, index) => `live ${index + 1}`);
+        await eventually(() => reports, [...loads, 'restored 19']);
+        await docs.put('cached', {});
+        await eventually(() => reports.at(-1), 'changed 19');
+    });
+
+    it('ends with the typed title if it saves each keystroke, and sends no preflight for each', async (context) => {
+        const preflights = [];
+        const url = await startProxy(context, cluster.urls[0], async (request) => {
+            if (request.method === 'OPTIONS') preflights.push(request.url);
+            await sleep(100);
+        });
+        const page = await visit(context, url, `
+            document.querySelector('input').oninput = ({ target: { value } }) => {
+                docs.edit('typed', (draft) => (draft.title = value)).then(() => report(value), report);
+            };
+            report('ready');`);
+        await eventually(() => reports, ['ready']);
+        await page.locator('input').pressSequentially('new tyres', { delay: 80 });
+        await eventually(() => reports.length, 10);
+        const { value, conflicts } = await docs.get('typed');
+        assert.deepEqual([value, conflicts, reports.at(-1)], [{ title: 'new tyres' }, {}, 'new tyres']);
+        assert.deepEqual(preflights, [...new Set(preflights)]);
+    });
+
+    it('goes live after it opened offline, and shows its stored copy until then', async (context) => {
+        await docs.put('offline/1', {});
+        const page = await visit(context, cluster.urls[0], `
+            for await (const view of docs.live({ prefix: 'offline/' })) {
+                localStorage.view = JSON.stringify(view);
+                break;
+            }
+            globalThis.seen = [];
+            globalThis.failures = 0;
+            globalThis.start = async () => {
+                const options = { prefix: 'offline/', stored: localStorage.view, onRetry: () => failures++ };
+                const impatient = connect('${cluster.urls[0]}', { timeoutMs: 1 }).documents('doc');
+                for await (const view of impatient.live(options)) seen.push([view.size, view.isSynced]);
+            };
+            report('ready');`);
+        await eventually(() => reports, ['ready']);
+        await docs.put('offline/2', {});
+        await page.context().setOffline(true);
+        await page.evaluate('void start()');
+        await eventually(() => page.evaluate('failures >= 3 && seen'), [[1, false]]);
+        await page.context().setOffline(false);
+        await eventually(() => page.evaluate('seen.at(-1)'), [2, true]);
+    });
+
+    it('gives up its connection while it is hidden with pauseWhenHidden', async (context) => {
+        let streams = 0;
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            if (request.method !== 'GET') return;
+            streams++;
+            response.on('close', () => streams--);
+        });
+        const page = await visit(context, url, `
+            // Playwright keeps every page visible.
+            globalThis.setVisibility = (value) => {
+                Object.defineProperty(document, 'visibilityState', { value, configurable: true });
+                document.dispatchEvent(new Event('visibilitychange'));
+            };
+            for await (const view of docs.live({ prefix: 'hidden', pauseWhenHidden: true })) report(view.size);`);
+        await eventually(() => [reports, streams], [['0'], 1]);
+        await page.evaluate('setVisibility("hidden")');
+        await eventually(() => streams, 0);
+        await docs.put('hidden', {});
+        await page.evaluate('setVisibility("visible")');
+        await eventually(() => [reports.at(-1), streams], ['1', 1]);
+    });
+
+    it('writes the key of an edit from within its function', async (context) => {
+        await visit(context, cluster.urls[0], `
+            const outer = docs.edit('nested', async (draft) => {
+                await docs.patch('nested', { inner: 1 });
+                draft.outer = 1;
+            });
+            await Promise.all([outer, docs.edit('nested', (draft) => report(draft.inner + draft.outer))]);`);
+        await eventually(() => reports, ['2']);
+    });
+
+    it('has more than six views behind the nginx of the manual', async (context) => {
+        await visit(context, await startNginx(context), `
+            await Promise.all(Array.from({ length: 8 }, () => docs.live({ prefix: 'proxied' }).next()));
+            await docs.put('proxied', {});
+            report('written');`);
+        await eventually(() => reports, ['written']);
+    });
+
+    async function startNginx(context) {
+        const { directory, basePort } = cluster;
+        const address = `127.0.0.1:${basePort + 6}`;
+        const certificate = 'req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout db.key -out db.pem';
+        await run('openssl', certificate.split(' '), { cwd: directory });
+        const manual = await readFile(`${process.env.POLYARCH_REPOSITORY}/docs/clients/http.md`, 'utf8');
+        const block = manual
+            .match(/^```nginx\n([^]*?)^```/m)[1]
+            .replace('listen 443', `listen ${address}`)
+            .replace('http://127.0.0.1:7405', cluster.urls[0])
+            .replaceAll('/etc/nginx/', '');
+        const paths = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((name) => `${name}_temp_path temp;`);
+        const main = 'daemon off; master_process off; pid nginx.pid; error_log stderr; events {}';
+        await writeFile(join(directory, 'nginx.conf'), `${main} http { access_log off; ${paths.join(' ')} ${block} }`);
+        const env = { ...process.env, PATH: `${process.env.PATH}:/usr/sbin` };
+        const nginx = spawn('nginx', ['-p', directory, '-c', 'nginx.conf'], { env, stdio: ['ignore', 'ignore', 2] });
+        context.after(() => stop(nginx, 'SIGKILL'));
+        return `https://${address}`;
+    }
+});
