@@ -178,6 +178,7 @@ export class Stream {
         const state = isState ? 'true' : undefined;
         const path = `/v1/changes${query({ keyspace, prefix: this.options.prefix, state, after: cursor })}`;
         const send = async (outgoing: Outgoing, silenceMs: number) => {
+            signal.throwIfAborted();
             const within = <T>(step: Promise<T>) => this.#within(node, silenceMs, controller, step);
             const response = await within(http.fetch(node.url + path, { ...outgoing, signal }));
             const { status, headers } = response;
@@ -201,12 +202,16 @@ export class Stream {
             isSilent = true;
             controller.abort(error);
         });
+        // A `fetch` of the program can ignore the signal, and the timer would then keep the process alive.
+        const stop = () => watchdog.stop();
+        controller.signal.addEventListener('abort', stop);
         try {
             return await step;
         } catch (error) {
             throw controller.signal.aborted && !isSilent ? error : down(node, networkError(node.url, error));
         } finally {
-            watchdog.stop();
+            controller.signal.removeEventListener('abort', stop);
+            stop();
         }
     }
 }

@@ -84,6 +84,8 @@ describe('a live view', () => {
 
     it('ends by return, throw or a signal, whatever it waits for', async () => {
         const never = () => new Promise(() => {});
+        const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
+        const timersBefore = timers();
         for (const kind of ['live', 'watch']) {
             for (const options of [{}, { fetch: offline }, { fetch: never }, { token: never }]) {
                 for (const ending of ['return', 'throw', 'abort']) {
@@ -100,6 +102,7 @@ describe('a live view', () => {
                 }
             }
         }
+        assert.ok(timers() <= timersBefore, 'a timer would keep the process alive');
     });
 
     it('keeps trying if it starts without its node or its token, as does a watch with a cursor', async (context) => {
