@@ -71,6 +71,34 @@ need() {
     [ ${#missing[@]} -eq 0 ] || install_packages "${missing[@]}"
 }
 
+# need_conda PROGRAM PACKAGE=VERSION: if the program is missing, installs it from conda-forge and adds it to PATH.
+need_conda() {
+    local prefix=$target/tools/${2/=/-}
+    export PATH=$PATH:$prefix/bin
+    if command -v "$1" > /dev/null; then return; fi
+    command -v micromamba > /dev/null || fail "install $1, or micromamba, which fetches $2 from conda-forge"
+    rm -rf "$prefix"
+    micromamba create --yes --prefix "$prefix" --channel conda-forge "$2"
+}
+
+# Without micromamba, the first call compiles cargo-deny, which takes minutes.
+need_cargo_deny() {
+    local version=0.19.0
+    if command -v micromamba > /dev/null; then
+        need_conda cargo-deny "cargo-deny=$version"
+    elif ! command -v cargo-deny > /dev/null; then
+        cargo install --quiet --debug --locked --root "$target/tools" --version "$version" cargo-deny
+        export PATH=$PATH:$target/tools/bin
+    fi
+}
+
+# Installs what deploy/build-deb.sh needs.
+need_cargo_deb() {
+    need dpkg-shlibdeps:dpkg-dev xz:xz-utils
+    cargo install --quiet --debug --locked --root "$target/tools" --version 3.8.0 cargo-deb
+    export PATH=$target/tools/bin:$PATH
+}
+
 # Installs what the tests of .ci/run need.
 prepare_tests() {
     command -v cargo > /dev/null || fail 'cargo is missing: install the Rust version that Cargo.toml names'

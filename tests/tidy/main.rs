@@ -1,5 +1,5 @@
-//! Repository-wide rules that no compiler checks: the dependencies between crates, the external crates of the build,
-//! the purity of the core crates, and the references in documents.
+//! Repository-wide rules that no compiler checks: the dependencies between crates, the purity of the core crates, and
+//! the references in documents. `cargo deny` checks the external crates, by `deny.toml`.
 //!
 //! Each rule is a pure function from file contents to a list of violations, each one line with the location and the
 //! remedy. Each rule has a test over the tree, and a counterexample that shows that the rule can fail.
@@ -15,8 +15,6 @@ mod features;
 mod gitignore;
 mod ignored_tests;
 mod layers;
-mod licences;
-mod lockfile;
 mod metrics;
 mod monitoring;
 mod paths;
