@@ -111,6 +111,24 @@ check_monitoring() {
     done < /run/expressions
 }
 
+# has_backend ID BACKEND
+has_backend() {
+    on "$workstation" "polyarch status --node 10.0.0.$1:7400" | grep "state store .* in $2,"
+}
+
+# The unit alone selects fjall for a new directory, and a directory with sled stays as it is.
+check_backends() {
+    eventually has_backend 2 fjall
+    on 2 'systemctl stop polyarch
+        sudo -u polyarch polyarch storage convert --config /etc/polyarch/node.toml --to sled
+        systemctl start polyarch'
+    eventually has_backend 2 sled
+    eventually on "$workstation" 'polyarch get notes order-1 --node 10.0.0.2:7400 | grep paid'
+    on 1 'sed -i /^state_backend/d /etc/polyarch/node.toml'
+    check_replaced_disk
+    eventually has_backend 1 fjall
+}
+
 check_replaced_disk() {
     on 1 'systemctl stop polyarch; rm -r /var/lib/polyarch/*; systemctl start polyarch'
     eventually on "$workstation" 'polyarch get notes order-1 --node 10.0.0.1:7400 | grep paid'
@@ -135,7 +153,7 @@ done
 run_page
 check_package
 check_monitoring
-check_replaced_disk
+check_backends
 check_invalid_configuration
 check_purge
 echo 'The deployment page works.'
