@@ -2,7 +2,7 @@
 # Builds the Debian package and prints its path. Needs cargo-deb, and dpkg-dev for the library dependencies.
 #
 #   deploy/build-deb.sh           builds the binary with build-dist.sh and packages it
-#   deploy/build-deb.sh BINARY    packages an existing binary, with fast compression
+#   deploy/build-deb.sh BINARY    packages an existing binary; an unoptimized one gets fast compression
 set -euo pipefail
 
 if [ $# -gt 1 ] || { [ $# -eq 1 ] && [ ! -f "$1" ]; }; then
@@ -25,4 +25,6 @@ gzip -9n "$assets"/man/*.1
 for shell in bash fish zsh; do
     "$binary" completions "$shell" > "$assets/$shell"
 done
-CARGO_TARGET_DIR=$staging cargo deb --locked --no-build --compress-system ${1:+--fast} --output "$target/debian/"
+compression=(--compress-system)
+[[ $("$binary" --version) != *unoptimized* ]] || compression+=(--fast)
+CARGO_TARGET_DIR=$staging cargo deb --locked --no-build "${compression[@]}" --output "$target/debian/"

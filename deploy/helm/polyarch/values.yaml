@@ -1,7 +1,7 @@
 # docs/deployment/kubernetes.md is the manual.
 
 image:
-  # Required: where you pushed the image of deploy/Dockerfile.
+  # Required: the image of deploy/Dockerfile. The chart of a release on GitHub names the published image.
   repository: ""
   # Default: the chart's appVersion. Quote a tag such as "1.10", which YAML reads as a number.
   tag: ""
