@@ -4,7 +4,7 @@
 #   deploy/publish.sh image ARTIFACTS    builds the image and pushes it to the name in the packaged chart; needs docker
 #   deploy/publish.sh files ARTIFACTS    creates the release of the tag with these files; needs gh
 #
-# ARTIFACTS is the output of `deploy/release.sh --repository URL --tag TAG`. GH_TOKEN authorizes both commands.
+# ARTIFACTS is the output of `deploy/release.sh --repository URL --tag TAG`. Needs GH_TOKEN and GITHUB_ACTOR.
 set -euo pipefail
 
 fail() {
@@ -23,7 +23,7 @@ publish_image() {
     docker build --file deploy/Dockerfile --tag "$image" --label "org.opencontainers.image.source=$repository" \
         --label "org.opencontainers.image.version=$version" .
     docker run --rm "$image" --version
-    docker login "${image%%/*}" --username "${GITHUB_ACTOR:-$USER}" --password-stdin <<< "$GH_TOKEN"
+    docker login "${image%%/*}" --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
     docker push "$image"
 }
 
@@ -42,7 +42,7 @@ publish_files() {
 }
 
 [[ $# -eq 2 && $1 =~ ^(image|files)$ && -d $2 ]] || fail 'usage: deploy/publish.sh image|files ARTIFACTS'
-[ -n "${GH_TOKEN-}" ] || fail 'GH_TOKEN is not set'
+[[ -n ${GH_TOKEN-} && -n ${GITHUB_ACTOR-} ]] || fail 'set GH_TOKEN to a token, and GITHUB_ACTOR to its user'
 artifacts=$(realpath -- "$2")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 (cd "$artifacts" && sha256sum --check --quiet SHA256SUMS)
