@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use polyarch_client::{Client, Error, KeyspaceKind, Profile, Refusal, Session};
+use futures_util::{StreamExt, stream};
+use polyarch_client::{Client, Error, KeyspaceKind, Profile, Refusal, Session, Written};
 use serde::Deserialize;
 use tokio::runtime::Runtime;
 
@@ -50,6 +51,7 @@ enum Step {
 
 /// A cluster, and a session that reaches each listed node through a relay.
 struct Run {
+    client: Client,
     session: Session,
     relays: Vec<Relay>,
     cluster: Cluster,
@@ -72,7 +74,7 @@ impl Run {
         let mut profile = Profile::load(cluster.profile()).unwrap();
         profile.nodes = relays.iter().zip(&scenario.nodes).map(expose).collect();
         let client = Client::connect(profile).unwrap().with_timeout(Duration::from_millis(scenario.timeout_ms));
-        let run = Self { session: client.session(), relays, cluster, runtime };
+        let run = Self { session: client.session(), client, relays, cluster, runtime };
         // Under load, a later node can win the race of the first dials.
         run.await_service_by(scenario.nodes[0]);
         run
@@ -118,6 +120,35 @@ impl Run {
             written.dot.filter(|dot| dot.origin.server_id == node)
         });
     }
+}
+
+#[test]
+fn pipelined_writes_without_a_session_keep_their_order_across_a_return() {
+    let scenario =
+        Scenario { name: String::new(), clients: Vec::new(), nodes: vec![1, 2], timeout_ms: 60_000, steps: Vec::new() };
+    let mut run = Run::start(&scenario);
+    run.perform(Step::Kill { node: 1 });
+    run.await_service_by(2);
+    run.perform(Step::Start { node: 1 });
+    let client = &run.client;
+    let write = |number: u32| async move {
+        match number % 2 {
+            0 => client.put("lww", (number / 2).to_string(), "value").await.unwrap(),
+            _ => client.delete("lww", (number / 2).to_string()).await.unwrap(),
+        }
+    };
+    let is_at_node_1 = |written: &Written| written.dot.is_some_and(|dot| dot.origin.server_id == 1);
+    // The window keeps calls in flight at all times.
+    let mut writes = stream::iter(0..).map(write).buffered(7).enumerate();
+    let returned = async {
+        while let Some((number, written)) = writes.next().await {
+            assert!(written.dot.is_some(), "write {number} is a delete that did not find its key");
+            if is_at_node_1(&written) && number % 2 == 1 {
+                break;
+            }
+        }
+    };
+    run.runtime.block_on(async { tokio::time::timeout(EQUAL_MAX * 2, returned).await }).expect("the client returns");
 }
 
 #[test]

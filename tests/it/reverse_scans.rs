@@ -43,6 +43,8 @@ async fn check_backend(backend: &str) {
     let scan = |prefix| client.scan("k", prefix).reverse().page_records(70);
     assert!(keys(scan("")).await.iter().eq(expected.iter().rev()));
     assert_eq!(keys(scan("").limit(2)).await, ["2499", "2498"]);
+    let first_page = scan("").limit(1).next_page().await.unwrap().unwrap();
+    assert_eq!(first_page.records.len(), 1, "one request passes over the deleted keys");
     assert_eq!(keys(scan("001").after("0016")).await, ["0015", "0014", "0012", "0010"]);
     assert_eq!(keys(scan("001").after("1")).await.len(), 6);
     assert_eq!(keys(scan("001").after("0")).await, [""; 0]);

@@ -19,12 +19,11 @@ use bytes::Bytes;
 use polyarch_crdt::SessionToken;
 use polyarch_model::certification::CERTIFIED_SERVER_ID;
 use polyarch_model::client::{
-    BucketPage, ClientRequest, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, RetryAdvice, Written,
+    BucketPage, ClientRequest, Refusal, Request, RequestClass, RequestV3, Response, ResponseV3, RetryAdvice,
 };
 use polyarch_model::commit::WriteConcern;
 use polyarch_model::edit::Action;
 use polyarch_model::limits::wire::{FRAME_BYTES_MAX, KEY_BYTES_MAX, WRITE_SET_BYTES_MAX};
-use polyarch_model::redis::Replies;
 use tokio::time::{Instant, sleep_until};
 
 use crate::boxed::Boxed;
@@ -33,6 +32,7 @@ use crate::deadline::{Deadline, SHORT_TIMEOUT, Timeout};
 use crate::error::{Error, Tried};
 use crate::link::{Link, Unanswered};
 use crate::nodes::{Nodes, backoff};
+use crate::preference::written_by;
 use crate::sink::{Sink, Slot};
 
 /// A node stops waiting for a session's writes this long before the client's deadline, so that its response arrives in
@@ -94,13 +94,13 @@ impl Client {
     }
 
     async fn call_plain(&self, request: RequestV3, sink: &mut dyn Sink) -> Result<usize, Error> {
+        let _running = self.nodes.preference.gate.enter().await;
         let request = self.as_sent(request);
         let class = request.class();
         let mut deadline = Deadline::start(if class.is_bulk { self.timeout.for_bulk() } else { self.timeout });
         let token = match &self.seen {
             Some(seen) => seen.token(),
-            None if class.reads_values => self.nodes.take_token_of_return().or_else(|| self.nodes.routes.take_token()),
-            None if class.is_write => self.nodes.take_token_of_return(),
+            None if class.reads_values => self.nodes.routes.take_token(),
             None => None,
         };
         let mut request = ClientRequest { id: 0, wait_ms: 0, token, request };
@@ -118,7 +118,7 @@ impl Client {
         deadline: &mut Deadline,
         sink: &mut dyn Sink,
     ) -> Result<usize, Error> {
-        let RequestClass { is_write, since, .. } = request.request.class();
+        let RequestClass { is_write, reads_values, since, .. } = request.request.class();
         let mut needs_leader = self.nodes.routes.certified.need_leader(&request.request);
         let can_wait = needs_leader || self.nodes.routes.can_wait(&request.request);
         let nodes = match (needs_leader, can_wait) {
@@ -156,23 +156,24 @@ impl Client {
                 commit.idempotency.iter_mut().for_each(|key| key.home = link.server_id());
             }
             let answer = link.call(request, course.deadline).await;
+            if let Ok(Ok(response)) = &answer {
+                self.nodes.note_response(index, response, is_write || reads_values);
+            }
             if let Ok(result) = &answer {
                 self.nodes.routes.certified.learn(&request.request, needs_leader, result);
                 needs_leader |= matches!(result, Err(Refusal::NoQuorum { .. } | Refusal::LeaderChanged));
             }
             match &answer {
-                Ok(Ok(ResponseV3::Frozen(
-                    Response::Written(Written { dot: Some(gtid), .. })
-                    | Response::Replies(Replies { written: Written { dot: Some(gtid), .. }, .. }),
-                ))) if gtid.origin.server_id != CERTIFIED_SERVER_ID => {
+                Ok(Ok(response))
+                    if let Some(gtid) = written_by(response)
+                        && gtid.origin.server_id != CERTIFIED_SERVER_ID =>
+                {
                     let is_forwarded = Some(gtid.origin.server_id) != link.server_id();
                     if is_forwarded {
                         self.nodes.learn_routes(&request.request, &link);
                     }
                     if (is_direct || (is_forwarded && can_wait)) && self.seen.is_none() {
-                        self.nodes.routes.note_written(*gtid);
-                    } else if self.seen.is_none() {
-                        self.nodes.preference.note_written(index, *gtid);
+                        self.nodes.routes.note_written(gtid);
                     }
                 }
                 Ok(Err(
@@ -184,10 +185,7 @@ impl Client {
             }
             match answer {
                 Ok(Ok(response)) => match self.accept(request, response, sink) {
-                    Ok(()) => {
-                        self.nodes.probe_earlier_nodes(index, &link);
-                        return Ok(index);
-                    }
+                    Ok(()) => return Ok(index),
                     Err(cause) => {
                         link.end_garbled(cause);
                         course.setback(index, &link, Unanswered::Garbled(cause.into())).await?;

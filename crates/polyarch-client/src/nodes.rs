@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use polyarch_transport::{
     Alpn, ConnectError, DialError, Endpoint, Expect, Obstacle, PlacementName, first_success, nobody_listens,
 };
@@ -171,6 +170,16 @@ impl Nodes {
         }
     }
 
+    /// Like [`link_to`](Self::link_to), and also opens the other connections that are in use. Without them, a later node
+    /// with an open connection would win the next race of dials.
+    pub(crate) async fn link_all_to(&self, index: usize, deadline: Instant) -> Result<Arc<Link>, Error> {
+        let link = self.link_to(index, deadline).await?;
+        for others in [&self.waiting, &self.certified].into_iter().filter_map(OnceLock::get) {
+            others.link_to(index, deadline).await?;
+        }
+        Ok(link)
+    }
+
     /// Fails over to the next node if `index` is the current node. With `is_gone`, the link is also discarded.
     pub(crate) fn leave(&self, index: usize, link: &Arc<Link>, is_gone: bool) {
         self.preference.note_failover();
@@ -188,11 +197,6 @@ impl Nodes {
     /// Makes `to` the current node, unless another call has already left `from`.
     pub(crate) fn switch(&self, from: usize, to: usize) {
         let _ = self.current.compare_exchange(from, to, Ordering::AcqRel, Ordering::Acquire);
-    }
-
-    /// As [`Preference::take_token`].
-    pub(crate) fn take_token_of_return(&self) -> Option<Bytes> {
-        self.preference.take_token(self.current())
     }
 
     /// An open link to the node with this server id.

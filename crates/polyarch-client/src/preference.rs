@@ -1,16 +1,17 @@
 //! The return to an earlier node of the list after a failover.
 //!
-//! While calls go to a later node, they start a probe in the background now and then. The client returns to a node that
-//! accepts writes and has applied everything that the current node has.
+//! While reads and writes go to a later node, they start a probe in the background now and then. If an earlier node
+//! accepts writes and has caught up, the probe holds new calls, waits for the running ones, and waits until that node
+//! has their effects. Calls therefore keep their order across a return, also without a session.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use polyarch_crdt::{AppliedSet, Dot, SessionToken};
 use polyarch_model::client::{ClientRequest, Request, Response, ResponseV3, StatusView};
-use tokio::time::Instant;
+use tokio::sync::{Mutex as AsyncMutex, RwLock, RwLockReadGuard};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::deadline::{Deadline, SHORT_TIMEOUT, Timeout};
 use crate::link::Link;
@@ -18,15 +19,18 @@ use crate::nodes::Nodes;
 
 /// The time from a failover or the end of a probe to the next probe.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a probed node may wait for the current node's writes, in milliseconds.
-const CATCH_UP_MS: u32 = 1_000;
+/// A node that lags further behind the current node has not caught up.
+const LAG_MAX: Duration = Duration::from_millis(500);
+/// How long a return holds new calls, in addition to a few round trips.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+/// How long an unfinished listing keeps the client at its node.
+const PAGING_MAX: Duration = Duration::from_secs(600);
 
 /// The order in which a client prefers its nodes, and its progress in returning to them.
 pub(crate) struct Preference {
     /// The index of the most preferred node. The others follow in the order of the list, which wraps around.
     pub(crate) first: usize,
-    /// Whether `state` may have work for a call at the first node. Checked without the lock.
-    has_left: AtomicBool,
+    pub(crate) gate: Gate,
     state: Mutex<State>,
 }
 
@@ -35,49 +39,72 @@ struct State {
     /// `None` until a call has found the client at a later node.
     next_probe: Option<Instant>,
     is_probing: bool,
-    /// The node that the client last returned to, until it fails over again.
-    returned_to: Option<usize>,
-    /// The writes without a session that later nodes have acknowledged.
+    paging_until: Option<Instant>,
+    /// The writes that later nodes have acknowledged. A node's status omits those that it has forwarded or not synced.
     written: AppliedSet,
+}
+
+/// Admits calls in their order, unless a return holds them.
+#[derive(Default)]
+pub(crate) struct Gate {
+    /// Each running call has a read guard.
+    running: RwLock<()>,
+    /// The number of held calls. While there are any, later calls queue behind them.
+    held: AtomicUsize,
+    /// Held calls pass one at a time, because a read lock would wake them in any order.
+    turn: AsyncMutex<()>,
+}
+
+impl Gate {
+    /// Returns a guard that the call keeps until it ends.
+    pub(crate) async fn enter(&self) -> RwLockReadGuard<'_, ()> {
+        struct Held<'a>(&'a AtomicUsize);
+        impl Drop for Held<'_> {
+            fn drop(&mut self) {
+                self.0.fetch_sub(1, Ordering::AcqRel);
+            }
+        }
+        if self.held.load(Ordering::Acquire) == 0
+            && let Ok(guard) = self.running.try_read()
+        {
+            return guard;
+        }
+        self.held.fetch_add(1, Ordering::AcqRel);
+        let _held = Held(&self.held);
+        let _turn = self.turn.lock().await;
+        self.running.read().await
+    }
 }
 
 impl Preference {
     pub(crate) fn new(first: usize) -> Self {
-        Self { first, has_left: AtomicBool::new(false), state: Mutex::default() }
+        Self { first, gate: Gate::default(), state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records a write without a session that the node `index` has acknowledged.
-    pub(crate) fn note_written(&self, index: usize, gtid: Dot) {
-        if index != self.first {
-            self.state().written.reach(gtid);
-            self.has_left.store(true, Ordering::Release);
-        }
-    }
-
-    /// Takes the token by which a call without a session at the node `current` follows the writes before a return. Only
-    /// one call gets it, so that calls continue if the line fails at that moment.
-    pub(crate) fn take_token(&self, current: usize) -> Option<Bytes> {
-        if !self.has_left.load(Ordering::Acquire) {
-            return None;
-        }
-        let mut state = self.state();
-        if state.returned_to != Some(current) {
-            return None;
-        }
-        self.has_left.store(false, Ordering::Release);
-        let seen = std::mem::take(&mut state.written);
-        (!seen.is_empty()).then(|| SessionToken { seen }.to_bytes().into())
-    }
-
     /// Delays the next probe, because the client has just left a node.
     pub(crate) fn note_failover(&self) {
-        let mut state = self.state();
-        state.returned_to = None;
-        state.next_probe = Some(Instant::now() + PROBE_INTERVAL);
+        self.state().next_probe = Some(Instant::now() + PROBE_INTERVAL);
+    }
+
+    /// Records a response of a later node.
+    fn note(&self, response: &ResponseV3) {
+        // Only the node that began one of these listings can continue it.
+        let paging_until = |has_more: bool| has_more.then(|| Instant::now() + PAGING_MAX);
+        match response {
+            ResponseV3::FoundWrites(page) => self.state().paging_until = paging_until(page.next.is_some()),
+            ResponseV3::Frozen(Response::Conflicts(page)) => {
+                self.state().paging_until = paging_until(page.next.is_some());
+            }
+            response => written_by(response).into_iter().for_each(|gtid| self.state().written.reach(gtid)),
+        }
+    }
+
+    fn is_paging(&self) -> bool {
+        self.state().paging_until.is_some_and(|until| Instant::now() < until)
     }
 
     fn begin_probe(&self) -> bool {
@@ -88,81 +115,107 @@ impl Preference {
         is_due
     }
 
-    fn end_probe(&self, returned_to: Option<usize>) {
+    fn end_probe(&self) {
         let mut state = self.state();
         state.is_probing = false;
         state.next_probe = Some(Instant::now() + PROBE_INTERVAL);
-        state.returned_to = returned_to.or(state.returned_to);
     }
 }
 
 impl Nodes {
-    /// Starts a probe if one is due, after the node `index` has responded over `link`.
-    pub(crate) fn probe_earlier_nodes(self: &Arc<Self>, index: usize, link: &Arc<Link>) {
-        if index == self.preference.first || index != self.current() || !self.preference.begin_probe() {
+    /// Records a response of the node `index`. With `may_probe`, it also starts a probe if one is due.
+    pub(crate) fn note_response(self: &Arc<Self>, index: usize, response: &ResponseV3, may_probe: bool) {
+        if index == self.preference.first {
             return;
         }
-        let nodes = Arc::clone(self);
-        let link = Arc::clone(link);
-        tokio::spawn(async move {
-            let ready = nodes.first_ready_before(index, &link).await;
-            nodes.preference.end_probe(ready);
-            if let Some(ready) = ready {
-                nodes.switch(index, ready);
-            }
-        });
+        self.preference.note(response);
+        if may_probe && index == self.current() && self.preference.begin_probe() {
+            let nodes = Arc::clone(self);
+            tokio::spawn(async move {
+                nodes.probe(index).await;
+                nodes.preference.end_probe();
+            });
+        }
     }
 
-    async fn first_ready_before(&self, current: usize, current_link: &Link) -> Option<usize> {
+    /// Returns from the node `current` to the first earlier node that is ready.
+    async fn probe(&self, current: usize) -> Option<()> {
         let in_order = (0..self.len()).map(|offset| (self.preference.first + offset) % self.len());
         for index in in_order.take_while(|index| *index != current) {
-            let Ok(link) = self.link_to(index, Instant::now() + SHORT_TIMEOUT).await else { continue };
-            let mut seen = AppliedSet::new();
-            status(current_link, None).await?.applied.into_iter().for_each(|dot| seen.reach(dot));
-            let token = SessionToken { seen }.to_bytes().into();
-            if status(&link, Some(token)).await.is_some_and(|status| status.writes_refused.is_none()) {
-                return Some(index);
+            let Ok(link) = self.link_all_to(index, Instant::now() + SHORT_TIMEOUT).await else { continue };
+            let current_link = self.link_to(current, Instant::now() + SHORT_TIMEOUT).await.ok()?;
+            let wanted = applied(&*status(&current_link, None).await?);
+            sleep(LAG_MAX).await;
+            let is_ready =
+                |status: Box<StatusView>| status.writes_refused.is_none() && applied(&status).includes_all(&wanted);
+            if status(&link, None).await.is_some_and(is_ready) && !self.preference.is_paging() {
+                let hold = HOLD_MAX + 3 * (current_link.round_trip() + link.round_trip());
+                return timeout(hold, self.hand_over((current, &current_link), (index, &link))).await.ok()?;
             }
         }
         None
     }
+
+    async fn hand_over(&self, (from, from_link): (usize, &Link), (to, to_link): (usize, &Link)) -> Option<()> {
+        let _no_calls = self.preference.gate.running.write().await;
+        let mut seen = applied(&*status(from_link, None).await?);
+        seen.join(&self.preference.state().written);
+        status(to_link, Some(SessionToken { seen })).await.filter(|_| !self.preference.is_paging())?;
+        self.preference.state().written = AppliedSet::new();
+        self.switch(from, to);
+        Some(())
+    }
 }
 
 /// The status of a node, once it has applied `token`.
-async fn status(link: &Link, token: Option<Bytes>) -> Option<Box<StatusView>> {
-    let mut request = ClientRequest { id: 0, wait_ms: CATCH_UP_MS, token, request: Request::Status.into() };
+async fn status(link: &Link, token: Option<SessionToken>) -> Option<Box<StatusView>> {
+    let token = token.map(|token| token.to_bytes().into());
+    let wait_ms = LAG_MAX.as_millis() as u32;
+    let mut request = ClientRequest { id: 0, wait_ms, token, request: Request::Status.into() };
     match link.call(&mut request, &mut Deadline::start(Timeout::Default)).await {
         Ok(Ok(ResponseV3::Frozen(Response::Status(status)))) => Some(status),
         _ => None,
     }
 }
 
+fn applied(status: &StatusView) -> AppliedSet {
+    let mut applied = AppliedSet::new();
+    status.applied.iter().for_each(|dot| applied.reach(*dot));
+    applied
+}
+
+/// The write set that a response acknowledges.
+pub(crate) fn written_by(response: &ResponseV3) -> Option<Dot> {
+    match response.frozen()? {
+        Response::Written(written) => written.dot,
+        Response::Replies(replies) => replies.written.dot,
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use polyarch_crdt::Origin;
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
 
     use super::*;
 
-    const GTID: Dot = Dot::new(Origin::new(2, 7), 5);
+    #[tokio::test]
+    async fn a_return_waits_for_running_calls_and_no_call_overtakes_a_held_one() {
+        let gate = Gate::default();
+        let running = gate.enter().await;
+        let mut returning = pin!(gate.running.write());
+        assert!((&mut returning).now_or_never().is_none());
+        let mut held = pin!(gate.enter());
+        assert!((&mut held).now_or_never().is_none());
+        assert!(gate.enter().now_or_never().is_none(), "this call is cancelled");
+        drop(running);
+        drop(returning.await);
 
-    #[test]
-    fn one_call_after_a_return_waits_for_the_writes_at_the_later_node() {
-        let preference = Preference::new(0);
-        preference.note_failover();
-        preference.note_written(1, GTID);
-        assert_eq!(preference.take_token(1), None);
-        preference.end_probe(Some(0));
-        assert_eq!(preference.take_token(0), Some(SessionToken::bytes_of_write(GTID).into()));
-        assert_eq!(preference.take_token(0), None);
-    }
-
-    #[test]
-    fn a_failover_to_the_first_node_waits_for_nothing() {
-        let preference = Preference::new(0);
-        preference.end_probe(Some(0));
-        preference.note_failover();
-        preference.note_written(1, GTID);
-        preference.note_failover();
-        assert_eq!(preference.take_token(0), None);
+        let mut later = pin!(gate.enter());
+        assert!((&mut later).now_or_never().is_none());
+        let _both = (held.await, later.await);
+        assert!(gate.enter().now_or_never().is_some());
     }
 }

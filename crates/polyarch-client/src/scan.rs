@@ -66,7 +66,7 @@ impl Scan {
     }
 
     /// Returns the keys in descending order. The node must run 0.6 or later, and the keyspace must not be a Redis
-    /// database.
+    /// database. The node reads the keys of a page one by one, so a page can have part of a batch.
     pub fn reverse(mut self) -> Self {
         self.is_reverse = true;
         self

@@ -236,14 +236,14 @@ impl Service {
         let read = read.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let token = self.view.published().token;
         let has_more = read.is_full();
-        Ok(ResponseV3::of_page(self.render_page(&found, read.records.into_iter().map(Ok), has_more)?, token))
+        Ok(ResponseV3::of_page(self.render_page(&found, read.records, has_more)?, token))
     }
 
     /// Renders as many of `records` as fit a response. `has_more`: whether the scan continues after the last of them.
     pub(super) fn render_page(
         &self,
         found: &Found,
-        records: impl Iterator<Item = Result<(RecordKey, Arc<Record>), Refusal>>,
+        records: Vec<(RecordKey, Arc<Record>)>,
         mut has_more: bool,
     ) -> Result<PageRead, Refusal> {
         let is_set = found.kind == KeyspaceKind::Set;
@@ -252,8 +252,7 @@ impl Service {
         let mut bytes = 0;
         let mut last = None;
         let rules = RuleBudget::start();
-        for entry in records {
-            let (record_key, record) = entry?;
+        for (record_key, record) in records {
             let expiry_dots = record.expiry_dots();
             let record = self.view.visible(record);
             let len = bytes_of(&record);

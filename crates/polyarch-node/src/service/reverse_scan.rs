@@ -2,16 +2,22 @@
 //!
 //! A page lists the last keys of its range, and then reads each of them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use polyarch_crdt::Record;
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{PageRead, Refusal, ResponseV3, ScanRequest};
 use polyarch_protocol::users::Access;
 use polyarch_protocol::{RecordKey, elements_prefix, sets_prefix, split_element};
-use polyarch_store::state::{ScanRange, StateError};
+use polyarch_store::state::{ScanBudget, ScanPage, ScanRange, StateError};
 
 use crate::service::Service;
 use crate::service::access::permissions::Permissions;
-use crate::service::reads::{Found, PAGE_RECORDS_MAX};
+use crate::service::reads::{Found, PAGE_BYTES, PAGE_RECORDS_MAX};
+
+/// How many keys are listed at a time.
+const LISTED_KEYS: usize = 64;
 
 impl Service {
     /// Returns a page from the last granted prefix that has keys left. Like a forward scan, it reads no other key.
@@ -41,7 +47,6 @@ impl Service {
     }
 
     fn last_page(&self, found: &Found, prefix: &[u8], scan: &ScanRequest) -> Result<PageRead, Refusal> {
-        let unreadable = |error: StateError| Refusal::Unreadable(error.to_string());
         let range = match found.kind {
             KeyspaceKind::Set => ScanRange::prefix(found.keyspace, &sets_prefix(prefix)),
             _ => ScanRange::prefix(found.keyspace, prefix),
@@ -53,13 +58,37 @@ impl Service {
         });
         let before = before.map(|before| RecordKey::new(found.keyspace, &before));
         let limit = (scan.limit as usize).min(PAGE_RECORDS_MAX);
-        let keys = self.view.records.last_keys(&range, before.as_ref(), limit).map_err(unreadable)?;
-        let has_more = keys.len() == limit;
-        let records = keys.into_iter().map(|key| {
-            let record = self.view.records.get(&key).map_err(unreadable)?;
-            Ok((key, record))
-        });
-        self.render_page(found, records, has_more)
+        let page = self.last_records(&range, before, ScanBudget::new(limit, PAGE_BYTES));
+        let page = page.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let has_more = page.is_full();
+        self.render_page(found, page.records, has_more)
+    }
+
+    /// The last records of a range that are before a key, in descending order. It passes over deleted keys, as a forward
+    /// scan does.
+    fn last_records(
+        &self,
+        range: &ScanRange,
+        mut before: Option<RecordKey>,
+        budget: ScanBudget,
+    ) -> Result<ScanPage<Arc<Record>>, StateError> {
+        let mut page = ScanPage::new(budget);
+        loop {
+            let keys = self.view.records.last_keys(range, before.as_ref(), LISTED_KEYS)?;
+            before = keys.get(LISTED_KEYS - 1).cloned();
+            for key in keys {
+                let record = self.view.records.get(&key)?;
+                if !record.is_empty() {
+                    page.push(key, record);
+                }
+                if page.is_full() {
+                    return Ok(page);
+                }
+            }
+            if before.is_none() {
+                return Ok(page);
+            }
+        }
     }
 }
 
