@@ -1,8 +1,10 @@
 import type { Data } from './bytes.js';
 import type { Document, Documents } from './documents.js';
+import { mayHaveWritten } from './errors.js';
 import type { Handle, Register, WriteOptions } from './handle.js';
 import { type JsonObject, parse, stringify } from './json.js';
 import type { Counters, Sets } from './kinds.js';
+import { checkOptions } from './options.js';
 import type { Transport } from './transport.js';
 import type { ConditionInput, EditInput } from './wire.js';
 import { commit } from './writes.js';
@@ -18,6 +20,7 @@ export class Batch {
     readonly #options: BatchOptions;
     readonly #edits: EditInput[] = [];
     readonly #conditions: ConditionInput[] = [];
+    readonly #saved: Document<unknown>[] = [];
     #isCommitted = false;
 
     /** @internal */
@@ -31,14 +34,17 @@ export class Batch {
         return this.#edit(handle.putting(key, value, options));
     }
 
-    patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, { ttl }: WriteOptions = {}): this {
+    patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, options: WriteOptions = {}): this {
         this.#check(handle);
+        const { ttl } = checkOptions(options);
         return this.#edit({ ...handle.place(key), patch: parse(stringify(patch)), ttl });
     }
 
     save<T>(handle: Documents<T>, document: Document<T>, value = document.value, options?: WriteOptions): this {
         this.#check(handle);
-        return this.#edit(handle.saving(document, value, options));
+        this.#edit(handle.saving(document, value, options));
+        if (document.isSaved) this.#saved.push(document);
+        return this;
     }
 
     delete(handle: Handle<unknown>, key: Data): this {
@@ -78,7 +84,13 @@ export class Batch {
         this.#checkOpen();
         this.#isCommitted = true;
         if (this.#edits.length + this.#conditions.length === 0) return;
-        await commit(this.#transport, { edits: this.#edits, conditions: this.#conditions, local: this.#options.local });
+        const batch = { edits: this.#edits, conditions: this.#conditions, local: this.#options.local };
+        try {
+            await commit(this.#transport, batch);
+        } catch (error) {
+            if (!mayHaveWritten(error)) this.#saved.forEach((document) => (document.isSaved = false));
+            throw error;
+        }
     }
 
     #edit(edit: EditInput | undefined): this {

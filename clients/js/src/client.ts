@@ -23,7 +23,7 @@ export interface ConnectOptions extends CallOptions {
     /** Default: the placement of the token. */
     placement?: string;
     /** The `sessionToken` of another client, whose writes this client then reads. */
-    session?: string;
+    session?: string | null;
     /** Sends the requests, as for a proxy or a client certificate. It must not repeat them. */
     fetch?: typeof fetch;
 }
@@ -45,7 +45,7 @@ export function connect(urls: string | readonly string[], options: ConnectOption
     if (placement !== undefined) headers['Polyarch-Placement'] = headerValue('placement', placement);
     const nodes = new Nodes(typeof urls === 'string' ? [urls] : urls);
     const session = new Session();
-    if (sessionToken !== undefined) session.join(sessionToken);
+    if (sessionToken !== undefined && sessionToken !== null) session.join(sessionToken);
     const http = ownFetch ? fetching(ownFetch, FETCH_CACHE) : defaultHttp(ca);
     const connection = { nodes, http, credentials: new Credentials(token), headers, queue: new Queue() };
     return new Client(new Transport(connection, session, callOptions));

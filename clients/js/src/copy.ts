@@ -110,6 +110,8 @@ export function loadView(stored: StoredView | View<unknown> | string, source: So
     let view: StoredView;
     let changes: Difference['changes'];
     try {
+        if (stored instanceof Uint8Array) throw new Error('found bytes; read the file as UTF-8');
+        if (stored instanceof Map && !stored.toJSON) throw new Error('found a copy of a view; store its `toJSON()`');
         view = stored instanceof Map ? stored.toJSON() : typeof stored === 'string' ? JSON.parse(stored) : stored;
         if (view.version !== STORED_VERSION || typeof view.cursor !== 'string') throw new Error('unknown format');
         changes = new Map((parse(view.items) as unknown[]).map(checked).map((item) => [identity(item), item]));

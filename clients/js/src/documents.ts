@@ -3,9 +3,10 @@
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
 import { difference, overlaps } from './difference.js';
-import { NoEffectError, OpenConflictError, WrongKind } from './errors.js';
+import { mayHaveWritten, OpenConflictError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type WriteOptions } from './handle.js';
 import { isObject, type Json, type JsonObject, parse, stringify } from './json.js';
+import { checkOptions } from './options.js';
 import type { Transport } from './transport.js';
 import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey } from './wire.js';
 import { claimOf, hasCode, inOrder, writeOnce } from './writes.js';
@@ -121,7 +122,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
-    async patch(key: Data, patch: JsonObject, { ttl }: WriteOptions = {}): Promise<void> {
+    async patch(key: Data, patch: JsonObject, options: WriteOptions = {}): Promise<void> {
+        const { ttl } = checkOptions(options);
         await this.write({ ...this.place(key), patch: parse(stringify(patch)), ttl });
     }
 
@@ -143,7 +145,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** @internal */
-    saving(document: Document<T>, value: T | undefined, { ttl }: WriteOptions = {}): EditInput | undefined {
+    saving(document: Document<T>, value: T | undefined, options: WriteOptions = {}): EditInput | undefined {
+        const { ttl } = checkOptions(options);
         const { key, context, text, conflicts, isSaved } = this.own(document);
         // A second difference from the same read would omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
@@ -169,7 +172,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         try {
             if (edit) await write(edit);
         } catch (error) {
-            if (error instanceof NoEffectError) document.isSaved = false;
+            if (!mayHaveWritten(error)) document.isSaved = false;
             throw error;
         }
     }

@@ -122,6 +122,11 @@ export function isMisdirected(error: unknown): boolean {
     return error instanceof RejectedError && (error.status === 401 || error.status === 421);
 }
 
+/** Whether a failed batch can have taken effect. An error of the token function shows that it has not. */
+export function mayHaveWritten(error: unknown): boolean {
+    return error instanceof OutcomeUnknownError || error instanceof UnreplicatedError;
+}
+
 /** The error for a node's problem, if the request had no earlier attempt with an unknown outcome. */
 export function errorOf(problem: ProblemObject): PolyarchError {
     const { code, status, detail } = problem;

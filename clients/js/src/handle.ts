@@ -6,6 +6,7 @@ import type { Codec } from './codecs.js';
 import type { View } from './copy.js';
 import { errorFrom, InvalidValueError, WrongKind } from './errors.js';
 import { live, type LiveOptions } from './live.js';
+import { checkOptions } from './options.js';
 import type { Transport } from './transport.js';
 import { watch, type WatchEvent, type WatchOptions } from './watch.js';
 import type { EditInput, KeyPage, ListedKey, Record } from './wire.js';
@@ -96,12 +97,12 @@ export abstract class Handle<R> {
 
     /** Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions. */
     live(options: LiveOptions = {}): AsyncGenerator<View<R>> {
-        return live(this.transport, this.keyspace, options, (item) => this.decode(item));
+        return live(this.transport, this.keyspace, checkOptions(options), (item) => this.decode(item));
     }
 
     /** Yields `ready`, and then each write once. */
     watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-        return watch(this.transport, this.keyspace, options);
+        return watch(this.transport, this.keyspace, checkOptions(options));
     }
 
     /** @internal */
@@ -163,7 +164,7 @@ export abstract class Handle<R> {
      * @internal
      */
     protected async *list(options: ScanOptions, hasValues: boolean): AsyncGenerator<ListedKey> {
-        const { prefix, start, end, limit = Infinity } = options;
+        const { prefix, start, end, limit = Infinity } = checkOptions(options);
         if (limit !== Infinity && !(Number.isInteger(limit) && limit >= 0)) {
             throw new TypeError(`\`limit\` must be a whole number that is not negative; found ${String(limit)}`);
         }
@@ -240,7 +241,8 @@ export abstract class Register<T, R> extends Handle<R> {
     }
 
     /** @internal */
-    putting(key: Data, value: T, { ttl }: WriteOptions = {}): EditInput {
+    putting(key: Data, value: T, options: WriteOptions = {}): EditInput {
+        const { ttl } = checkOptions(options);
         return { ...this.place(key), ...valueText(this.codec.encode(value)), ttl };
     }
 }

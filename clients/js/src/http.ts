@@ -68,7 +68,7 @@ export class Watchdog {
 }
 
 /** Sends all requests with a `fetch`. */
-export function fetching(fetch: typeof globalThis.fetch, cache?: RequestCache): Http {
+export function fetching(fetch: typeof globalThis.fetch, cache?: 'no-store'): Http {
     const send: Http['fetch'] = (url, init) => fetch(url, { ...init, ...(cache && { cache }), redirect: 'manual' });
     const exchange: Http['exchange'] = async (url, path, outgoing, silenceMs) => {
         const controller = new AbortController();

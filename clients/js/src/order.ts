@@ -19,6 +19,8 @@ interface Group {
     earlier: Promise<void> | undefined;
     finished: Promise<void>;
     finish: () => void;
+    /** Is called when a later write begins to wait for the group. */
+    onAwaited?: () => void;
 }
 
 /** A running function of an edit. Its own writes of the edited key wait only for each other. */
@@ -35,6 +37,8 @@ export interface Ticket {
     turn: Promise<unknown> | undefined;
     /** Lets the later writes start. Further calls do nothing. */
     release(): void;
+    /** Calls `action` as soon as a later write waits. */
+    whenAwaited(action: () => void): void;
 }
 
 const callbacks = new Scope<Callback>();
@@ -48,14 +52,21 @@ export class Order {
         const groups = distinct(claims).map(({ id, commutes }) => this.#join(this.#visibleId(id), commutes));
         const earlier = new Set(groups.flatMap((group) => group.earlier ?? []));
         const release = () => groups.splice(0).forEach((group) => this.#leave(group));
-        return { turn: earlier.size > 0 ? Promise.all(earlier) : undefined, release };
+        const whenAwaited = (action: () => void) => {
+            if (groups.some((group) => this.#last.get(group.id) !== group)) action();
+            else groups.forEach((group) => (group.onAwaited = action));
+        };
+        return { turn: earlier.size > 0 ? Promise.all(earlier) : undefined, release, whenAwaited };
     }
 
     /** Runs the program's function while the ticket holds the key `id`. */
     async callBack<T>(ticket: Ticket, id: string, body: () => T | Promise<T>): Promise<T> {
         const innerId = `${++this.#callbackCount}`;
         const callback: Callback = { order: this, id, innerId, outer: callbacks.current };
-        const timer = setTimeout(ticket.release, CALLBACK_MS_MAX);
+        const releaseIfRunning = () => {
+            if (callback.innerId !== undefined) ticket.release();
+        };
+        const timer = setTimeout(() => ticket.whenAwaited(releaseIfRunning), CALLBACK_MS_MAX);
         try {
             return await callbacks.run(callback, body);
         } finally {
@@ -82,6 +93,7 @@ export class Order {
         const finished = new Promise<void>((resolve) => (finish = resolve));
         const group = { id, commutes, unfinished: 1, earlier: last?.finished, finished, finish };
         this.#last.set(id, group);
+        last?.onAwaited?.();
         return group;
     }
 

@@ -7,13 +7,14 @@ import { fetching, type Http } from './http.js';
 
 type Undici = Pick<typeof import('undici'), 'Agent' | 'fetch' | 'getGlobalDispatcher'>;
 
-const BUILT_IN_FETCH = globalThis.fetch;
+/** `undefined` if `fetch` was replaced before this import. The function of Node.js only loads undici and calls it. */
+const BUILT_IN_FETCH = /undici/i.test(String(globalThis.fetch)) ? globalThis.fetch : undefined;
 
 /** Whether `fetch` can send a POST twice. */
 export const REPEATS_REQUESTS: boolean = false;
 
 /** Some frameworks cache what `fetch` returns, unless it has this option. */
-export const FETCH_CACHE: RequestCache | undefined = 'no-store';
+export const FETCH_CACHE: 'no-store' | undefined = 'no-store';
 
 /** The transport of a client without the option `fetch`. It trusts only the certificates `ca`, if they are given. */
 export function defaultHttp(ca?: string): Http {

@@ -2,7 +2,14 @@
 
 import { byteLength } from './bytes.js';
 import type { Credentials } from './credentials.js';
-import { errorOf, isMisdirected, RejectedError, SessionBehindError, UnavailableError } from './errors.js';
+import {
+    errorOf,
+    isMisdirected,
+    RejectedError,
+    SessionBehindError,
+    UnavailableError,
+    UnreplicatedError,
+} from './errors.js';
 import { type Http, LostAttempt, type Outgoing, type Reply } from './http.js';
 import { isObject, parse } from './json.js';
 import { clearer, markDown, type Node, type Nodes, sleep, type Turn } from './nodes.js';
@@ -39,7 +46,7 @@ export interface Connection {
     credentials: Credentials;
     headers: Record<string, string>;
     queue: Queue;
-    /** Why the last call found no node, unless a call has succeeded since. */
+    /** Why the last call found no node, unless a node has served a call since. */
     outage?: { failure: UnavailableError; session: Session };
 }
 
@@ -113,6 +120,8 @@ export class Transport {
                 this.connection.outage = undefined;
                 return result;
             } catch (error) {
+                const isAnswer = error instanceof RejectedError || error instanceof UnreplicatedError;
+                if (isAnswer && !isMisdirected(error)) this.connection.outage = undefined;
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
                 else if (isMisdirected(error)) rejecting.add(turn.node);
                 else throw error;

@@ -8,7 +8,7 @@ import type { ChangeObject, WatchObject } from './wire.js';
 
 export interface WatchOptions extends StreamOptions {
     /** The `cursor` of an earlier event. Default: the present. */
-    after?: string;
+    after?: string | null;
 }
 
 export interface WatchEvent {
@@ -30,7 +30,7 @@ export interface Change {
 }
 
 export function watch(transport: Transport, keyspace: string, options: WatchOptions): AsyncGenerator<WatchEvent> {
-    const stream = new Stream(transport, keyspace, options, false, options.after);
+    const stream = new Stream(transport, keyspace, options, false, options.after ?? undefined);
     return closable(stream, events(transport, stream));
 }
 

@@ -62,6 +62,22 @@ describe('the calls of a client', () => {
         assert.ok(requests < 1_000, `${requests} requests`);
     });
 
+    it('do not fail for an outage after a node has responded, even with an error', async () => {
+        for (const [status, code] of [[404, 'unknown-keyspace'], [504, 'unreplicated']]) {
+            let isUp = false;
+            const recovering = async () => {
+                if (!isUp) throw new Error('no route', { cause: { code: 'ECONNREFUSED' } });
+                await sleep(50);
+                return problem(status, code);
+            };
+            const values = open({ timeoutMs: 10, fetch: recovering }).values('lww', text);
+            await assert.rejects(values.get('a'), { name: 'UnavailableError' });
+            isUp = true;
+            const errors = await Promise.all(range(40).map(() => errorOf(values.get('a'))));
+            assert.deepEqual(new Set(errors.map((error) => error.message)), new Set([code]));
+        }
+    });
+
     it('survive a thread that was blocked for longer than their timeout', async () => {
         const values = open({ timeoutMs: 1 }).values('lww');
         const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_400);
@@ -130,6 +146,32 @@ describe('the calls of a client', () => {
         };
         await Promise.all([cross('cross/a', 'cross/b'), cross('cross/b', 'cross/a')]);
         assert.deepEqual((await docs.get('cross/a')).value, { edited: true, patched: true });
+    });
+
+    it('give up the key of a slow edit only for a write that comes while its function runs', async () => {
+        let second;
+        const slowLine = async (url, init) => {
+            if (url.endsWith('/v1/batch') && !second) {
+                second = docs.edit('slow/ended', (draft) => (draft.text += 'b'));
+                await docs.get('slow/ended');
+            }
+            return fetch(url, init);
+        };
+        const docs = open({ fetch: slowLine }).documents('doc');
+        const ended = docs.edit('slow/ended', (draft) => sleep(5_100).then(() => (draft.text = 'a')));
+        const other = open().documents('doc');
+        let isOverdue = false;
+        const late = eventually(() => isOverdue, true).then(() => other.patch('slow/running', { late: true }));
+        const running = other.edit('slow/running', async (draft) => {
+            await sleep(5_100);
+            isOverdue = true;
+            await late;
+            draft.edited = true;
+        });
+        await Promise.all([ended, running]);
+        await second;
+        assert.deepEqual((await docs.get('slow/ended')).value, { text: 'ab' });
+        assert.deepEqual((await docs.get('slow/running')).value, { edited: true, late: true });
     });
 
     it('put and get more than fits in one request', async () => {
@@ -255,6 +297,36 @@ describe('the calls of a client', () => {
         assert.throws(() => open().documents('other').restore(dump), TypeError);
     });
 
+    it('save a document again after a failure that wrote nothing, and only then', async () => {
+        let failure;
+        const failing = async (url, init) => (url.endsWith('/v1/batch') && failure?.()) || fetch(url, init);
+        let isOffline = false;
+        const token = () => (isOffline ? Promise.reject(new Error('offline')) : cluster.token);
+        const db = open({ fetch: failing, token });
+        const docs = db.documents('doc');
+        const alone = (read, value) => docs.save(read, value);
+        const inBatch = (read, value) => db.batch().save(docs, read, value).commit();
+        for (const [index, save] of [alone, inBatch].entries()) {
+            const read = await docs.get(`again/${index}`);
+            failure = () => problem(412, 'condition-failed');
+            await assert.rejects(save(read, { n: 1 }), { name: 'ConditionFailedError' });
+            failure = () => problem(401, 'unauthenticated');
+            isOffline = true;
+            await assert.rejects(save(read, { n: 1 }), /offline/);
+            failure = undefined;
+            isOffline = false;
+            await save(read, { n: 1 });
+            assert.deepEqual((await docs.get(read.key)).value, { n: 1 });
+
+            for (const [status, code] of [[504, 'unreplicated'], [409, 'retry-too-late']]) {
+                const doubted = await docs.get(read.key);
+                failure = () => problem(status, code);
+                await assert.rejects(save(doubted, { n: 2 }), { name: /Unreplicated|OutcomeUnknown/ });
+                await assert.rejects(async () => save(doubted, { n: 2 }), /already saved/);
+            }
+        }
+    });
+
     it('ask the token function once, and again after a 401', async () => {
         const tokens = ['expired', cluster.token];
         const values = open({ token: async () => tokens.shift() }).values('lww', text);
@@ -334,6 +406,22 @@ describe('the calls of a client', () => {
         const replaced = context.mock.method(globalThis, 'fetch');
         await open().values('lww').get('a');
         assert.equal(replaced.mock.callCount(), 1);
+    });
+
+    it('use a fetch that was replaced before the import, and otherwise none', async (context) => {
+        const agents = [];
+        const url = await proxy(context, (request) => void agents.push(request.headers['user-agent']));
+        const replace = `
+            const original = fetch;
+            const headers = { 'User-Agent': 'mock', 'Content-Type': 'application/json' };
+            globalThis.fetch = (url, init) => original(url, { ...init, headers });`;
+        const read = `
+            const { connect } = await import('polyarch');
+            await connect('${url}', { timeoutMs: ${DEADLINE_MS} }).values('lww').get('a');`;
+        for (const program of [replace + read, read]) {
+            await run(process.execPath, ['--input-type=module', '-e', program]);
+        }
+        assert.deepEqual(agents, ['mock', 'polyarch-js']);
     });
 
     it('work with a fetch whose responses have no body, which streams explain', async () => {

@@ -83,6 +83,40 @@ describe('a client', () => {
         for (const urls of [[], 'localhost']) assert.throws(() => connect(urls), TypeError);
     });
 
+    it('rejects a prefix or a lifetime in the place of the options', async () => {
+        const expected = { name: 'TypeError', message: /options must be an object/ };
+        await docs.put('options', { n: 1 });
+        for (const method of ['scan', 'keys', 'live', 'watch']) {
+            for (const prefix of ['tmp/', Buffer.from('tmp/'), ['tmp/'], 7]) {
+                await assert.rejects(async () => {
+                    for await (const item of docs[method](prefix)) assert.fail(`${method} yielded ${item}`);
+                }, expected);
+            }
+        }
+        const read = await docs.get('options');
+        const writes = [
+            () => docs.put('options', {}, 60),
+            () => docs.putMany([['options', {}]], 60),
+            () => docs.patch('options', { n: 2 }, 60),
+            () => docs.edit('options', (draft) => draft.n++, 60),
+            () => docs.update('options', () => ({}), 60),
+            () => docs.save(read, {}, 60),
+            () => db.siblings('mv', text).update('options', () => '', 60),
+            () => db.batch().patch(docs, 'options', { n: 2 }, 60).commit(),
+        ];
+        for (const write of writes) await assert.rejects(async () => write(), expected);
+        assert.deepEqual((await docs.get('options')).value, { n: 1 });
+    });
+
+    it('starts without a session, a cursor or a view that localStorage does not have', async () => {
+        const first = connect(cluster.urls, { timeoutMs: DEADLINE_MS, session: null }).documents('doc');
+        const events = first.watch({ after: null });
+        const views = first.live({ prefix: 'none/', stored: null });
+        assert.equal((await events.next()).value.kind, 'ready');
+        assert.equal((await views.next()).value.isSynced, true);
+        await Promise.all([events.return(), views.return()]);
+    });
+
     it('saves a read and commits a batch only once', async () => {
         await docs.put('once', { done: false });
         const read = await docs.get('once');

@@ -147,6 +147,8 @@ describe('a live view', () => {
         for (const bad of ['', '{}', 'null', stored.slice(0, -1), { ...JSON.parse(stored), items: '[1]' }]) {
             await assert.rejects(docs.live({ prefix, stored: bad }).next(), { name: 'TypeError', message: /`stored`/ });
         }
+        await assert.rejects(docs.live({ prefix, stored: Buffer.from(stored) }).next(), /read the file as UTF-8/);
+        await assert.rejects(docs.live({ prefix, stored: new Map(earlier) }).next(), /a copy of a view/);
         await assert.rejects(docs.live({ stored }).next(), /another keyspace or prefix/);
     });
 
