@@ -104,7 +104,7 @@ package_debian() {
 
 # Helm and npm would give their packages the same name.
 package_chart() {
-    helm package deploy/helm/polyarch --destination "$work"
+    helm package deploy/helm/polyarch --destination "$work" > /dev/null
     mv "$work/polyarch-$version.tgz" "$staged/polyarch-chart-$version.tgz"
 }
 
