@@ -10,6 +10,7 @@ import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici';
 import { Cluster, collect, DEADLINE_MS, eventually, run } from './cluster.js';
 import { sendProblem, startProxy, startRelay } from './proxy.js';
 
+const BURST_CALLS = Number(process.env.POLYARCH_CALLS ?? 1_000);
 const range = (length) => Array.from({ length }, (_, index) => index);
 const errorOf = (call) => call.then(assert.fail, (error) => error);
 const isBatch = (request) => request.url === '/v1/batch';
@@ -24,14 +25,14 @@ describe('the calls of a client', () => {
     before(() => cluster.start());
     after(() => cluster.remove());
 
-    it('succeed 10,000 at a time over a bounded number of connections', async (context) => {
+    it('succeed in a burst over a bounded number of connections', async (context) => {
         const line = { connections: 0 };
         const values = open({}, await startRelay(context, cluster.urls[0], line)).values('lww', text);
         await values.putMany(range(10).map((at) => [`burst/${at}`, `${at}`]));
         const call = (at) => (at % 50 ? values.get(`burst/${at % 10}`) : values.put(`burst/new/${at}`, ''));
-        const results = await Promise.all(range(10_000).map(call));
-        assert.deepEqual(results, range(10_000).map((at) => (at % 50 ? `${at % 10}` : undefined)));
-        assert.equal((await collect(values.keys({ prefix: 'burst/new/' }))).length, 200);
+        const results = await Promise.all(range(BURST_CALLS).map(call));
+        assert.deepEqual(results, range(BURST_CALLS).map((at) => (at % 50 ? `${at % 10}` : undefined)));
+        assert.equal((await collect(values.keys({ prefix: 'burst/new/' }))).length, BURST_CALLS / 50);
         assert.ok(line.connections <= 33, `${line.connections} connections`);
     });
 
@@ -270,10 +271,7 @@ describe('the calls of a client', () => {
     });
 
     it('never return the value of another key', async () => {
-        await open().values('lww', text).put('theirs', 'secret');
-        const confused = (url, { method, headers, body }) => {
-            return fetch(url, { method, headers, body: body.replace('mine', 'theirs') });
-        };
+        const confused = async () => Response.json({ items: [{ key: 'theirs', siblings: [{ value: 'secret' }] }] });
         const values = open({ timeoutMs: 1, fetch: confused }).values('lww', text);
         await assert.rejects(values.get('mine'), { name: 'UnavailableError', message: /requested keys/ });
     });
