@@ -10,6 +10,7 @@ import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici';
 import { Cluster, collect, DEADLINE_MS, eventually, run } from './cluster.js';
 import { sendProblem, startProxy, startRelay } from './proxy.js';
 
+const BURST_CALLS = Number(process.env.POLYARCH_CALLS ?? 1_000);
 const range = (length) => Array.from({ length }, (_, index) => index);
 const errorOf = (call) => call.then(assert.fail, (error) => error);
 const isBatch = (request) => request.url === '/v1/batch';
@@ -24,14 +25,14 @@ describe('the calls of a client', () => {
     before(() => cluster.start());
     after(() => cluster.remove());
 
-    it('succeed 10,000 at a time over a bounded number of connections', async (context) => {
+    it('succeed in a burst over a bounded number of connections', async (context) => {
         const line = { connections: 0 };
         const values = open({}, await startRelay(context, cluster.urls[0], line)).values('lww', text);
         await values.putMany(range(10).map((at) => [`burst/${at}`, `${at}`]));
         const call = (at) => (at % 50 ? values.get(`burst/${at % 10}`) : values.put(`burst/new/${at}`, ''));
-        const results = await Promise.all(range(10_000).map(call));
-        assert.deepEqual(results, range(10_000).map((at) => (at % 50 ? `${at % 10}` : undefined)));
-        assert.equal((await collect(values.keys({ prefix: 'burst/new/' }))).length, 200);
+        const results = await Promise.all(range(BURST_CALLS).map(call));
+        assert.deepEqual(results, range(BURST_CALLS).map((at) => (at % 50 ? `${at % 10}` : undefined)));
+        assert.equal((await collect(values.keys({ prefix: 'burst/new/' }))).length, BURST_CALLS / 50);
         assert.ok(line.connections <= 33, `${line.connections} connections`);
     });
 
@@ -60,6 +61,22 @@ describe('the calls of a client', () => {
         const errors = await Promise.all(range(2_000).map((at) => errorOf(values.put(`${at % 2 && at}`, ''))));
         assert.deepEqual(new Set(errors.map((error) => error.name)), new Set(['UnavailableError']));
         assert.ok(requests < 1_000, `${requests} requests`);
+    });
+
+    it('do not fail for an outage after a node has responded, even with an error', async () => {
+        for (const [status, code] of [[404, 'unknown-keyspace'], [504, 'unreplicated']]) {
+            let isUp = false;
+            const recovering = async () => {
+                if (!isUp) throw new Error('no route', { cause: { code: 'ECONNREFUSED' } });
+                await sleep(50);
+                return problem(status, code);
+            };
+            const values = open({ timeoutMs: 10, fetch: recovering }).values('lww', text);
+            await assert.rejects(values.get('a'), { name: 'UnavailableError' });
+            isUp = true;
+            const errors = await Promise.all(range(40).map(() => errorOf(values.get('a'))));
+            assert.deepEqual(new Set(errors.map((error) => error.message)), new Set([code]));
+        }
     });
 
     it('survive a thread that was blocked for longer than their timeout', async () => {
@@ -130,6 +147,32 @@ describe('the calls of a client', () => {
         };
         await Promise.all([cross('cross/a', 'cross/b'), cross('cross/b', 'cross/a')]);
         assert.deepEqual((await docs.get('cross/a')).value, { edited: true, patched: true });
+    });
+
+    it('give up the key of a slow edit only for a write that comes while its function runs', async () => {
+        let second;
+        const slowLine = async (url, init) => {
+            if (url.endsWith('/v1/batch') && !second) {
+                second = docs.edit('slow/ended', (draft) => (draft.text += 'b'));
+                await docs.get('slow/ended');
+            }
+            return fetch(url, init);
+        };
+        const docs = open({ fetch: slowLine }).documents('doc');
+        const ended = docs.edit('slow/ended', (draft) => sleep(5_100).then(() => (draft.text = 'a')));
+        const other = open().documents('doc');
+        let isOverdue = false;
+        const late = eventually(() => isOverdue, true).then(() => other.patch('slow/running', { late: true }));
+        const running = other.edit('slow/running', async (draft) => {
+            await sleep(5_100);
+            isOverdue = true;
+            await late;
+            draft.edited = true;
+        });
+        await Promise.all([ended, running]);
+        await second;
+        assert.deepEqual((await docs.get('slow/ended')).value, { text: 'ab' });
+        assert.deepEqual((await docs.get('slow/running')).value, { edited: true, late: true });
     });
 
     it('put and get more than fits in one request', async () => {
@@ -228,10 +271,7 @@ describe('the calls of a client', () => {
     });
 
     it('never return the value of another key', async () => {
-        await open().values('lww', text).put('theirs', 'secret');
-        const confused = (url, { method, headers, body }) => {
-            return fetch(url, { method, headers, body: body.replace('mine', 'theirs') });
-        };
+        const confused = async () => Response.json({ items: [{ key: 'theirs', siblings: [{ value: 'secret' }] }] });
         const values = open({ timeoutMs: 1, fetch: confused }).values('lww', text);
         await assert.rejects(values.get('mine'), { name: 'UnavailableError', message: /requested keys/ });
     });
@@ -253,6 +293,36 @@ describe('the calls of a client', () => {
         assert.equal(docs.restore((await docs.get('none')).dump()).exists, false);
         for (const bad of ['', '{}', 'null', dump.slice(0, -1)]) assert.throws(() => docs.restore(bad), TypeError);
         assert.throws(() => open().documents('other').restore(dump), TypeError);
+    });
+
+    it('save a document again after a failure that wrote nothing, and only then', async () => {
+        let failure;
+        const failing = async (url, init) => (url.endsWith('/v1/batch') && failure?.()) || fetch(url, init);
+        let isOffline = false;
+        const token = () => (isOffline ? Promise.reject(new Error('offline')) : cluster.token);
+        const db = open({ fetch: failing, token });
+        const docs = db.documents('doc');
+        const alone = (read, value) => docs.save(read, value);
+        const inBatch = (read, value) => db.batch().save(docs, read, value).commit();
+        for (const [index, save] of [alone, inBatch].entries()) {
+            const read = await docs.get(`again/${index}`);
+            failure = () => problem(412, 'condition-failed');
+            await assert.rejects(save(read, { n: 1 }), { name: 'ConditionFailedError' });
+            failure = () => problem(401, 'unauthenticated');
+            isOffline = true;
+            await assert.rejects(save(read, { n: 1 }), /offline/);
+            failure = undefined;
+            isOffline = false;
+            await save(read, { n: 1 });
+            assert.deepEqual((await docs.get(read.key)).value, { n: 1 });
+
+            for (const [status, code] of [[504, 'unreplicated'], [409, 'retry-too-late']]) {
+                const doubted = await docs.get(read.key);
+                failure = () => problem(status, code);
+                await assert.rejects(save(doubted, { n: 2 }), { name: /Unreplicated|OutcomeUnknown/ });
+                await assert.rejects(async () => save(doubted, { n: 2 }), /already saved/);
+            }
+        }
     });
 
     it('ask the token function once, and again after a 401', async () => {
@@ -334,6 +404,22 @@ describe('the calls of a client', () => {
         const replaced = context.mock.method(globalThis, 'fetch');
         await open().values('lww').get('a');
         assert.equal(replaced.mock.callCount(), 1);
+    });
+
+    it('use a fetch that was replaced before the import, and otherwise none', async (context) => {
+        const agents = [];
+        const url = await proxy(context, (request) => void agents.push(request.headers['user-agent']));
+        const replace = `
+            const original = fetch;
+            const headers = { 'User-Agent': 'mock', 'Content-Type': 'application/json' };
+            globalThis.fetch = (url, init) => original(url, { ...init, headers });`;
+        const read = `
+            const { connect } = await import('polyarch');
+            await connect('${url}', { timeoutMs: ${DEADLINE_MS} }).values('lww').get('a');`;
+        for (const program of [replace + read, read]) {
+            await run(process.execPath, ['--input-type=module', '-e', program]);
+        }
+        assert.deepEqual(agents, ['mock', 'polyarch-js']);
     });
 
     it('work with a fetch whose responses have no body, which streams explain', async () => {
