@@ -55,6 +55,24 @@ def test_any_document_can_be_saved_over_any_other(db, key):
         assert read.exists and not read.conflicts
 
 
+def test_a_document_can_be_saved_again_after_a_batch_without_effect(db, key):
+    documents = db.documents("doc")
+    documents.put(key, {"done": False})
+    read = documents.get(key)
+    read.value["done"] = True
+    with pytest.raises(polyarch.ConditionFailed), db.batch(local=True) as batch:
+        batch.save(documents, read)
+        batch.require_absent(documents, key)
+    with pytest.raises(ZeroDivisionError), db.batch() as batch:
+        batch.save(documents, read)
+        raise ZeroDivisionError
+    with db.batch() as batch:
+        batch.save(documents, read)
+    with pytest.raises(ValueError, match="already saved"):
+        documents.save(read)
+    assert [read.value for _, read in documents.scan(key, start=None, end=None)] == [{"done": True}]
+
+
 def test_a_save_that_would_lose_a_change_is_rejected(db, key):
     documents = db.documents("doc")
     documents.put(key, {"done": False})

@@ -10,7 +10,7 @@ from ._core.codec import T
 from ._core.effects import Steps
 from ._core.fields import ABSENT, dump
 from ._core.wire import Json, Key
-from ._documents import Document, Documents
+from ._documents import Document, Documents, mark_unsaved, saving
 from ._drivers import Async, Blocking
 from ._forms import F
 from ._handles import Counters, Handle, Register, Sets, V
@@ -40,6 +40,7 @@ class Batch(Changes[F]):
         super().__init__(driver, scope)
         self._edits: list[Json] = []
         self._conditions: list[Json] = []
+        self._saved: list[Document[Any]] = []
 
     def put(self, handle: Register[F, T, Any], key: Key, value: T, *, ttl: float | None = None) -> None:
         self._edits.append(self._place(handle, key) | handle._put(value) | wire.lifetime(ttl))
@@ -52,6 +53,7 @@ class Batch(Changes[F]):
     def save(self, handle: Documents[F, T], document: Document[T], *, ttl: float | None = None) -> None:
         place = self._place(handle, document.key)
         self._edits += [place | edit for edit in handle._edits(document, ttl)]
+        self._saved.append(document)
 
     def delete(self, handle: Handle[F, Any, Any], key: Key) -> None:
         self._edits.append(self._place(handle, key) | {"delete": True})
@@ -75,7 +77,11 @@ class Batch(Changes[F]):
 
     def _commit(self, local: bool) -> Steps[None]:
         self._is_ended = True
-        return wire.commit(self._scope, self._edits, self._conditions, local)
+        return saving(self._saved, wire.commit(self._scope, self._edits, self._conditions, local))
+
+    def _discard(self) -> None:
+        self._is_ended = True
+        mark_unsaved(self._saved)
 
 
 class Transaction(Changes[F]):

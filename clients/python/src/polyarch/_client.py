@@ -96,7 +96,7 @@ class Client(Bound[F]):
         def begin() -> Steps[Opened[Batch[F]]]:
             yield from ()
             batch = Batch(self._driver, self._scope)
-            return Opened(batch, lambda: batch._commit(local))
+            return Opened(batch, lambda: batch._commit(local), discard=batch._discard)
 
         return Block(self._driver, begin)
 

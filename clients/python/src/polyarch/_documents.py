@@ -15,7 +15,7 @@ from ._core.models import first_difference
 from ._core.queues import Turn
 from ._core.rebase import Element, Rebase, elements_of
 from ._core.wire import Json, Key
-from ._errors import InvalidValue, NoEffect, OpenConflict, OutcomeUnknown, Rejected
+from ._errors import InvalidValue, OpenConflict, OutcomeUnknown, Rejected, Unreplicated
 from ._forms import Block, F, Opened, operation
 from ._handles import Register
 
@@ -217,11 +217,7 @@ class Documents(Register[F, T, Document[T]]):
         self, document: Document[T], ttl: float | None, commit: Callable[[Scope, list[Json]], Steps[None]]
     ) -> Steps[None]:
         edits = self._edits(document, ttl)
-        try:
-            yield from commit(self._scope, edits)
-        except NoEffect:
-            document._is_saved = False
-            raise
+        yield from saving([document], commit(self._scope, edits))
 
     def _check_own(self, document: Document[T]) -> None:
         if document._keyspace != self.keyspace:
@@ -307,3 +303,20 @@ class Documents(Register[F, T, Document[T]]):
         stored = item.get("document", ABSENT)
         exists = stored is not ABSENT
         return kind(wire.key_of(item), None, exists, conflicts, self.keyspace, item["context"], stored, ABSENT)
+
+
+def saving(documents: list[Document[Any]], commit: Steps[None]) -> Steps[None]:
+    """Runs the commit that saves these documents. If it has no effect, they can be saved again."""
+    try:
+        yield from commit
+    except (OutcomeUnknown, Unreplicated):
+        raise
+    # Besides `NoEffect`, this is any exception of a token function.
+    except Exception:
+        mark_unsaved(documents)
+        raise
+
+
+def mark_unsaved(documents: list[Document[Any]]) -> None:
+    for document in documents:
+        document._is_saved = False

@@ -75,6 +75,7 @@ class Opened(Generic[R]):
     value: R
     write: Callable[[], Steps[None]]
     turn: Turn | None = None
+    discard: Callable[[], None] | None = None
 
     def end(self, is_failed: bool) -> Steps[None]:
         with self.turn or nullcontext():
@@ -82,6 +83,8 @@ class Opened(Generic[R]):
                 self.turn.leave_application()
             if not is_failed:
                 yield from self.write()
+            elif self.discard:
+                self.discard()
 
 
 class Block(Generic[F, R]):

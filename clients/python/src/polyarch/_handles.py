@@ -48,7 +48,13 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
 
     @iteration
     def scan(
-        self, prefix: Key = "", *, start: Key = "", end: Key = "", limit: int | None = None, reverse: bool = False
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = "",
+        end: Key | None = "",
+        limit: int | None = None,
+        reverse: bool = False,
     ) -> Items[tuple[str, V]]:
         """Yields the keys with this prefix, from `start` and before `end`, in byte order and with their values.
 
@@ -58,7 +64,13 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
 
     @iteration
     def keys(
-        self, prefix: Key = "", *, start: Key = "", end: Key = "", limit: int | None = None, reverse: bool = False
+        self,
+        prefix: Key = "",
+        *,
+        start: Key | None = "",
+        end: Key | None = "",
+        limit: int | None = None,
+        reverse: bool = False,
     ) -> Items[str]:
         """Like `scan`, without the values."""
         listing = Listing(

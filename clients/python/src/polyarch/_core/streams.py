@@ -47,8 +47,8 @@ class Listing:
         scope: Scope,
         keyspace: str,
         prefix: Key,
-        start: Key,
-        end: Key,
+        start: Key | None,
+        end: Key | None,
         *,
         limit: int | None = None,
         reverse: bool = False,
@@ -62,8 +62,8 @@ class Listing:
         self._path = f"/v1/keyspaces/{segment(keyspace)}/keys"
         self._query: dict[str, str | bytes] = {
             "prefix": key_bytes(prefix),
-            "start": key_bytes(start),
-            "end": key_bytes(end),
+            "start": key_bytes("" if start is None else start),
+            "end": key_bytes("" if end is None else end),
             "limit": str(PAGE_KEYS if limit is None else min(limit + 1, PAGE_KEYS)),
             "values": json.dumps(has_values),
             "stale": json.dumps(scope.stale),
