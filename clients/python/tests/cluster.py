@@ -15,8 +15,15 @@ import polyarch
 DEADLINE_SECONDS = 120
 WATCH_GAP = (
     b"HTTP/1.1 410 Gone\r\nContent-Type: application/problem+json\r\nConnection: close\r\n\r\n"
-    b'{"code": "watch-gap", "status": 410, "detail": "the log is missing changes"}'
+    b'{"type": "urn:polyarch:problem:watch-gap", "code": "watch-gap", "status": 410, "detail": "changes are missing"}'
 )
+PROXY_ERRORS = {
+    "503 of a proxy": b"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
+    "problem of a proxy": (
+        b"HTTP/1.1 503 Unavailable\r\nContent-Type: application/problem+json\r\nConnection: close\r\n\r\n"
+        b'{"type": "about:blank", "code": "upstream", "status": 503, "detail": "the upstream has failed"}'
+    ),
+}
 
 
 def eventually(check):
@@ -121,6 +128,8 @@ class Proxy:
         self.delay_seconds = 0
         self.accepted = 0
         self.response_bytes = 0
+        # The last bytes that were sent on each connection.
+        self.tails = {}
         self._node = ("127.0.0.1", int(url.rpartition(":")[2]))
         self._connections = []
         self._listener = socket.create_server(("127.0.0.1", 0))
@@ -169,13 +178,13 @@ class Proxy:
     def _respond(self, node, client, pending):
         with contextlib.suppress(OSError):
             while data := node.recv(1 << 16):
-                if pending == ["503 of a proxy"]:
-                    client.sendall(b"HTTP/1.1 503 Unavailable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
                 if pending:
+                    client.sendall(PROXY_ERRORS.get(pending[0], b""))
                     break
                 time.sleep(self.delay_seconds)
                 self.response_bytes += len(data)
                 client.sendall(data)
+                self.tails[client] = (self.tails.get(client, b"") + data)[-4096:]
         end(client)
 
 

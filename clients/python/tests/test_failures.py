@@ -36,7 +36,7 @@ def exactly_once(write):
     eventually(is_written)
 
 
-@pytest.mark.parametrize("fault", ["lose response", "lose request", "503 of a proxy"])
+@pytest.mark.parametrize("fault", ["lose response", "lose request", "503 of a proxy", "problem of a proxy"])
 @pytest.mark.parametrize("other_nodes", [0, 2])
 def test_a_write_whose_message_is_lost_takes_effect_once(dev, proxy, key, fault, other_nodes):
     db = dev.connect([proxy.url, *dev.urls[1 : 1 + other_nodes]])

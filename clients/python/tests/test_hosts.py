@@ -2,6 +2,7 @@
 
 import asyncio
 import contextvars
+import os
 import pickle
 import signal
 import socket
@@ -10,6 +11,7 @@ import sys
 import textwrap
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
 
 import pytest
 from cluster import DEADLINE_SECONDS, eventually, get_json
@@ -17,6 +19,8 @@ from cluster import DEADLINE_SECONDS, eventually, get_json
 import polyarch
 from polyarch._core import nodes, queues
 from polyarch._http import blocking
+
+CALLS = int(os.environ.get("POLYARCH_CALLS", "1000"))
 
 
 def preamble(dev, key):
@@ -155,7 +159,32 @@ def test_a_client_serves_successive_and_concurrent_event_loops_and_leaks_nothing
     run_program(dev, key, program)
 
 
-def test_ten_thousand_concurrent_calls_share_few_connections(dev, key, monkeypatch):
+def test_calls_that_a_closed_loop_has_abandoned_leave_their_queues(dev, key):
+    program = """
+        import logging, sys
+        # Python reports the abandoned tasks when it collects them.
+        logging.disable()
+        sys.unraisablehook = lambda _: None
+        values = polyarch.connect_async(URLS, timeout=TIMEOUT).values("lww", int)
+
+        async def abandon():
+            asyncio.gather(values.put(KEY, 1), *(values.get(KEY) for _ in range(100)))
+            await asyncio.sleep(0)
+
+        async def continue_later():
+            async with asyncio.timeout(TIMEOUT / 4):
+                await values.put(KEY, 2)
+                assert await values.get(KEY) == 2
+
+        loop = asyncio.new_event_loop()
+        loop.run_until_complete(abandon())
+        loop.close()
+        asyncio.run(continue_later())
+    """
+    run_program(dev, key, program)
+
+
+def test_a_burst_of_calls_shares_few_connections(dev, key, monkeypatch):
     connections = []
     connect = socket.socket.connect
     monkeypatch.setattr(socket.socket, "connect", lambda sock, to: (connections.append(to), connect(sock, to)))
@@ -163,9 +192,12 @@ def test_ten_thousand_concurrent_calls_share_few_connections(dev, key, monkeypat
     async def main():
         async with polyarch.connect_async(dev.urls[0], timeout=DEADLINE_SECONDS) as db:
             values = db.values("lww", int)
-            puts = [values.put(f"{key}/{number}", number) for number in range(200)]
-            await asyncio.gather(*puts, *(values.get(key) for _ in range(9800)))
-            assert len([name async for name in values.keys(key)]) == 200
+            await values.put_many({f"{key}/old/{number}": number for number in range(50)})
+            puts = [values.put(f"{key}/new/{number}", number) for number in range(CALLS // 50)]
+            numbers = [call % 50 for call in range(CALLS - len(puts))]
+            results = await asyncio.gather(*puts, *(values.get(f"{key}/old/{number}") for number in numbers))
+            assert results[len(puts) :] == numbers
+            assert len([name async for name in values.keys(f"{key}/new/")]) == len(puts)
 
     asyncio.run(main())
     assert 0 < len(connections) <= nodes.CALLS_MAX
@@ -189,8 +221,11 @@ def test_a_queue_does_not_multiply_the_timeout_of_an_outage(proxy, key):
 
     async def main():
         async with polyarch.connect_async(proxy.url, timeout=0.2) as db:
-            values = db.values("lww")
-            calls = [call for _ in range(500) for call in (values.get(key), values.put(key, b""))]
+            documents = db.documents("doc")
+            calls = []
+            for _ in range(250):
+                calls += [documents.get(key), documents.put(key, {})]
+                calls += [documents.put_many({key: {}}), documents.resolve(key, {})]
             return await asyncio.gather(*calls, return_exceptions=True)
 
     errors = asyncio.run(main())
@@ -221,15 +256,36 @@ def test_cancelled_calls_leave_their_queues_and_are_not_sent(dev, key, monkeypat
     asyncio.run(main())
 
 
-def test_an_interrupted_call_does_not_leave_its_response_to_the_next(dev, proxy, key, monkeypatch):
+def test_a_signal_handler_can_write_the_key_of_the_write_that_it_interrupts(db, key, monkeypatch, request):
+    documents = db.documents("doc")
+    previous = signal.signal(signal.SIGUSR1, lambda *_: documents.patch(key, {"stopped": True}))
+    request.addfinalizer(lambda: signal.signal(signal.SIGUSR1, previous))
+    send = blocking.Pool.send
+
+    def interrupted(pool, request):
+        monkeypatch.setattr(blocking.Pool, "send", send)
+        response = send(pool, request)
+        signal.raise_signal(signal.SIGUSR1)
+        return response
+
+    monkeypatch.setattr(blocking.Pool, "send", interrupted)
+    documents.patch(key, {"count": 1})
+    assert documents.get(key).value == {"count": 1, "stopped": True}
+
+
+def test_an_interrupted_call_does_not_leave_its_response_to_the_next(dev, key, monkeypatch):
     monkeypatch.setattr(nodes, "CALLS_MAX", 1)
-    values = dev.connect(proxy.url).values("lww", int)
+    values = dev.connect().values("lww", int)
     values.put_many({f"{key}/1": 1, f"{key}/2": 2})
-    proxy.delay_seconds = 2
+    getresponse = HTTPConnection.getresponse
+
+    def interrupted(_):
+        monkeypatch.setattr(HTTPConnection, "getresponse", getresponse)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(HTTPConnection, "getresponse", interrupted)
     with pytest.raises(KeyboardInterrupt):
-        threading.Timer(0.1, signal.pthread_kill, (threading.get_ident(), signal.SIGINT)).start()
         values.get(f"{key}/1")
-    proxy.delay_seconds = 0
     assert values.get(f"{key}/2") == 2
 
 

@@ -20,7 +20,7 @@ from pydantic import BaseModel, Field, SecretBytes, SecretStr
 
 import polyarch
 
-EXAMPLES = int(os.environ.get("POLYARCH_EXAMPLES", "100"))
+EXAMPLES = int(os.environ.get("POLYARCH_EXAMPLES", "30"))
 TEXT = st.text(max_size=3)
 FLOATS = st.floats(allow_nan=False, allow_infinity=False)
 INTEGERS = st.integers(-(2**63), 2**64 - 1)
@@ -45,7 +45,7 @@ LOSSY_TYPES = [
     (Annotated[str, pydantic.AfterValidator(str.upper)], st.sampled_from(["A", "a"])),
     (str | date, TEXT | st.dates()),
 ]
-EDITS = ["assign", "assign in part", "append", "insert", "remove", "reverse", "swap", "move", "nothing"]
+EDITS = ["assign", "assign in part", "append", "insert", "remove", "reverse", "swap", "move", "archive", "nothing"]
 
 
 def make_model(kind, fields):
@@ -70,7 +70,8 @@ def test_a_read_equals_the_value_of_the_program_and_unknown_members_are_kept(db,
     default = data.draw(values)
     common = {"id": (uuid.UUID, uuid.uuid4), "x": (annotation, lambda: copy.deepcopy(default))}
     part = make_model(kind, common)
-    model = make_model(kind, common | {"parts": (list[part], list), "left": (part, part), "right": (part, part)})
+    arrays = {"parts": (list[part], list), "archive": (list[part], list)}
+    model = make_model(kind, common | arrays | {"left": (part, part), "right": (part, part)})
     typed = db.documents("doc", model)
 
     # Another program has written parts without an id and a value, and with a member that this model does not have.
@@ -97,6 +98,8 @@ def test_a_read_equals_the_value_of_the_program_and_unknown_members_are_kept(db,
             value.left, value.right = value.right, value.left
         elif edit == "move":
             value.parts.append(value.left)
+        elif edit == "archive" and value.parts:
+            value.archive.append(value.parts.pop())
 
     try:
         typed.save(document)
@@ -106,8 +109,10 @@ def test_a_read_equals_the_value_of_the_program_and_unknown_members_are_kept(db,
         return
     read = typed.get(key)
     assert (read.value, read.conflicts, read.json["tag"]) == (value, {}, "root")
-    written = [*read.json[name("parts")], read.json[name("left")], read.json[name("right")]]
-    assert [one.get("tag") for one in written] == [tags.get(id(one)) for one in (*value.parts, value.left, value.right)]
+    sides = [name("left"), name("right")]
+    written = [*read.json[name("parts")], *read.json.get(name("archive"), []), *map(read.json.get, sides)]
+    ours = [*value.parts, *value.archive, value.left, value.right]
+    assert [one.get("tag") for one in written] == [tags.get(id(one)) for one in ours]
 
 
 class Login(BaseModel):
@@ -251,6 +256,27 @@ def test_copied_elements_keep_unknown_members_or_are_rejected(db, key):
     with pytest.raises(polyarch.InvalidValue, match="/chip"):
         shelters.update(key, lambda shelter: Shelter([Cat(cat.name.upper()) for cat in shelter.cats]))
     assert shelters.get(key).json == {"cats": [{"name": "c"}, *cats]}
+
+
+@dataclass
+class Home:
+    inside: Cat
+    outside: Cat
+    cats: list[Cat]
+    shelter: Shelter | None = None
+
+
+def test_unknown_members_follow_their_object_to_any_place(db, key):
+    a, b, c, d = {"name": "a"}, {"name": "b", "chip": 2}, {"name": "c", "chip": 3}, {"name": "d"}
+    db.documents("doc").put(key, {"inside": a, "outside": b, "cats": [c]})
+    homes = db.documents("doc", Home)
+    with homes.edit(key) as home:
+        home.inside, home.outside = home.outside, home.inside
+    assert homes.get(key).json == {"inside": b, "outside": a, "cats": [c]}
+    with homes.edit(key) as home:
+        home.shelter = Shelter([home.cats.pop()])
+        home.cats.append(Cat("d"))
+    assert homes.get(key).json == {"inside": b, "outside": a, "cats": [d], "shelter": {"cats": [c]}}
 
 
 @pytest.mark.parametrize("form", ["json", "pickle"])

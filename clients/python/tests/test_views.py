@@ -17,30 +17,23 @@ class Job:
     price: int
 
 
-def settle(proxy):
-    """Waits until the node has nothing more to send."""
-
-    def is_quiet():
-        before = proxy.response_bytes
-        time.sleep(0.5)
-        return proxy.response_bytes == before
-
-    eventually(is_quiet)
-
-
 def test_a_slow_reader_is_current_within_one_iteration(dev, proxy, key):
     values = dev.connect(dev.urls[0]).values("lww", str)
     blocking = dev.connect(proxy.url).values("lww", str).live(key)
     db = polyarch.connect_async(proxy.url, timeout=DEADLINE_SECONDS)
 
+    def be_slow():
+        """This also blocks the event loop, which then needs several reads for the events."""
+        for version in range(20):
+            values.put(key, f"{version:15000}")
+        eventually(lambda: sum(b' 19"' in tail for tail in list(proxy.tails.values())) == 2)
+        time.sleep(0.5)
+
     async def main():
         asynchronous = db.values("lww", str).live(key)
         assert next(blocking) == await anext(asynchronous) == {}
-        # This also blocks the event loop, and fills the buffers of the connection.
-        for version in range(100):
-            values.put(key, f"{version:20000}")
-        settle(proxy)
-        assert int(next(blocking)[key]) == int((await anext(asynchronous))[key]) == 99
+        be_slow()
+        assert int(next(blocking)[key]) == int((await anext(asynchronous))[key]) == 19
 
     asyncio.run(main())
 

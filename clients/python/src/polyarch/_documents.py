@@ -165,8 +165,9 @@ class Documents(Register[F, T, Document[T]]):
             if isinstance(target, Document):
                 yield from self._resolve(target, resolvers, turn)
                 return
+            item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
             try:
-                yield from self._resolve(self._decode_listed((yield from self._read(key))), resolvers, turn)
+                yield from self._resolve(self._decode_listed(item), resolvers, turn)
             except Rejected as error:
                 if error.code != "no-conflict":
                     raise
@@ -283,7 +284,8 @@ class Documents(Register[F, T, Document[T]]):
         document.value = self._codec.parse(dump(document._stored), document.key)
         if self._codec.model is not None:
             document._before = self._codec.to_json(document.value)
-            document._elements = tuple(elements_of(document._stored, document._before, document.value))
+            if document._stored != document._before:
+                document._elements = tuple(elements_of(document._stored, document._before, document.value))
         return document
 
     def _decode_listed(self, item: Json) -> Document[T]:

@@ -9,8 +9,8 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Generator
 from concurrent import futures
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, NoReturn, Self
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ._core.effects import Effect, Emit, Invoke, R, Receive, Response, Send, Sleep, Spawn, Steps, Wait
 from ._core.process import PerProcess
@@ -80,10 +80,7 @@ class Progress:
             self.stream.close()
             self.stream = None
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
+    def close(self) -> None:
         """After a cancellation, this lets the steps leave their queues."""
         self.close_stream()
         self._steps.close()
@@ -96,7 +93,7 @@ class Blocking(Driver):
         self._pool = PerProcess(lambda: blocking.Pool(tls))
 
     def run_blocking(self, steps: Steps[R]) -> R:
-        with Progress(self, steps) as progress:
+        with closing(Progress(self, steps)) as progress:
             emit = self._perform(progress)
             assert emit is None, "only streams emit items"
             result: R = progress.value
@@ -106,7 +103,7 @@ class Blocking(Driver):
         return self.run_blocking(steps)
 
     def iterate(self, steps: Steps[Any]) -> Generator[Any, None, None]:
-        with Progress(self, steps) as progress:
+        with closing(Progress(self, steps)) as progress:
             while emit := self._perform(progress):
                 yield emit.item
 
@@ -154,10 +151,11 @@ class Async(Driver):
 
         self._new_pool = functools.partial(asynchronous.Pool, tls)
         self._pools = PerProcess[dict[asyncio.AbstractEventLoop, asynchronous.Pool]](dict)
+        self._performing = PerProcess[dict[asyncio.AbstractEventLoop, set[Progress]]](dict)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run_async(self, steps: Steps[R]) -> R:
-        with Progress(self, steps) as progress:
+        with closing(Progress(self, steps)) as progress:
             emit = await self._perform(progress)
             assert emit is None, "only streams emit items"
             result: R = progress.value
@@ -167,7 +165,7 @@ class Async(Driver):
         return self.run_async(steps)
 
     async def iterate(self, steps: Steps[Any]) -> AsyncGenerator[Any, None]:
-        with Progress(self, steps) as progress:
+        with closing(Progress(self, steps)) as progress:
             while emit := await self._perform(progress):
                 yield emit.item
 
@@ -198,6 +196,20 @@ class Async(Driver):
 
     async def _perform(self, progress: Progress) -> Emit | None:
         """Performs effects until the steps emit an item or end."""
+        by_loop = self._performing.get()
+        # The tasks of a loop that was closed without cancelling them would keep their places in the queues.
+        for loop in list(by_loop):
+            if loop.is_closed():
+                for abandoned in list(by_loop.pop(loop, ())):
+                    abandoned.close()
+        performing = by_loop.setdefault(asyncio.get_running_loop(), set())
+        performing.add(progress)
+        try:
+            return await self._perform_effects(progress)
+        finally:
+            performing.discard(progress)
+
+    async def _perform_effects(self, progress: Progress) -> Emit | None:
         while effect := progress.advance():
             try:
                 match effect:

@@ -40,10 +40,10 @@ def write_many(scope: Scope, keyspace: str, edits: Sequence[Json]) -> Steps[None
     keys = list(map(wire.key_of, edits))
     written = 0
     size = KEYS_MAX
-    with (yield from wire.take_turn(scope, keyspace, keys)):
+    with (yield from wire.take_turn(scope, keyspace, keys)) as turn:
         while batch := first_batch(edits[written : written + size]):
             try:
-                yield from wire.commit_in_turn(scope, batch)
+                yield from wire.commit_in_turn(scope, batch, waited_seconds=0 if written else turn.waited_seconds)
                 written += len(batch)
             except Exception as error:
                 if is_too_large(error) and len(batch) > 1:

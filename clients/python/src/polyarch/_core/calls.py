@@ -273,8 +273,8 @@ class Call:
             session.record(token, request.headers["Polyarch-Token"] if response.is_success else None, resets)
         if response.is_success and (response.status == 204 or media_type(response) == self._expected_type()):
             return response
-        if media_type(response) == "application/problem+json":
-            raise error_of(json.loads(response.body), uncertain)
+        if problem := problem_of(response):
+            raise error_of(problem, uncertain)
         # Only a node's own 503 shows that a write had no effect. This response is from a proxy or another server.
         kind = Rejected if 300 <= response.status < 500 else uncertain
         raise kind(f"the response with status {response.status} is not from a node", "http", response.status)
@@ -336,6 +336,16 @@ def encode_body(body: object) -> bytes:
     if len(content) > BODY_BYTES_MAX:
         raise Rejected(f"the request has {len(content)} bytes, the limit is {BODY_BYTES_MAX}", "too-large")
     return content
+
+
+def problem_of(response: Response) -> dict[str, Any] | None:
+    """The problem document of a node. A proxy can send one of its own."""
+    try:
+        problem = json.loads(response.body)
+    except ValueError:
+        return None
+    is_from_node = isinstance(problem, dict) and str(problem.get("type")).startswith("urn:polyarch:problem:")
+    return problem if is_from_node else None
 
 
 def error_of(problem: dict[str, Any], uncertain: type[Error] = Unavailable) -> Error:

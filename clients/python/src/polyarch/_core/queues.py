@@ -72,13 +72,14 @@ class WriteOrder:
 
     def enter(self, operations: Mapping[Name, str | None]) -> Steps["Turn"]:
         """Waits for the earlier writes of these keys. Each key has the name of its operation if that commutes."""
-        enclosing = [turn for turn in EDITS.get() if turn.order is self]
+        enclosing = [turn for turn in TURNS.get() if turn.groups]
         turn = Turn(self)
+        TURNS.set((*enclosing, turn))
         started = time.monotonic()
         try:
             with self._lock:
                 for name, operation in operations.items():
-                    if not any(name in edit.groups for edit in enclosing):
+                    if not any(outer.order is self and name in outer.groups for outer in enclosing):
                         turn.groups[name] = self._enqueue(name, operation)
             for name, group in turn.groups.items():
                 while group.started and not group.started.done():
@@ -144,8 +145,7 @@ class Turn:
         self.order.leave(self.groups)
 
     def enter_application(self) -> None:
-        """Lets the application's code write these keys itself, also from the tasks that it starts."""
-        EDITS.set((*(turn for turn in EDITS.get() if turn.groups and turn is not self), self))
+        """Lets other writes pass if the application's code takes too long."""
         for group in self.groups.values():
             group.in_application_since = time.monotonic()
 
@@ -162,5 +162,8 @@ class Turn:
             self.leave_application()
 
 
-EDITS: ContextVar[tuple[Turn, ...]] = ContextVar("polyarch_edits", default=())
-"""The edits whose code the current thread or task is running. One that has ended holds no keys."""
+TURNS: ContextVar[tuple[Turn, ...]] = ContextVar("polyarch_turns", default=())
+"""The turns of the current thread or task. The code of an edit, its tasks and a signal handler do not wait for them.
+
+A turn that has ended holds no keys.
+"""

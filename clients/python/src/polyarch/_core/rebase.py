@@ -21,9 +21,7 @@ class Element(NamedTuple):
 
 
 def elements_of(stored: Any, before: Any, value: Any) -> Iterator[Element]:
-    """The parts of all objects and arrays whose JSON the model does not reproduce."""
-    if stored == before:
-        return
+    """All nested objects and arrays."""
     value = unwrapped(value)
     elements = []
     if isinstance(stored, dict) and isinstance(before, dict):
@@ -48,14 +46,39 @@ class Rebase:
     def __init__(self, elements: tuple[Element, ...] = ()) -> None:
         self._elements = {id(element.value): element for element in elements}
         self._tracked = {id(element.stored) for element in elements}
+        self._placed: set[int] = set()
+        # For each array, the elements that have left it, possibly for another place, and those that are new.
+        self._replacements: list[tuple[list[Element], list[Any]]] = []
 
     def apply(self, stored: Any, before: Any, after: Any, value: Any) -> Any:
+        result = self._edit(stored, before, after, value)
+        for left, new in self._replacements:
+            gone = [element for element in left if id(element.stored) not in self._placed]
+            check_nothing_is_lost([one.stored for one in gone], [one.before for one in gone], new)
+        return result
+
+    def _edit(self, stored: Any, before: Any, after: Any, value: Any) -> Any:
+        self._placed.add(id(stored))
         value = unwrapped(value)
         if isinstance(stored, dict) and isinstance(before, dict) and isinstance(after, dict):
             return self._object(stored, before, after, value)
         if isinstance(stored, list) and isinstance(before, list) and isinstance(after, list):
             return self._array(stored, before, after, value)
-        return stored if is_same(before, after) else after
+        return stored if is_same(before, after) else self._new(after, value)
+
+    def _new(self, after: Any, value: Any) -> Any:
+        """The JSON of a value that was not stored. The program can have moved stored elements into it."""
+        value = unwrapped(value)
+        if isinstance(after, dict):
+            found = members_in_json(value, after)
+            return after | {name: self._moved_or_new(after[name], one.value) for name, one in found.items()}
+        if is_parallel(after, after, value):
+            return list(map(self._moved_or_new, after, value))
+        return after
+
+    def _moved_or_new(self, after: Any, value: Any) -> Any:
+        source = self._elements.get(id(value))
+        return self._edit(source.stored, source.before, after, value) if source else self._new(after, value)
 
     def _object(self, stored: dict[str, Any], before: dict[str, Any], after: dict[str, Any], value: Any) -> Any:
         found = members_in_json(value, after)
@@ -63,11 +86,11 @@ class Rebase:
         for name in before | after:
             member = found.get(name)
             if member and name not in stored and must_be_stored(member, after[name]):
-                result[name] = after[name]
+                result[name] = self._moved_or_new(after[name], member.value)
                 continue
             child = member.value if member else None
             source = self._elements.get(id(child)) or Element(child, stored.get(name, ABSENT), before.get(name, ABSENT))
-            result[name] = self.apply(source.stored, source.before, after.get(name, ABSENT), child)
+            result[name] = self._edit(source.stored, source.before, after.get(name, ABSENT), child)
         return {name: one for name, one in result.items() if one is not ABSENT}
 
     def _array(self, stored: list[Any], before: list[Any], after: list[Any], value: Any) -> Any:
@@ -76,7 +99,7 @@ class Rebase:
                 return stored
             if not isinstance(value, SEQUENCES) or len(stored) != len(before):
                 check_nothing_is_lost(stored, before, after)
-                return after
+                return self._new(after, value)
         values = value if isinstance(value, SEQUENCES) and len(value) == len(after) else [None] * len(after)
         sources = [self._elements.get(id(one)) for one in values]
         # An element that the program has copied is found by its JSON.
@@ -90,11 +113,12 @@ class Rebase:
         for one, plain, source in zip(values, after, sources, strict=True):
             if not source and (equal := unclaimed.get(dump(plain))):
                 source = equal.popleft()
-            result.append(self.apply(source.stored, source.before, plain, one) if source else plain)
-            if not source:
+            if source:
+                result.append(self._edit(source.stored, source.before, plain, one))
+            else:
+                result.append(self._new(plain, one))
                 new.append(plain)
-        gone = [element for equal in unclaimed.values() for element in equal]
-        check_nothing_is_lost([one.stored for one in gone], [one.before for one in gone], new)
+        self._replacements.append(([element for equal in unclaimed.values() for element in equal], new))
         return result
 
 
