@@ -5,6 +5,7 @@ import { errorFrom, OutcomeUnknownError, PartialWriteError, RejectedError, Unrep
 import { LostAttempt } from './http.js';
 import { stringify } from './json.js';
 import { markDown } from './nodes.js';
+import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
 import type { EditInput, ListedKey, Record } from './wire.js';
 import { claimOf, commitNow, hasCode, inOrder } from './writes.js';
@@ -23,11 +24,12 @@ interface Put {
  * Reads keys atomically. Returns `undefined` if there are several, and they kept changing during the read.
  * The keys are in the body, because a URL cannot have `.` or `..` as a segment.
  */
-export function readRecords(transport: Transport, keys: EditInput[]): Promise<Record[] | undefined> {
+export function readRecords(transport: Transport, keys: EditInput[], waitedMs = 0): Promise<Record[] | undefined> {
     const body = stringify({ keys, stale: transport.options.stale });
     const tolerated = keys.length > 1 ? 'busy' : undefined;
     const request: Request = { method: 'POST', path: '/v1/read', body, tolerated };
-    return transport.call(async (turn) => {
+    const lane = readLane(keys[0].keyspace, transport.options.stale);
+    return transport.call({ lane, waitedMs }, async (turn) => {
         const response = await transport.send<{ items?: Record[] } | undefined>(turn, request);
         if (response === undefined && tolerated) return undefined;
         const items = response?.items;
@@ -57,13 +59,13 @@ export async function readMany(
 
 export function writeMany(transport: Transport, puts: Put[]): Promise<void> {
     const claims = puts.map((put) => claimOf(put.edit));
-    return inOrder(transport, claims, async () => {
+    return inOrder(transport, claims, async (waitedMs) => {
         let written = 0;
         let size = REQUEST_KEYS_MAX;
         while (written < puts.length) {
             const part = withinBytes(puts.slice(written, written + size));
             try {
-                await commitNow(transport, { edits: part.map((put) => put.edit) });
+                await commitNow(transport, { edits: part.map((put) => put.edit) }, written > 0 ? 0 : waitedMs);
                 written += part.length;
             } catch (error) {
                 const isTooLarge = hasCode(error, BATCH_TOO_LARGE) || isTooLargeForProxy(error);

@@ -47,7 +47,8 @@ export function connect(urls: string | readonly string[], options: ConnectOption
     const session = new Session();
     if (sessionToken !== undefined && sessionToken !== null) session.join(sessionToken);
     const http = ownFetch ? fetching(ownFetch, FETCH_CACHE) : defaultHttp(ca);
-    const connection = { nodes, http, credentials: new Credentials(token), headers, queue: new Queue() };
+    const credentials = new Credentials(token);
+    const connection = { nodes, http, credentials, headers, queue: new Queue(), stalled: new Set<string>() };
     return new Client(new Transport(connection, session, callOptions));
 }
 
@@ -159,6 +160,6 @@ export class Client {
     }
 
     #administer(method: Request['method'], path: string, body?: JsonObject): Promise<void> {
-        return writeOnce(this.#transport, { method, path, body: body && stringify(body) });
+        return writeOnce(this.#transport, { lane: 'write' }, { method, path, body: body && stringify(body) });
     }
 }

@@ -88,7 +88,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     edit(key: Data, change: (draft: T) => unknown, options: EditOptions<T> = {}): Promise<void> {
         return this.holding(key, async (hold) => {
-            const document = await this.#getResolved(hold.key, options.resolve);
+            const document = await this.#getResolved(hold.key, hold.waitedMs, options.resolve);
             const initial = document.text ?? stringify(options.default ?? {});
             const draft = parse(initial, true) as T;
             await hold.callBack(() => change(draft));
@@ -100,7 +100,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** Like `edit`, with a function that returns the new document. An absent key is `undefined`. */
     update(key: Data, change: (current: T | undefined) => T | Promise<T>, options: UpdateOptions = {}): Promise<T> {
         return this.holding(key, async (hold) => {
-            const document = await this.#getResolved(hold.key, options.resolve);
+            const document = await this.#getResolved(hold.key, hold.waitedMs, options.resolve);
             const value = await hold.callBack(() => change(document.value));
             await this.#save(hold.write, document, value, options);
             return value;
@@ -133,9 +133,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     async resolve(target: Data | Document<T>, resolvers: Resolvers): Promise<void> {
         const place = this.place(target instanceof Document ? target.key : target);
-        await inOrder(this.transport, [claimOf(place)], async () => {
+        await inOrder(this.transport, [claimOf(place)], async (waitedMs) => {
             if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
-            else await this.#getResolved(keyOf(place), resolvers);
+            else await this.#getResolved(keyOf(place), waitedMs, resolvers);
         });
     }
 
@@ -177,8 +177,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         }
     }
 
-    async #getResolved(key: Data, resolvers: Resolvers = {}): Promise<Document<T>> {
-        const document = await this.get(key);
+    async #getResolved(key: Data, waitedMs: number, resolvers: Resolvers = {}): Promise<Document<T>> {
+        const document = this.decode(await this.read(key, waitedMs));
         try {
             if (!(await this.#resolve(document, resolvers))) return document;
         } catch (error) {
@@ -202,7 +202,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         const place = toBase64(Uint8Array.from([...toBytes(`${this.keyspace}/`), ...toBytes(document.key)]));
         const id = place.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
         const body = stringify({ context: document.context, fields });
-        await writeOnce(this.transport, { method: 'POST', path: `/v1/conflicts/${id}/resolve`, body });
+        const lane = `write ${this.keyspace}`;
+        await writeOnce(this.transport, { lane }, { method: 'POST', path: `/v1/conflicts/${id}/resolve`, body });
         return true;
     }
 }

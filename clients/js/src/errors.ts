@@ -117,9 +117,25 @@ export class PartialWriteError extends PolyarchError {
     }
 }
 
+const NEEDS_OTHERS = [
+    'no-quorum',
+    'leader-changed',
+    'undecided',
+    'owner-unreachable',
+    'owner-unavailable',
+    'outcome-unknown',
+    'members-missing',
+    'unconfirmed',
+];
+
 /** Whether another node may serve the request. A node that does not hold a placement cannot verify its tokens. */
 export function isMisdirected(error: unknown): boolean {
     return error instanceof RejectedError && (error.status === 401 || error.status === 421);
+}
+
+/** Whether a healthy node is missing other nodes, which only some calls need. */
+export function needsOthers(error: unknown): boolean {
+    return error instanceof UnavailableError && NEEDS_OTHERS.includes(error.code);
 }
 
 /** Whether a failed batch can have taken effect. An error of the token function shows that it has not. */

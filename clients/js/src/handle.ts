@@ -7,6 +7,7 @@ import type { View } from './copy.js';
 import { errorFrom, InvalidValueError, WrongKind } from './errors.js';
 import { live, type LiveOptions } from './live.js';
 import { checkOptions } from './options.js';
+import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import { watch, type WatchEvent, type WatchOptions } from './watch.js';
 import type { EditInput, KeyPage, ListedKey, Record } from './wire.js';
@@ -34,6 +35,8 @@ export interface WriteOptions {
 /** What a read and its write can do while they hold their key. */
 export interface Hold {
     key: Data;
+    /** How long the call has waited for earlier writes of the key. */
+    waitedMs: number;
     /** Runs a function of the program. */
     callBack<T>(body: () => T | Promise<T>): Promise<T>;
     write(edit: EditInput): Promise<void>;
@@ -109,8 +112,8 @@ export abstract class Handle<R> {
     abstract decode(item: ListedKey): R;
 
     /** @internal */
-    async read(key: Data): Promise<Record> {
-        return (await readRecords(this.transport, [this.place(key)]))![0];
+    async read(key: Data, waitedMs = 0): Promise<Record> {
+        return (await readRecords(this.transport, [this.place(key)], waitedMs))![0];
     }
 
     /**
@@ -148,10 +151,11 @@ export abstract class Handle<R> {
         const { transport } = this;
         const place = this.place(key);
         const claim = claimOf(place);
-        return inOrder(transport, [claim], (ticket) => {
+        return inOrder(transport, [claim], (waitedMs, ticket) => {
             const hold: Hold = {
                 // The caller can reuse its bytes while this call waits.
                 key: keyOf(place),
+                waitedMs,
                 callBack: (callback) => transport.session.order.callBack(ticket, claim.id, callback),
                 write: (edit) => commitNow(transport, { edits: [edit] }),
             };
@@ -170,6 +174,7 @@ export abstract class Handle<R> {
         }
         const route = `/v1/keyspaces/${segment(this.keyspace)}/keys`;
         const [stale, reverse, values] = [this.transport.options.stale, options.reverse, hasValues].map(flag);
+        const lane = readLane(this.keyspace, this.transport.options.stale);
         let left = limit;
         // The key after the last one shows that a set is complete.
         let pageKeys = Math.min(limit + 1, PAGE_KEYS);
@@ -177,7 +182,7 @@ export abstract class Handle<R> {
         let held: ListedKey | undefined;
         while (left > 0) {
             const path = route + query({ prefix, start, end, after, stale, reverse, values, limit: String(pageKeys) });
-            const page = await this.transport.read<KeyPage>({ method: 'GET', path });
+            const page = await this.transport.read<KeyPage>({ method: 'GET', path }, lane);
             for (const item of page.items) {
                 // The elements of a set can continue on the next page.
                 if (held && held.key === item.key && held.key_base64 === item.key_base64) {

@@ -24,7 +24,7 @@ export class Siblings<T> extends Register<T, T[]> {
     /** Replaces the siblings that `merge` received with its result, and keeps those that were written since. */
     update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
         return this.holding(key, async (hold) => {
-            const record = await this.read(hold.key);
+            const record = await this.read(hold.key, hold.waitedMs);
             const siblings = this.decode(record);
             const value = await hold.callBack(() => merge(siblings));
             await hold.write({ ...this.putting(hold.key, value, options), context: record.context ?? undefined });

@@ -19,6 +19,8 @@ export interface Node {
     isDown: boolean;
     probeDueMs: number;
     isProbed: boolean;
+    /** The lanes for which this node could not reach the other nodes. */
+    avoidedUntilMs: Map<string, number>;
 }
 
 /** One attempt of a call. */
@@ -27,7 +29,7 @@ export interface Turn {
     /** The node's share of the timeout. */
     shareMs: number;
     /** What all attempts of the call have in common. */
-    call: { deadlineMs: number; hasRenewedToken: boolean };
+    call: { deadlineMs: number; hasRenewedToken: boolean; lane: string };
 }
 
 export class Nodes {
@@ -36,15 +38,20 @@ export class Nodes {
     constructor(urls: readonly string[]) {
         if (urls.length === 0) throw new TypeError('give the URL of at least one node');
         const state = { respondedMs: -Infinity, clockAheadMs: 0, isDown: false, probeDueMs: 0, isProbed: false };
-        this.#all = urls.map((url) => ({ url: checked(url), ...state }));
+        this.#all = urls.map((url) => ({ url: checked(url), avoidedUntilMs: new Map(), ...state }));
     }
 
-    /** Yields each node in turn until the timeout, and at least once: first those that are up, in the listed order. */
-    async *turns(timeoutMs: number, signal?: AbortSignal): AsyncGenerator<Turn> {
-        const call = { deadlineMs: performance.now() + timeoutMs, hasRenewedToken: false };
+    /**
+     * Yields each node in turn until the timeout, and at least once: those that are up, those that the lane avoids, and
+     * then the others, each in the listed order.
+     */
+    async *turns(timeoutMs: number, signal?: AbortSignal, lane = 'stream'): AsyncGenerator<Turn> {
+        const call = { deadlineMs: performance.now() + timeoutMs, hasRenewedToken: false, lane };
+        const isAvoided = (node: Node) => (node.avoidedUntilMs.get(lane) ?? 0) > performance.now();
+        const rank = (node: Node) => (node.isDown ? 2 : Number(isAvoided(node)));
         const shareMs = timeoutMs / Math.min(this.#all.length, SHARES_MAX);
         for (let round = 0; !signal?.aborted; round++) {
-            const ordered = [...this.#all].sort((one, other) => Number(one.isDown) - Number(other.isDown));
+            const ordered = [...this.#all].sort((one, other) => rank(one) - rank(other));
             for (const node of ordered) {
                 yield { node, shareMs, call };
                 const hasTriedAll = round > 0 || node === ordered.at(-1);
@@ -80,6 +87,11 @@ export function markDown(node: Node, delayMs = 0): void {
     node.isDown = true;
     node.respondedMs = -Infinity;
     node.probeDueMs = performance.now() + PROBE_INTERVAL_MS + delayMs;
+}
+
+/** Lets only the calls of one lane avoid a node, for a second and `delayMs`. */
+export function avoid(node: Node, lane: string, delayMs: number): void {
+    node.avoidedUntilMs.set(lane, performance.now() + PROBE_INTERVAL_MS + delayMs);
 }
 
 /** Waits longer after each failure, and for a random time, so that clients do not retry in step. */

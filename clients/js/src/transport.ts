@@ -5,6 +5,7 @@ import type { Credentials } from './credentials.js';
 import {
     errorOf,
     isMisdirected,
+    needsOthers,
     RejectedError,
     SessionBehindError,
     UnavailableError,
@@ -12,8 +13,8 @@ import {
 } from './errors.js';
 import { type Http, LostAttempt, type Outgoing, type Reply } from './http.js';
 import { isObject, parse } from './json.js';
-import { clearer, markDown, type Node, type Nodes, sleep, type Turn } from './nodes.js';
-import type { Queue } from './queue.js';
+import { avoid, clearer, markDown, type Node, type Nodes, sleep, type Turn } from './nodes.js';
+import type { Queue, Queuing } from './queue.js';
 import type { Session } from './session.js';
 import type { ProblemObject } from './wire.js';
 
@@ -48,6 +49,8 @@ export interface Connection {
     queue: Queue;
     /** Why the last call found no node, unless a node has served a call since. */
     outage?: { failure: UnavailableError; session: Session };
+    /** The lanes whose last call waited in vain for other nodes. */
+    stalled: Set<string>;
 }
 
 export interface Request {
@@ -80,62 +83,77 @@ export class Transport {
         if (!(this.timeoutMs > 0)) throw new TypeError('`timeoutMs` must be a positive number');
     }
 
-    read<T>(request: Request): Promise<T> {
-        return this.call((turn) => this.send<T>(turn, request));
+    read<T>(request: Request, lane = 'read'): Promise<T> {
+        return this.call({ lane }, (turn) => this.send<T>(turn, request));
     }
 
     /** Waits in the queue, and then runs `failOver`. */
-    async call<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
-        const { queue } = this.connection;
-        const slot = queue.enter();
+    async call<T>({ lane, waitedMs = 0 }: Queuing, attempt: (turn: Turn) => Promise<T>): Promise<T> {
+        const { queue, stalled } = this.connection;
+        const slot = queue.enter(lane);
         try {
-            if (slot) await this.waitFor(slot);
+            if (slot) waitedMs += await this.waitFor(slot);
             const probes = this.probe();
             if (probes.length > 0) await briefly(Promise.all(probes));
-            return await this.failOver(attempt);
+            // A long queue must not need one timeout for every few calls to fail.
+            return await this.failOver(lane, attempt, stalled.has(lane) ? this.timeoutMs - waitedMs : this.timeoutMs);
         } finally {
-            queue.leave();
+            queue.leave(lane);
         }
     }
 
-    /** Waits for other calls. If that takes a whole timeout and they found no node, this call fails without its own. */
-    async waitFor(others: Promise<unknown>): Promise<void> {
+    /**
+     * Waits for other calls, and returns how long that took. If it takes a whole timeout and they found no node, this
+     * call fails without its own.
+     */
+    async waitFor(others: Promise<unknown>): Promise<number> {
         const startMs = performance.now();
         await others;
+        const waitedMs = performance.now() - startMs;
         const { outage } = this.connection;
-        if (!outage || performance.now() - startMs < this.timeoutMs) return;
+        if (!outage || waitedMs < this.timeoutMs) return waitedMs;
         const { code, message } = outage.failure;
         if (!(outage.failure instanceof SessionBehindError)) throw new UnavailableError(code, message);
         if (outage.session === this.session) throw new SessionBehindError(code, message);
+        return waitedMs;
     }
 
     /** Runs an attempt at each node in turn, while it throws `UnavailableError` or another node may serve it. */
-    async failOver<T>(attempt: (turn: Turn) => Promise<T>): Promise<T> {
-        const { nodes } = this.connection;
+    async failOver<T>(lane: string, attempt: (turn: Turn) => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
+        const { nodes, stalled } = this.connection;
         let failure: UnavailableError | undefined;
         const rejecting = new Set<Node>();
-        for await (const turn of nodes.turns(this.timeoutMs)) {
+        const isolated = new Set<Node>();
+        for await (const turn of nodes.turns(timeoutMs, undefined, lane)) {
             try {
                 const result = await attempt(turn);
                 this.connection.outage = undefined;
+                stalled.delete(lane);
                 return result;
             } catch (error) {
                 const isAnswer = error instanceof RejectedError || error instanceof UnreplicatedError;
-                if (isAnswer && !isMisdirected(error)) this.connection.outage = undefined;
+                if (isAnswer && !isMisdirected(error)) {
+                    this.connection.outage = undefined;
+                    if (error instanceof UnreplicatedError) stalled.add(lane);
+                    else stalled.delete(lane);
+                }
+                if (needsOthers(error)) isolated.add(turn.node);
+                else isolated.delete(turn.node);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
                 else if (isMisdirected(error)) rejecting.add(turn.node);
                 else throw error;
                 if (rejecting.size === nodes.count) throw error;
             }
         }
-        this.connection.outage = failure && { failure, session: this.session };
+        if (isolated.size > 0) stalled.add(lane);
+        this.connection.outage = failure && isolated.size === 0 ? { failure, session: this.session } : undefined;
         throw failure;
     }
 
     /** Starts to check whether nodes that the client prefers are up again, and have the session's writes. */
     probe(): Promise<void>[] {
         return this.connection.nodes.probe(async (node) => {
-            const call = { deadlineMs: Infinity, hasRenewedToken: true };
+            const call = { deadlineMs: Infinity, hasRenewedToken: true, lane: 'probe' };
             try {
                 await this.send({ node, shareMs: PROBE_WAIT_MS, call }, PROBE);
             } catch (error) {
@@ -170,7 +188,10 @@ export class Transport {
         const authorization = pending && (await pending);
         const reply = await this.#exchange(turn, request, authorization, sender);
         if (isSuccess(reply.status)) {
-            if (!request.isSessionless) node.isDown = false;
+            if (!request.isSessionless) {
+                node.isDown = false;
+                node.avoidedUntilMs.delete(call.lane);
+            }
             return reply;
         }
         if (reply.status === 401 && credentials.isRenewable && !call.hasRenewedToken) {
@@ -181,9 +202,12 @@ export class Transport {
         const failure = failureOf(node.url, reply);
         if (failure instanceof UnavailableError) {
             if (failure.code === request.tolerated) return reply;
-            // A probe does not see a cause such as a missing quorum, so calls must not spend most of their time on it.
+            // A probe does not see a cause such as a full disk, so calls must not spend most of their time on it.
             const delayMs = failure.code === 'behind' ? 0 : 4 * (performance.now() - startMs);
-            if (!request.isRepeated || failure instanceof LostAttempt) markDown(node, delayMs);
+            if (!request.isRepeated || failure instanceof LostAttempt) {
+                if (needsOthers(failure)) avoid(node, call.lane, delayMs);
+                else markDown(node, delayMs);
+            }
         } else if (isMisdirected(failure)) {
             markDown(node);
         }

@@ -15,6 +15,7 @@ import { LostAttempt } from './http.js';
 import { stringify } from './json.js';
 import { backoff, type Turn } from './nodes.js';
 import type { Claim, Ticket } from './order.js';
+import { commitLane, type Queuing } from './queue.js';
 import type { Request, Transport } from './transport.js';
 import type { BatchInput, Caller, EditInput } from './wire.js';
 
@@ -28,15 +29,19 @@ const KEY_SPENT = ['retry-too-late', 'idempotency-mismatch'];
 /** Writes keys atomically, after the session's earlier writes of those keys and of the keys of its conditions. */
 export function commit(transport: Transport, batch: BatchInput): Promise<void> {
     const claims = [...batch.edits, ...(batch.conditions ?? [])].map(claimOf);
-    return inOrder(transport, claims, () => commitNow(transport, batch));
+    return inOrder(transport, claims, (waitedMs) => commitNow(transport, batch, waitedMs));
 }
 
 /** Runs `body` after the session's earlier writes of the keys, and before its later ones. */
-export async function inOrder<T>(transport: Transport, claims: Claim[], body: (ticket: Ticket) => Promise<T>) {
+export async function inOrder<T>(
+    transport: Transport,
+    claims: Claim[],
+    body: (waitedMs: number, ticket: Ticket) => Promise<T>,
+): Promise<T> {
     const ticket = transport.session.order.enter(claims);
     try {
-        if (ticket.turn) await transport.waitFor(ticket.turn);
-        return await body(ticket);
+        const waitedMs = ticket.turn ? await transport.waitFor(ticket.turn) : 0;
+        return await body(waitedMs, ticket);
     } finally {
         ticket.release();
     }
@@ -49,8 +54,9 @@ export function claimOf(edit: EditInput): Claim {
 }
 
 /** Writes keys atomically, with an idempotency key. The caller keeps the order of writes. */
-export async function commitNow(transport: Transport, batch: BatchInput): Promise<void> {
+export async function commitNow(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<void> {
     const { writeConcern } = transport.options;
+    const lane = commitLane([...batch.edits, ...(batch.conditions ?? [])], writeConcern);
     const headers: Record<string, string> = {};
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
     const isLastAttempt = writeConcern !== undefined && writeConcern !== 1;
@@ -67,27 +73,27 @@ export async function commitNow(transport: Transport, batch: BatchInput): Promis
         try {
             await transport.send(turn, withHeaders(keyed, { 'Polyarch-First-Attempt': 'true' }));
         } catch (error) {
-            if (error instanceof LostAttempt) return repeat(transport, keyed);
+            if (error instanceof LostAttempt) return repeat(transport, lane, keyed);
             // The 503 can belong to the browser's second copy of a request whose first copy took effect.
             const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';
-            if (mayCountTwice && isUnavailable) return repeat(transport, keyed);
+            if (mayCountTwice && isUnavailable) return repeat(transport, lane, keyed);
             if (REPEATS_REQUESTS && isUnavailable) doubted ??= keyed;
             if (!mayCountTwice && hasCode(error, KEY_UNAVAILABLE)) return sendOnce(transport, turn, plain);
             throw hasCode(error, KEY_SPENT) ? new OutcomeUnknownError(error) : error;
         }
     };
     try {
-        await transport.call(attempt);
+        await transport.call({ lane, waitedMs }, attempt);
     } catch (error) {
         const keyed = doubted;
         if (!keyed || isOutcome(error) || error instanceof OutcomeUnknownError) throw error;
-        throw new OutcomeUnknownError(errorFrom(error), () => repeat(transport, keyed, true));
+        throw new OutcomeUnknownError(errorFrom(error), () => repeat(transport, lane, keyed, true));
     }
 }
 
 /** Sends a write to a route without idempotency keys. It is repeated only after attempts that had no effect. */
-export function writeOnce(transport: Transport, request: Request): Promise<void> {
-    return transport.call(async (turn) => {
+export function writeOnce(transport: Transport, queuing: Queuing, request: Request): Promise<void> {
+    return transport.call(queuing, async (turn) => {
         await serverIdOf(transport, turn);
         await sendOnce(transport, turn, request);
     });
@@ -112,13 +118,13 @@ export function hasCode(error: unknown, codes: string[]): error is RejectedError
 }
 
 /** Repeats a write whose outcome is unknown. That a later attempt had no effect says nothing about the first. */
-async function repeat(transport: Transport, keyed: Request, isNewCall = false): Promise<void> {
+async function repeat(transport: Transport, lane: string, keyed: Request, isNewCall = false): Promise<void> {
     const attempt = (turn: Turn) => transport.send(turn, { ...keyed, isRepeated: true });
     try {
-        await (isNewCall ? transport.call(attempt) : transport.failOver(attempt));
+        await (isNewCall ? transport.call({ lane }, attempt) : transport.failOver(lane, attempt));
     } catch (error) {
         if (isOutcome(error)) throw error;
-        const again = hasCode(error, KEY_SPENT) ? undefined : () => repeat(transport, keyed, true);
+        const again = hasCode(error, KEY_SPENT) ? undefined : () => repeat(transport, lane, keyed, true);
         throw new OutcomeUnknownError(errorFrom(error), again);
     }
 }

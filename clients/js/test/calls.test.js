@@ -33,7 +33,19 @@ describe('the calls of a client', () => {
         const results = await Promise.all(range(BURST_CALLS).map(call));
         assert.deepEqual(results, range(BURST_CALLS).map((at) => (at % 50 ? `${at % 10}` : undefined)));
         assert.equal((await collect(values.keys({ prefix: 'burst/new/' }))).length, BURST_CALLS / 50);
-        assert.ok(line.connections <= 33, `${line.connections} connections`);
+        assert.ok(line.connections <= 37, `${line.connections} connections`);
+    });
+
+    it('run at most 128 at a time, however many keyspaces they have', async () => {
+        let running = 0;
+        let most = 0;
+        const counting = (url, init) => {
+            most = Math.max(most, ++running);
+            return fetch(url, init).finally(() => running--);
+        };
+        const db = open({ fetch: counting });
+        const errors = await Promise.all(range(200).map((at) => errorOf(db.values(`absent-${at}`).get('a'))));
+        assert.deepEqual([new Set(errors.map((error) => error.code)), most], [new Set(['unknown-keyspace']), 128]);
     });
 
     it('begin their timeout when they leave the queue', async () => {

@@ -157,6 +157,62 @@ describe('a client in a failing cluster', () => {
         assert.equal(db.sessionToken, token);
     });
 
+    describe('at a node without a quorum', () => {
+        const cutOff = () => cluster.urls[2];
+        const many = (length, call) => Promise.all(Array.from({ length }, call));
+        const inTime = { timeout: DEADLINE_MS / 3 };
+
+        before(async () => {
+            const admin = open(cutOff(), { token: cluster.token });
+            await admin.createKeyspace('seats', 'doc', { certified: true });
+            await admin.withOptions({ writeConcern: 'all' }).counters('counter').add('seats', 1);
+            await cluster.setLinks(3, 'cut');
+            const read = () => open(cutOff(), BRIEF).documents('seats').get('a');
+            await eventually(() => read().catch((error) => error.code), 'no-quorum');
+        });
+        after(() => cluster.setLinks(3, 'heal'));
+
+        it('lets plain calls pass those that wait for other nodes', inTime, async (context) => {
+            // A rejection ends the calls that still wait after the test.
+            const controller = new AbortController();
+            const { signal } = controller;
+            const abortable = (url, init) => {
+                return fetch(url, { ...init, signal }).catch(() => new Response('', { status: 400 }));
+            };
+            context.after(() => controller.abort());
+            const db = open(cutOff(), { fetch: abortable });
+            const replicated = db.withOptions({ writeConcern: 'all' }).counters('counter');
+            const waiting = Promise.race([
+                many(150, () => db.documents('seats').get('a')),
+                many(150, () => replicated.add('passed', 1)),
+            ]).catch((error) => error);
+            await many(10, () => db.counters('counter').add('passing', 1));
+            assert.equal(await db.counters('counter').get('passing'), 10n);
+            const stale = db.withOptions({ stale: true }).documents('seats').get('a');
+            assert.equal((await Promise.race([waiting, stale])).exists, false);
+        });
+
+        it('sends each queued call, and does not multiply the timeout', inTime, async () => {
+            let reads = 0;
+            const counting = (url, init) => {
+                reads++;
+                return patient(url, init);
+            };
+            const seats = open(cutOff(), { timeoutMs: 1_000, fetch: counting }).documents('seats');
+            const errors = await many(35, () => errorOf(seats.edit('a', () => {})));
+            assert.deepEqual(new Set(errors.map((error) => error.code)), new Set(['no-quorum']));
+            assert.ok(reads >= errors.length, `${reads} reads`);
+        });
+
+        it('leaves it only for calls that need one', async () => {
+            await open(cluster.urls[0]).documents('seats').put('b', {});
+            const db = open([cutOff(), cluster.urls[0]], { fetch: patient });
+            assert.ok((await db.newSession().withOptions({ timeoutMs: 6_000 }).documents('seats').get('b')).exists);
+            await db.counters('counter').add('stays', 1);
+            assert.equal(await open(cutOff()).counters('counter').get('stays'), 1n);
+        });
+    });
+
     it('resumes a watch at an idle cursor, and resets it only when every node has a gap', async (context) => {
         const cursors = [];
         const intercept = (request, response) => {

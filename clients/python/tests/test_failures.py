@@ -141,6 +141,49 @@ def test_both_sides_of_a_cut_write_and_a_session_does_not_cross_it(dev, key):
     assert far.new_session(near.session_token).counters("counter").get(key) == 3
 
 
+def test_plain_calls_pass_those_that_wait_for_other_nodes(dev, key):
+    async def main():
+        async with polyarch.connect_async(dev.urls[2], timeout=DEADLINE_SECONDS) as db:
+            bank = db.documents("bank")
+            replicated = db.with_options(write_concern="all").counters("counter")
+            waiting = [asyncio.create_task(bank.get(key)) for _ in range(150)]
+            waiting += [asyncio.create_task(replicated.add(f"{key}/all")) for _ in range(150)]
+            await asyncio.sleep(0)
+            async with asyncio.timeout(DEADLINE_SECONDS / 4):
+                await asyncio.gather(*(db.counters("counter").add(key) for _ in range(10)))
+                assert await db.counters("counter").get(key) == 10
+                assert not (await db.with_options(stale=True).documents("bank").get(key)).exists
+            assert all(task.cancel() for task in waiting)
+            await asyncio.wait(waiting)
+
+    with dev.cut_off(3):
+        rejection("no-quorum", lambda: dev.connect(dev.urls[2], timeout=0.2).documents("bank").get(key))
+        asyncio.run(main())
+
+
+def test_a_missing_quorum_fails_no_call_unsent_and_does_not_multiply_the_timeout(dev, key):
+    async def main():
+        async with polyarch.connect_async(dev.urls[2], timeout=1) as db, asyncio.timeout(DEADLINE_SECONDS / 4):
+            bank = db.documents("bank")
+            return await asyncio.gather(*(bank.update(key, dict) for _ in range(35)), return_exceptions=True)
+
+    with dev.cut_off(3):
+        rejection("no-quorum", lambda: dev.connect(dev.urls[2], timeout=0.2).documents("bank").get(key))
+        errors = asyncio.run(main())
+    assert {type(error) for error in errors} == {polyarch.Unavailable}
+    assert not any(error.code == "no-quorum" and "was not sent" in str(error) for error in errors)
+
+
+def test_only_calls_that_need_a_quorum_leave_a_node_without_one(dev, key):
+    with dev.cut_off(3):
+        rejection("no-quorum", lambda: dev.connect(dev.urls[2], timeout=0.2).documents("bank").get(key))
+        dev.connect(dev.urls[0]).documents("bank").put(key, {})
+        db = dev.connect([dev.urls[2], dev.urls[0]])
+        assert db.new_session().with_options(timeout=6).documents("bank").get(key).exists
+        db.counters("counter").add(key)
+        assert dev.connect(dev.urls[2]).counters("counter").get(key) == 1
+
+
 def rejection(code, read):
     """Waits for a node's error. On a slow machine, a short timeout can end before the response."""
 

@@ -200,7 +200,17 @@ def test_a_burst_of_calls_shares_few_connections(dev, key, monkeypatch):
             assert len([name async for name in values.keys(f"{key}/new/")]) == len(puts)
 
     asyncio.run(main())
-    assert 0 < len(connections) <= nodes.CALLS_MAX
+    assert 0 < len(connections) <= nodes.CALLS_SHARED + nodes.CALLS_RESERVED
+
+
+def test_calls_of_many_keyspaces_share_a_bounded_number_of_connections(proxy, key):
+    async def main():
+        async with polyarch.connect_async(proxy.url, timeout=DEADLINE_SECONDS) as db:
+            calls = [db.values(f"absent-{number}").get(key) for number in range(200)]
+            return await asyncio.gather(*calls, return_exceptions=True)
+
+    assert {error.code for error in asyncio.run(main())} == {"unknown-keyspace"}
+    assert proxy.accepted <= nodes.CALLS_MAX
 
 
 def test_a_timeout_starts_when_its_call_leaves_the_queue(dev, proxy, key, monkeypatch):

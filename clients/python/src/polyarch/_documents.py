@@ -183,7 +183,8 @@ class Documents(Register[F, T, Document[T]]):
         if fields:
             name = base64.urlsafe_b64encode(f"{self.keyspace}/".encode() + wire.key_bytes(document.key))
             path = f"/v1/conflicts/{name.decode().rstrip('=')}/resolve"
-            yield from Call(self._scope, "write", "POST", path, {"context": document._context, "fields": fields}).send()
+            body = {"context": document._context, "fields": fields}
+            yield from Call(self._scope, "write", "POST", path, body, keyspaces=[self.keyspace]).send()
 
     def _open(self, key: Key, default: T | None, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
         document = yield from self._read_resolved(key, resolvers, turn)

@@ -13,6 +13,7 @@ import random
 import secrets
 import time
 import uuid
+from collections.abc import Collection
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any, Literal
@@ -29,6 +30,7 @@ from .._errors import (
 )
 from .effects import NetworkError, Response, Send, Sleep, Spawn, Steps, Wait
 from .nodes import Node, Nodes
+from .queues import Lane
 from .session import Session
 
 BODY_BYTES_MAX = 16 << 20
@@ -47,6 +49,17 @@ IDEMPOTENCY_KEY_SECONDS = 600.0
 KEY_SPENT = ("retry-too-late", "idempotency-mismatch")
 # The statuses of a node that does not hold the placement or the key. It cannot verify a placement's token.
 MISDIRECTED = (401, 421)
+# The codes of a healthy node that is missing other nodes, which only some calls need.
+NEEDS_OTHERS = (
+    "no-quorum",
+    "leader-changed",
+    "undecided",
+    "owner-unreachable",
+    "owner-unavailable",
+    "outcome-unknown",
+    "members-missing",
+    "unconfirmed",
+)
 
 encode_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
@@ -76,15 +89,26 @@ class Call:
     path: str
     body: object = None
     query: dict[str, str | bytes] = field(default_factory=dict)
+    keyspaces: Collection[str] = ()
+    """The keyspaces whose keys the call reads or writes."""
     is_divisible: bool = False
     """Whether the caller splits the request if a node is too busy for it."""
     waited_seconds: float = 0
     """How long the call has waited for earlier writes of its keys."""
+    _lane: Lane = field(init=False)
     _content: bytes | None = field(default=None, init=False)
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
     _is_key_rejected: bool = field(default=False, init=False)
     _in_doubt_since: float | None = field(default=None, init=False)
     _is_token_renewed: bool = field(default=False, init=False)
+
+    def __post_init__(self) -> None:
+        if self.kind == "commit" and self.scope.write_concern not in (None, 1):
+            self._lane = ("concern", str(self.scope.write_concern))
+        elif self.kind == "read" and self.scope.stale:
+            self._lane = ("stale",)
+        else:
+            self._lane = (self.kind, *sorted(self.keyspaces))
 
     def json(self) -> Steps[Any]:
         return json.loads((yield from self.send()).body)
@@ -93,27 +117,35 @@ class Call:
         if self.body is not None and self._content is None:
             self._content = encode_body(self.body)
         if self.kind == "stream":
-            return (yield from self._try_nodes())
-        nodes = self.scope.nodes
-        slots = nodes.slots.get()
+            return (yield from self._try_nodes(self.scope.timeout))
+        lanes = self.scope.nodes.lanes.get()
+        slots = self.scope.nodes.slots.get()
         queued_at = time.monotonic() - self.waited_seconds
         self.waited_seconds = 0
-        yield from slots.acquire()
+        yield from lanes.acquire(self._lane)
         try:
-            # Otherwise, a long queue would need one timeout for every few calls to fail.
-            outage = nodes.outage or self.scope.session.outage
-            if outage and time.monotonic() - queued_at > self.scope.timeout:
-                raise self._give_up_in_queue(outage)
-            return (yield from self._try_nodes())
+            yield from slots.acquire()
+            try:
+                return (yield from self._try_nodes(self._timeout_after(time.monotonic() - queued_at)))
+            finally:
+                slots.release()
         finally:
-            slots.release()
+            lanes.release(self._lane)
 
-    def _try_nodes(self) -> Steps[Response]:
+    def _timeout_after(self, queued_seconds: float) -> float:
+        """The time that a call has left. A long queue must not need one timeout for every few calls to fail."""
+        scope = self.scope
+        outage = scope.nodes.outage or scope.session.outage
+        if outage and queued_seconds > scope.timeout:
+            raise self._give_up_in_queue(outage)
+        return scope.timeout - queued_seconds if self._lane in scope.nodes.stalled else scope.timeout
+
+    def _try_nodes(self, timeout: float) -> Steps[Response]:
         nodes = self.scope.nodes
-        deadline = time.monotonic() + self.scope.timeout
+        deadline = time.monotonic() + timeout
         if not nodes.all[0].is_up:
             yield from probe_preferred_nodes(self.scope)
-        order = nodes.in_order()
+        order = nodes.in_order(self._lane)
         failures: dict[Node, Error] = {}
         attempts = 0
         while True:
@@ -122,6 +154,8 @@ class Call:
             outcome = yield from self._attempt_with_token(node, deadline)
             if isinstance(outcome, Response):
                 node.is_up = True
+                node.avoided_until.pop(self._lane, None)
+                nodes.stalled.discard(self._lane)
                 nodes.outage = self.scope.session.outage = None
                 return outcome
             if self.is_divisible and outcome.code == "busy":
@@ -168,16 +202,25 @@ class Call:
 
     def _judge(self, node: Node, error: Error, seconds: float) -> None:
         """Records what a failed attempt shows about its node."""
+        nodes = self.scope.nodes
         if isinstance(error, Rejected | Unreplicated) and error.status not in MISDIRECTED:
             node.is_up = True
-            self.scope.nodes.outage = self.scope.session.outage = None
+            nodes.outage = self.scope.session.outage = None
+            if isinstance(error, Unreplicated):
+                nodes.stalled.add(self._lane)
+            else:
+                nodes.stalled.discard(self._lane)
             return
         # The address may lead to another member next time, as behind a load balancer.
         node.server_id = None
         if error.status is None or error.code in ("behind", "http"):
             node.mark_down()
+        elif error.code in NEEDS_OTHERS:
+            nodes.outage = None
+            if self._in_doubt_since is None:
+                node.avoid(self._lane, 4 * seconds)
         elif self._in_doubt_since is None:
-            # A probe does not show such a cause as a missing quorum, so limit the time that calls lose to it.
+            # A probe does not show such a cause as a full disk, so limit the time that calls lose to it.
             node.mark_down(4 * seconds)
 
     def _check_retry(self, error: Error) -> None:
@@ -200,12 +243,15 @@ class Call:
     def _give_up(self, failures: dict[Node, Error]) -> Error:
         causes = "; ".join(f"{node.url}: {error}" for node, error in failures.items())
         error = max(failures.values(), key=relevance)
+        needs_others = any(failure.code in NEEDS_OTHERS for failure in failures.values())
+        if needs_others:
+            self.scope.nodes.stalled.add(self._lane)
         if self._in_doubt_since is not None:
             return self._unknown(causes)
         message = f"no node served the request, so it had no effect ({causes})"
-        if isinstance(error, SessionBehind):
+        if isinstance(error, SessionBehind) and not needs_others:
             self.scope.session.outage = SessionBehind(causes, error.code, error.status)
-        elif isinstance(error, Unavailable):
+        elif isinstance(error, Unavailable) and not needs_others:
             self.scope.nodes.outage = type(error)(causes, error.code, error.status)
         return type(error)(message, error.code, error.status)
 

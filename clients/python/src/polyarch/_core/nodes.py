@@ -4,16 +4,18 @@ import re
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
 from typing import TypeAlias
 
 from .._errors import Error
 from .effects import Invoke, Steps
 from .process import PerProcess
-from .queues import Slots
+from .queues import Lane, Lanes, Slots
 
-CALLS_MAX = 32
+CALLS_SHARED = 32
+CALLS_RESERVED = 4
+CALLS_MAX = 128
 PROBE_INTERVAL_SECONDS = 1.0
 
 TokenFunction: TypeAlias = Callable[[], str | Awaitable[str]]
@@ -29,6 +31,8 @@ class Node:
     probe_at: float = 0
     responded_at: float = 0
     clock_ahead_seconds: float = 0
+    avoided_until: dict[Lane, float] = field(default_factory=dict)
+    """The lanes for which this node could not reach the other nodes."""
     _date: str | None = None
 
     def record_response(self, date: str | None) -> None:
@@ -42,13 +46,19 @@ class Node:
         self.is_up = False
         self.probe_at = time.monotonic() + PROBE_INTERVAL_SECONDS + extra_seconds
 
+    def avoid(self, lane: Lane, extra_seconds: float) -> None:
+        self.avoided_until[lane] = time.monotonic() + PROBE_INTERVAL_SECONDS + extra_seconds
+
 
 class Nodes:
     def __init__(self, urls: list[str], token: str | TokenFunction | None, placement: str | None) -> None:
         self.all = [Node(url) for url in urls]
+        self.lanes = PerProcess(lambda: Lanes(CALLS_SHARED, CALLS_RESERVED))
         self.slots = PerProcess(lambda: Slots(CALLS_MAX))
         # The error of the last call that ended, if no node served it.
         self.outage: Error | None = None
+        # The lanes whose last call waited in vain for other nodes.
+        self.stalled: set[Lane] = set()
         self.headers: dict[str, str] = {}
         self.token_function = token if callable(token) else None
         self.token_version = 0
@@ -58,9 +68,10 @@ class Nodes:
         if token is not None and not callable(token):
             self._set_token(token)
 
-    def in_order(self) -> list[Node]:
-        """The nodes that are up and then the others, each in the listed order."""
-        return [node for node in self.all if node.is_up] + [node for node in self.all if not node.is_up]
+    def in_order(self, lane: Lane = ()) -> list[Node]:
+        """The nodes that are up, those that the lane avoids, and then the others, each in the listed order."""
+        now = time.monotonic()
+        return sorted(self.all, key=lambda node: (not node.is_up, node.avoided_until.get(lane, 0) > now))
 
     def due_for_probe(self) -> list[Node]:
         """The nodes that calls would prefer if they were up. While all are down, the calls themselves try them."""

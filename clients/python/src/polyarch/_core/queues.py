@@ -1,7 +1,7 @@
 """The queues in which calls wait: for a connection, and for earlier writes of their keys."""
 
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
@@ -17,6 +17,9 @@ APPLICATION_SECONDS_MAX = 5.0
 
 Name: TypeAlias = tuple[str, bytes]
 """A keyspace and a key."""
+
+Lane: TypeAlias = tuple[str, ...]
+"""Identifies calls that need the same other nodes, if any."""
 
 
 class Slots:
@@ -50,6 +53,58 @@ class Slots:
                     granted.set_result(None)
                     return
             self._free += 1
+
+
+class Lanes:
+    """A queue for each lane. A call starts if fewer than `shared` run in all, or fewer than `reserved` in its lane."""
+
+    def __init__(self, shared: int, reserved: int) -> None:
+        self._shared = shared
+        self._reserved = reserved
+        self._total = 0
+        self._running: Counter[Lane] = Counter()
+        self._waiters: dict[Lane, deque[Future[None]]] = {}
+        self._lock = LOCK.get()
+
+    def acquire(self, lane: Lane) -> Steps[None]:
+        with self._lock:
+            if lane not in self._waiters and self._has_room(lane):
+                self._count(lane, 1)
+                return
+            granted: Future[None] = Future()
+            self._waiters.setdefault(lane, deque()).append(granted)
+            self._advance(lane)
+        try:
+            yield Wait(granted)
+        except BaseException:
+            with self._lock:
+                if not granted.cancel():
+                    self.release(lane)
+            raise
+
+    def release(self, lane: Lane) -> None:
+        with self._lock:
+            self._count(lane, -1)
+            # Any other lane with waiters has running calls, whose end advances it.
+            self._advance(lane)
+
+    def _advance(self, lane: Lane) -> None:
+        while (waiters := self._waiters.get(lane)) and self._has_room(lane):
+            granted = waiters.popleft()
+            if not waiters:
+                del self._waiters[lane]
+            if not granted.cancelled():
+                self._count(lane, 1)
+                granted.set_result(None)
+
+    def _has_room(self, lane: Lane) -> bool:
+        return self._total < self._shared or self._running[lane] < self._reserved
+
+    def _count(self, lane: Lane, change: int) -> None:
+        self._total += change
+        self._running[lane] += change
+        if not self._running[lane]:
+            del self._running[lane]
 
 
 @dataclass(eq=False, slots=True)

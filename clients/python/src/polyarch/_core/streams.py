@@ -59,6 +59,7 @@ class Listing:
         self.is_done = limit == 0
         self._remaining = limit
         self._scope = scope
+        self._keyspace = keyspace
         self._path = f"/v1/keyspaces/{segment(keyspace)}/keys"
         self._query: dict[str, str | bytes] = {
             "prefix": key_bytes(prefix),
@@ -84,7 +85,8 @@ class Listing:
 
     def _next_records(self) -> Steps[list[Json]]:
         """Complete records. The last one of a page is held back, because a set can continue on the next page."""
-        page = yield from Call(self._scope, "read", "GET", self._path, query=self._query).json()
+        call = Call(self._scope, "read", "GET", self._path, query=self._query, keyspaces=[self._keyspace])
+        page = yield from call.json()
         items: list[Json] = page["items"]
         if self._held and items and key_of(items[0]) == key_of(self._held[0]):
             self._held[0].setdefault("siblings", []).extend(items.pop(0).get("siblings", ()))

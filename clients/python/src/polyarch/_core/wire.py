@@ -94,7 +94,16 @@ def read(scope: Scope, keyspace: str, key: Key, waited_seconds: float = 0) -> St
 def read_all(scope: Scope, keyspace: str, keys: Sequence[Key], waited_seconds: float = 0) -> Steps[list[Json]]:
     """Reads records with one request. Unlike the route of a key, this one accepts every key."""
     body = {"keys": [place(keyspace, key) for key in keys], "stale": scope.stale}
-    call = Call(scope, "read", "POST", "/v1/read", body, is_divisible=len(keys) > 1, waited_seconds=waited_seconds)
+    call = Call(
+        scope,
+        "read",
+        "POST",
+        "/v1/read",
+        body,
+        keyspaces=[keyspace],
+        is_divisible=len(keys) > 1,
+        waited_seconds=waited_seconds,
+    )
     items: list[Json] = (yield from call.json())["items"]
     if list(map(key_of, items)) != list(map(key_text, keys)):
         raise Unavailable("the response has other keys than the request; is a proxy caching it?", "wrong-response")
@@ -122,7 +131,9 @@ def commit_in_turn(
 ) -> Steps[None]:
     if edits or conditions:
         body = {"edits": edits, "conditions": conditions, "local": local}
-        yield from Call(scope, "commit", "POST", "/v1/batch", body, waited_seconds=waited_seconds).send()
+        keyspaces = {edit["keyspace"] for edit in (*edits, *conditions)}
+        call = Call(scope, "commit", "POST", "/v1/batch", body, keyspaces=keyspaces, waited_seconds=waited_seconds)
+        yield from call.send()
 
 
 def until_unchanged(scope: Scope, attempt: Callable[[], Steps[R]]) -> Steps[R]:
