@@ -5,14 +5,12 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use polyarch_client::{Client, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView};
 use polyarch_protocol::plural;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{ConflictId, parse_key, style};
-use crate::connection::parse_duration;
 use crate::failure::Failure;
 use crate::json::ConflictObject;
 use crate::terminal::{Output, escaped, moment, note, shortened};
+use crate::times::parse_time;
 
 /// The page size for an export of the entire ledger.
 const PAGE_CONFLICTS: u32 = 1_000;
@@ -73,16 +71,11 @@ fn parse_state(text: &str) -> Result<ConflictState, String> {
 
 /// Unix milliseconds.
 fn parse_since(text: &str) -> Result<u64, String> {
-    let unix_ms = |moment: OffsetDateTime| u64::try_from(moment.unix_timestamp_nanos() / 1_000_000).unwrap_or(0);
-    if let Ok(ago) = parse_duration(text) {
-        let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
-        return Ok(unix_ms(OffsetDateTime::now_utc()).saturating_sub(ago_ms));
+    // Unlike other options, this one accepts a number of seconds without a unit.
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return parse_time(&format!("{text}s"));
     }
-    let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
-    let moment = parse(text).or_else(|| parse(&format!("{text}T00:00:00Z")));
-    moment
-        .map(unix_ms)
-        .ok_or_else(|| "expected an age such as 2h or 3d, or a timestamp such as 2025-12-05T16:00:00Z".to_owned())
+    parse_time(text)
 }
 
 impl List {
@@ -230,7 +223,7 @@ mod tests {
         let ago = parse_since("1d").unwrap();
         assert!(ago > NOON && ago <= parse_since("23h").unwrap());
         assert_eq!(parse_since("99999999d"), Ok(0));
-        for text in ["", "yesterday", "2025-13-05", "-2h"] {
+        for text in ["", "soon", "2025-13-05", "-2h"] {
             assert!(parse_since(text).is_err(), "{text}");
         }
     }
