@@ -7,6 +7,7 @@ mod support;
 mod availability;
 mod backup;
 mod backup_chains;
+mod backup_mistakes;
 mod backup_stream;
 mod certified;
 mod cli;

@@ -61,7 +61,7 @@ impl Watcher {
     ///
     /// # Errors
     /// [`Refusal::Behind`] if this node is missing the cursor's keyspace or base, [`Refusal::ForeignCursor`],
-    /// [`Refusal::KeyspaceDropped`] and [`Refusal::UnknownKeyspace`].
+    /// [`Refusal::KeyspaceDropped`], [`Refusal::UnknownKeyspace`], and [`Refusal::WatchGap`] after a restore.
     pub fn new(
         request: &WatchRequest,
         cluster_id: ClusterId,
@@ -72,6 +72,8 @@ impl Watcher {
         let (keyspace, passed) = match &request.after {
             None => (named.ok_or_else(|| Refusal::UnknownKeyspace(request.keyspace.clone()))?, applied.clone()),
             Some(cursor) if cursor.cluster != cluster => return Err(Refusal::ForeignCursor),
+            // Its keyspace or base may be among the discarded write sets, and would then never arrive.
+            Some(cursor) if is_discarded(cursor, catalog, applied) => return Err(Refusal::WatchGap),
             Some(cursor) => {
                 kind_of(cursor.keyspace, catalog)?;
                 // A name that is unknown here may have been changed since the cursor was issued.
@@ -104,8 +106,8 @@ impl Watcher {
     /// pass them, so a read after an event includes that event.
     ///
     /// # Errors
-    /// [`Refusal::WatchGap`] if this node's log is missing a write set after the cursor, and
-    /// [`Refusal::KeyspaceDropped`].
+    /// [`Refusal::WatchGap`] if this node's log is missing a write set after the cursor, or a restore has discarded one
+    /// before it, and [`Refusal::KeyspaceDropped`].
     pub fn poll(
         &mut self,
         log: &impl LogSource,
@@ -113,6 +115,9 @@ impl Watcher {
         applied: &AppliedSet,
     ) -> Result<WatchStep, Refusal> {
         let kind = kind_of(self.keyspace, catalog)?;
+        if catalog.restores().discarded(&self.passed, applied).is_some() {
+            return Err(Refusal::WatchGap);
+        }
         let mut events = Vec::new();
         let mut cursor_dots = 0;
         let has_more = self.advance(log, applied, &mut |watcher, write_set| {
@@ -244,6 +249,12 @@ pub fn client_key(keyspace: KeyspaceId, kind: KeyspaceKind, stored: &[u8]) -> Op
     } else {
         Some(Bytes::copy_from_slice(stored))
     }
+}
+
+/// Whether a restore has discarded write sets that a cursor has passed.
+fn is_discarded(cursor: &Cursor, catalog: &Catalog, applied: &AppliedSet) -> bool {
+    let passed = cursor.passed.resolve(catalog.bases()).unwrap_or_else(|| cursor.seen());
+    catalog.restores().discarded(&passed, applied).is_some()
 }
 
 fn kind_of(keyspace: KeyspaceId, catalog: &Catalog) -> Result<KeyspaceKind, Refusal> {

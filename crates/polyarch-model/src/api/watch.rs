@@ -1,7 +1,7 @@
 //! Requests and responses of a watch, and its cursor.
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, FieldPath, Hlc, SessionToken, append_encoded};
+use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, SessionToken, append_encoded};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -101,9 +101,14 @@ impl Cursor {
 
     /// A session token for reads that must include everything up to this position.
     pub fn token(&self) -> Bytes {
+        SessionToken { seen: self.seen() }.to_bytes().into()
+    }
+
+    /// The passed write sets, with the write set of the base instead of its epochs.
+    pub(crate) fn seen(&self) -> AppliedSet {
         let mut seen = self.passed.rest.clone();
         self.passed.base.into_iter().for_each(|base| seen.reach(base));
-        SessionToken { seen }.to_bytes().into()
+        seen
     }
 
     /// The cursor as opaque bytes: version (1), the cursor in postcard, and a checksum (4).

@@ -7,6 +7,7 @@ pub mod certification;
 pub mod directory;
 pub mod level;
 pub mod ownership;
+pub mod restores;
 pub mod revocation;
 pub mod schema;
 pub mod topology;

@@ -18,6 +18,7 @@ mod prefetch;
 mod quorum;
 mod reclamation;
 mod recovery;
+mod restore_mark;
 mod retention;
 mod salvage;
 mod snapshots;
@@ -54,6 +55,7 @@ use prefetch::Prefetch;
 use reclamation::Reclamation;
 pub(crate) use recovery::RestartVotes;
 use recovery::StateRecovery;
+use restore_mark::RestoreMark;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
@@ -79,6 +81,7 @@ pub(crate) struct Driver {
     memory: Option<MemoryAlarm>,
     snapshots: Snapshots,
     salvage: SalvageReplay,
+    restore_mark: RestoreMark,
     digest_scan: DigestScan,
     background_scans: BackgroundScans,
     prefetch: Prefetch,
@@ -132,6 +135,7 @@ impl Driver {
             checkpoints: Checkpoints::new(retention != Retention::All),
             retention: LogPruner::new(retention, watch_bytes, history),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
+            restore_mark: RestoreMark::new(&settings.config.data_dir),
             digest_scan: DigestScan::default(),
             background_scans: BackgroundScans::default(),
             prefetch: Prefetch::default(),
@@ -148,6 +152,7 @@ impl Driver {
     pub(crate) fn run(mut self) {
         let stalls = self.committer.view.stalls.clone();
         stalls.watch_this_thread();
+        self.restore_mark.advance(&mut self.committer);
         self.snapshots.find_snapshot(&mut self.committer);
         self.flush();
         loop {
@@ -185,6 +190,7 @@ impl Driver {
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.log_state_failure(&mut self.committer);
+        self.restore_mark.advance(&mut self.committer);
         self.prefetch.tick(&self.committer);
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer);

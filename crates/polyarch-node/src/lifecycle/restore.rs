@@ -30,6 +30,9 @@ use crate::lifecycle::init::{
 };
 use crate::lifecycle::placements::{create_directories, identity_in};
 
+/// Exists from a restore until the node has marked it in the history.
+pub(crate) const RESTORED_FILE: &str = "restored";
+
 /// The result of [`restore`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
@@ -330,6 +333,7 @@ impl<'a> Target<'a> {
         let directory = &self.config.data_dir;
         let io = |source| RestoreError::Io { path: directory.join(IDENTITY_FILE), source };
         let files = Directory::existing(directory).map_err(io)?;
+        files.write_atomically(RESTORED_FILE, b"").map_err(io)?;
         files.rename(RESTORING_FILE, IDENTITY_FILE).map_err(io)?;
         files.sync_directory().map_err(io)?;
         Ok(Restored { identity: self.identity, manifest: self.chain.full().manifest().clone() })

@@ -49,6 +49,8 @@ pub enum Input {
     /// Raises the upgrade level without a barrier, because every member is known to support it. A node that cannot write
     /// ignores it.
     RaiseLevel(Level),
+    /// Writes the mark of a restore. A node that cannot write ignores it.
+    MarkRestore,
     /// A client's write.
     Write(RequestTag, WriteRequest),
     /// A client's changes of any kind.

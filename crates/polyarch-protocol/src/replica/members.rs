@@ -143,6 +143,14 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    /// Records in the history that this node was restored from a backup.
+    pub(super) fn mark_restore(&mut self, now: Now) {
+        if self.admission().check_administrable().is_ok() {
+            // The driver repeats the input until the catalog has the mark.
+            let _ = self.write_system_at(Bytes::from_static(catalog::RESTORE_KEY), &SystemRecord::Restore, now);
+        }
+    }
+
     fn owns_ranges(&self, server_id: u32) -> bool {
         self.catalog.ownerships().any(|(_, held)| held.tenures().any(|(_, owner)| owner == Owner::Server(server_id)))
     }

@@ -148,6 +148,7 @@ impl<S: Storage> Replica<S> {
         match input {
             Input::LinkUp { link, .. } if self.has_failed() => self.close_after_failure(link),
             Input::Found(key) => self.found(key, now),
+            Input::MarkRestore => self.mark_restore(now),
             Input::RaiseLevel(level) => _ = self.raise_level(level, now),
             Input::Write(tag, request) => self.answer_edit(tag, request.into(), now),
             Input::Edit(tag, request) => self.answer_edit(tag, request, now),

@@ -17,7 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin};
-use polyarch_model::catalog::stored_level;
+use polyarch_model::catalog::{RESTORE_KEY, RestoreMarks, stored_level};
 use polyarch_model::schema::level_key;
 use polyarch_model::{
     ChainHead, ChainHeads, KeyspaceId, Level, LogPosition, SnapshotBegin, SnapshotId, SnapshotPart, WriteSet,
@@ -113,6 +113,8 @@ pub struct BackupSurvey {
     pub blake3: String,
     /// The greatest timestamp of V and of the write sets.
     pub hlc: Hlc,
+    /// The marks of restores among the records and the write sets.
+    pub restores: RestoreMarks,
 }
 
 /// Why a backup's file is unusable. Nothing was changed.
@@ -294,8 +296,7 @@ impl BackupSurvey {
         let bytes = crate::files::LogFile::len(&file).map_err(SnapshotError::io("find the length of"))?;
         let mut frames = Frames::new(file, Some(bytes))?;
         let Some(SnapshotPart::Begin(begin)) = frames.next()? else { return Err(SurveyError::NotWhole) };
-        let mut walk =
-            Walk { heads: begin.start.heads.clone(), write_sets: 0, level: Level::default(), hlc: begin.start.hlc };
+        let mut walk = Walk { heads: begin.start.heads.clone(), hlc: begin.start.hlc, ..Walk::default() };
         let mut sequence = Sequence::new(begin);
         while let Some(part) = frames.next()? {
             sequence = sequence.followed_by(&part)?;
@@ -305,6 +306,10 @@ impl BackupSurvey {
                     let levels = records.iter().filter(|record| is_level(record.key.keyspace(), record.key.key()));
                     for sibling in levels.flat_map(|level| level.record.siblings(&FieldPath::opaque())) {
                         walk.level = walk.level.max(stored_level(&sibling.value));
+                    }
+                    let marks = records.iter().filter(|record| is_restore(record.key.keyspace(), record.key.key()));
+                    for sibling in marks.flat_map(|mark| mark.record.siblings(&FieldPath::opaque())) {
+                        walk.restores.add(sibling.dot);
                     }
                 }
                 _ => {}
@@ -321,22 +326,30 @@ impl BackupSurvey {
             bytes,
             blake3: hash(&directory.join(BACKUP)).map_err(SnapshotError::io("read"))?,
             hlc: walk.hlc,
+            restores: walk.restores,
         };
         Ok((survey, walk.level.data_format()))
     }
 }
 
 /// A scan of the write sets in a backup's log.
+#[derive(Default)]
 struct Walk {
     heads: ChainHeads,
     write_sets: u64,
     level: Level,
     hlc: Hlc,
+    restores: RestoreMarks,
 }
 
 /// Whether a key is that of the record which finishes an upgrade.
 fn is_level(keyspace: KeyspaceId, key: &[u8]) -> bool {
     keyspace == KeyspaceId::SYSTEM && key == level_key()
+}
+
+/// Whether a key is that of the record which marks a restore.
+fn is_restore(keyspace: KeyspaceId, key: &[u8]) -> bool {
+    keyspace == KeyspaceId::SYSTEM && key == RESTORE_KEY
 }
 
 impl Walk {
@@ -347,6 +360,9 @@ impl Walk {
         let levels = changes.iter().filter(|change| is_level(change.keyspace, &change.key));
         for value in levels.filter_map(|change| change.effect.value()) {
             self.level = self.level.max(stored_level(value));
+        }
+        if changes.iter().any(|change| is_restore(change.keyspace, &change.key)) {
+            self.restores.add(dot);
         }
         let applied = self.heads.applied().seq(dot.origin);
         if dot.seq <= applied {

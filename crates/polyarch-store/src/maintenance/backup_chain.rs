@@ -100,6 +100,19 @@ pub enum ChainError {
         /// The end of both histories.
         dot: Dot,
     },
+    /// A restore lies between two backups, and has discarded write sets of the older one.
+    #[error(
+        "{} has {dot}, which the cluster discarded in a restore before {}; leave one of the two out",
+        older.display(), newer.display()
+    )]
+    Discarded {
+        /// The name of the backup from before the restore.
+        older: PathBuf,
+        /// The name of the backup from after the restore.
+        newer: PathBuf,
+        /// A discarded write set.
+        dot: Dot,
+    },
     /// The full backup has write sets that the stop point omits.
     #[error(
         "the stop point is before the end of the full backup {}, which was completed at {time}; use the chain of an \
@@ -144,6 +157,14 @@ impl BackupLink {
     /// Its manifest.
     pub fn manifest(&self) -> &BackupManifest {
         &self.manifest
+    }
+
+    /// Fails if this backup follows a restore that has discarded a part of `other`.
+    fn check_keeps(&self, other: &Self) -> Result<(), ChainError> {
+        match self.survey.restores.discarded(other.survey.end.applied(), self.survey.end.applied()) {
+            Some(dot) => Err(ChainError::Discarded { older: other.name.clone(), newer: self.name.clone(), dot }),
+            None => Ok(()),
+        }
     }
 
     /// Reads its write sets, a part at a time.
@@ -192,6 +213,10 @@ impl BackupChain {
         let missing = start.applied().since(self.heads.applied()).iter().next();
         if let Some(missing) = missing {
             return Err(ChainError::Gap { backup: link.name, missing });
+        }
+        for earlier in self.links() {
+            link.check_keeps(earlier)?;
+            earlier.check_keeps(&link)?;
         }
         let mut heads = self.heads.clone();
         link.read::<ChainError>(&mut |write_sets| {

@@ -6,8 +6,8 @@ use polyarch_crdt::merge::{check_name, is_built_in};
 use polyarch_crdt::{Dot, FieldPath, Record, Sibling, lww};
 
 use super::{
-    Catalog, KeyspaceDefinition, Member, StoredRule, SystemRecord, cluster_key_key, is_keyspace_name, member_key,
-    member_rules_key, stored_level, topology_key,
+    Catalog, KeyspaceDefinition, Member, RESTORE_KEY, StoredRule, SystemRecord, cluster_key_key, is_keyspace_name,
+    member_key, member_rules_key, stored_level, topology_key,
 };
 use crate::cluster::bases::BasesReader;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
@@ -136,6 +136,9 @@ impl Catalog {
                     let losers = siblings.iter().filter(|sibling| sibling.value != winner.value);
                     let losers = losers.map(|sibling| sibling.dot).collect();
                     catalog.stored_rules.insert(name, StoredRule { version: winner.dot, definition, losers });
+                }
+                Ok(SystemRecord::Restore) if key.key() == RESTORE_KEY => {
+                    siblings.iter().for_each(|sibling| catalog.restores.add(sibling.dot));
                 }
                 // The record is of another version, or its key does not match it.
                 _ => catalog.unreadable.push(key.key_bytes()),

@@ -20,6 +20,7 @@ use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
 use crate::cluster::directory::Directory;
 use crate::cluster::ownership::Ownership;
+pub use crate::cluster::restores::{RESTORE_KEY, RestoreMarks};
 use crate::cluster::schema::Schema;
 use crate::cluster::topology::Topology;
 use crate::cluster::users::Users;
@@ -57,6 +58,7 @@ pub struct Catalog {
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,
+    restores: RestoreMarks,
     /// The keys of records that a newer version wrote and this one cannot read, or that are stored under the wrong key.
     unreadable: Vec<Bytes>,
 }
@@ -85,6 +87,11 @@ impl Catalog {
     /// The feature level, dropped and expiring keyspaces, and quiesces.
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// The marks of the latest restores.
+    pub fn restores(&self) -> &RestoreMarks {
+        &self.restores
     }
 
     /// The users.

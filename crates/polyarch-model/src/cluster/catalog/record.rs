@@ -73,6 +73,8 @@ pub enum SystemRecord {
     Holder(MemberStatus),
     /// The merge rule with the name in the record's key.
     StoredRule(RuleDefinition),
+    /// The node that wrote this record was restored from a backup. Older releases ignore it, so it needs no level.
+    Restore,
 }
 
 /// A published base, as the difference from its parent.

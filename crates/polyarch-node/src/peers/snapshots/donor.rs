@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{
-    IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotSource,
-    SnapshotStep, compress_part,
+    IncrementError, IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart,
+    SnapshotSource, SnapshotStep, compress_part,
 };
 use polyarch_store::DonorRecords;
 use polyarch_transport::{Alpn, CloseCode, FrameWriter};
@@ -107,6 +107,11 @@ impl Donor {
     async fn increment(&self, frame: &[u8]) -> Result<IncrementSource, String> {
         let IncrementFetch { since } = IncrementFetch::decode(frame).map_err(|error| error.to_string())?;
         let Pinned { pin } = self.pin().await?;
+        // The catalog is read after the pin, so it has every mark that the increment would have.
+        let published = self.view.published();
+        if let Some(dot) = published.catalog.restores().discarded(since.applied(), &published.applied) {
+            return Err(IncrementError::Discarded(dot).to_string());
+        }
         let source = IncrementSource::new(self.cluster_id, self.server_id, pin.start(), since, &self.log);
         source.map_err(|error| error.to_string())
     }
