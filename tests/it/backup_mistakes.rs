@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::support::watcher::Watcher;
-use crate::support::{Cluster, EQUAL_MAX, Finished, command, finish};
+use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually, finish};
 
 /// Runs a command in the cluster's directory.
 fn run(cluster: &Cluster, line: &str) -> Finished {
@@ -89,4 +89,102 @@ fn the_restore_of_one_node_ends_no_chain_and_resets_no_watch() {
     assert_eq!(watcher.line()["changes"][0]["key"], "new");
     run(&cluster, "backup wednesday --since tuesday").ok();
     run(&cluster, "verify monday tuesday wednesday").ok();
+}
+
+#[test]
+fn a_backup_avoids_a_node_that_is_cut_off_or_fails() {
+    let mut cluster = start(3);
+    run(&cluster, "backup monday").ok();
+    cluster.isolate(1);
+    cluster.at(2, "put k second v").ok();
+    run(&cluster, "backup full").ok();
+    assert_eq!(keys(run(&cluster, "export k --from-backup full")), ["second"]);
+    run(&cluster, "backup tuesday --since monday").ok();
+    assert_eq!(keys(run(&cluster, "export k --from-backup monday --from-backup tuesday")), ["second"]);
+
+    cluster.at(1, "put k first v").ok();
+    run(&cluster, "backup split --write-position position").exits(6).says("is missing 1 write set of member");
+    assert!(!cluster.directory().join("position").exists());
+    run(&cluster, "verify split").ok();
+
+    cluster.node(2).stop();
+    cluster.node(3).stop();
+    let alone = "server 1 cannot reach these members: 2, 3";
+    run(&cluster, "backup alone").exits(6).says(alone);
+    run(&cluster, "backup accepted --allow-partial").ok().says(alone);
+    run(&cluster, &format!("backup picked --node {}", cluster.address(1))).ok().says(alone);
+}
+
+#[test]
+fn a_backup_names_a_placement_that_is_stored_but_closed_and_not_listed() {
+    let mut cluster = Cluster::start_holding(&["", "eu"], "");
+    run(&cluster, "backup before").ok();
+    cluster.create_placement("eu", &[2]);
+    cluster.stop();
+    let placements = cluster.node(2).data_dir().join("placements");
+    let saved = cluster.directory().join("saved");
+    fs::rename(&placements, &saved).unwrap();
+    cluster.permit(2, "");
+    for server_id in [1, 2] {
+        fs::remove_dir_all(cluster.node(server_id).data_dir()).unwrap();
+        run(&cluster, &format!("restore before --config node-{server_id}.toml")).ok();
+    }
+    fs::rename(saved, placements).unwrap();
+    for server_id in [1, 2] {
+        cluster.node(server_id).serve();
+    }
+    eventually("node 2 to close the placement", EQUAL_MAX, || cluster.listed("eu", 2));
+    run(&cluster, "backup plain").exits(6).says("left out these placements: eu");
+    run(&cluster, "backup all --all-placements").exits(6).says("left out these placements: eu");
+    run(&cluster, "backup excepted --except-placement eu").ok();
+}
+
+#[test]
+fn a_stop_point_after_the_end_of_the_backups_is_rejected() {
+    let mut cluster = start(1);
+    run(&cluster, "backup monday").ok();
+    put(&cluster, 1, "key");
+    run(&cluster, "backup tuesday --since monday").ok();
+    cluster.stop();
+    let data_dir = cluster.node(1).data_dir();
+    fs::remove_dir_all(&data_dir).unwrap();
+
+    let export = "export k --from-backup monday --from-backup tuesday --until 2999-01-01T14:03";
+    let restore = "restore monday tuesday --config node-1.toml --until 2999-01-01T14:03";
+    for line in [export, restore] {
+        let rejected = run(&cluster, line).exits(3).says("the backups end before the stop point");
+        rejected.says("the stop point is 2999-01-01T14:03:00.000Z, and the backups end at 2");
+    }
+    assert!(!data_dir.exists());
+    assert_eq!(keys(run(&cluster, &format!("{export} --allow-partial"))), ["key"]);
+    run(&cluster, &format!("{restore} --allow-partial")).ok();
+
+    let mut in_the_east = command();
+    in_the_east.env("TZ", "JST-9").current_dir(cluster.directory()).args(export.split(' '));
+    finish(in_the_east, b"").says("is read as UTC, which is 2999-01-01 23:03:00 on this machine").says("append +09:00");
+}
+
+#[test]
+fn no_output_overwrites_a_backup() {
+    let cluster = start(1);
+    run(&cluster, "backup monday").ok();
+    let gtid = put(&cluster, 1, "key");
+    let increment = run(&cluster, "backup - --since monday").ok().stdout;
+    fs::write(cluster.directory().join("tuesday"), &increment).unwrap();
+    fs::write(cluster.directory().join("sunday.tar.zst"), "compressed").unwrap();
+
+    run(&cluster, "export k --from-backup monday tuesday").exits(2).says("repeat --from-backup");
+    for line in [
+        "export k tuesday",
+        "export k sunday.tar.zst",
+        "export k monday/manifest.toml",
+        &format!("export k --from-backup monday --before {gtid} --set-aside tuesday"),
+        "backup wednesday --write-position tuesday",
+    ] {
+        run(&cluster, line).exits(2).says("would overwrite the backup");
+    }
+    run(&cluster, "verify monday tuesday").ok();
+    for _ in 0..2 {
+        run(&cluster, "export k k.jsonl").ok();
+    }
 }

@@ -74,6 +74,11 @@ impl FanOut {
         fan_out
     }
 
+    /// Like [`FanOut::attempt`], but only for the nodes of the profile.
+    pub(crate) async fn of_profile(connection: &Connection) -> Self {
+        Self::attempt(&Connection { is_picked: true, ..connection.whole_cluster() }).await
+    }
+
     /// Starts a request to each address that has not been tried. Returns whether there was any.
     fn send(&mut self, client: &Client, nodes: Vec<NodeAddress>, requests: &mut Requests) -> bool {
         let before = self.attempts.len();

@@ -68,6 +68,8 @@ backup:
   increments: 0
   # Required with increments: a small PersistentVolumeClaim, which keeps the position of the last uploaded backup.
   positionClaim: ""
+  # Uploads a backup even if it omits a placement, or comes from a node that is cut off. Otherwise the job fails.
+  allowPartial: false
   # The time after which a backup and its upload fail.
   deadlineSeconds: 21600
   # The volume for the archive, which needs twice the size of a backup. Default: an emptyDir.

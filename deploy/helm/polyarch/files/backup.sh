@@ -26,6 +26,9 @@ back_up() {
 }
 
 set --
+if [ "$ALLOW_PARTIAL" = true ]; then
+    set -- --allow-partial
+fi
 polyarch placement list --json > /tmp/placements
 while read -r line; do
     if ! is_local "$line"; then

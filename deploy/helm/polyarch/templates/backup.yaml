@@ -41,6 +41,7 @@ spec:
                 - {name: POLYARCH_PROFILE, value: /etc/polyarch/client/client.toml}
                 - {name: FIRST_SERVER_ID, value: "{{ int .Values.region.firstServerId }}"}
                 - {name: LAST_SERVER_ID, value: "{{ add .Values.region.firstServerId .Values.replicas -1 }}"}
+                - {name: ALLOW_PARTIAL, value: "{{ .Values.backup.allowPartial | default false }}"}
                 - {name: INCREMENTS, value: "{{ $increments }}"}
                 - {name: REVISION, value: "{{ .Release.Revision }}"}
               resources: {{ toJson $resources }}

@@ -36,6 +36,20 @@ pub(super) fn named_by(argument: &Path) -> Option<PathOrStdio> {
     (source == PathOrStdio::Standard || is_file).then_some(source)
 }
 
+/// Rejects an output file that would replace a backup, or a part of one.
+pub(crate) fn check_is_no_backup(path: &Path) -> Result<(), Failure> {
+    let Some(file) = path.canonicalize().ok().filter(|file| file.is_file()) else { return Ok(()) };
+    let is_archive = File::open(&file).and_then(|mut file| read_block(&mut file)).is_ok_and(|block| is_header(&block));
+    // A compressed or encrypted archive shows only in its name.
+    let is_named_so = file.file_name().is_some_and(|name| name.to_string_lossy().contains(".tar."));
+    let is_part = place_of(&file).is_some() && file.parent().is_some_and(BackupSet::is_in);
+    if is_archive || is_named_so || is_part {
+        return Err(Failure::usage(format_args!("the output would overwrite the backup {}", path.display()))
+            .hint("choose another file"));
+    }
+    Ok(())
+}
+
 /// A private directory that is removed when it is dropped.
 pub(super) fn temporary_directory() -> Result<TempDir, Failure> {
     let created =

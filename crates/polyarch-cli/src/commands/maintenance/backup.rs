@@ -1,12 +1,14 @@
 //! `polyarch backup`: back up the root and the placements to a directory or to standard output.
 
 pub(crate) mod chains;
+mod donors;
 mod position;
 pub(crate) mod set;
 mod transfer;
 pub(crate) mod verify;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
@@ -20,11 +22,13 @@ use polyarch_store::{BackupDirectory, BackupDirectoryError, BackupManifest};
 use polyarch_transport::PlacementPattern;
 use tokio::task::spawn_blocking;
 
+use self::donors::Gaps;
 use self::position::Position;
 use self::set::{BackupSet, LIST, PLACEMENTS, PlacementList, ROOT};
 use super::archive;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::failure::Failure;
+use crate::fan_out::FanOut;
 use crate::json::{BackupObject, BackupSetObject};
 use crate::signals::StopSignals;
 use crate::terminal::{Output, note, shell_word};
@@ -38,6 +42,9 @@ the write sets that the node applied while they were read. Writes are not blocke
 
 If a placement cannot be backed up, for example because no node of the profile holds it, the rest is backed up and \
 the exit status is 6. --except-placement leaves one out on purpose.
+
+The backup comes from the node of the profile that has the writes of all. The exit status is also 6 if there is no such \
+node, or if that node cannot reach most members. --node backs up one node as it is.
 
 With --since, the backup is an increment: it has only the write sets that the earlier backup is missing. Any member \
 whose log reaches back far enough can send it. A placement that the earlier backup omits is backed up in full.
@@ -74,7 +81,7 @@ pub(crate) struct Backup {
     /// Leave out this placement, or all that match a pattern such as 'shop-*'; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     except_placement: Vec<PlacementPattern>,
-    /// Exit with status 0 even if a placement cannot be backed up
+    /// Exit with status 0 even if a placement cannot be backed up, or the backup may be missing writes
     #[arg(long)]
     allow_partial: bool,
     /// Write the root into DIRECTORY/root, as release 0.4 did. Placements are covered without this option too
@@ -95,12 +102,17 @@ struct Run<'a> {
     progress: ProgressBar,
     /// Whether the directory is known to be this backup's.
     is_opened: Cell<bool>,
+    /// Why the parts so far may be missing writes.
+    gaps: RefCell<Gaps>,
 }
 
 impl Backup {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         if self.is_to_stdout() {
             self.check_stdout()?;
+        }
+        if let Some(path) = &self.write_position {
+            archive::check_is_no_backup(path)?;
         }
         let since = self.since.as_deref().map(Position::read).transpose()?;
         connection.run(async |connection| {
@@ -117,6 +129,7 @@ impl Backup {
                 since,
                 progress: progress_bar(),
                 is_opened: Cell::new(false),
+                gaps: RefCell::default(),
             };
             let ended = tokio::select! {
                 ended = run.back_up() => ended,
@@ -172,15 +185,23 @@ impl Run<'_> {
         if connection.client.placement_name().is_some() {
             return Ok(None);
         }
-        let views = if transfer::is_member(status) {
+        let mut views = if transfer::is_member(status) {
             connection.placements().await?
         } else {
             connection.client.placements().await?
         };
+        // Only the node that stores a placement knows it if the root does not list it.
+        for other in FanOut::of_profile(connection).await.answered.values() {
+            if transfer::is_member(&other.status) && other.status.cluster_id == status.cluster_id {
+                views.extend(other.client.placements().await?.into_iter().filter(is_stored));
+            }
+        }
         let is_held =
-            |view: &&PlacementView| view.is_open || view.holders.iter().any(|holder| !holder.status.has_left());
+            |view: &&PlacementView| is_stored(view) || view.holders.iter().any(|holder| !holder.status.has_left());
+        let names: BTreeSet<PlacementName> =
+            views.iter().filter(is_held).filter_map(|view| view.name.parse().ok()).collect();
         let mut list = PlacementList::default();
-        for name in views.iter().filter(is_held).filter_map(|view| view.name.parse::<PlacementName>().ok()) {
+        for name in names {
             if options.except_placement.iter().any(|pattern| pattern.matches(&name)) {
                 list.excepted.push(name.to_string());
             } else {
@@ -222,7 +243,7 @@ impl Run<'_> {
                 }
             }
         }
-        transfer::back_up(self.connection, top, since, &self.progress).await?;
+        self.add_gaps("", transfer::back_up(self.connection, top, since, &self.progress).await?);
         Ok(failed)
     }
 
@@ -241,7 +262,15 @@ impl Run<'_> {
             self.progress.suspend(|| note(&message));
             return Ok(());
         }
-        transfer::back_up(&connection, BackupDirectory::open(&path)?, since, &self.progress).await.map(drop)
+        let gaps = transfer::back_up(&connection, BackupDirectory::open(&path)?, since, &self.progress).await?;
+        self.add_gaps(&format!("in placement `{name}`, "), gaps);
+        Ok(())
+    }
+
+    fn add_gaps(&self, place: &str, found: Gaps) {
+        let mut gaps = self.gaps.borrow_mut();
+        gaps.failures.extend(found.failures.into_iter().map(|reason| format!("{place}{reason}")));
+        gaps.notes.extend(found.notes.into_iter().map(|reason| format!("{place}{reason}")));
     }
 
     /// An incomplete backup of a placement would make the whole backup fail its verification.
@@ -294,10 +323,19 @@ impl Run<'_> {
         let set = BackupSet::at(self.directory, self.directory)?;
         // A closed output must not hide a missing placement, or keep the position from being written.
         let printed = self.print(&set);
+        let Gaps { failures, notes } = self.gaps.take();
+        for reason in failures.iter().chain(&notes) {
+            note(&format!("the backup may be missing writes: {reason}"));
+        }
         if !failed.is_empty() && !self.options.allow_partial {
             return Err(set::left_out("the backup", failed).hint(
                 "the rest is complete. Fix the causes above and take a new backup, leave the placements out with \
                  --except-placement, or accept the result with --allow-partial",
+            ));
+        }
+        if !failures.is_empty() && !self.options.allow_partial {
+            return Err(Failure::incomplete("the backup is intact, but its node is cut off or behind").hint(
+                "check `polyarch status --all` and take a new backup, or accept the result with --allow-partial",
             ));
         }
         if let Some(path) = &self.options.write_position {
@@ -340,6 +378,11 @@ impl Run<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether the node has the placement, or should have it.
+fn is_stored(view: &PlacementView) -> bool {
+    view.is_open || view.closed_because.is_some()
 }
 
 fn gtids(heads: &ChainHeads) -> Vec<String> {

@@ -42,7 +42,7 @@ run `polyarch id skip`.
 
 --until and --before stop within the increments. They take effect only if every node is restored to the same point or \
 emptied. No write is kept without the writes that it depends on, and no batch or transaction is split. A placement \
-that does not have the GTID stops at its time.
+that does not have the GTID stops at its time. An --until after the end of the backups is rejected.
 
 A backup records the fingerprint of its cluster's certificate authority (CA), so a backup of another cluster with \
 the same name is rejected. To restore a backup that was taken before the CA was replaced, use --other-ca.
@@ -69,7 +69,7 @@ pub(crate) struct Restore {
     /// Leave out this placement, or all that match a pattern such as 'shop-*'; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     except_placement: Vec<PlacementPattern>,
-    /// Exit with status 0 even if a placement is left out
+    /// Exit with status 0 even if a placement is left out, and accept an --until after the end of the backups
     #[arg(long)]
     allow_partial: bool,
     /// Accept a backup that was taken under a different CA from the configured `ca`
@@ -106,12 +106,14 @@ impl Restore {
         let target = placement.as_ref().map(|placement| settings.for_placement(placement));
         let config = &target.as_ref().unwrap_or(&settings).config;
         check_restore_target(config)?;
+        let mut stop = self.stop.clone();
+        stop.allows_partial = self.allow_partial;
         let selection = Selection {
             credentials: Credentials::load(&config.ca, &config.cert, &config.key)?,
             settings,
             only: placement,
             excepted: self.except_placement.clone(),
-            stop: self.stop.clone(),
+            stop,
             of_any_authority: self.other_ca,
         };
         let runtime = Builder::new_current_thread().enable_all().build();

@@ -82,6 +82,9 @@ pub(crate) struct Export {
     /// Name the keys with a value that was written and deleted after --before, and export them to this file instead
     #[arg(long, value_name = "FILE", requires = "before")]
     set_aside: Option<PathBuf>,
+    /// Accept an --until after the end of the backups
+    #[arg(long, requires = "from_backup")]
+    allow_partial: bool,
     #[command(flatten)]
     read: ReadArguments,
 }
@@ -89,6 +92,14 @@ pub(crate) struct Export {
 impl Export {
     pub(crate) fn run(self, connection: ConnectionArguments, node: NodeBuilder) -> Result<(), Failure> {
         let place = PathOrStdio::from(self.file.as_os_str());
+        for backup in &self.from_backup {
+            check_outside(&place, backup)?;
+        }
+        if let PathOrStdio::File(path) = &place {
+            let hint = "to read a chain, repeat --from-backup before each backup; otherwise choose another file";
+            archive::check_is_no_backup(path).map_err(|failure| failure.hint(hint))?;
+        }
+        self.set_aside.as_deref().map_or(Ok(()), archive::check_is_no_backup)?;
         if let Some(extension) = misleading_extension(&place) {
             note(&format!("the export is uncompressed JSON Lines, although the file's name ends with .{extension}"));
         }
@@ -106,7 +117,7 @@ impl Export {
             return Err(Failure::usage("--set-aside needs another file than the export"));
         }
         for backup in &self.from_backup {
-            [&place].into_iter().chain(&aside).try_for_each(|place| check_outside(place, backup))?;
+            aside.iter().try_for_each(|place| check_outside(place, backup))?;
         }
         let mut exporter = Exporter::open(place)?;
         exporter.aside = aside.map(Aside::open).transpose()?;
@@ -209,7 +220,8 @@ fn from_backup(
     placement: Option<PlacementName>,
     mut exporter: Exporter,
 ) -> Result<(), Failure> {
-    let Export { keyspace, from_backup: backups, stop: mut point, .. } = export;
+    let Export { keyspace, from_backup: backups, stop: mut point, allow_partial, .. } = export;
+    point.allows_partial = allow_partial;
     point.undoes = exporter.aside.is_some();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
@@ -254,7 +266,9 @@ fn from_backup(
 fn misleading_extension(place: &PathOrStdio) -> Option<String> {
     let PathOrStdio::File(path) = place else { return None };
     let extension = path.extension()?.to_str()?.to_lowercase();
-    ["csv", "tsv", "xlsx", "xml", "yaml", "yml", "sql", "gz", "zip"].contains(&extension.as_str()).then_some(extension)
+    ["csv", "tsv", "xlsx", "xml", "yaml", "yml", "sql", "gz", "tar", "zip"]
+        .contains(&extension.as_str())
+        .then_some(extension)
 }
 
 /// A backup contains the cluster's key, so other users must not be able to read its unpacked copy.

@@ -26,6 +26,9 @@ pub(crate) struct StopArguments {
     /// Whether `--before` names a mistake that is to be undone in a running cluster.
     #[arg(skip)]
     pub(crate) undoes: bool,
+    /// Whether `--until` may be after the end of the backups.
+    #[arg(skip)]
+    pub(crate) allows_partial: bool,
 }
 
 impl StopArguments {
@@ -40,6 +43,7 @@ impl StopArguments {
             return Err(Failure::usage(format_args!("the backups do not contain {dot}"))
                 .hint("check the GTID and its placement, or take an increment with `polyarch backup --since`"));
         }
+        let end_ms = chains.iter().filter_map(|chain| completed_ms(chain.links().last()?)).max();
         let dots = self.before.clone();
         let point = if self.undoes { StopPoint::Undo(dots) } else { StopPoint::Before(dots) };
         let mut until = self.until;
@@ -52,12 +56,22 @@ impl StopArguments {
             }
         }
         let Some(until) = until else { return Ok(()) };
+        let ends = end_ms.filter(|_| self.until.is_some());
+        if let Some(end_ms) = ends {
+            note(&format!("the stop point is {}, and the backups end at {}", moment(until), moment(end_ms)));
+        }
+        let mut omits = false;
         for chain in others {
-            if let Ok(completed) = OffsetDateTime::parse(&chain.full().manifest().time, &Rfc3339) {
-                // The manifest's time is rounded down to a second.
-                chain.set_full_time(u64::try_from(completed.unix_timestamp() + 1).unwrap_or(0) * 1_000);
+            if let Some(unix_ms) = completed_ms(chain.full()) {
+                chain.set_full_time(unix_ms);
             }
-            stop(chain, &StopPoint::Until(until))?;
+            omits |= stop(chain, &StopPoint::Until(until))?.is_some();
+        }
+        if ends.is_some_and(|end_ms| end_ms < until) && !omits && !self.allows_partial {
+            return Err(Failure::refused("the backups end before the stop point; nothing was changed").hint(
+                "add the later increments, or check the time, which is UTC unless it has a zone. --allow-partial \
+                 accepts the end of the backups",
+            ));
         }
         Ok(())
     }
@@ -103,6 +117,13 @@ pub(crate) fn linked(links: Vec<BackupLink>) -> Result<BackupChain, ChainError> 
         }
     }
     Ok(chain)
+}
+
+/// The latest time at which a backup can have been completed, in Unix milliseconds.
+fn completed_ms(link: &BackupLink) -> Option<u64> {
+    let completed = OffsetDateTime::parse(&link.manifest().time, &Rfc3339).ok()?;
+    // The manifest's time is rounded down to a second.
+    Some(u64::try_from(completed.unix_timestamp() + 1).unwrap_or(0) * 1_000)
 }
 
 /// Returns the time of the first omitted write set.

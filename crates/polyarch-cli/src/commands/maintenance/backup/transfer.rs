@@ -7,12 +7,13 @@ use indicatif::ProgressBar;
 use polyarch_client::{Error, MemberStatus, NodeAddress, SnapshotStream, StatusView};
 use polyarch_protocol::{ChainHeads, SnapshotId, SnapshotPart, plural};
 use polyarch_store::files::Directory;
-use polyarch_store::{BackupDirectory, BackupManifest, BackupOrigin, SnapshotReceiver};
+use polyarch_store::{BackupDirectory, BackupOrigin, SnapshotReceiver};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, spawn_blocking};
 
+use super::donors::{Donors, Gaps};
 use crate::connection::Connection;
 use crate::failure::Failure;
 
@@ -24,6 +25,7 @@ type Incoming = SnapshotReceiver<Directory>;
 
 struct Transfer<'a> {
     connection: &'a Connection,
+    donors: Donors,
     directory: Arc<BackupDirectory>,
     progress: &'a ProgressBar,
 }
@@ -34,8 +36,9 @@ pub(super) async fn back_up(
     directory: BackupDirectory,
     since: Option<&ChainHeads>,
     progress: &ProgressBar,
-) -> Result<BackupManifest, Failure> {
-    let transfer = Transfer { connection, directory: Arc::new(directory), progress };
+) -> Result<Gaps, Failure> {
+    let donors = Donors::find(connection).await?;
+    let transfer = Transfer { connection, donors, directory: Arc::new(directory), progress };
     let status = match since {
         Some(since) => transfer.fetch_increment(since).await?,
         None => transfer.fetch_full().await?,
@@ -44,12 +47,13 @@ pub(super) async fn back_up(
     let origin = BackupOrigin {
         cluster: connection.client.cluster().to_owned(),
         authority: connection.client.authority_sha256().to_owned(),
-        version: status.version,
+        version: status.version.clone(),
         time: now()?,
     };
     progress.set_message("verifying the backup");
     let completed = spawn_blocking(move || directory.complete(origin)).await;
-    Ok(completed.map_err(|error| interrupted(&error))??)
+    let manifest = completed.map_err(|error| interrupted(&error))??;
+    Ok(transfer.donors.gaps(&status, &manifest))
 }
 
 /// The responding member, or the node of `--node`.
@@ -70,66 +74,50 @@ impl Transfer<'_> {
     /// Fetches the missing parts, and returns the donor's status.
     async fn fetch_full(&self) -> Result<StatusView, Failure> {
         let begun = self.directory.begun()?.filter(|begun| begun.id() != SnapshotId::INCREMENT);
-        let (node, status) = self.donor(begun.as_ref()).await?;
+        let (node, status) = self.donor(begun.as_ref())?;
         let client = &self.connection.client;
         let stream = match &begun {
-            Some(begun) if begun.is_whole() => return Ok(status),
-            Some(begun) => client.resume_snapshot(&node, begun.resume(), begun.fetch_rest().log_held).await?,
-            None => client.snapshot_of(&node, None).await?,
+            Some(begun) if begun.is_whole() => return Ok(status.clone()),
+            Some(begun) => client.resume_snapshot(node, begun.resume(), begun.fetch_rest().log_held).await?,
+            None => client.snapshot_of(node, None).await?,
         };
         match self.receive(stream, begun).await? {
             Some(error) => Err(error.into()),
-            None => Ok(status),
+            None => Ok(status.clone()),
         }
     }
 
     /// Tries one member after another, because their logs reach back differently far. It always starts over.
     async fn fetch_increment(&self, since: &ChainHeads) -> Result<StatusView, Failure> {
-        let Connection { client, nodes, .. } = self.connection;
-        let (first, first_status) = responding(self.connection).await?;
+        let client = &self.connection.client;
         let mut reasons = Vec::new();
-        for node in [&first].into_iter().chain(nodes.iter().filter(|node| **node != first)) {
-            let status = match client.status_of(node).await {
-                Ok(status) if *node == first || is_member(&status) && status.cluster_id == first_status.cluster_id => {
-                    status
-                }
-                Ok(_) => continue,
-                Err(error) => {
-                    reasons.push(error.to_string());
-                    continue;
-                }
-            };
+        for (node, status) in &self.donors.nodes {
             let error = match client.increment_of(node, since.clone()).await {
                 Ok(stream) => self.receive(stream, None).await?,
                 Err(error) => Some(error),
             };
             match error {
-                None => return Ok(status),
+                None => return Ok(status.clone()),
                 Some(Error::SnapshotGivenUp { node, reason }) => reasons.push(format!("{node}: {reason}")),
                 Some(error) => return Err(error.into()),
             }
         }
+        let has_responded = |node: &&NodeAddress| self.donors.nodes.iter().any(|(donor, _)| donor == *node);
+        let others = self.connection.nodes.iter().filter(|node| !has_responded(node));
+        reasons.extend(others.map(|node| format!("{node} does not respond as a member")));
         Err(Failure::refused(format_args!("no node can continue the earlier backup: {}", reasons.join("; "))).hint(
             "take a full backup without --since, and continue from that. If the logs were too short, take increments \
              more often or raise `log_hours_min` and `log_mib_max`",
         ))
     }
 
-    /// The node to back up: the responding node or, for an incomplete backup, its donor.
-    async fn donor(&self, begun: Option<&Incoming>) -> Result<(NodeAddress, StatusView), Failure> {
-        let (node, status) = responding(self.connection).await?;
-        let Some(begun) = begun.map(Incoming::begun) else { return Ok((node, status)) };
+    /// The node to back up: the best one or, for an incomplete backup, its donor.
+    fn donor(&self, begun: Option<&Incoming>) -> Result<&(NodeAddress, StatusView), Failure> {
+        let Some(begun) = begun.map(Incoming::begun) else { return Ok(&self.donors.nodes[0]) };
         let is_it =
             |status: &StatusView| status.server_id == begun.donor && status.cluster_id == begun.cluster_id.to_string();
-        if is_it(&status) {
-            return Ok((node, status));
-        }
-        for other in self.connection.nodes.iter().filter(|other| **other != node) {
-            if let Ok(status) = self.connection.client.status_of(other).await
-                && is_it(&status)
-            {
-                return Ok((other.clone(), status));
-            }
+        if let Some(donor) = self.donors.nodes.iter().find(|(_, status)| is_it(status)) {
+            return Ok(donor);
         }
         let donor = begun.donor;
         Err(Failure::refused(format_args!(

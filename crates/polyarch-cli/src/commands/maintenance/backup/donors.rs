@@ -1,0 +1,125 @@
+//! The choice of the node to back up, and the check that the backup has what the other nodes had.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use polyarch_client::{NodeAddress, PeerView, StatusView};
+use polyarch_crdt::{AppliedSet, Dot};
+use polyarch_store::BackupManifest;
+use tokio::time::{sleep, timeout};
+
+use super::transfer::{is_member, responding};
+use crate::connection::Connection;
+use crate::failure::Failure;
+use crate::fan_out::{FanOut, should_run};
+use crate::terminal::counted;
+
+/// How long a backup waits until one node has the writes of all.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// A node that has been missing a write set for this long is not just busy.
+const BEHIND_MS_MAX: u64 = 60_000;
+
+/// The members among the profile's nodes, with their statuses from before the transfer.
+pub(super) struct Donors {
+    /// At least one. The best donor is the first.
+    pub(super) nodes: Vec<(NodeAddress, StatusView)>,
+    /// Whether the user has asked for the data of one node.
+    is_picked: bool,
+}
+
+/// The reasons why a backup may be missing writes.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    /// Those that fail the command.
+    pub(super) failures: Vec<String>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Donors {
+    pub(super) async fn find(connection: &Connection) -> Result<Self, Failure> {
+        let first = responding(connection).await?;
+        // Members outside the profile may be in a region whose data or network is off limits.
+        let mut others = FanOut::of_profile(connection).await;
+        let mut nodes = vec![first];
+        for (node, outcome) in others.attempts {
+            let Some(other) = outcome.ok().and_then(|server_id| others.answered.remove(&server_id)) else { continue };
+            let status = other.status;
+            let first = &nodes[0].1;
+            if is_member(&status) && status.cluster_id == first.cluster_id && status.server_id != first.server_id {
+                nodes.push((node, status));
+            }
+        }
+        let mut donors = Self { nodes, is_picked: connection.is_picked };
+        match timeout(CATCH_UP_MAX, donors.complete_node(connection)).await {
+            Ok(index) => donors.nodes[..=index].rotate_right(1),
+            Err(_) => donors.nodes.sort_by_key(|(_, status)| Reverse(applied(status).write_sets())),
+        }
+        Ok(donors)
+    }
+
+    /// Waits until a node has all that the nodes had, and returns its index.
+    async fn complete_node(&self, connection: &Connection) -> usize {
+        let all: AppliedSet = self.nodes.iter().fold(AppliedSet::new(), |mut all, (_, status)| {
+            all.join(&applied(status));
+            all
+        });
+        if let Some(index) = self.nodes.iter().position(|(_, status)| applied(status).includes_all(&all)) {
+            return index;
+        }
+        loop {
+            sleep(POLL_EVERY).await;
+            for (index, (node, _)) in self.nodes.iter().enumerate() {
+                if connection.client.status_of(node).await.is_ok_and(|status| applied(&status).includes_all(&all)) {
+                    return index;
+                }
+            }
+        }
+    }
+
+    /// Compares a complete backup with the nodes. `donor` is the status of the node that sent it.
+    pub(super) fn gaps(&self, donor: &StatusView, manifest: &BackupManifest) -> Gaps {
+        let holds: AppliedSet = manifest.holds.iter().filter_map(|gtid| gtid.parse::<Dot>().ok()).collect();
+        let server_id = donor.server_id;
+        let mut gaps = Gaps::default();
+        for (_, other) in &self.nodes {
+            let missing: u64 = other.applied.iter().map(|dot| dot.seq.saturating_sub(holds.seq(dot.origin))).sum();
+            if missing > 0 {
+                let missing = counted(missing, "write set");
+                gaps.failures.push(format!("server {server_id} is missing {missing} of member {}", other.server_id));
+            }
+        }
+        let stalled = donor.feeds.iter().filter(|feed| feed.paused || feed.behind_ms >= BEHIND_MS_MAX);
+        let behind: u64 = stalled.map(|feed| feed.behind).sum();
+        if behind > 0 && gaps.failures.is_empty() {
+            gaps.failures.push(format!("server {server_id} is {} behind", counted(behind, "write set")));
+        }
+        self.add_unreachable(donor, &mut gaps);
+        if self.is_picked {
+            gaps.notes.append(&mut gaps.failures);
+        }
+        gaps
+    }
+
+    /// A member that is down must not fail every backup. But if most are unreachable, the donor is probably cut off.
+    fn add_unreachable(&self, donor: &StatusView, gaps: &mut Gaps) {
+        let has_responded = |peer: &PeerView| self.nodes.iter().any(|(_, status)| status.server_id == peer.server_id);
+        let peers: Vec<&PeerView> = donor.peers.iter().filter(|peer| should_run(peer)).collect();
+        let unreachable = peers.iter().filter(|peer| !peer.reachable && !has_responded(peer));
+        let ids: Vec<String> = unreachable.map(|peer| peer.server_id.to_string()).collect();
+        if ids.is_empty() {
+            return;
+        }
+        let reason = format!("server {} cannot reach these members: {}", donor.server_id, ids.join(", "));
+        let members = peers.len() + 1;
+        if 2 * ids.len() > members {
+            gaps.failures.push(reason);
+        } else {
+            gaps.notes.push(reason);
+        }
+    }
+}
+
+fn applied(status: &StatusView) -> AppliedSet {
+    status.applied.iter().copied().collect()
+}
