@@ -117,7 +117,7 @@ fn long_keys_and_members_are_copied() {
 
 #[test]
 #[ignore = "needs redis-server and openssl; .ci/run runs it"]
-fn a_repeated_import_with_replace_copies_a_deadline_that_alone_has_changed() {
+fn a_deadline_that_alone_has_changed_is_reported_and_copied_with_replace() {
     let (cluster, (server, mut source)) = (cluster(1), RedisServer::start());
     let mut target = Redis::of(&cluster, 1);
     source.script("SET text v; HSET hash f v; SADD set m; ZADD zset 1 m; RPUSH list v; XADD log 1 f v");
@@ -126,7 +126,11 @@ fn a_repeated_import_with_replace_copies_a_deadline_that_alone_has_changed() {
     import(&cluster, &server.url(), "--replace");
     for (command, argument) in [("EXPIRE", "900000"), ("EXPIRE", "9000"), ("PERSIST", "")] {
         keys.iter().for_each(|key| source.script(format!("{command} {key} {argument}").trim_end()));
+        run(&cluster, &format!("import --from-redis {}", server.url()))
+            .exits(6)
+            .says("8 keys with another value or deadline");
         assert_eq!(counts(&import(&cluster, &server.url(), "--replace")), [8, 0, 0]);
+        assert_eq!(counts(&import(&cluster, &server.url(), "")), [0, 8, 0]);
         let expected = argument.parse::<i64>().map_or(-1..0, |seconds| seconds - 1_000..seconds + 1_000);
         for key in &keys {
             assert!(expected.contains(&target.query::<i64>(&format!("TTL {key}"))), "{command} {key} {argument}");

@@ -7,6 +7,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use polyarch_client::{Client, Error, Lifetime, Record, Refusal};
 
 const IN_FLIGHT_MAX: usize = 256;
+/// Deadlines this close are equal, because a time to live grows by the time that its transfer takes.
+pub(super) const TOLERANCE_MS: u64 = 5_000;
 
 /// Reads the lifetimes of the records of a page, which a scan does not return.
 pub(super) async fn lifetimes(

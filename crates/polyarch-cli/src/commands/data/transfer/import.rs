@@ -75,7 +75,7 @@ With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"rep
   put               written
   unchanged         the key has this value already
   newer             the key was written after the export
-  skipped           the key has another value
+  skipped           the key has another value or deadline
   replaced          keys whose value was overwritten; with --replace, null except in a dry run
   invalid_contexts  exported elsewhere, and treated as records without a context
   repeated          overwritten by a later record of the file with the same key

@@ -120,7 +120,9 @@ impl Summary {
                 format!("ignored the context of {n} from another keyspace or cluster, and wrote only absent keys")
             }),
             self.skipped
-                .note("record", |n| format!("{n} skipped because the key has another value (--replace overwrites it)"))
+                .note("record", |n| {
+                    format!("{n} skipped because the key has another value or deadline (--replace overwrites it)")
+                })
                 .filter(|_| !self.merges),
             self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),

@@ -2,7 +2,7 @@
 
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{
-    Action, Batch, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Record, Refusal, SealedContext,
+    Action, Batch, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Lifetime, Record, Refusal, SealedContext,
     SiblingView, Supersede,
 };
 
@@ -36,13 +36,36 @@ pub(super) enum Outcome {
     Unchanged,
     /// The key was written after the record was exported.
     Newer,
-    /// The record has no valid context, and the key has another value.
+    /// The record has no valid context, and the key has another value. Or the key expires before the record.
     Skipped,
 }
 
 impl Target {
     /// Returns the outcome, and whether the node rejected the record's context.
     pub(super) async fn import(&self, record: &InputRecord) -> Result<(Outcome, bool), Error> {
+        match self.import_values(record).await? {
+            (Outcome::Unchanged, is_context_invalid) if !self.merges && self.expires_before(record).await? => {
+                Ok((Outcome::Skipped, is_context_invalid))
+            }
+            imported => Ok(imported),
+        }
+    }
+
+    /// Whether the key in the cluster has an earlier deadline than the record states.
+    async fn expires_before(&self, record: &InputRecord) -> Result<bool, Error> {
+        let Some(stated_ms) = record.values.iter().filter_map(|value| value.deadline_ms).max() else {
+            return Ok(false);
+        };
+        match self.client.ttl(&self.keyspace, &record.key).await {
+            Ok(Lifetime::Limited { deadline_ms, .. }) => {
+                Ok(deadline_ms.saturating_add(deadlines::TOLERANCE_MS) < stated_ms)
+            }
+            Ok(_) | Err(Error::Refused(Refusal::WrongKind { .. })) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn import_values(&self, record: &InputRecord) -> Result<(Outcome, bool), Error> {
         if self.kind == KeyspaceKind::Set {
             return Ok((self.add(record).await?, false));
         }

@@ -14,9 +14,10 @@ pub(super) mod target;
 use std::time::Instant;
 
 use bytes::Bytes;
-use polyarch_client::redis::{DatabaseId, Invocation};
+use polyarch_client::redis::{DatabaseId, Invocation, Value};
 use polyarch_protocol::limits::RedisLimits;
 
+use super::deadlines::{self, TOLERANCE_MS};
 use calls::{invocation, text};
 
 /// Longer values are not imported, whatever the node's limits.
@@ -56,6 +57,27 @@ impl Key {
                 Some(("pexpire", "px", text((ttl_ms - read.elapsed().as_millis() as i64).max(1))))
             }
             Deadline::At(deadline_ms) => Some(("pexpireat", "pxat", text(deadline_ms.min(i64::MAX as u64)))),
+        }
+    }
+
+    /// Whether the key in the cluster, whose reply to `PTTL` this is, has another deadline. For a file only an earlier
+    /// one counts, because applications may have extended the deadline since the export.
+    fn has_other_deadline(&self, held_ttl: &Value) -> bool {
+        let held_ms = match held_ttl {
+            Value::Integer(-1) => u64::MAX,
+            Value::Integer(ttl_ms @ 0..) => ttl_ms.unsigned_abs(),
+            _ => return false,
+        };
+        match self.deadline {
+            Deadline::Never => held_ms != u64::MAX,
+            Deadline::After { ttl_ms, read } => {
+                let left_ms = ttl_ms.unsigned_abs().saturating_sub(read.elapsed().as_millis() as u64);
+                held_ms.abs_diff(left_ms) > TOLERANCE_MS
+            }
+            Deadline::At(deadline_ms) => {
+                let left = deadlines::remaining(deadline_ms).unwrap_or_default();
+                left.as_millis() as u64 > held_ms.saturating_add(TOLERANCE_MS)
+            }
         }
     }
 

@@ -27,10 +27,12 @@ const PROBE_TTL_MS: &str = "10000";
 pub(super) async fn import(target: &Target, key: &Key, of: Type, elements: Elements) -> Result<Outcome, Failure> {
     let mut writer = Writer { target, key, of, is_new: true, has_written: false };
     let mut held = Held::default();
+    let mut keeps_other_deadline = false;
     if !target.replaces {
-        match &target.run(key, vec![key.command("type", [])]).await?[..] {
-            [Value::Status(name)] if name == "none" => {}
-            [Value::Status(name)] if name == of.as_str() => {
+        match &target.run(key, vec![key.command("type", []), key.command("pttl", [])]).await?[..] {
+            [Value::Status(name), _] if name == "none" => {}
+            [Value::Status(name), ttl] if name == of.as_str() => {
+                keeps_other_deadline = target.keeps_other_deadline(key, ttl);
                 writer.is_new = false;
                 held.read_page(&writer).await?;
             }
@@ -60,7 +62,7 @@ pub(super) async fn import(target: &Target, key: &Key, of: Type, elements: Eleme
     if of == Type::Stream && (writer.is_new || totals.counters != held.totals.counters) {
         outcome = outcome.max(writer.append(&[StreamItem::Counters(totals.counters).pack()]).await?);
     }
-    Ok(outcome)
+    Ok(if keeps_other_deadline { outcome.max(Outcome::Skipped) } else { outcome })
 }
 
 /// The counters of a stream are written last, because they prevent the addition of its entries.

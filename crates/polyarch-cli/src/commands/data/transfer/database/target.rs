@@ -35,7 +35,7 @@ pub(crate) struct Target {
 pub(crate) enum Outcome {
     Unchanged,
     Put,
-    /// The key has another type or value, or a field has another value.
+    /// The key has another type, value or deadline, or a field has another value.
     Skipped,
     TooLarge,
 }
@@ -80,6 +80,12 @@ impl Target {
             Err(Error::Refused(Refusal::KeyTooLong { .. })) => Ok(false),
             result => Ok(result? == [Value::Integer(1)]),
         }
+    }
+
+    /// Whether an existing key counts as skipped for its deadline. A merge expects keys that applications have created
+    /// again, with deadlines of their own.
+    pub(super) fn keeps_other_deadline(&self, key: &Key, held_ttl: &Value) -> bool {
+        !self.merges && key.has_other_deadline(held_ttl)
     }
 
     pub(super) async fn run(&self, key: &Key, commands: Vec<Invocation>) -> Result<Vec<Value>, Error> {
@@ -206,14 +212,16 @@ impl KeyWriter<'_> {
             Type::SortedSet => self.key.command("zmscore", names(chunk)),
             _ => self.key.command("get", []),
         };
-        let held = match &self.target.run(self.key, vec![self.key.command("exists", []), read]).await?[..] {
-            [Value::Integer(0), _] => return Ok(None),
+        let replies = self.target.run(self.key, vec![self.key.command("pttl", []), read]).await?;
+        let held = match &replies[..] {
+            [Value::Integer(-2), _] => return Ok(None),
             [_, Value::Bulk(value)] => vec![Some(value.clone())],
             [_, Value::Array(values)] => values.iter().map(held_value).collect(),
             _ => return Ok(Some(Outcome::Skipped)),
         };
         let compared = || chunk.iter().zip(&held);
-        let differs = compared().any(|((_, value), held)| held.as_ref().is_some_and(|held| held != value));
+        let differs = compared().any(|((_, value), held)| held.as_ref().is_some_and(|held| held != value))
+            || self.target.keeps_other_deadline(self.key, &replies[0]);
         let missing: Vec<Element> = compared().filter(|(_, held)| held.is_none()).map(|(one, _)| one.clone()).collect();
         let is_complete = missing.is_empty() || self.write(self.put(&missing)).await?;
         Ok(Some(match missing.is_empty() {

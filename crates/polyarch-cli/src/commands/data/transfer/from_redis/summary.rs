@@ -78,7 +78,7 @@ impl Summary {
     }
 
     pub(super) fn report(&self, ended: Result<(), Failure>, options: Options) -> Result<(), Failure> {
-        self.skipped.note("with another value in the cluster (--replace overwrites it)");
+        self.skipped.note("with another value or deadline in the cluster (--replace overwrites it)");
         self.unsupported.note("of a type that Polyarch does not have");
         self.too_large.note("with a name, value or element over the size limits");
         if self.other_databases > 0 {
