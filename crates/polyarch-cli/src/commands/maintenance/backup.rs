@@ -119,6 +119,7 @@ impl Backup {
             if self.all_placements {
                 connection.require_root()?;
             }
+            let connection = &donors::without_silent_nodes(connection).await;
             let mut stop_signals = StopSignals::listen()?.and_hang_up()?;
             let temporary = self.is_to_stdout().then(archive::temporary_directory).transpose()?;
             let directory = temporary.as_ref().map_or(self.directory.as_path(), |temporary| temporary.path());

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use polyarch_client::{NodeAddress, PeerView, StatusView};
+use polyarch_client::{Error, NodeAddress, PeerView, StatusView};
 use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_store::BackupManifest;
 use tokio::time::{sleep, timeout};
@@ -118,6 +118,14 @@ impl Donors {
             gaps.notes.push(reason);
         }
     }
+}
+
+/// The connection without the nodes that are down, so that a backup waits for them once and not for each placement.
+pub(super) async fn without_silent_nodes(connection: &Connection) -> Connection {
+    let attempts = FanOut::of_profile(connection).await.attempts;
+    let is_silent = |outcome: &Result<u32, Error>| outcome.as_ref().is_err_and(Error::is_unreachable);
+    let nodes = attempts.into_iter().filter(|(_, outcome)| !is_silent(outcome)).map(|(node, _)| node).collect();
+    Connection { client: connection.client.clone(), nodes, ..*connection }
 }
 
 fn applied(status: &StatusView) -> AppliedSet {
