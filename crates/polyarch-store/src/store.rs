@@ -268,6 +268,21 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.log.segments()
     }
 
+    /// Begins a new segment of the log unless the last is empty, so that all write sets so far can be removed. `heads` are
+    /// those of the whole log. Call this right after [`Store::sync`].
+    ///
+    /// # Errors
+    /// [`LogError::Full`] if the disk is full; nothing was changed. After any other error the log accepts no more writes.
+    pub fn close_segment(&mut self, heads: &ChainHeads) -> Result<(), LogError> {
+        let closed = self.log.begin_spare_segment(heads);
+        if let Err(error) = &closed
+            && !matches!(error, LogError::Full { .. })
+        {
+            self.log.poison(error.to_string());
+        }
+        closed
+    }
+
     /// The check of those segments of the log that the open did not read. A second call returns an empty check.
     pub fn log_check(&mut self) -> LogCheck<F> {
         self.log.check()
@@ -346,7 +361,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     }
 
     /// Makes checkpoints keep the conflict ledger within [`CheckpointConfig::ledger`](crate::CheckpointConfig::ledger).
-    /// Call this about once a second with the milliseconds since 1970. It reads nothing, and nothing is pruned before
+    /// Call this about once a second with the milliseconds since 1970, by a clock that is trusted. It reads nothing, and nothing is pruned before
     /// the first call.
     ///
     /// Every ten minutes it makes a checkpoint due if a limit may be exceeded by a sixteenth. Of the regular
@@ -381,6 +396,13 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Whether another checkpoint could let [`Store::remove_log_before`] remove more.
     pub fn checkpoint_may_free_log(&self) -> bool {
         self.checkpointer.before_last().is_none_or(|before_last| before_last < self.log.durable_end())
+    }
+
+    /// Makes the checkpoints due that [`Store::remove_log_before`] needs to reach a position.
+    pub fn request_checkpoints_beyond(&mut self, position: LogPosition) {
+        if self.checkpointer.before_last().is_none_or(|before_last| before_last < position) {
+            self.checkpointer.request(2);
+        }
     }
 
     /// The state store's position in the log.

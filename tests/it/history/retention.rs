@@ -7,7 +7,8 @@ use polyarch_client::KeyspaceKind;
 use tokio::time::{Instant, sleep};
 
 use super::WITHIN;
-use crate::support::Cluster;
+use crate::support::placements::contains;
+use crate::support::{Cluster, eventually};
 
 const SMALL: &str = "segment_mib = 1\ncheckpoint_log_mib = 1\n";
 
@@ -44,4 +45,31 @@ async fn the_log_outlasts_a_restart_after_which_its_files_look_a_year_old() {
     }
     assert_eq!(cluster.at(1, "log find k first --json").ok().json_lines().len(), 1);
     assert!(!cluster.at(1, "log find k padding --json --placement eu").ok().json_lines().is_empty());
+}
+
+#[test]
+fn the_age_limit_removes_the_log_of_an_idle_node() {
+    let mut cluster = Cluster::start_with(1, "[storage]\nlog_hours_max = 1\n");
+    cluster.at(1, "keyspace create k --kind mv").ok();
+    cluster.at(1, "put k kept value").ok();
+    cluster.at(1, "put k deleted a-deleted-value").ok();
+    cluster.at(1, "delete k deleted").ok();
+    let log = cluster.node(1).data_dir().join("log");
+    let segments = || fs::read_dir(&log).unwrap().map(|segment| segment.unwrap().path());
+    cluster.node(1).stop();
+    cluster.node(1).serve();
+    let is_closed = || segments().max().is_some_and(|active| !contains(&active, "deleted"));
+    eventually("the active segment to be closed", WITHIN, || is_closed().then_some(()));
+    assert!(contains(&log, "a-deleted-value"));
+
+    for segment in segments().map(|path| File::options().write(true).open(path).unwrap()).collect::<Vec<_>>() {
+        segment.set_modified(SystemTime::now() - Duration::from_secs(2 * 3_600)).unwrap();
+    }
+    eventually("the segments to be removed", WITHIN, || (!contains(&log, "a-deleted-value")).then_some(()));
+    cluster.node(1).kill();
+    cluster.node(1).serve();
+    assert_eq!(cluster.at(1, "get k kept").ok().text().trim(), "value");
+    cluster.at(1, "put k later value").ok();
+    cluster.stop();
+    cluster.polyarch(["verify".as_ref(), log.parent().unwrap().as_os_str()]).ok();
 }

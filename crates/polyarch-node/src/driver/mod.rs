@@ -22,6 +22,7 @@ mod restore_mark;
 mod retention;
 mod salvage;
 mod snapshots;
+mod steady_clock;
 mod voter;
 mod watchdog;
 
@@ -59,6 +60,7 @@ use restore_mark::RestoreMark;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
+use steady_clock::SteadyClock;
 use voter::Voter;
 pub(crate) use voter::hand_over;
 pub(crate) use watchdog::watch_driver;
@@ -76,6 +78,7 @@ pub(crate) struct Driver {
     links: LinkTable,
     checkpoints: Checkpoints,
     retention: LogPruner,
+    ledger_clock: SteadyClock,
     reclamation: Reclamation,
     recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
@@ -134,6 +137,7 @@ impl Driver {
             links,
             checkpoints: Checkpoints::new(retention != Retention::All),
             retention: LogPruner::new(retention, watch_bytes, history),
+            ledger_clock: SteadyClock::default(),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             restore_mark: RestoreMark::new(&settings.config.data_dir),
             digest_scan: DigestScan::default(),
@@ -202,7 +206,8 @@ impl Driver {
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
-        let now_ms = self.committer.now().wall_ms;
+        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
+        let now_ms = self.ledger_clock.read(self.committer.now(), is_ahead);
         self.committer.replica.storage_mut().review_ledger(now_ms);
     }
 

@@ -4,10 +4,10 @@
 //! decision, the store removes only segments that two checkpoints cover.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use polyarch_protocol::{ChainHeads, Event, Input, LogPosition, LogSource};
-use polyarch_store::log::LogError;
+use polyarch_store::log::{LogError, SegmentSummary};
 use tracing::info;
 
 use super::committer::Committer;
@@ -16,6 +16,8 @@ use crate::config::{LogRetention, StorageConfig};
 
 /// The interval at which the log is checked for removable segments.
 const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
+/// Under an age limit, the active segment is closed this many times within the limit.
+const CLOSES_PER_AGE_MAX: u32 = 16;
 
 /// Removes log segments as the policy allows, and reports the members that then need a snapshot.
 pub(super) struct LogPruner {
@@ -25,18 +27,31 @@ pub(super) struct LogPruner {
     history: LogHistory,
     /// When the log was last checked.
     reviewed: Instant,
+    /// When the active segment was last closed for the age limit.
+    closed: Option<Instant>,
+    /// The end of the newest expired segment for which checkpoints were requested.
+    checkpointed_for: LogPosition,
     /// Members that the log no longer reaches back to: reported once, until they have caught up.
     left_behind: BTreeSet<u32>,
 }
 
 impl LogPruner {
     pub(super) fn new(policy: Retention, watch_bytes: u64, history: LogHistory) -> Self {
-        Self { policy, watch_bytes, history, reviewed: Instant::now(), left_behind: BTreeSet::new() }
+        Self {
+            policy,
+            watch_bytes,
+            history,
+            reviewed: Instant::now(),
+            closed: None,
+            checkpointed_for: LogPosition::default(),
+            left_behind: BTreeSet::new(),
+        }
     }
 
     pub(super) fn tick(&mut self, committer: &mut Committer) {
         if self.reviewed.elapsed() >= REMOVE_LOG_EVERY {
             self.reviewed = Instant::now();
+            self.close_segment_if_due(committer);
             self.remove_log(committer);
         }
     }
@@ -52,9 +67,50 @@ impl LogPruner {
         left_behind.map(|server_id| Event::LeftBehind { server_id })
     }
 
+    /// The active segment is never removed, so with few writes it would outlast an age limit. A start closes it too,
+    /// because the age of its first write set is unknown.
+    fn close_segment_if_due(&mut self, committer: &mut Committer) {
+        let Some(age_max) = self.policy.age_max() else { return };
+        if committer.failed || self.closed.is_some_and(|at| at.elapsed() < age_max / CLOSES_PER_AGE_MAX) {
+            return;
+        }
+        if committer.is_staged() && committer.sync() {
+            committer.publish();
+        }
+        if committer.failed || committer.is_staged() {
+            return;
+        }
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        match store.close_segment(&frontier.heads) {
+            Ok(()) => self.closed = Some(Instant::now()),
+            // Tried again with the next tick.
+            Err(LogError::Full { .. }) => return,
+            Err(error) => return committer.fail(error.to_string()),
+        }
+        // The replica and the readers follow the end of the log.
+        if committer.sync() {
+            committer.publish();
+        }
+    }
+
+    /// An expired segment is removed only after two checkpoints, which a node with few writes does not reach.
+    fn request_checkpoints(&mut self, committer: &mut Committer, segments: &[Segment]) {
+        let Some((_, closed)) = segments.split_last() else { return };
+        let expired = closed.iter().take_while(|segment| self.policy.is_too_old(segment)).last();
+        if let Some(segment) = expired.filter(|segment| segment.end > self.checkpointed_for) {
+            self.checkpointed_for = segment.end;
+            committer.replica.storage_mut().request_checkpoints_beyond(segment.end);
+        }
+    }
+
     /// Removes the log segments that the retention policy releases.
     fn remove_log(&mut self, committer: &mut Committer) {
-        let Some(floor) = self.log_floor(committer) else { return };
+        if self.policy == Retention::All || committer.failed {
+            return;
+        }
+        let segments = self.segments(committer);
+        self.request_checkpoints(committer, &segments);
+        let Some(floor) = self.log_floor(committer, &segments) else { return };
         match committer.replica.storage_mut().remove_log_before(floor) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
@@ -68,34 +124,34 @@ impl LogPruner {
         }
     }
 
+    fn segments(&self, committer: &Committer) -> Vec<Segment> {
+        let store = committer.replica.storage();
+        // A start or a copy of the directory renews a file's time, but not the timestamps of its write sets.
+        let last_write = UNIX_EPOCH + Duration::from_millis(committer.replica.frontier().hlc.millis());
+        let now = SystemTime::now();
+        let age = |number: u64| now.duration_since(store.segment_modified(number).ok()?.min(last_write)).ok();
+        let segment = |segment: &SegmentSummary| Segment {
+            end: segment.end,
+            age: self.policy.age_max().and_then(|_| age(segment.number)),
+        };
+        store.segments().iter().map(segment).collect()
+    }
+
     /// The position before which the log can be removed, if any.
-    fn log_floor(&mut self, committer: &Committer) -> Option<LogPosition> {
-        if self.policy == Retention::All || committer.failed {
-            return None;
-        }
+    fn log_floor(&mut self, committer: &Committer, segments: &[Segment]) -> Option<LogPosition> {
         let everyone_has = |heads: &ChainHeads| committer.replica.all_members_have(heads.applied());
         let store = committer.replica.storage();
         // There is no such seek point if a member is missing write sets from before the start of the log.
         let members_have =
             store.log_reader().last_mark(&everyone_has).map_or_else(LogPosition::default, |m| m.position);
-        let now = SystemTime::now();
-        let age = |number: u64| now.duration_since(store.segment_modified(number).ok()?).ok();
-        let segments: Vec<Segment> = store
-            .segments()
-            .iter()
-            .map(|segment| Segment {
-                end: segment.end,
-                age: self.policy.needs_age().then(|| age(segment.number)).flatten(),
-            })
-            .collect();
         let closed: Vec<LogPosition> = segments.split_last()?.1.iter().map(|segment| segment.end).collect();
         self.history.advance(&closed, Instant::now());
         // On a full disk, the log that only watchers and backups need can be what keeps writes from resuming.
         let is_full = committer.replica.is_full();
         let history = self.history.floor(store.free_bytes()).filter(|_| !is_full);
         let watch_bytes = if is_full { 0 } else { self.watch_bytes };
-        let unneeded = members_have.min(before_newest(watch_bytes, &segments));
-        self.policy.floor(history.map_or(unneeded, |floor| floor.min(unneeded)), &segments)
+        let unneeded = members_have.min(before_newest(watch_bytes, segments));
+        self.policy.floor(history.map_or(unneeded, |floor| floor.min(unneeded)), segments)
     }
 
     /// Logs an alarm once for each member that the log no longer reaches back to.
@@ -166,22 +222,27 @@ impl Retention {
         }
     }
 
-    /// Whether the policy needs the ages of segments.
-    pub(crate) fn needs_age(&self) -> bool {
-        matches!(self, Self::Members { age_max: Some(_), .. })
+    fn age_max(&self) -> Option<Duration> {
+        match self {
+            Self::All => None,
+            Self::Members { age_max, .. } => *age_max,
+        }
+    }
+
+    fn is_too_old(&self, segment: &Segment) -> bool {
+        self.age_max().is_some_and(|max| segment.age.is_some_and(|age| age > max))
     }
 
     /// The position before which the log can be removed. Every member is known to have the log up to `members_have`.
     /// `segments` are the existing segments, oldest first.
     pub(crate) fn floor(&self, members_have: LogPosition, segments: &[Segment]) -> Option<LogPosition> {
-        let Self::Members { bytes_max, age_max } = self else { return None };
+        let Self::Members { bytes_max, .. } = self else { return None };
         let mut bytes: u64 = segments.iter().map(|segment| segment.end.offset).sum();
         let mut floor = members_have;
         let (_, older) = segments.split_last()?;
         for segment in older {
             let is_too_much = bytes_max.is_some_and(|max| bytes > max);
-            let is_too_old = age_max.is_some_and(|max| segment.age.is_some_and(|age| age > max));
-            if segment.end > floor && !is_too_much && !is_too_old {
+            if segment.end > floor && !is_too_much && !self.is_too_old(segment) {
                 break;
             }
             bytes -= segment.end.offset;

@@ -32,20 +32,19 @@ const TIMES_MAX: usize = 1 << 16;
 pub struct LedgerBounds {
     /// An entry is pruned once this many bytes of entries were resolved after it.
     pub bytes_max: u64,
-    /// An entry is also pruned this long after it was resolved, if another entry was resolved that much later.
+    /// An entry is also pruned this long after it was resolved.
     pub age_max: Duration,
 }
 
 impl LedgerBounds {
     /// The cutoff time, given the bytes that were resolved at each time.
     fn kept_since_ms(&self, bytes_at_ms: &BTreeMap<u64, u64>, now_ms: u64) -> Option<u64> {
-        let (newest_ms, _) = bytes_at_ms.last_key_value()?;
         let mut bytes = 0;
         let filling = bytes_at_ms.iter().rev().find(|(_, then)| {
             bytes += **then;
             bytes >= self.bytes_max
         });
-        filling.map(|(at_ms, _)| *at_ms).max(self.young_since_ms(*newest_ms, now_ms))
+        filling.map(|(at_ms, _)| *at_ms).max(self.young_since_ms(now_ms))
     }
 
     fn with_slack(self) -> Self {
@@ -53,30 +52,28 @@ impl LedgerBounds {
         Self { bytes_max, age_max: self.age_max.saturating_add(self.age_max / SLACK_PARTS as u32) }
     }
 
-    /// The current time is capped at that of the newest entry, so a clock that jumps ahead expires nothing.
-    fn young_since_ms(&self, newest_ms: u64, now_ms: u64) -> Option<u64> {
-        now_ms.min(newest_ms).checked_sub(self.age_max.as_millis().try_into().ok()?)
+    fn young_since_ms(&self, now_ms: u64) -> Option<u64> {
+        now_ms.checked_sub(self.age_max.as_millis().try_into().ok()?)
     }
 }
 
-/// The size and time range of resolved entries.
+/// The size of resolved entries, and the time of the oldest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extent {
     bytes: u64,
     oldest_ms: u64,
-    newest_ms: u64,
 }
 
 impl Default for Extent {
     fn default() -> Self {
-        Self { bytes: 0, oldest_ms: u64::MAX, newest_ms: 0 }
+        Self { bytes: 0, oldest_ms: u64::MAX }
     }
 }
 
 impl Extent {
     /// A single time, with size zero.
     pub(crate) fn at(at_ms: u64) -> Self {
-        Self { bytes: 0, oldest_ms: at_ms, newest_ms: at_ms }
+        Self { bytes: 0, oldest_ms: at_ms }
     }
 
     pub(crate) fn with_bytes(self, bytes: usize) -> Self {
@@ -84,8 +81,7 @@ impl Extent {
     }
 
     pub(crate) fn united(self, other: Self) -> Self {
-        let (oldest_ms, newest_ms) = (self.oldest_ms.min(other.oldest_ms), self.newest_ms.max(other.newest_ms));
-        Self { bytes: self.bytes + other.bytes, oldest_ms, newest_ms }
+        Self { bytes: self.bytes + other.bytes, oldest_ms: self.oldest_ms.min(other.oldest_ms) }
     }
 }
 
@@ -164,7 +160,7 @@ impl PruneSchedule {
         self.kept.is_none_or(|kept| {
             let all = kept.united(self.added).united(in_memory);
             let bounds = self.bounds.with_slack();
-            let young_since_ms = bounds.young_since_ms(all.newest_ms, self.now_ms);
+            let young_since_ms = bounds.young_since_ms(self.now_ms);
             all.bytes > bounds.bytes_max.max(kept.bytes) || young_since_ms.is_some_and(|ms| all.oldest_ms < ms)
         })
     }
@@ -196,7 +192,7 @@ impl Pruning {
         let ledger_bytes = bytes_at_ms.values().sum();
         let before_ms = bounds.kept_since_ms(&bytes_at_ms, now_ms).unwrap_or_default();
         let kept = bytes_at_ms.split_off(&before_ms).into_iter();
-        let kept = kept.map(|(at_ms, bytes)| Extent { bytes, oldest_ms: at_ms, newest_ms: at_ms });
+        let kept = kept.map(|(at_ms, bytes)| Extent { bytes, oldest_ms: at_ms });
         let mut pruned = match bytes_at_ms.is_empty() {
             true => Pruned::default(),
             false => Sweep { before_ms, range: ScanRange::settled(), ledger_bytes, heaviest_bytes }
@@ -357,6 +353,6 @@ mod tests {
         assert_eq!(kept_since(200, 100, 31), Some(20));
         assert_eq!(kept_since(1, 100, 31), Some(30), "one that is too large alone stays");
         assert_eq!(kept_since(301, 5, 31), Some(25), "and age counts, too");
-        assert_eq!(kept_since(301, 100, 1_000_000), None, "but not that of a clock alone");
+        assert_eq!(kept_since(301, 100, 1_000), Some(900), "also that of the newest entry");
     }
 }

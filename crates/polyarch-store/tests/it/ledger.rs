@@ -111,7 +111,9 @@ fn old_entries_are_pruned_from_state_and_memory_and_nothing_else_makes_a_checkpo
     assert_eq!(days(&node), [40, 20, 2, 1]);
     assert!(review(&mut node, 40 * DAY_MS));
     assert_eq!(days(&node), [40, 20]);
-    assert!(!review(&mut node, 1_000 * DAY_MS), "a clock alone makes nothing old");
+    assert!(review(&mut node, 75 * DAY_MS), "entries age without newer ones");
+    assert!(days(&node).is_empty());
+    assert!(!review(&mut node, 1_000 * DAY_MS));
 }
 
 #[test]
