@@ -20,6 +20,14 @@ pub(crate) fn find(name: &str) -> Option<&'static AlarmGuide> {
 /// All alarms, in alphabetical order.
 pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
+        name: "backup-gap",
+        meaning: "The node's log no longer reaches back to the last incremental backup that the node sent.",
+        risk: "Recovery to a point after that backup, unless another member has sent a later backup or has a \
+            longer log.",
+        action: "Take an increment now, or a full backup if that fails. Then take increments more often, or raise \
+            `log_hours_min` and `log_mib_max`.",
+    },
+    AlarmGuide {
         name: "behind",
         meaning: "The node is missing write sets that other members have had for more than a minute. It is catching up \
             after an outage, or its disk or links are too slow.",

@@ -31,7 +31,8 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
 /// One-time alarms. They leave no state that shows whether an operator has dealt with them.
-const ONE_TIME_ALARMS: [&str; 10] = [
+const ONE_TIME_ALARMS: [&str; 11] = [
+    "backup-gap",
     "refused",
     "epoch-closed",
     "rule-failed",
@@ -269,6 +270,7 @@ mod tests {
         let mut event_log = EventLog::open(directory.path());
         let (origin, text) = (Origin::new(1, 7), || "so".to_owned());
         let moments = [
+            Event::BackupGap { is_increment: true },
             Event::Refused { server_id: 2, reason: text() },
             Event::EpochClosed { origin, had: 1, peer_has: 2 },
             Event::RuleFailed { rule: text(), reason: text() },

@@ -48,9 +48,12 @@ async fn the_log_outlasts_a_restart_after_which_its_files_look_a_year_old() {
 }
 
 #[test]
-fn the_age_limit_removes_the_log_of_an_idle_node() {
+fn the_age_limit_removes_the_log_of_an_idle_node_which_reports_the_gap_to_its_last_backup() {
     let mut cluster = Cluster::start_with(1, "[storage]\nlog_hours_max = 1\n");
     cluster.at(1, "keyspace create k --kind mv").ok();
+    let path = |name: &str| cluster.directory().join(name).display().to_string();
+    cluster.at(1, &format!("backup {}", path("monday"))).ok();
+    cluster.at(1, &format!("backup {} --since {}", path("tuesday"), path("monday"))).ok();
     cluster.at(1, "put k kept value").ok();
     cluster.at(1, "put k deleted a-deleted-value").ok();
     cluster.at(1, "delete k deleted").ok();
@@ -61,11 +64,14 @@ fn the_age_limit_removes_the_log_of_an_idle_node() {
     let is_closed = || segments().max().is_some_and(|active| !contains(&active, "deleted"));
     eventually("the active segment to be closed", WITHIN, || is_closed().then_some(()));
     assert!(contains(&log, "a-deleted-value"));
+    let has_alarm = || cluster.at(1, "alarms").text().contains("backup-gap");
+    assert!(!has_alarm());
 
     for segment in segments().map(|path| File::options().write(true).open(path).unwrap()).collect::<Vec<_>>() {
         segment.set_modified(SystemTime::now() - Duration::from_secs(2 * 3_600)).unwrap();
     }
     eventually("the segments to be removed", WITHIN, || (!contains(&log, "a-deleted-value")).then_some(()));
+    eventually("the alarm", WITHIN, || has_alarm().then_some(()));
     cluster.node(1).kill();
     cluster.node(1).serve();
     assert_eq!(cluster.at(1, "get k kept").ok().text().trim(), "value");

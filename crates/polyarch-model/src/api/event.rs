@@ -224,6 +224,11 @@ pub enum Event {
         /// The member.
         server_id: u32,
     },
+    /// The log no longer reaches back to the last backup that this node sent. An alarm if that was an increment.
+    BackupGap {
+        /// Whether that backup was an increment.
+        is_increment: bool,
+    },
     /// Alarm: an HLC timestamp is far in the future. The write set was applied, but did not advance the clock.
     StampAhead {
         /// The write set.
@@ -575,6 +580,7 @@ impl Event {
             Self::SnapshotFailed { .. } => "snapshot-failed",
             Self::SnapshotJoined { .. } => "snapshot-joined",
             Self::LeftBehind { .. } => "left-behind",
+            Self::BackupGap { .. } => "backup-gap",
             Self::StampAhead { .. } => "stamp-ahead",
             Self::ClockOffset { .. } => "clock-offset",
             Self::ClockAhead { .. } => "clock-ahead",
@@ -630,6 +636,9 @@ impl Event {
     pub fn is_alarm(&self) -> bool {
         if let Self::SnapshotFailed { failures, .. } = self {
             return *failures == SNAPSHOT_FAILURES_ALARM;
+        }
+        if let Self::BackupGap { is_increment } = self {
+            return *is_increment;
         }
         !matches!(
             self,

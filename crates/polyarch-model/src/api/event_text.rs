@@ -284,6 +284,9 @@ impl fmt::Display for Event {
                     origins = plural(origins, "origin")
                 )
             }
+            Self::BackupGap { .. } => f.write_str(
+                "the log no longer reaches back to the last backup of this node, so it cannot send an increment to it",
+            ),
             Self::LeftBehind { server_id } => {
                 write!(
                     f,

@@ -107,6 +107,11 @@ impl IncrementSource {
         Ok(Self { begin, sent: since, target: frontier.heads.clone(), next })
     }
 
+    /// What the donor had when the transfer began.
+    pub fn target(&self) -> &ChainHeads {
+        &self.target
+    }
+
     /// The next part, or `None` after the last.
     ///
     /// # Errors

@@ -7,12 +7,13 @@ pub(crate) mod link;
 
 use std::sync::mpsc;
 
-use polyarch_crdt::Dot;
+use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::peer::PeerMessage;
 use polyarch_protocol::{Event, Input, LinkId, RequestTag};
 use polyarch_store::Pin;
 use polyarch_store::files::Directory;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, mpsc as tokio_mpsc, oneshot};
 
 use answers::Answer;
@@ -46,6 +47,8 @@ pub(crate) enum ToDriver {
     IsEstablished(LinkId, oneshot::Sender<bool>),
     /// Pin the state that a snapshot scan starting now needs.
     Pin(oneshot::Sender<Pinned>),
+    /// A client has received a backup.
+    BackedUp(SentBackup),
     /// A snapshot is complete in its files, or its fetch failed.
     SnapshotFetched(Result<Box<Incoming>, FetchError>),
     /// The result of the running snapshot merge is ready.
@@ -77,6 +80,14 @@ impl ToDriver {
 /// The state from which a snapshot scan starts, and which it retains.
 pub(crate) struct Pinned {
     pub(crate) pin: Pin,
+}
+
+/// A backup that this node has sent.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SentBackup {
+    /// The backup has at least these write sets.
+    pub(crate) applied: AppliedSet,
+    pub(crate) is_increment: bool,
 }
 
 /// A snapshot that is being received.

@@ -11,6 +11,7 @@ pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
 mod digest_scan;
+mod last_backup;
 mod links;
 mod log_history;
 mod memory_alarm;
@@ -49,6 +50,7 @@ use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
 use digest_scan::DigestScan;
+use last_backup::LastBackup;
 pub(crate) use links::LinkTable;
 use log_history::LogHistory;
 use memory_alarm::MemoryAlarm;
@@ -78,6 +80,7 @@ pub(crate) struct Driver {
     links: LinkTable,
     checkpoints: Checkpoints,
     retention: LogPruner,
+    last_backup: LastBackup,
     ledger_clock: SteadyClock,
     reclamation: Reclamation,
     recovery: StateRecovery,
@@ -137,6 +140,7 @@ impl Driver {
             links,
             checkpoints: Checkpoints::new(retention != Retention::All),
             retention: LogPruner::new(retention, watch_bytes, history),
+            last_backup: LastBackup::open(&settings.config.data_dir),
             ledger_clock: SteadyClock::default(),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             restore_mark: RestoreMark::new(&settings.config.data_dir),
@@ -199,6 +203,7 @@ impl Driver {
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer);
         }
+        self.last_backup.tick(&mut self.committer);
         let reachable = self.committer.replica.reachable_servers().len();
         self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
@@ -298,6 +303,7 @@ impl Driver {
                 // The caller may have stopped waiting.
                 let _ = sender.send(self.committer.replica.is_established(link));
             }
+            ToDriver::BackedUp(sent) => self.last_backup.set(Some(sent)),
             ToDriver::Pin(pinned) => self.snapshots.request_pin(pinned),
             ToDriver::SnapshotFetched(result) => self.snapshots.fetched(&mut self.committer, result),
             ToDriver::Joined => self.snapshots.joined(&mut self.committer),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use polyarch_crdt::AppliedSet;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{
     IncrementError, IncrementFetch, IncrementSource, LinkId, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart,
@@ -15,7 +16,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::resumable::{ResumableSnapshot, ResumableSnapshots};
-use crate::channels::{Pinned, ToDriver, ToDriverSender};
+use crate::channels::{Pinned, SentBackup, ToDriver, ToDriverSender};
 use crate::view::View;
 use crate::{CompressionConfig, LogReader, random_u128};
 
@@ -76,6 +77,9 @@ impl Donor {
             Ok(records) => {
                 info!(%to, %id, records, "sent a snapshot");
                 self.snapshots.release(id);
+                if writer.connection().alpn() == Alpn::Client {
+                    self.note_backup(snapshot.begin.start.heads.applied().clone(), false);
+                }
             }
             Err(reason) => {
                 warn!(%to, %id, %reason, "a snapshot transfer was interrupted");
@@ -95,13 +99,23 @@ impl Donor {
             Err(reason) => return give_up(&mut writer, reason).await,
         };
         let compresses = self.compression.applies_to(writer.connection().remote_address());
-        match send(&mut writer, move |parts| self.read_increment(&mut source, parts, compresses)).await {
-            Ok(()) => info!(%to, "sent an incremental backup"),
+        let applied = source.target().applied().clone();
+        let donor = self.clone();
+        match send(&mut writer, move |parts| donor.read_increment(&mut source, parts, compresses)).await {
+            Ok(()) => {
+                info!(%to, "sent an incremental backup");
+                self.note_backup(applied, true);
+            }
             Err(reason) => {
                 warn!(%to, %reason, "an incremental backup was interrupted");
                 writer.reset(CloseCode::NONE);
             }
         }
+    }
+
+    fn note_backup(&self, applied: AppliedSet, is_increment: bool) {
+        // The driver may have stopped.
+        let _ = self.driver.send(ToDriver::BackedUp(SentBackup { applied, is_increment }));
     }
 
     async fn increment(&self, frame: &[u8]) -> Result<IncrementSource, String> {
