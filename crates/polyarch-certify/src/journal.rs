@@ -162,14 +162,7 @@ pub(crate) struct Journal {
 impl Journal {
     /// Returns `None` if there is no Raft log and none is to be created.
     pub(crate) async fn open<H: Host>(host: &Arc<H>, config: &VoterConfig, create: bool) -> io::Result<Option<Self>> {
-        let log_config = LogConfig {
-            segment_bytes: config.log_bytes as u64,
-            allocate_bytes: 256 << 10,
-            tail_bytes_max: 0,
-            marks_max: 1,
-            salt: (config.seed >> 32) as u32,
-            ..LogConfig::default()
-        };
+        let log_config = log_config(config);
         let opener = host.clone();
         let open = move || opener.open_files(create)?.map(|files| Writer::open(files, log_config)).transpose();
         let Some((writer, contents)) = host.run_blocking(open).await.ok_or_else(closed)?? else { return Ok(None) };
@@ -238,19 +231,30 @@ impl Journal {
     }
 }
 
+pub(crate) fn log_config(config: &VoterConfig) -> LogConfig {
+    LogConfig {
+        segment_bytes: config.log_bytes as u64,
+        allocate_bytes: 256 << 10,
+        tail_bytes_max: 0,
+        marks_max: 1,
+        salt: (config.seed >> 32) as u32,
+        ..LogConfig::default()
+    }
+}
+
 fn closed() -> io::Error {
     io::Error::other("the Raft log is closed")
 }
 
 /// The log, and where its live records begin.
-struct Writer<F: Files> {
+pub(crate) struct Writer<F: Files> {
     log: Log<F>,
     header_at: LogPosition,
     entries_at: BTreeMap<u64, LogPosition>,
 }
 
 impl<F: Files> Writer<F> {
-    fn open(files: F, config: LogConfig) -> io::Result<(Self, Contents)> {
+    pub(crate) fn open(files: F, config: LogConfig) -> io::Result<(Self, Contents)> {
         let (log, _) = Log::open(files, config, None).map_err(io::Error::other)?;
         let start = log.segments().first().map(|segment| segment.start).unwrap_or_default();
         let (mut records, mut at) = (Vec::new(), start);
@@ -278,7 +282,7 @@ impl<F: Files> Writer<F> {
         }
     }
 
-    fn write(&mut self, records: &[Record]) -> Result<(), LogError> {
+    pub(crate) fn write(&mut self, records: &[Record]) -> Result<(), LogError> {
         let mut unsynced = 0;
         for record in records {
             if unsynced >= SYNC_BYTES {

@@ -27,6 +27,7 @@ mod network;
 mod parts;
 mod peer;
 mod pipeline;
+mod purge;
 #[cfg(test)]
 mod released_formats;
 mod restart;
@@ -42,6 +43,8 @@ use polyarch_crdt::Dot;
 use polyarch_model::voter::{FromVoter, ToVoter};
 use polyarch_store::files::Files;
 use tokio::sync::mpsc;
+
+pub use purge::copy_purged_log;
 
 /// A voter's environment.
 pub trait Host: Send + Sync + 'static {

@@ -18,7 +18,7 @@ use polyarch_model::WriteSet;
 use polyarch_model::voter::FromVoter;
 use tokio::sync::watch;
 
-use crate::journal::Journal;
+use crate::journal::{Contents, Journal};
 use crate::parts::{self, Joined, Partial};
 use crate::types::{Batch, Entry, LogId, Outbox, StoredMembership, Summary, Types, voter_set};
 
@@ -110,6 +110,26 @@ impl State {
         }
         true
     }
+}
+
+/// The latest snapshot that a log permits, given the write sets that the replica has on disk. The replica has only
+/// committed write sets, so the entry of each is committed, and so are the entries before it.
+pub(crate) fn stored_summary(contents: &Contents, applied: &AppliedSet) -> Option<Summary> {
+    let mut stored = contents.header.snapshot.clone();
+    let mut state = State::new(stored.clone().unwrap_or_default());
+    let first = state.summary.log_id.map_or(0, |last| last.index + 1);
+    for (_, entry) in contents.entries.range(first..) {
+        let mut committed = Vec::new();
+        state.apply(entry.clone(), &mut committed);
+        if committed.is_empty() {
+            continue;
+        }
+        if !state.summary.last.is_some_and(|last| applied.includes(last)) {
+            break;
+        }
+        stored = Some(state.summary.clone());
+    }
+    stored
 }
 
 impl Machine {

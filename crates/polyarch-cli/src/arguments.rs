@@ -333,6 +333,7 @@ mod tests {
             "polyarch dev --nodes 5 --dir d --base-port 9000",
             "polyarch init --config f",
             "polyarch storage convert --config f --to fjall --json",
+            "polyarch storage purge --config f --yes --json",
             "polyarch join --config f --json",
             "polyarch serve --config f --log-format json --log-level debug,quinn=warn",
             "polyarch keyspace create k --kind mv",

@@ -20,7 +20,7 @@ const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct CoverageArguments {
     /// Succeed even if a placement is left out; the exit status is otherwise 6
     #[arg(long)]
-    allow_partial: bool,
+    pub(crate) allow_partial: bool,
 }
 
 /// The placements that a command has left out so far.

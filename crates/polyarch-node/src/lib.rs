@@ -81,6 +81,7 @@ pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
 pub use lifecycle::init::{Founded, NodeIdentity, init, join, restore_is_unfinished};
 pub use lifecycle::placements::placement_directories;
+pub use lifecycle::purge::{PurgeDataError, purge};
 pub use lifecycle::repair::{RepairDataError, abandon_salvage, repair, resume_repair, survey};
 pub use lifecycle::restore::{
     RestoreError, RestoreSource, Restored, RestoredNode, check_restore_target, restore, restore_node,

@@ -37,6 +37,7 @@ pub use maintenance::backup::{
 };
 pub use maintenance::backup_chain::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use maintenance::convert::{ConvertError, ConvertPhase, ConvertProgress, Converted, convert};
+pub use maintenance::purge::{PurgeError, Purged, purge};
 pub use maintenance::rebuild::Rebuild;
 pub use maintenance::repair::{
     LeftOut, Parting, RepairError, RepairPart, RepairParts, RepairReport, Repaired, make_repair, repair, resume_repair,

@@ -1,8 +1,10 @@
-//! Storage on real hosts, through the real binary: faults of the host, damage, disk space after deletes, and `storage convert`.
+//! Storage on real hosts, through the real binary: faults of the host, damage, disk space after deletes, `storage convert` and
+//! `storage purge`.
 
 mod convert;
 mod damage;
 mod host;
+mod purge;
 mod space;
 
 use std::fs;

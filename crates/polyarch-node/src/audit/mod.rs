@@ -103,6 +103,15 @@ impl AuditTrail {
         self.written.notify_one();
     }
 
+    /// Durably records what a command has done to the locked directory of a stopped node.
+    pub(crate) fn record_offline(data_dir: &Path, action: &str, detail: String) {
+        let mut entry = Source::LOCAL.entry(None, action, detail);
+        "ok".clone_into(&mut entry.outcome);
+        let trail = Self::new(data_dir);
+        trail.record(Category::Changes, entry);
+        trail.finish();
+    }
+
     /// The newest matching entries of each file, including what was counted so far. It blocks.
     pub(crate) fn read(&self, query: &AuditQuery) -> io::Result<AuditPage> {
         self.write_counts();

@@ -21,11 +21,10 @@ use super::quorum::{QuorumTracker, Rejoin};
 use crate::channels::call_router::CallRouter;
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::config::settings::{NodeSettings, RestartCheck};
+use crate::lifecycle::purge::{RAFT_DIRECTORY, recover_raft_log};
 use crate::random_u64;
 use crate::stalls::Stalls;
 
-/// The directory of the Raft log, in the data directory.
-const RAFT_DIRECTORY: &str = "raft";
 /// How long a stopping node waits for its voter. A runtime that nothing drives would never end it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many heartbeats a stopping leader waits for its successor.
@@ -66,7 +65,7 @@ impl Voter {
             RestartCheck::TrustDisk => RestartRule::TrustDisk,
         };
         let host = NodeHost {
-            directory: settings.config.data_dir.join(RAFT_DIRECTORY),
+            data_dir: settings.config.data_dir.clone(),
             driver: committer.inbox.clone(),
             router,
             stalls: committer.view.stalls.clone(),
@@ -129,7 +128,7 @@ impl Voter {
 
 #[derive(Clone)]
 struct NodeHost {
-    directory: PathBuf,
+    data_dir: PathBuf,
     driver: ToDriverSender,
     router: Arc<CallRouter>,
     stalls: Arc<Stalls>,
@@ -139,7 +138,9 @@ impl Host for NodeHost {
     type Files = Directory;
 
     fn open_files(&self, create: bool) -> io::Result<Option<Directory>> {
-        match if create { Directory::open(&self.directory) } else { Directory::existing(&self.directory) } {
+        recover_raft_log(&self.data_dir)?;
+        let directory = self.data_dir.join(RAFT_DIRECTORY);
+        match if create { Directory::open(&directory) } else { Directory::existing(&directory) } {
             Err(error) if error.kind() == ErrorKind::NotFound && !create => Ok(None),
             opened => opened.map(Some),
         }

@@ -9,6 +9,7 @@ mod discovery;
 pub(crate) mod init;
 pub(crate) mod markers;
 pub(crate) mod placements;
+pub(crate) mod purge;
 pub(crate) mod rebuild;
 pub(crate) mod repair;
 pub(crate) mod restore;

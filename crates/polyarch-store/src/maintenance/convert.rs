@@ -105,7 +105,7 @@ fn convert_directory(
     let source = opener(from.unwrap_or(to)).open()?;
     let (bytes_before, succession) = (DiskUsage::of(directory).state_bytes, opener(to).succession());
     let records = match from.is_some_and(|from| from != to) {
-        true => replace(&source, Arc::clone(&succession), &Directory::unopened(directory), may_continue)?,
+        true => replace(&source, ScanRange::with_ledger(), Arc::clone(&succession), directory, may_continue)?,
         false => 0,
     };
     drop(source);
@@ -113,14 +113,16 @@ fn convert_directory(
     Ok(Converted { from, records, bytes_before, bytes_after: DiskUsage::of(directory).state_bytes })
 }
 
-/// Copies `source` to its successor and installs that. Returns the number of records.
-fn replace(
+/// Copies a range of `source` to its successor and installs that. Returns the number of records.
+pub(super) fn replace(
     source: &DiskState,
+    range: ScanRange,
     succession: Arc<dyn Succession<DiskState>>,
-    data: &Directory,
+    directory: &Path,
     may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
 ) -> Result<u64, ConvertError> {
-    let total = count(source, may_continue)?;
+    let data = Directory::unopened(directory);
+    let total = count(source, &range, may_continue)?;
     let mut check = |progress| {
         let (phase, records) = match progress {
             CopyProgress::Written(records) => (ConvertPhase::Copying, records),
@@ -133,14 +135,18 @@ fn replace(
     };
     check(CopyProgress::Written(0))?;
     let next = NextState::begin(succession)?;
-    copy(source, &*next.state(), check)?;
+    copy(source, &*next.state(), range, check)?;
     next.adopt()?;
     Ok(total)
 }
 
-fn count(state: &DiskState, may_continue: &mut dyn FnMut(ConvertProgress) -> bool) -> Result<u64, ConvertError> {
+fn count(
+    state: &DiskState,
+    range: &ScanRange,
+    may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
+) -> Result<u64, ConvertError> {
     let (mut records, mut is_stopped) = (0, false);
-    state.weigh(&ScanRange::with_ledger(), &mut |_, _| {
+    state.weigh(range, &mut |_, _| {
         records += 1;
         is_stopped = !may_continue(ConvertProgress { phase: ConvertPhase::Counting, records, total: None });
         if is_stopped { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 pub(crate) mod backup_chain;
 pub(crate) mod convert;
+pub(crate) mod purge;
 pub(crate) mod rebuild;
 pub(crate) mod repair;
 pub(crate) mod salvage;

@@ -23,20 +23,22 @@ pub(crate) enum CopyProgress {
     Verified(u64),
 }
 
-/// Copies all records, the conflict ledger and the checkpoint, and reads the copy back. `source` must not be written
-/// meanwhile. `progress` is called before each batch, and stops the copy by returning an error.
+/// Copies the checkpoint and the records in `range`, which may omit only a part of the conflict ledger. It then reads the
+/// copy back. `source` must not be written meanwhile. `progress` is called before each batch, and stops the copy by
+/// returning an error.
 ///
 /// # Errors
 /// [`StateError::Damaged`] if the source's records do not match its checkpoint, or the copy differs from the source.
 pub(crate) fn copy<E: From<StateError>>(
     source: &impl StateStore,
     target: &impl StateStore,
+    range: ScanRange,
     mut progress: impl FnMut(CopyProgress) -> Result<(), E>,
 ) -> Result<(), E> {
     let Some(checkpoint) = source.checkpoint()? else { return Ok(()) };
     let unfinished = Checkpoint { provenance: Provenance::Joining, ..Checkpoint::default() };
     let (mut written, mut digest) = (Fingerprint::default(), Digest::default());
-    let mut unread = Some(ScanRange::with_ledger());
+    let mut unread = Some(range);
     while let Some(range) = unread {
         progress(CopyProgress::Written(written.records))?;
         let page = source.scan(&range, ScanBudget::new(BATCH_RECORDS, BATCH_BYTES))?;

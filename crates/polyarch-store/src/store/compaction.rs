@@ -134,7 +134,7 @@ impl<F: Files, S: StateStore> CompactionJob<F, S> {
         // A copy that cannot fit must not fill the disk first.
         check(needed_bytes + live_bytes)?;
         let next = NextState::begin(Arc::clone(&self.succession))?;
-        copy(&*state, &*next.state(), |_| check(needed_bytes))?;
+        copy(&*state, &*next.state(), ScanRange::with_ledger(), |_| check(needed_bytes))?;
         Ok(Some(next))
     }
 

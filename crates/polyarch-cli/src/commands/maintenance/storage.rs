@@ -1,5 +1,7 @@
 //! `polyarch storage`: maintenance of a stopped node's state store.
 
+mod purge;
+
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -24,6 +26,7 @@ use crate::terminal::{Output, counted, note};
 #[derive(Debug, Subcommand)]
 pub(crate) enum Storage {
     Convert(Convert),
+    Purge(purge::Purge),
 }
 
 /// Convert a stopped node's state store to another backend, in place
@@ -68,6 +71,7 @@ impl Storage {
     pub(crate) fn run(self, placement: Option<&PlacementName>) -> Result<(), Failure> {
         match self {
             Self::Convert(convert) => convert.run(placement),
+            Self::Purge(purge) => purge.run(placement),
         }
     }
 }

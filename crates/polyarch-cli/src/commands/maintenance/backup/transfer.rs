@@ -102,9 +102,6 @@ impl Transfer<'_> {
                 Some(error) => return Err(error.into()),
             }
         }
-        let has_responded = |node: &&NodeAddress| self.donors.nodes.iter().any(|(donor, _)| donor == *node);
-        let others = self.connection.nodes.iter().filter(|node| !has_responded(node));
-        reasons.extend(others.map(|node| format!("{node} does not respond as a member")));
         Err(Failure::refused(format_args!("no node can continue the earlier backup: {}", reasons.join("; "))).hint(
             "take a full backup without --since, and continue from that. If the logs were too short, take increments \
              more often or raise `log_hours_min` and `log_mib_max`",

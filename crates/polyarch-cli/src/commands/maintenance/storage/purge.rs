@@ -1,0 +1,152 @@
+//! `polyarch storage purge`: remove deleted and replaced values from a stopped node's files.
+
+use std::io::{self, IsTerminal};
+use std::sync::atomic::Ordering;
+
+use clap::Args;
+use polyarch_node::{NodeConfig, PlacementName, PurgeDataError, StartError, purge};
+use polyarch_store::{ConvertError, PurgeError, Purged};
+use serde::Serialize;
+use tokio::runtime::Builder;
+
+use super::{ProgressDisplay, check_owner};
+use crate::coverage::{Coverage, CoverageArguments};
+use crate::failure::Failure;
+use crate::json::placements::{PartObject, WholeObject};
+use crate::node_config::ConfigArguments;
+use crate::signals::stoppable;
+use crate::terminal::{Output, answer, counted, note};
+
+const WARNING: &str = "a purge deletes this node's log and its resolved conflicts, and cannot be undone";
+
+/// Remove all deleted and replaced values from a stopped node's files
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command deletes the log, the resolved conflicts and the applied part of the Raft log, and copies the current \
+records to a new state store. It needs disk space for the copy. Run it as the user that runs the node.
+
+Afterwards the node cannot continue an older backup, a watch with an older cursor gets a reset, and a member that is \
+behind needs a snapshot. To erase a record from a cluster, delete it, wait until all members are equal, and purge one \
+node after another: see docs/operations/erasure.md.
+
+The command purges the root and every placement, or with --placement one placement. It keeps what a repair has set \
+aside, names it, and exits with status 6. If it is interrupted, the node can start. Run it again to finish.
+
+With --json: {\"segments\", \"kept\": [PATH..], \"placements\": [{\"placement\", and the same keys}] (if there are any)}
+
+Example:
+  polyarch storage purge --config certs/node-1.toml")]
+pub(crate) struct Purge {
+    #[command(flatten)]
+    config: ConfigArguments,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Succeed even if a placement, or what a repair has set aside, is not purged
+    #[arg(long)]
+    allow_partial: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct PurgedObject {
+    segments: u64,
+    kept: Vec<String>,
+}
+
+impl Purge {
+    pub(super) fn run(&self, placement: Option<&PlacementName>) -> Result<(), Failure> {
+        let config = self.config.load_for(placement)?;
+        check_owner(&config.data_dir)?;
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::system("start", &error))?;
+        if !self.yes {
+            runtime.block_on(confirm())?;
+        }
+        let first = runtime.block_on(purge_until_signal(config))?;
+        let mut coverage = Coverage::default();
+        let mut others = Vec::new();
+        for (name, config) in self.config.load_placements(placement)? {
+            let part = runtime.block_on(purge_until_signal(config));
+            others.extend(coverage.keep(&name, part)?.map(|part| (name, part)));
+        }
+        self.print(&first, &others)?;
+        let parts = [&first].into_iter().chain(others.iter().map(|(_, part)| part));
+        let kept: Vec<String> = parts.flat_map(|part| PurgedObject::of(part).kept).collect();
+        for path in &kept {
+            note(&format!("kept {path}, which is from a repair and can have deleted values"));
+        }
+        coverage.finish(CoverageArguments { allow_partial: self.allow_partial })?;
+        if kept.is_empty() || self.allow_partial {
+            return Ok(());
+        }
+        Err(Failure::incomplete("the purge left out the directories named above").hint(
+            "let the node finish its recovery, and delete what it has set aside once it has all data; --allow-partial \
+             accepts the result",
+        ))
+    }
+
+    fn print(&self, first: &Purged, others: &[(PlacementName, Purged)]) -> Result<(), Failure> {
+        let mut output = Output::stdout();
+        if self.json {
+            let parts = others.iter().map(|(name, part)| PartObject::of(Some(name), PurgedObject::of(part)));
+            output.json(&WholeObject { root: PurgedObject::of(first), placements: parts.collect() })?;
+        } else {
+            output.line(summary(first))?;
+            for (name, part) in others {
+                output.line(format_args!("placement {name}: {}", summary(part)))?;
+            }
+        }
+        output.flush()
+    }
+}
+
+impl PurgedObject {
+    fn of(purged: &Purged) -> Self {
+        Self { segments: purged.segments, kept: purged.kept.iter().map(|path| path.display().to_string()).collect() }
+    }
+}
+
+async fn confirm() -> Result<(), Failure> {
+    if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+        return Err(Failure::usage(format_args!("{WARNING}; nothing was changed")).hint("pass --yes to proceed"));
+    }
+    note(&format!("{WARNING}. Type `purge` to proceed:"));
+    if answer().await?.is_some_and(|line| line.trim() == "purge") {
+        return Ok(());
+    }
+    Err(Failure::usage("not confirmed; nothing was changed"))
+}
+
+async fn purge_until_signal(config: NodeConfig) -> Result<Purged, Failure> {
+    let (purged, signal) = stoppable("purge", move |is_stopped| {
+        let mut display = ProgressDisplay::default();
+        purge(&config, &mut |progress| {
+            display.show(progress);
+            !is_stopped.load(Ordering::Relaxed)
+        })
+    })
+    .await?;
+    // A signal during the last steps must still keep the next placement from beginning.
+    if let Some(signal) = signal {
+        return Err(Failure::stopped(signal, format_args!("the purge is incomplete: {}", signal.name())));
+    }
+    purged.map_err(|error| match error {
+        PurgeDataError::Start(error) => error.into(),
+        PurgeDataError::Purge(PurgeError::Open(error) | PurgeError::Rewrite(ConvertError::Open(error))) => {
+            StartError::Open(error).into()
+        }
+        error => Failure::refused(error)
+            .after("the purge is incomplete")
+            .hint("the current values are unchanged; fix the cause and run the command again"),
+    })
+}
+
+fn summary(purged: &Purged) -> String {
+    format!(
+        "rewrote the state store without resolved conflicts, and deleted {}",
+        counted(purged.segments, "log segment")
+    )
+}

@@ -1,0 +1,130 @@
+//! Offline removal of all that is not a current value: the log, the resolved conflicts, and the state store's old files.
+//!
+//! Each step leaves a valid directory. The log goes last, because it can rebuild a state store whose copy fails.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use polyarch_crdt::AppliedSet;
+use polyarch_model::Frontier;
+
+use super::convert::{ConvertError, ConvertProgress, replace};
+use crate::checkpointer::CheckpointError;
+use crate::config::StoreConfig;
+use crate::files::{Directory, Files};
+use crate::lock::DirectoryLock;
+use crate::log::LogError;
+use crate::open::OpenError;
+use crate::state::{ScanRange, StateDirectory, StateOpener};
+use crate::store::{DiskStore, SNAPSHOT};
+
+/// The result of [`purge`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Purged {
+    /// The write sets that the state store has.
+    pub applied: AppliedSet,
+    /// The number of log segments that were deleted.
+    pub segments: u64,
+    /// What repairs and rebuilds have left in the directory. It was kept, because it can have the only copy of a write.
+    pub kept: Vec<PathBuf>,
+}
+
+/// Why a purge is incomplete. The current values are intact, and the purge can be repeated.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PurgeError {
+    /// The data directory cannot be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The state store was not rewritten.
+    #[error(transparent)]
+    Rewrite(#[from] ConvertError),
+    /// The state store cannot be brought up to date.
+    #[error(transparent)]
+    Checkpoint(#[from] CheckpointError),
+    /// The log cannot be changed.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// Another file cannot be read or changed.
+    #[error("{}: {source}", path.display())]
+    Io {
+        /// The file or directory.
+        path: PathBuf,
+        /// The operating system's error.
+        source: io::Error,
+    },
+}
+
+/// Leaves only the current values in the store of a data directory. `may_continue` is called regularly, and stops the purge
+/// by returning false.
+///
+/// # Errors
+/// See [`PurgeError`].
+pub fn purge(
+    directory: &Path,
+    config: &StoreConfig,
+    may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
+) -> Result<Purged, PurgeError> {
+    drop(open_checkpointed(directory, config)?);
+    rewrite_state(directory, config, may_continue)?;
+    let (mut store, frontier) = open_checkpointed(directory, config)?;
+    let segments = store.remove_log_before(store.durable_end())?.len() as u64;
+    let snapshot = directory.join(SNAPSHOT);
+    remove_files(&snapshot).map_err(|source| PurgeError::Io { path: snapshot, source })?;
+    let kept = set_aside(directory).map_err(|source| PurgeError::Io { path: directory.to_owned(), source })?;
+    Ok(Purged { applied: frontier.heads.applied().clone(), segments, kept })
+}
+
+/// Opens the store, and makes it independent of all write sets in its log.
+fn open_checkpointed(directory: &Path, config: &StoreConfig) -> Result<(DiskStore, Frontier), PurgeError> {
+    let (mut store, frontier, _) = DiskStore::open_directory(directory, config)?;
+    store.sync()?;
+    store.close_segment(&frontier.heads)?;
+    // Twice, because recovery lets a state store roll back by one checkpoint.
+    for _ in 0..2 {
+        let job = store.begin_checkpoint_now(&frontier).expect("nothing is staged, and no checkpoint runs");
+        store.finish_checkpoint(job.run()?);
+    }
+    Ok((store, frontier))
+}
+
+/// Both backends keep deleted values in their files, so the records are copied to new ones.
+fn rewrite_state(
+    directory: &Path,
+    config: &StoreConfig,
+    may_continue: &mut dyn FnMut(ConvertProgress) -> bool,
+) -> Result<(), ConvertError> {
+    let _lock = DirectoryLock::acquire(directory).map_err(OpenError::from)?;
+    let mut opener = StateDirectory::on_disk(directory, config.state.clone());
+    let source = opener.open()?;
+    let succession = opener.succession();
+    replace(&source, ScanRange::with_ledger().before_settled(), Arc::clone(&succession), directory, may_continue)?;
+    drop(source);
+    Ok(succession.remove_previous()?)
+}
+
+/// The node fetches an incoming snapshot again.
+fn remove_files(directory: &Path) -> io::Result<()> {
+    let files = Directory::existing(directory)?;
+    for name in files.list()? {
+        files.remove(&name)?;
+    }
+    files.sync_directory()
+}
+
+fn set_aside(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let is_set_aside = name.contains(".damaged-") || name.starts_with("salvage") || name.starts_with("rebuild");
+        if is_set_aside && fs::read_dir(&path).is_ok_and(|mut entries| entries.next().is_some()) {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
+}
