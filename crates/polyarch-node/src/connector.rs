@@ -140,7 +140,9 @@ impl Connector {
         let (connector, login) = self.select(login).map_err(AuthError::Unavailable)?;
         let principal =
             connector.verify(login, from).await.inspect_err(|error| connector.audit_login(login, source, error))?;
-        Ok(Principal { source, ..principal })
+        let principal = Principal { source, ..principal };
+        principal.audit_login();
+        Ok(principal)
     }
 
     /// The entry has the name only if a user has it. Any other name could be a password in the wrong field.

@@ -61,6 +61,7 @@ mod service;
 mod stalls;
 mod view;
 
+pub use audit::names::AUDIT_ACTIONS;
 pub use availability::Availability;
 pub use backup_reader::{BackupReadError, BackupReader};
 pub use blocking::KeyWaiter;

@@ -41,6 +41,8 @@ fn every_entry_point_is_recorded_without_secrets_and_the_trail_outlasts_a_crash(
     assert_eq!(columns(&logins[..2], &["user", "address", "via"]), ["ops 127.0.0.1 redis", "null 127.0.0.1 redis"]);
     assert_eq!(logins[1..].iter().map(|entry| entry["count"].as_u64().unwrap()).sum::<u64>(), GUESSES as u64);
     assert!(logins.len() < 20, "{logins:?}");
+    let admitted = columns(&trail(&cluster, 1, "--action admin-login"), &["user", "via", "outcome"]);
+    assert_eq!(admitted, ["admin quic ok", "ops http ok", "ops redis ok"]);
 
     cluster.node(1).kill();
     cluster.node(1).serve();
@@ -94,4 +96,26 @@ fn a_certified_flush_is_audited_where_it_arrived_and_found_with_its_leader() {
     cluster.redis(2).expect("SELECT 1; SET a 1; FLUSHALL", "OK; OK; OK");
     let outcomes = columns(&trail(&cluster, 2, "--action flush"), &["outcome"]);
     assert_eq!(outcomes, ["ok"; 2 + 16], "one for each database, and no rejection");
+}
+
+#[test]
+fn backups_and_restores_are_recorded_and_an_unknown_action_is_rejected() {
+    let mut cluster = Cluster::start(1);
+    let directory = cluster.directory().display().to_string();
+    cluster.at(1, &format!("backup {directory}/monday")).ok();
+    cluster.at(1, &format!("backup {directory}/tuesday --since {directory}/monday")).ok();
+    cluster.at(1, &format!("backup {directory}/forbidden --profile {directory}/client-app.toml")).exits(3);
+    let backups = columns(&trail(&cluster, 1, "--action backup"), &["user", "detail", "outcome"]);
+    assert_eq!(backups, ["admin full ok", "admin incremental ok", "app full forbidden"]);
+    assert!(trail(&cluster, 1, "--action restore").is_empty());
+    cluster.at(1, "audit --action flushall").exits(2).says("no action begins with").says("flush, ");
+
+    cluster.stop();
+    fs::remove_dir_all(cluster.node(1).data_dir()).unwrap();
+    cluster
+        .polyarch(format!("restore {directory}/monday {directory}/tuesday --config {directory}/node-1.toml").split(' '))
+        .ok();
+    cluster.node(1).serve();
+    let restores = columns(&trail(&cluster, 1, "--action restore"), &["via", "detail"]);
+    assert!(matches!(&restores[..], [only] if only.starts_with("local backup of server 1")), "{restores:?}");
 }

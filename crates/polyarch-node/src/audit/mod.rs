@@ -1,4 +1,4 @@
-//! The audit trail: who requested flushes and administrative changes at this node, and which logins failed.
+//! The audit trail: who requested flushes, backups and administrative changes at this node, and who logged in or failed to.
 //!
 //! It has three files, each with its own limit, so that no client can push out what a more privileged one did. An entry
 //! is written before the response, and synced about a second later. If it cannot be written, it is only in the node's
@@ -7,6 +7,8 @@
 pub(crate) mod actions;
 mod file;
 mod flood;
+mod logins;
+pub(crate) mod names;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +27,7 @@ use tracing::{info, warn};
 
 use file::AuditFile;
 use flood::FloodLimit;
+use logins::RecentLogins;
 
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
@@ -33,7 +36,7 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 pub(crate) enum Category {
     /// What needs the role `admin`. It is never summarized.
     Changes,
-    /// Flushes, and what the role `operate` allows.
+    /// Flushes, administrators' logins, and what the role `operate` allows.
     Operations,
     /// Failed logins, and requests that had no effect because of an error.
     Rejections,
@@ -50,6 +53,7 @@ pub(crate) struct Source {
 pub(crate) struct AuditTrail {
     /// In the order of [`Category`].
     parts: [Part; 3],
+    logins: Mutex<RecentLogins>,
     written: Notify,
 }
 
@@ -89,7 +93,7 @@ impl AuditTrail {
             part("audit-operations", FloodLimit::new(256, 30)),
             part("audit-rejections", FloodLimit::new(16, 3)),
         ];
-        Self { parts, written: Notify::new() }
+        Self { parts, logins: Mutex::default(), written: Notify::new() }
     }
 
     /// Sets the time of an entry, and writes or counts it.
@@ -103,7 +107,16 @@ impl AuditTrail {
         self.written.notify_one();
     }
 
-    /// Durably records what a command has done to the locked directory of a stopped node.
+    /// Records the successful login of an administrator, unless the same client has logged in lately.
+    pub(crate) fn record_login(&self, user: &str, source: Source) {
+        if self.logins.lock().admit(user, source, Instant::now()) {
+            let mut entry = source.entry(Some(user), "admin-login", String::new());
+            "ok".clone_into(&mut entry.outcome);
+            self.record(Category::Operations, entry);
+        }
+    }
+
+    /// Durably records what a command has done to the directory of a stopped node.
     pub(crate) fn record_offline(data_dir: &Path, action: &str, detail: String) {
         let mut entry = Source::LOCAL.entry(None, action, detail);
         "ok".clone_into(&mut entry.outcome);

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::peer::ClusterId;
-use polyarch_protocol::{KeyspaceId, PlacementDirectory, Storage};
+use polyarch_protocol::{KeyspaceId, PlacementDirectory, Storage, plural};
 use polyarch_store::files::{Directory, Files, is_lost_and_found};
 use polyarch_store::{
     AdoptError, BackupChain, BackupLink, BackupManifest, ChainError, DirectoryLock, DiskStore, JoinError, JoinProgress,
@@ -19,6 +19,7 @@ use polyarch_store::{
 };
 use polyarch_transport::{Credentials, PlacementName};
 
+use crate::audit::AuditTrail;
 use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::config::placement::PLACEMENTS_DIRECTORY;
@@ -328,12 +329,20 @@ impl<'a> Target<'a> {
         Ok(Catalog::load(&system).directory().clone())
     }
 
+    fn description(&self) -> String {
+        let BackupManifest { donor, time, .. } = self.chain.full().manifest();
+        let increments = plural(self.chain.links().count() - 1, "increment");
+        let omitted = plural(self.chain.omitted(), "write set");
+        format!("backup of server {donor} at {time:?} with {increments}, omitting {omitted}")
+    }
+
     /// The step after which the directory counts as restored.
     fn commit(self) -> Result<Restored, RestoreError> {
         let directory = &self.config.data_dir;
         let io = |source| RestoreError::Io { path: directory.join(IDENTITY_FILE), source };
         let files = Directory::existing(directory).map_err(io)?;
         files.write_atomically(RESTORED_FILE, b"").map_err(io)?;
+        AuditTrail::record_offline(directory, "restore", self.description());
         files.rename(RESTORING_FILE, IDENTITY_FILE).map_err(io)?;
         files.sync_directory().map_err(io)?;
         Ok(Restored { identity: self.identity, manifest: self.chain.full().manifest().clone() })

@@ -14,7 +14,7 @@ use super::Service;
 use super::access::principal::Principal;
 use super::admission::{Client, RequestPermit};
 use super::pipeline::{End, Pipeline, Received, Transport};
-use crate::audit::Source;
+use crate::audit::{Category, Source};
 use crate::peers::snapshots::give_up;
 
 /// Bytes of responses that are queued before they are sent.
@@ -51,6 +51,7 @@ impl Service {
     ) -> Result<(), End> {
         let source = Source::remote(Some("quic"), writer.connection().remote_address().ip());
         let client = Principal { source, ..Principal::trusted(client, &self) };
+        client.audit_login();
         match requests.next().await? {
             None => Ok(()),
             Some((frame, _)) if SnapshotRequest::is_kind(&frame) || IncrementFetch::is_kind(&frame) => {
@@ -68,10 +69,21 @@ impl Service {
     /// Sends a snapshot or an increment of this node to an administrator.
     async fn back_up(&self, client: &Principal, frame: &[u8], mut writer: FrameWriter) {
         let to = format!("client {}", client.name());
-        match self.authorize_backup(&client.permissions()) {
-            Ok(()) if IncrementFetch::is_kind(frame) => self.donor.clone().serve_increment(frame, writer, to).await,
-            Ok(()) => self.donor.clone().serve(frame, writer, to).await,
-            Err(refusal) => give_up(&mut writer, refusal.to_string()).await,
+        let is_increment = IncrementFetch::is_kind(frame);
+        let detail = if is_increment { "incremental" } else { "full" };
+        let mut entry = client.source.entry(Some(client.name()), "backup", detail.to_owned());
+        if let Err(refusal) = self.authorize_backup(&client.permissions()) {
+            refusal.code().clone_into(&mut entry.outcome);
+            self.audit.record(Category::Rejections, entry);
+            return give_up(&mut writer, refusal.to_string()).await;
+        }
+        // Before the transfer, because one that is interrupted has disclosed data too.
+        "ok".clone_into(&mut entry.outcome);
+        self.audit.record(Category::Changes, entry);
+        if is_increment {
+            self.donor.clone().serve_increment(frame, writer, to).await;
+        } else {
+            self.donor.clone().serve(frame, writer, to).await;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use polyarch_client::{AuditEntry, AuditQuery};
+use polyarch_node::AUDIT_ACTIONS;
 use serde::Serialize;
 
 use crate::connection::{Connection, ConnectionArguments};
@@ -16,7 +17,7 @@ use crate::times::Period;
 Each node records the requests that it receives. The command merges the entries of all members by their times, newest \
 last; --node selects one. A placement has its own audit trail. It needs the role `operate` or `admin`.
 
-Actions are flush, login, keyspace-*, user-*, member-*, rule-*, ranges-* and others. The outcome is ok, unknown, or the \
+Actions are flush, backup, restore, admin-login, login (a failed one), keyspace-*, user-*, member-*, rule-*, ranges-* and others. The outcome is ok, unknown, or the \
 code of an error. In a flood, one entry stands for several requests, and has their number.
 
 With --json, one line each:
@@ -73,6 +74,11 @@ impl Audit {
                 }
                 Err(error) => failure = Some(error.into()),
             }
+        }
+        // Only without entries, because a newer node can have further actions.
+        if entries.is_empty() && !AUDIT_ACTIONS.iter().any(|action| action.starts_with(&query.action)) {
+            return Err(Failure::usage(format_args!("no action begins with {:?}", query.action))
+                .hint(format_args!("the actions are {}", AUDIT_ACTIONS.join(", "))));
         }
         entries.sort_by_key(|object| object.entry.time_ms);
         self.print(&entries)?;

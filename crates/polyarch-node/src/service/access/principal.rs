@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use polyarch_protocol::catalog::Catalog;
-use polyarch_protocol::users::{Access, PasswordHash};
+use polyarch_protocol::users::{Access, PasswordHash, Role};
 use polyarch_transport::PlacementName;
 use tokio::sync::watch;
 
@@ -69,6 +69,15 @@ impl Principal {
     pub fn permissions(&self) -> Permissions {
         let catalog = self.scope.catalog.borrow().clone();
         Permissions::new(&self.client, self.is_valid_in(&catalog), catalog)
+    }
+
+    /// Records the login if it is an administrator's. Others log in too often, and can change less.
+    pub(crate) fn audit_login(&self) {
+        if self.permissions().role() == Some(Role::Admin)
+            && let Some(service) = self.scope.service.upgrade()
+        {
+            service.audit.record_login(self.name(), self.source);
+        }
     }
 
     fn is_valid_in(&self, catalog: &Catalog) -> bool {

@@ -1,0 +1,72 @@
+//! The names of all audited actions.
+
+/// The actions that an audit trail can have, in order.
+#[doc(hidden)]
+pub const AUDIT_ACTIONS: &[&str] = &[
+    "admin-login",
+    "backup",
+    "certificate-revoke",
+    "flush",
+    "keyspace-alter",
+    "keyspace-certify",
+    "keyspace-certify-cancel",
+    "keyspace-create",
+    "keyspace-drop",
+    "keyspace-limit",
+    "keyspace-rename",
+    "keyspace-skip-ids",
+    "keyspace-truncate",
+    "link-cut",
+    "link-heal",
+    "login",
+    "member-confirm",
+    "member-drain",
+    "member-rejoin",
+    "member-remove",
+    "member-voters",
+    "placement-create",
+    "placement-erase",
+    "quarantine-retry",
+    "quiesce",
+    "quiesce-release",
+    "ranges-move",
+    "ranges-pin",
+    "ranges-policy",
+    "ranges-set",
+    "restore",
+    "rule-add",
+    "rule-define",
+    "rule-remove",
+    "rule-set",
+    "rule-undefine",
+    "storage-purge",
+    "topology-set",
+    "undo",
+    "upgrade-finish",
+    "user-add",
+    "user-change",
+    "user-grant",
+    "user-password-remove",
+    "user-password-set",
+    "user-remove",
+    "user-revoke",
+    "user-set",
+    "user-token-create",
+    "user-token-revoke",
+    "write",
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_action_of_a_request_is_listed() {
+        let source = include_str!("actions.rs");
+        let names: Vec<&str> = source.split("action!(\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        assert!(names.contains(&"keyspace-drop"), "{names:?}");
+        for name in names {
+            assert!(AUDIT_ACTIONS.contains(&name), "{name}");
+        }
+    }
+}
