@@ -81,7 +81,7 @@ pub(crate) struct Driver {
     checkpoints: Checkpoints,
     retention: LogPruner,
     last_backup: LastBackup,
-    ledger_clock: SteadyClock,
+    retention_clock: SteadyClock,
     reclamation: Reclamation,
     recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
@@ -131,6 +131,7 @@ impl Driver {
                 storage.disk_reserve_mib << 20,
             ),
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
+            retention_clock: SteadyClock::new(committer.replica.frontier().hlc.millis()),
             memory: Some(MemoryAlarm::new(storage.state_backend)),
             committer,
             inbox,
@@ -141,7 +142,6 @@ impl Driver {
             checkpoints: Checkpoints::new(retention != Retention::All),
             retention: LogPruner::new(retention, watch_bytes, history),
             last_backup: LastBackup::open(&settings.config.data_dir),
-            ledger_clock: SteadyClock::default(),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
             restore_mark: RestoreMark::new(&settings.config.data_dir),
             digest_scan: DigestScan::default(),
@@ -200,8 +200,10 @@ impl Driver {
         self.checkpoints.log_state_failure(&mut self.committer);
         self.restore_mark.advance(&mut self.committer);
         self.prefetch.tick(&self.committer);
+        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
+        let now_ms = self.retention_clock.read(self.committer.now(), is_ahead);
         if !self.recovery.needs_log() {
-            self.retention.tick(&mut self.committer);
+            self.retention.tick(&mut self.committer, now_ms);
         }
         self.last_backup.tick(&mut self.committer);
         let reachable = self.committer.replica.reachable_servers().len();
@@ -211,8 +213,6 @@ impl Driver {
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
-        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
-        let now_ms = self.ledger_clock.read(self.committer.now(), is_ahead);
         self.committer.replica.storage_mut().review_ledger(now_ms);
     }
 

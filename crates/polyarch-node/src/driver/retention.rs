@@ -4,7 +4,7 @@
 //! decision, the store removes only segments that two checkpoints cover.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use polyarch_protocol::{ChainHeads, Event, Input, LogPosition, LogSource};
 use polyarch_store::log::{LogError, SegmentSummary};
@@ -48,11 +48,12 @@ impl LogPruner {
         }
     }
 
-    pub(super) fn tick(&mut self, committer: &mut Committer) {
+    /// `now_ms` is the Unix time by which segments age.
+    pub(super) fn tick(&mut self, committer: &mut Committer, now_ms: u64) {
         if self.reviewed.elapsed() >= REMOVE_LOG_EVERY {
             self.reviewed = Instant::now();
             self.close_segment_if_due(committer);
-            self.remove_log(committer);
+            self.remove_log(committer, now_ms);
         }
     }
 
@@ -104,11 +105,11 @@ impl LogPruner {
     }
 
     /// Removes the log segments that the retention policy releases.
-    fn remove_log(&mut self, committer: &mut Committer) {
+    fn remove_log(&mut self, committer: &mut Committer, now_ms: u64) {
         if self.policy == Retention::All || committer.failed {
             return;
         }
-        let segments = self.segments(committer);
+        let segments = self.segments(committer, now_ms);
         self.request_checkpoints(committer, &segments);
         let Some(floor) = self.log_floor(committer, &segments) else { return };
         match committer.replica.storage_mut().remove_log_before(floor) {
@@ -124,11 +125,11 @@ impl LogPruner {
         }
     }
 
-    fn segments(&self, committer: &Committer) -> Vec<Segment> {
+    fn segments(&self, committer: &Committer, now_ms: u64) -> Vec<Segment> {
         let store = committer.replica.storage();
         // A start or a copy of the directory renews a file's time, but not the timestamps of its write sets.
         let last_write = UNIX_EPOCH + Duration::from_millis(committer.replica.frontier().hlc.millis());
-        let now = SystemTime::now();
+        let now = UNIX_EPOCH + Duration::from_millis(now_ms);
         let age = |number: u64| now.duration_since(store.segment_modified(number).ok()?.min(last_write)).ok();
         let segment = |segment: &SegmentSummary| Segment {
             end: segment.end,
