@@ -107,6 +107,10 @@ fn a_backup_avoids_a_node_that_is_cut_off_or_fails() {
     assert!(!cluster.directory().join("position").exists());
     run(&cluster, "verify split").ok();
 
+    cluster.at(2, "node remove 1 --force").ok();
+    run(&cluster, "backup without").ok();
+    assert_eq!(keys(run(&cluster, "export k --from-backup without")), ["second"]);
+
     cluster.node(2).stop();
     cluster.node(3).stop();
     let alone = "server 1 cannot reach these members: 2, 3";

@@ -104,6 +104,8 @@ struct Run<'a> {
     is_opened: Cell<bool>,
     /// Why the parts so far may be missing writes.
     gaps: RefCell<Gaps>,
+    /// The complete backups of placements that have a failure among those gaps.
+    with_gaps: RefCell<Vec<PathBuf>>,
 }
 
 impl Backup {
@@ -131,6 +133,7 @@ impl Backup {
                 progress: progress_bar(),
                 is_opened: Cell::new(false),
                 gaps: RefCell::default(),
+                with_gaps: RefCell::default(),
             };
             let ended = tokio::select! {
                 ended = run.back_up() => ended,
@@ -194,7 +197,12 @@ impl Run<'_> {
         // Only the node that stores a placement knows it if the root does not list it.
         for other in FanOut::of_profile(connection).await.answered.values() {
             if transfer::is_member(&other.status) && other.status.cluster_id == status.cluster_id {
-                views.extend(other.client.placements().await?.into_iter().filter(is_stored));
+                match other.client.placements().await {
+                    Ok(theirs) => views.extend(theirs.into_iter().filter(is_stored)),
+                    Err(error) => {
+                        note(&format!("member {} did not list its placements: {error}", other.status.server_id))
+                    }
+                }
             }
         }
         let is_held =
@@ -264,6 +272,9 @@ impl Run<'_> {
             return Ok(());
         }
         let gaps = transfer::back_up(&connection, BackupDirectory::open(&path)?, since, &self.progress).await?;
+        if !gaps.failures.is_empty() {
+            self.with_gaps.borrow_mut().push(path);
+        }
         self.add_gaps(&format!("in placement `{name}`, "), gaps);
         Ok(())
     }
@@ -303,6 +314,10 @@ impl Run<'_> {
     fn not_complete(&self, failure: Failure) -> Failure {
         if self.options.is_to_stdout() || !self.is_opened.get() {
             return failure.after("the backup is incomplete");
+        }
+        // Another attempt would keep them without knowing of their gaps.
+        for path in self.with_gaps.take() {
+            let _ = fs::remove_dir_all(path);
         }
         let top = self.top_path();
         if !BackupManifest::is_in(&top) && !self.directory.join(PLACEMENTS).exists() {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use polyarch_client::{Error, NodeAddress, PeerView, StatusView};
+use polyarch_client::{Error, MemberStatus, NodeAddress, PeerView, StatusView};
 use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_store::BackupManifest;
 use tokio::time::{sleep, timeout};
@@ -50,6 +50,14 @@ impl Donors {
                 nodes.push((node, status));
             }
         }
+        // A node that was removed while it was cut off still calls itself a member.
+        let peers = nodes.iter().flat_map(|(_, status)| &status.peers);
+        let removed: Vec<u32> =
+            peers.filter(|peer| peer.status == MemberStatus::Removed).map(|peer| peer.server_id).collect();
+        let is_present = |(_, status): &(NodeAddress, StatusView)| !removed.contains(&status.server_id);
+        if nodes.iter().any(is_present) {
+            nodes.retain(is_present);
+        }
         let mut donors = Self { nodes, is_picked: connection.is_picked };
         match timeout(CATCH_UP_MAX, donors.complete_node(connection)).await {
             Ok(index) => donors.nodes[..=index].rotate_right(1),
@@ -64,8 +72,9 @@ impl Donors {
             all.join(&applied(status));
             all
         });
-        if let Some(index) = self.nodes.iter().position(|(_, status)| applied(status).includes_all(&all)) {
-            return index;
+        // The first node gets a moment to catch up, so that the donor does not change with the load.
+        if applied(&self.nodes[0].1).includes_all(&all) {
+            return 0;
         }
         loop {
             sleep(POLL_EVERY).await;
