@@ -1,5 +1,7 @@
 //! Points in time, as operators type them.
 
+use std::io::{self, IsTerminal};
+
 use clap::Args;
 use jiff::civil::{Date, Time};
 use jiff::fmt::temporal::DateTimeParser;
@@ -46,11 +48,27 @@ impl Period {
 /// Parses a time or an age into Unix milliseconds. If a time has no zone and this machine is not on UTC, a note shows
 /// how it was read.
 pub(crate) fn parse_time(text: &str) -> Result<u64, String> {
+    parse(text, false)
+}
+
+/// Like [`parse_time`], for a time that decides which writes are lost. A person at a terminal must name the zone unless
+/// this machine is on UTC. A script may rely on UTC.
+pub(crate) fn parse_stop_time(text: &str) -> Result<u64, String> {
+    parse(text, io::stderr().is_terminal())
+}
+
+fn parse(text: &str, needs_zone: bool) -> Result<u64, String> {
     let local = TimeZone::system();
     let point = point_at(text, Timestamp::now(), &local).ok_or_else(|| EXPECTED.to_owned())?;
     let unix_ms = u64::try_from(point.time.as_millisecond()).unwrap_or(0);
     if point.assumes_utc && local.to_offset(point.time).seconds() != 0 {
         let here = point.time.to_zoned_datetime(local);
+        if needs_zone {
+            return Err(format!(
+                "this machine is not on UTC; append {} for its local time, or UTC",
+                here.strftime("%:z")
+            ));
+        }
         note(&format!(
             "`{}` is read as UTC, which is {} on this machine; for its local time, append {}",
             text.trim(),

@@ -110,11 +110,13 @@ fn a_key_that_would_expire_before_its_exported_deadline_is_not_called_unchanged(
     redis.script("SET text v EX 9000; HSET hash f v; EXPIRE hash 9000; RPUSH list v; SET longer v EX 9000");
     run(&cluster, "keyspace create k --kind lww").ok();
     run(&cluster, "put k session v --ttl 9000s").ok();
+    run(&cluster, "put k lasting v").ok();
     let files = ["redis-0", "k"].map(|keyspace| run(&cluster, &format!("export {keyspace}")).ok().stdout);
     redis.script("EXPIRE text 900; EXPIRE hash 900; EXPIRE list 900; EXPIRE longer 90000");
     run(&cluster, "expire k session 900s").ok();
+    run(&cluster, "expire k lasting 900s").ok();
 
     import(&cluster, "redis-0 -", &files[0]).says("0 put, 1 unchanged, 3 skipped").says("another value or deadline");
-    import(&cluster, "k -", &files[1]).says("0 put, 0 unchanged, 1 skipped");
+    import(&cluster, "k -", &files[1]).says("0 put, 0 unchanged, 2 skipped");
     assert!(redis.query::<i64>("TTL text") <= 900);
 }

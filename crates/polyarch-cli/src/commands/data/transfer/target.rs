@@ -53,14 +53,17 @@ impl Target {
 
     /// Whether the key in the cluster has an earlier deadline than the record states.
     async fn expires_before(&self, record: &InputRecord) -> Result<bool, Error> {
-        let Some(stated_ms) = record.values.iter().filter_map(|value| value.deadline_ms).max() else {
+        // Only an export states that a value without a deadline has none.
+        let stated = |value: &InputValue| value.deadline_ms.or(value.gtid.map(|_| u64::MAX));
+        let Some(stated_ms) = record.values.iter().filter_map(stated).max() else {
             return Ok(false);
         };
         match self.client.ttl(&self.keyspace, &record.key).await {
             Ok(Lifetime::Limited { deadline_ms, .. }) => {
                 Ok(deadline_ms.saturating_add(deadlines::TOLERANCE_MS) < stated_ms)
             }
-            Ok(_) | Err(Error::Refused(Refusal::WrongKind { .. })) => Ok(false),
+            // Counters and certified keyspaces have no deadlines.
+            Ok(_) | Err(Error::Refused(_)) => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -11,14 +11,14 @@ use time::format_description::well_known::Rfc3339;
 use super::set::{BackupSet, Part};
 use crate::failure::Failure;
 use crate::terminal::{counted, moment, note};
-use crate::times::parse_time;
+use crate::times::parse_stop_time;
 
 /// The point at which a recovery stops.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StopArguments {
     /// Omit the writes after this time, and all that depend on them: 14:03, 'yesterday 14:03', '2026-03-02
     /// 14:03:20', or an age such as 1h30m. UTC, unless it has a zone such as +01:00 or Europe/Berlin
-    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "before")]
+    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, conflicts_with = "before")]
     until: Option<u64>,
     /// Omit this write, the later ones, and all that depend on them; can be repeated
     #[arg(long, value_name = "GTID")]
