@@ -251,7 +251,8 @@ pub fn client_key(keyspace: KeyspaceId, kind: KeyspaceKind, stored: &[u8]) -> Op
     }
 }
 
-/// Whether a restore has discarded write sets that a cursor has passed.
+/// Whether a restore may have discarded write sets that a cursor has passed. A missing base counts as that, because a
+/// needless reset is better than an endless wait.
 fn is_discarded(cursor: &Cursor, catalog: &Catalog, applied: &AppliedSet) -> bool {
     let passed = cursor.passed.resolve(catalog.bases()).unwrap_or_else(|| cursor.seen());
     catalog.restores().discarded(&passed, applied).is_some()
