@@ -11,6 +11,7 @@ pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
 mod digest_scan;
+mod last_backup;
 mod links;
 mod log_history;
 mod memory_alarm;
@@ -18,9 +19,11 @@ mod prefetch;
 mod quorum;
 mod reclamation;
 mod recovery;
+mod restore_mark;
 mod retention;
 mod salvage;
 mod snapshots;
+mod steady_clock;
 mod voter;
 mod watchdog;
 
@@ -47,6 +50,7 @@ use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
 use digest_scan::DigestScan;
+use last_backup::LastBackup;
 pub(crate) use links::LinkTable;
 use log_history::LogHistory;
 use memory_alarm::MemoryAlarm;
@@ -54,9 +58,11 @@ use prefetch::Prefetch;
 use reclamation::Reclamation;
 pub(crate) use recovery::RestartVotes;
 use recovery::StateRecovery;
+use restore_mark::RestoreMark;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
+use steady_clock::SteadyClock;
 use voter::Voter;
 pub(crate) use voter::hand_over;
 pub(crate) use watchdog::watch_driver;
@@ -74,11 +80,14 @@ pub(crate) struct Driver {
     links: LinkTable,
     checkpoints: Checkpoints,
     retention: LogPruner,
+    last_backup: LastBackup,
+    retention_clock: SteadyClock,
     reclamation: Reclamation,
     recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
     snapshots: Snapshots,
     salvage: SalvageReplay,
+    restore_mark: RestoreMark,
     digest_scan: DigestScan,
     background_scans: BackgroundScans,
     prefetch: Prefetch,
@@ -122,6 +131,7 @@ impl Driver {
                 storage.disk_reserve_mib << 20,
             ),
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
+            retention_clock: SteadyClock::new(committer.replica.frontier().hlc.millis()),
             memory: Some(MemoryAlarm::new(storage.state_backend)),
             committer,
             inbox,
@@ -131,7 +141,9 @@ impl Driver {
             links,
             checkpoints: Checkpoints::new(retention != Retention::All),
             retention: LogPruner::new(retention, watch_bytes, history),
+            last_backup: LastBackup::open(&settings.config.data_dir),
             snapshots: Snapshots::new(Handle::current(), cluster_id, floor_bytes),
+            restore_mark: RestoreMark::new(&settings.config.data_dir),
             digest_scan: DigestScan::default(),
             background_scans: BackgroundScans::default(),
             prefetch: Prefetch::default(),
@@ -148,6 +160,7 @@ impl Driver {
     pub(crate) fn run(mut self) {
         let stalls = self.committer.view.stalls.clone();
         stalls.watch_this_thread();
+        self.restore_mark.advance(&mut self.committer);
         self.snapshots.find_snapshot(&mut self.committer);
         self.flush();
         loop {
@@ -185,10 +198,14 @@ impl Driver {
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.log_state_failure(&mut self.committer);
+        self.restore_mark.advance(&mut self.committer);
         self.prefetch.tick(&self.committer);
+        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
+        let now_ms = self.retention_clock.read(self.committer.now(), is_ahead);
         if !self.recovery.needs_log() {
-            self.retention.tick(&mut self.committer);
+            self.retention.tick(&mut self.committer, now_ms);
         }
+        self.last_backup.tick(&mut self.committer);
         let reachable = self.committer.replica.reachable_servers().len();
         self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
@@ -196,7 +213,6 @@ impl Driver {
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
-        let now_ms = self.committer.now().wall_ms;
         self.committer.replica.storage_mut().review_ledger(now_ms);
     }
 
@@ -287,6 +303,7 @@ impl Driver {
                 // The caller may have stopped waiting.
                 let _ = sender.send(self.committer.replica.is_established(link));
             }
+            ToDriver::BackedUp(sent) => self.last_backup.set(Some(sent)),
             ToDriver::Pin(pinned) => self.snapshots.request_pin(pinned),
             ToDriver::SnapshotFetched(result) => self.snapshots.fetched(&mut self.committer, result),
             ToDriver::Joined => self.snapshots.joined(&mut self.committer),
