@@ -37,6 +37,7 @@ use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
 use crate::markers::{MarkError, is_unfinished};
 use crate::memtable::staged::StagedRecords;
 use crate::pins::Pins;
+use crate::space::Budget;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
 
 /// How many write sets are replayed between two publications.
@@ -446,6 +447,11 @@ pub(crate) struct Replay<'a, F, S> {
     pub(crate) replayed: u64,
     pub(crate) data: &'a F,
     pub(crate) pins: &'a Pins,
+    pub(crate) budget: Option<Budget>,
+    /// Whether the previous process had everything that is replayed in its memtable, so that it fits into memory.
+    pub(crate) fits_in_memory: bool,
+    /// Whether the remaining checkpoints are left to the running node, which can make space for them.
+    pub(crate) is_deferring: bool,
     #[cfg(feature = "seeded-bugs")]
     pub(crate) bugs: crate::seeded::SeededBugs,
 }
@@ -474,17 +480,21 @@ impl<F: Files, S: StateStore> Replay<'_, F, S> {
     }
 
     /// Checkpoints during replay, so that a log larger than memory is applied in parts. If the disk is full, replay
-    /// continues until the memtable's hard limit.
+    /// continues until the memtable's hard limit, or to the end if that fits into memory.
     fn checkpoint_when_due(&mut self, end: LogPosition) -> Result<(), OpenError> {
-        if !self.checkpointer.is_due() {
+        if self.is_deferring || !self.checkpointer.is_due() {
             return Ok(());
         }
-        let purpose = Purpose::Current(self.data.clone(), self.pins.clone());
+        let purpose = Purpose::Current(self.data.clone(), self.pins.clone(), self.budget.clone());
         let Some(job) = self.checkpointer.begin(purpose, &self.frontier, end) else { return Ok(()) };
         match job.run() {
             Ok(done) => {
                 let summary = self.checkpointer.finish(done);
                 tracing::info!(position = %summary.position, records = summary.records, "checkpoint during replay");
+                Ok(())
+            }
+            Err(error) if error.is_full() && self.fits_in_memory => {
+                self.is_deferring = true;
                 Ok(())
             }
             Err(error) if error.is_full() && !self.checkpointer.is_full() => Ok(()),

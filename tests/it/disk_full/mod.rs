@@ -3,9 +3,11 @@
 //! Each test mounts a tmpfs in its own namespace, so it needs no root if the kernel allows unprivileged namespaces
 //! (`unshare -rm`). `POLYARCH_FULL_ROUNDS` sets how often a disk is filled to its last byte (default 1).
 
+mod data;
 mod deletes;
-mod disk;
+pub(crate) mod disk;
 pub(crate) mod namespace;
+mod recovery;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,7 +42,7 @@ const SPREAD_BYTES: usize = 4 << 10;
 const SPREAD_STEP: usize = 64;
 /// The number of concurrent writes during the initial load.
 const SPREAD_BATCH: usize = 50;
-/// The free space after the initial load, which is more than a checkpoint's estimate.
+/// The free space after the initial load, which is more than the records of a checkpoint need.
 const SPREAD_LEFT: u64 = 13 << 20;
 
 /// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
@@ -283,11 +285,11 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
     );
 }
 
-/// sled rewrites a leaf of many records when one of them changes, which uses more space than a checkpoint estimates.
+/// sled rewrites a leaf of many records when one of them changes, which uses far more space than the records.
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
-    run_isolated("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
+fn a_checkpoint_waits_until_the_leaves_that_it_moves_fit() {
+    run_isolated("disk_full::a_checkpoint_waits_until_the_leaves_that_it_moves_fit", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
         // Without the ballast, the disk must hold the log and two copies of all leaves, which have 48 MiB each.
@@ -307,25 +309,18 @@ fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
         let log = fixture.cluster.node(1).data_dir().join("log");
         eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
         fixture.disk.fill_leaving(SPREAD_LEFT);
-        let has_stopped = |fixture: &mut SmallDiskCluster| fixture.node_log().contains("accepts no checkpoints");
         for key in (0..SPREAD_KEYS).step_by(SPREAD_STEP).chain((1..SPREAD_KEYS).step_by(SPREAD_STEP)) {
-            let written =
-                replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut history).await;
-            match written {
-                // After that failure, the node cannot read its state store. The error can precede the log line.
-                Err(error) if error.to_string().contains("No space left") || has_stopped(&mut fixture) => {
-                    println!("{error}");
-                    break;
-                }
-                written => written.expect("node 1 takes writes"),
-            }
+            let value = noise(&mut rng)[..SPREAD_BYTES].to_owned();
+            replace(&client, &spread_key(key), value, &mut history).await.expect("node 1 takes writes");
         }
-        eventually("the state to find the disk full", WITHIN, || has_stopped(&mut fixture).then_some(()));
-        assert!(fixture.cluster.status(1).is_some(), "it goes on");
+        let refusal = "not enough disk space for a checkpoint";
+        eventually("a refused checkpoint", WITHIN, || fixture.node_log().contains(refusal).then_some(()));
+        assert!(!fixture.node_log().contains("accepts no checkpoints"));
         println!("{} writes acknowledged, seed {seed}", history.acked_len());
+        let checkpoints = fixture.checkpoints();
         fixture.disk.remove_ballast();
-        fixture.cluster.node(1).kill();
-        fixture.cluster.node(1).serve();
+        assert_eq!(fixture.fill_up_to(FILLED_MAX * 3, &mut rng, &mut history).await, None);
+        eventually("a checkpoint", WITHIN, || (fixture.checkpoints() > checkpoints).then_some(()));
         fixture.wait_until_writable(&mut history).await;
         fixture.check(&history).await;
     });

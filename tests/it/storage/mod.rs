@@ -3,6 +3,7 @@
 mod convert;
 mod damage;
 mod host;
+mod rebuilds;
 mod space;
 
 use std::fs;

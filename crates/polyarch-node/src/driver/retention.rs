@@ -92,7 +92,8 @@ impl LogPruner {
         self.history.advance(&closed, Instant::now());
         // On a full disk, the log that only watchers and backups need can be what keeps writes from resuming.
         let is_full = committer.replica.is_full();
-        let history = self.history.floor(store.free_bytes()).filter(|_| !is_full);
+        let wanted_bytes = if closed.is_empty() { 0 } else { store.rebuild_bytes() };
+        let history = self.history.floor(store.free_bytes(), wanted_bytes).filter(|_| !is_full);
         let watch_bytes = if is_full { 0 } else { self.watch_bytes };
         let unneeded = members_have.min(before_newest(watch_bytes, &segments));
         self.policy.floor(history.map_or(unneeded, |floor| floor.min(unneeded)), &segments)

@@ -123,7 +123,7 @@ fn replace(
     let total = count(source, may_continue)?;
     let mut check = |progress| {
         let (phase, records) = match progress {
-            CopyProgress::Written(records) => (ConvertPhase::Copying, records),
+            CopyProgress::Writing { records, .. } => (ConvertPhase::Copying, records),
             CopyProgress::Verified(records) => (ConvertPhase::Verifying, records),
         };
         if phase == ConvertPhase::Copying && data.free_bytes().is_some_and(|free| free < BATCH_DISK_BYTES) {
@@ -131,7 +131,7 @@ fn replace(
         }
         may_continue(ConvertProgress { phase, records, total: Some(total) }).then_some(()).ok_or(ConvertError::Stopped)
     };
-    check(CopyProgress::Written(0))?;
+    check(CopyProgress::Writing { records: 0, batch_bytes: 0 })?;
     let next = NextState::begin(succession)?;
     copy(source, &*next.state(), check)?;
     next.adopt()?;
