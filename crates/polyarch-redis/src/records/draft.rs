@@ -16,7 +16,7 @@ use crate::records::part::{Part, Parts};
 /// The timestamp of values that are not committed yet. They are later than all others.
 const UNCOMMITTED: Hlc = Hlc::new(u64::MAX, u16::MAX);
 /// The first byte of totals, marks and deadlines.
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 /// A buffer of this size holds most of them without growing.
 const ENCODED_BYTES_EXPECTED: usize = 32;
 /// What precedes the name of the type in the marker of a collection that stays hidden although the key is absent.

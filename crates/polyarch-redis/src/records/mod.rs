@@ -15,5 +15,6 @@ pub(crate) mod position;
 pub(crate) mod state;
 pub(crate) mod stream;
 pub(crate) mod stream_id;
+pub(crate) mod sum;
 pub(crate) mod timeline;
 pub(crate) mod totals;

@@ -10,7 +10,7 @@ use polyarch_crdt::{Dot, Origin, Sibling, seeded_bug};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::records::draft::{Draft, decode};
+use crate::records::draft::{Draft, VERSION, decode};
 use crate::records::part::Part;
 
 /// A kind of number that has totals and marks of its own. Its sums must not depend on their order.
@@ -108,6 +108,11 @@ impl Draft {
         newest.extend(marks.into_iter().map(|mark| (mark.dot.origin, mark)));
         newest
     }
+}
+
+/// The `start` of a stored total with either kind of number.
+pub(super) fn start_of_total(stored: &[u8]) -> Option<u64> {
+    postcard::from_bytes(stored.strip_prefix(&[VERSION])?).ok()
 }
 
 /// Each leadership has an origin of server 0. Their writes are never concurrent, so they share one total and need no marks.
