@@ -1,6 +1,7 @@
 //! Searches of a node's log and of its audit trail.
 
-use polyarch_model::client::{RequestV3, ResponseV3};
+use polyarch_model::ChainHeads;
+use polyarch_model::client::{RequestV3, Response, ResponseV3};
 use polyarch_model::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 
 use crate::client::Client;
@@ -31,5 +32,29 @@ impl Client {
             _ => None,
         };
         self.read(RequestV3::Audit(Box::new(query.clone())), page).await
+    }
+
+    /// The chain heads after which one node's log has every write set. [`Client::increment_of`] returns those write
+    /// sets. It needs the role `admin`.
+    ///
+    /// # Errors
+    /// As for [`Client::get`].
+    #[doc(hidden)]
+    pub async fn log_start(&self) -> Result<ChainHeads, Error> {
+        let heads = |response| match response {
+            ResponseV3::LogStart(heads) => Some(*heads),
+            _ => None,
+        };
+        self.read(RequestV3::LogStart, heads).await
+    }
+
+    /// Records in one node's audit trail that an undo begins. It needs the role `admin`.
+    ///
+    /// # Errors
+    /// As for [`Client::get`].
+    #[doc(hidden)]
+    pub async fn audit_undo(&self, description: &str) -> Result<(), Error> {
+        let done = |response| (response == ResponseV3::Frozen(Response::Done)).then_some(());
+        self.read(RequestV3::AuditUndo(description.to_owned()), done).await
     }
 }

@@ -273,6 +273,7 @@ impl RequestV3 {
                 ..RequestClass::new(4, Verb::Read, Execution::Published).values().bulk()
             },
             Self::AuditedCommit(audited) => RequestClass::of_commit(4, &audited.commit),
+            Self::LogStart | Self::AuditUndo(_) => RequestClass::new(4, Verb::Administer, Execution::Deferred),
         }
     }
 

@@ -19,6 +19,8 @@ impl RequestV3 {
             | Self::State(_)
             | Self::FindWrites(_)
             | Self::Audit(_)
+            | Self::LogStart
+            | Self::AuditUndo(_)
             | Self::ReverseScan { .. } => None,
         }
     }
@@ -35,6 +37,8 @@ impl RequestV3 {
             | Self::State(_)
             | Self::FindWrites(_)
             | Self::Audit(_)
+            | Self::LogStart
+            | Self::AuditUndo(_)
             | Self::ReverseScan { .. } => None,
         }
     }
@@ -51,6 +55,8 @@ impl RequestV3 {
             | Self::State(_)
             | Self::FindWrites(_)
             | Self::Audit(_)
+            | Self::LogStart
+            | Self::AuditUndo(_)
             | Self::ReverseScan { .. }
             | Self::AuditedCommit(_) => None,
         }

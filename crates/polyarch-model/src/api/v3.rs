@@ -19,6 +19,7 @@ use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StatePage, StateRequest};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::codec::{self, CodecError, Kind};
+use crate::model::chain::ChainHeads;
 
 /// A request of client protocol 3 or later. [`RequestV3::class`] has the first version of each.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +51,10 @@ pub enum RequestV3 {
     },
     /// Writes like [`Request::Commit`], and records the write in the audit trail.
     AuditedCommit(Box<AuditedCommit>),
+    /// Returns the chain heads after which the node's log has every write set.
+    LogStart,
+    /// Records in the node's audit trail that an undo begins, with this description. The response is [`Response::Done`].
+    AuditUndo(String),
 }
 
 /// A response of client protocol 3 or later.
@@ -73,6 +78,8 @@ pub enum ResponseV3 {
     FoundWrites(Box<LogPage>),
     /// To [`RequestV3::Audit`].
     Audit(AuditPage),
+    /// To [`RequestV3::LogStart`].
+    LogStart(Box<ChainHeads>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -87,6 +94,8 @@ enum EncodedRequest<'a> {
     Audit(Box<AuditQuery>),
     ReverseScan(Cow<'a, ScanRequest>, bool),
     AuditedCommit(Cow<'a, AuditedCommit>),
+    LogStart,
+    AuditUndo(Cow<'a, str>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -106,6 +115,7 @@ enum EncodedResponse {
     State(Box<StatePage>),
     FoundWrites(Box<LogPage>),
     Audit(AuditPage),
+    LogStart(Box<ChainHeads>),
 }
 
 impl RequestV3 {
@@ -180,6 +190,8 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::AuditedCommit(audited) => {
             frame(Kind::RequestV3, request, &EncodedRequest::AuditedCommit(Cow::Borrowed(audited)))
         }
+        RequestV3::LogStart => frame(Kind::RequestV3, request, &EncodedRequest::LogStart),
+        RequestV3::AuditUndo(text) => frame(Kind::RequestV3, request, &EncodedRequest::AuditUndo(text.into())),
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -210,6 +222,8 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::Audit(query) => RequestV3::Audit(query),
         EncodedRequest::ReverseScan(scan, is_stale) => RequestV3::ReverseScan { scan: scan.into_owned(), is_stale },
         EncodedRequest::AuditedCommit(audited) => RequestV3::AuditedCommit(Box::new(audited.into_owned())),
+        EncodedRequest::LogStart => RequestV3::LogStart,
+        EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -224,6 +238,7 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::State(page) => EncodedResponse::State(page),
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
+        ResponseV3::LogStart(heads) => EncodedResponse::LogStart(heads),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(codec::encode_unframed).collect(), is_aborted, written }
         }
@@ -253,6 +268,7 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::State(page) => ResponseV3::State(page),
         EncodedResponse::FoundWrites(page) => ResponseV3::FoundWrites(page),
         EncodedResponse::Audit(page) => ResponseV3::Audit(page),
+        EncodedResponse::LogStart(heads) => ResponseV3::LogStart(heads),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))

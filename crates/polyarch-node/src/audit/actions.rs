@@ -42,7 +42,9 @@ impl Action {
             RequestV3::Frozen(Request::Edit(_) | Request::Commit(_)) => None,
             RequestV3::Frozen(request) => of_frozen(request),
             RequestV3::AuditedCommit(audited) => Some(action!("write", "{:?}", audited.note).operation()),
+            RequestV3::AuditUndo(description) => Some(action!("undo", "{description:?}")),
             RequestV3::Placements
+            | RequestV3::LogStart
             | RequestV3::SizeLimit { .. }
             | RequestV3::Rules(_)
             | RequestV3::State(_)

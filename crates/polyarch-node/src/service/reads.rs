@@ -76,6 +76,8 @@ impl Service {
             | RequestV3::State(_)
             | RequestV3::FindWrites(_)
             | RequestV3::Audit(_)
+            | RequestV3::LogStart
+            | RequestV3::AuditUndo(_)
             | RequestV3::AuditedCommit(_) => Err(not_a_read()),
             _ => Err(not_a_read()),
         }

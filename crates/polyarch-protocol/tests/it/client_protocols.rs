@@ -293,9 +293,11 @@ fn only_protocol_3_carries_live_state() {
 fn requests_since_client_protocol_4() {
     let scan = ScanRequest { keyspace: "k".into(), prefix: "p".into(), after: Some("q".into()), limit: 7 };
     let audited = AuditedCommit::new(Commit::default(), "n".into());
-    let samples: [(_, &[u8]); 2] = [
+    let samples: [(_, &[u8]); 4] = [
         (RequestV3::ReverseScan { scan, is_stale: true }, b"\x07\x01k\x01p\x01\x01q\x07\x01"),
         (RequestV3::AuditedCommit(audited.into()), b"\x08\0\0\0\0\0\0\0\x01n"),
+        (RequestV3::LogStart, b"\x09"),
+        (RequestV3::AuditUndo("u".into()), b"\x0a\x01u"),
     ];
     for (request, body) in samples {
         assert_eq!(request.class().since, 4);
@@ -304,6 +306,14 @@ fn requests_since_client_protocol_4() {
         assert_eq!(frame, [b"q\x01\xac\x02\x05\x01\x01t", body].concat());
         assert_eq!(node(4).decode(&frame), Ok(request));
     }
+}
+
+#[test]
+fn the_start_of_a_log_since_client_protocol_4() {
+    let start = response(Ok(ResponseV3::LogStart(Box::default())));
+    let frame = node(4).encode(start.clone());
+    assert_eq!(frame, b"a\x01\xac\x02\x09\0");
+    assert_eq!(ClientCodec::new(4).decode(&frame), Ok(start));
 }
 
 #[test]

@@ -248,6 +248,14 @@ impl<F: Files> LogReader<F> {
         self.published.lock().segments.front().expect("a log has a current segment").start()
     }
 
+    /// The chain heads after which the log has every write set: those at its start, or after its last snapshot gap.
+    pub fn complete_after(&self) -> ChainHeads {
+        let published = self.published.lock();
+        let start = published.marks.first().map(|mark| Arc::clone(&mark.heads));
+        let heads = published.boundaries().pop().map(|gap| gap.heads).or(start);
+        heads.as_deref().cloned().unwrap_or_default()
+    }
+
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         self.files.free_bytes()
     }

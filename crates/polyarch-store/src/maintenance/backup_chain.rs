@@ -146,17 +146,25 @@ impl BackupLink {
         &self.manifest
     }
 
-    /// Reads its write sets, a part at a time.
-    fn read<E: From<SnapshotError>>(&self, visit: &mut dyn FnMut(Vec<Bytes>) -> Result<(), E>) -> Result<(), E> {
+    /// Reads its records and write sets, a part at a time.
+    ///
+    /// # Errors
+    /// If its file cannot be read, or has changed since its verification.
+    pub fn parts(&self) -> Result<impl Iterator<Item = Result<SnapshotPart, SnapshotError>> + use<>, SnapshotError> {
         let file = Directory::existing(&self.directory).and_then(|files| files.open_to_read(BACKUP));
         let file = file.map_err(SnapshotError::io("open"))?;
         let bytes = LogFile::len(&file).map_err(SnapshotError::io("find the length of"))?;
         if bytes != self.survey.bytes {
-            return Err(changed().into());
+            return Err(changed());
         }
         let mut frames = Frames::new(file, Some(bytes))?;
-        while let Some(part) = frames.next()? {
-            if let SnapshotPart::Log(write_sets) = part {
+        Ok(std::iter::from_fn(move || frames.next().transpose()))
+    }
+
+    /// Reads its write sets, a part at a time.
+    fn read<E: From<SnapshotError>>(&self, visit: &mut dyn FnMut(Vec<Bytes>) -> Result<(), E>) -> Result<(), E> {
+        for part in self.parts()? {
+            if let SnapshotPart::Log(write_sets) = part? {
                 visit(write_sets)?;
             }
         }

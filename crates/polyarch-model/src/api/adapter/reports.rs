@@ -27,7 +27,7 @@ impl RequestV3 {
             Self::Placements => Command::ListPlacements,
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
             Self::Rules(_) | Self::State(_) => return None,
-            Self::FindWrites(_) | Self::Audit(_) => return None,
+            Self::FindWrites(_) | Self::Audit(_) | Self::LogStart | Self::AuditUndo(_) => return None,
             Self::ReverseScan { .. } | Self::AuditedCommit(_) => return None,
         };
         // Neither command waits for other members.
@@ -48,7 +48,7 @@ impl ResponseV3 {
             }
             // No request of protocol 2 has this response.
             Self::Rules(_) | Self::State(_) => Response::Done,
-            Self::FoundWrites(_) | Self::Audit(_) => Response::Done,
+            Self::FoundWrites(_) | Self::Audit(_) | Self::LogStart(_) => Response::Done,
         }
     }
 
@@ -61,7 +61,7 @@ impl ResponseV3 {
                 Some(Self::SizeLimit(Some(stats.bytes).filter(|bytes| *bytes > 0)))
             }
             (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
-            (RequestV3::FindWrites(_) | RequestV3::Audit(_), _) => None,
+            (RequestV3::FindWrites(_) | RequestV3::Audit(_) | RequestV3::LogStart | RequestV3::AuditUndo(_), _) => None,
             (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
         }
     }

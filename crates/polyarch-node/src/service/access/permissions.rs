@@ -142,7 +142,7 @@ impl Permissions {
                 query.keyspace.as_ref().map_or(Ok(()), |keyspace| self.require_some(keyspace, Access::Read))
             }
             RequestV3::SizeLimit { .. } | RequestV3::Audit(_) => self.require_operator(),
-            RequestV3::Rules(_) => self.require_role(verb),
+            RequestV3::Rules(_) | RequestV3::LogStart | RequestV3::AuditUndo(_) => self.require_role(verb),
             _ => self.require_role(Verb::Administer),
         }
     }

@@ -100,6 +100,9 @@ impl<T: Transport> Pipeline<T> {
                 let page = blocking(move || service.find_writes(&query, &permissions)).await?;
                 Ok(ResponseV3::FoundWrites(Box::new(page)))
             }
+            RequestV3::LogStart => Ok(ResponseV3::LogStart(self.service.donor.log.complete_after().into())),
+            // Its entry in the audit trail is its only effect.
+            RequestV3::AuditUndo(_) => Ok(ResponseV3::Frozen(Response::Done)),
             // Their classes lead to other handlers.
             RequestV3::State(_) | RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_) => Err(unsupported()),
             _ => Err(unsupported()),

@@ -32,6 +32,8 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest<RequestV3>, client: 
         | RequestV3::State(_)
         | RequestV3::FindWrites(_)
         | RequestV3::Audit(_)
+        | RequestV3::LogStart
+        | RequestV3::AuditUndo(_)
         | RequestV3::ReverseScan { .. } => unreachable!("the request is deferred"),
         _ => unreachable!("Clippy reports a request that has no arm"),
     }
