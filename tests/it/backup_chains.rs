@@ -1,15 +1,12 @@
-//! Incremental backups of a cluster with placements, and the manual's recovery from a flush.
+//! Incremental backups of a cluster with placements, and the export of an earlier state.
 
-use std::collections::BTreeMap;
 use std::fs;
 
-use polyarch_client::Dot;
 use serde_json::json;
 
 use crate::support::redis::open_gateway;
 use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually, finish};
 
-const MANUAL: &str = include_str!("../../docs/operations/backup.md");
 const ALL: [u32; 3] = [1, 2, 3];
 
 /// Runs a command in the cluster's directory.
@@ -107,7 +104,7 @@ fn one_chain_restores_the_root_and_the_permitted_placements_up_to_a_gtid() {
 }
 
 #[test]
-fn the_flush_of_the_manual_is_undone_without_losing_later_writes() {
+fn an_export_before_a_flush_is_merged_without_losing_later_writes() {
     let cluster = Cluster::start_with(3, &open_gateway());
     cluster.decided(1, "certify voters 1,2,3").ok();
     cluster.decided(1, "keyspace certify redis-1").ok();
@@ -135,22 +132,17 @@ fn the_flush_of_the_manual_is_undone_without_losing_later_writes() {
     write(3, "SET fresh 1", "OK", r#"put orders 1003 {"item":"chair"}"#);
     write(1, "DEL token", "1", "delete orders 1003");
 
-    let last_good = cluster.at(1, "log find redis-0 token").ok().text();
-    let mut replacements = BTreeMap::from([("14:00".to_owned(), column(last_good.lines().nth(1).unwrap(), 0))]);
-    let story = story();
-    assert_eq!(story.len(), 8);
-    for (line, expected) in story {
-        let words: Vec<&str> =
-            line.split(' ').map(|word| replacements.get(word).map_or(word, String::as_str)).collect();
-        let finished = run(&cluster, &words.join(" "), b"");
-        let finished = finished.exits(if expected.contains("error: ") { 6 } else { 0 });
-        let is_exact = line.starts_with("import");
-        assert_eq!(outline(&(finished.text() + &finished.stderr), is_exact), outline(&expected, is_exact), "{line}");
-        if line.starts_with("log find") {
-            let found = gtids_by_keyspace(&finished.text());
-            replacements
-                .extend(gtids_by_keyspace(&expected).into_iter().map(|(name, gtid)| (gtid, found[&name].clone())));
-        }
+    let found = run(&cluster, "log find --min-deletes 3 --json", b"").ok().json_lines();
+    assert_eq!(found.len(), 3);
+    run(&cluster, "backup after --since monday", b"").ok();
+    for write in found {
+        let [name, gtid] = ["keyspace", "gtid"].map(|field| write[field].as_str().unwrap());
+        let [deleted, changed] = if name == "orders" { ["1003", "1002"] } else { ["token", "jobs"] };
+        let chain = "--from-backup monday --from-backup after";
+        let export = format!("export {name} {name}.jsonl {chain} --before {gtid} --set-aside {name}.aside");
+        run(&cluster, &export, b"").ok().says(&format!("set key `{deleted}` aside, because it has a later delete"));
+        let imported = run(&cluster, &format!("import {name} {name}.jsonl --merge"), b"").exits(6);
+        imported.says(&format!("key `{changed}` (line 2) keeps another value")).says("different values for 1 key");
     }
 
     cluster.wait_until_equal(&ALL, EQUAL_MAX);
@@ -193,43 +185,4 @@ fn a_merge_gives_its_deadline_only_to_the_keys_that_it_creates() {
         }
         redis.expect("LLEN list; XLEN stream; HMGET kept a b; TTL kept", "3000; 1; [1 2]; -1");
     }
-}
-
-/// The commands of the manual's story, without the program's name, each with its output.
-fn story() -> Vec<(String, String)> {
-    let section = MANUAL.split("\n## ").find(|section| section.starts_with("Undo a mistake")).unwrap();
-    let mut commands = Vec::new();
-    for block in section.split("```console\n").skip(1) {
-        let block = block.split("```").next().unwrap().replace("\\\n    ", "");
-        for command in block.split("$ polyarch ").skip(1) {
-            let (line, output) = command.split_once('\n').unwrap();
-            commands.push((line.to_owned(), output.to_owned()));
-        }
-    }
-    commands
-}
-
-/// The sorted lines of an output. Unless it is to be exact, it omits numbers, times, GTIDs and the cluster's name.
-fn outline(output: &str, is_exact: bool) -> Vec<String> {
-    let mut lines = Vec::new();
-    for line in output.lines() {
-        let mut words: Vec<&str> = Vec::new();
-        for word in line.split_whitespace() {
-            let varies = word.starts_with(|first: char| first.is_ascii_digit()) || words.last() == Some(&"cluster");
-            words.push(if varies && !is_exact { "#" } else { word });
-        }
-        lines.push(words.join(" "));
-    }
-    lines.sort();
-    lines
-}
-
-/// The GTIDs in the output of `log find`.
-fn gtids_by_keyspace(output: &str) -> BTreeMap<String, String> {
-    let rows = output.lines().filter(|line| column(line, 2).parse::<Dot>().is_ok());
-    rows.map(|line| (column(line, 4), column(line, 2))).collect()
-}
-
-fn column(line: &str, index: usize) -> String {
-    line.split_whitespace().nth(index).unwrap_or_default().to_owned()
 }

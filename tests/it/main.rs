@@ -40,5 +40,6 @@ mod scans;
 mod start;
 mod storage;
 mod toml_files;
+mod undo;
 mod users;
 mod wan;

@@ -44,6 +44,7 @@ use crate::commands::maintenance::log::Log;
 use crate::commands::maintenance::repair::Repair;
 use crate::commands::maintenance::restore::Restore;
 use crate::commands::maintenance::storage::Storage;
+use crate::commands::maintenance::undo::Undo;
 use crate::commands::maintenance::verify::Verify;
 use crate::commands::probe::Probe;
 use crate::commands::serve::{Initialize, Run, Serve};
@@ -186,6 +187,7 @@ Example:
     Bench(Box<Bench>),
     Backup(Backup),
     Restore(Restore),
+    Undo(Undo),
     Verify(Verify),
     Repair(Repair),
     /// Change the storage backend of a stopped node
@@ -280,6 +282,7 @@ impl Arguments {
             Command::Fork(fork) => fork.run(connection),
             Command::Link(link) => link.run(connection),
             Command::Backup(backup) => backup.run(connection),
+            Command::Undo(undo) => undo.run(connection),
             Command::Restore(restore) => restore.run(connection.placement()?),
             Command::Verify(verify) => verify.run(),
             Command::Repair(repair) => repair.run(connection.placement()?.as_ref()),

@@ -54,7 +54,7 @@ async fn announce(session: &Session, written: &Written, json: bool) -> Result<()
 
 /// Asks on a terminal before all data of a keyspace is deleted, and fails without one. `effect` precedes the keyspace.
 async fn confirm_deletion(effect: &str, keyspace: &str) -> Result<(), Failure> {
-    let warning = format!("{effect} keyspace `{keyspace}` on all members, and cannot be undone");
+    let warning = format!("{effect} keyspace `{keyspace}` on all members");
     if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
         return Err(Failure::usage(format_args!("{warning}; nothing was changed")).hint("pass --yes to proceed"));
     }

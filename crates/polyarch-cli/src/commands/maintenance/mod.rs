@@ -9,4 +9,5 @@ mod log_find;
 pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod storage;
+pub(crate) mod undo;
 pub(crate) mod verify;

@@ -15,7 +15,7 @@ use crate::terminal::{Output, PathOrStdio, broken, write_json};
 /// The longest chain of symbolic links, as on Linux.
 const LINKS_MAX: usize = 40;
 
-pub(super) struct Destination {
+pub(crate) struct Destination {
     writer: BufWriter<File>,
     /// The path as the user wrote it; `None` for standard output.
     name: Option<PathBuf>,
@@ -26,7 +26,7 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    pub(super) fn open(place: PathOrStdio) -> Result<Self, Failure> {
+    pub(crate) fn open(place: PathOrStdio) -> Result<Self, Failure> {
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(|error| broken(&error))?);
         match place {
             PathOrStdio::File(path) if !is_same_file(&path, &stdout) => {
@@ -68,7 +68,7 @@ impl Destination {
         self.replacement.is_some()
     }
 
-    pub(super) fn write(&mut self, object: &impl Serialize) -> Result<(), Failure> {
+    pub(crate) fn write(&mut self, object: &impl Serialize) -> Result<(), Failure> {
         if self.is_terminal {
             let mut output = Output::stdout();
             return output.json(object).and_then(|()| output.flush());
@@ -76,7 +76,7 @@ impl Destination {
         write_json(&mut self.writer, object).map_err(|error| self.failure(&error))
     }
 
-    pub(super) fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> Result<(), Failure> {
         self.complete().map_err(|error| self.failure(&error))
     }
 

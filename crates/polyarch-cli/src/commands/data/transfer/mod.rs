@@ -14,9 +14,9 @@
 //! An export reads a node or a backup, and writes to a `destination`.
 
 mod consul;
-mod database;
+pub(crate) mod database;
 mod deadlines;
-mod destination;
+pub(crate) mod destination;
 mod export;
 mod format;
 mod from_redis;

@@ -4,12 +4,12 @@
 //! any of them. The elements of lists and streams have an order, which `sequence` keeps. `export` writes those lines.
 
 pub(super) mod calls;
-pub(super) mod elements;
-pub(super) mod export;
+pub(crate) mod elements;
+pub(crate) mod export;
 pub(super) mod lines;
 mod sequence;
 mod stream;
-pub(super) mod target;
+pub(crate) mod target;
 
 use std::time::Instant;
 
@@ -24,9 +24,9 @@ pub(super) const VALUE_BYTES_MAX: usize = RedisLimits::MAX.value_bytes_max;
 
 /// A key to import.
 pub(crate) struct Key {
-    pub(super) database: DatabaseId,
-    pub(super) name: Bytes,
-    pub(super) deadline: Deadline,
+    pub(crate) database: DatabaseId,
+    pub(crate) name: Bytes,
+    pub(crate) deadline: Deadline,
 }
 
 /// When a key expires.

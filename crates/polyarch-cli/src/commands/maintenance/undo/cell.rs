@@ -1,0 +1,252 @@
+//! One stored record in two versions: as the cluster has it, and as it would be without the reverted writes.
+//!
+//! The second version ignores a reverted change. Any other change of a field also replaces the values that its writer
+//! would have seen without the reverted changes. An increment instead adds the same amount to both versions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_client::{AppliedSet, Dot, FieldPath, Hlc, KeyspaceId, KeyspaceKind};
+use polyarch_crdt::document::EMPTY_OBJECT;
+use polyarch_crdt::{FieldChange, Record, Sibling, counter, expiry, lww};
+use polyarch_protocol::Change;
+use polyarch_redis::{Part, Place, Sum, cell_value, is_new_total};
+
+/// The timestamp of a value that is older than the history, and of which only the dot is known.
+pub(super) const UNKNOWN: Hlc = Hlc::new(0, 0);
+
+/// How the records of a keyspace are read and written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Lww,
+    Mv,
+    Doc,
+    Set,
+    Counter,
+    Redis,
+}
+
+/// What reads return of a record, by field. Conflicting values are oldest first.
+pub(super) type Values = BTreeMap<FieldPath, Vec<Bytes>>;
+
+/// The write set of a change.
+#[derive(Clone, Copy)]
+pub(super) struct Stamp<'a> {
+    pub(super) dot: Dot,
+    pub(super) hlc: Hlc,
+    /// The write sets that its writer had applied.
+    pub(super) seen: &'a AppliedSet,
+}
+
+#[derive(Default)]
+pub(super) struct Cell {
+    pub(super) live: Record,
+    /// The record before the first reverted write of its key.
+    pub(super) old: Record,
+    /// `None` if it equals `live`.
+    pub(super) wanted: Option<Wanted>,
+}
+
+pub(super) struct Wanted {
+    pub(super) record: Record,
+    /// It replaces the totals in `record`.
+    pub(super) sum: Option<Sum>,
+}
+
+impl Form {
+    pub(super) fn of(id: KeyspaceId, kind: KeyspaceKind) -> Self {
+        match kind {
+            _ if id.is_redis() => Self::Redis,
+            KeyspaceKind::Lww => Self::Lww,
+            KeyspaceKind::Mv => Self::Mv,
+            KeyspaceKind::Doc => Self::Doc,
+            KeyspaceKind::Set => Self::Set,
+            KeyspaceKind::Counter => Self::Counter,
+        }
+    }
+
+    /// Whether a field holds data, and not a deadline, a type or the marks of a counter.
+    pub(super) fn is_content(self, path: &FieldPath) -> bool {
+        match self {
+            Self::Redis | Self::Counter => Part::of(path).is_some_and(Part::is_content),
+            _ => path.is_of_the_application(),
+        }
+    }
+
+    pub(super) fn sum(self, record: &Record) -> Option<Sum> {
+        match self {
+            Self::Counter => counter::value(record).map(Sum::from),
+            Self::Redis => Sum::of(record),
+            _ => None,
+        }
+    }
+
+    pub(super) fn values(self, record: &Record) -> Values {
+        let value = match self {
+            Self::Doc | Self::Mv => return conflicting_values(record),
+            Self::Lww | Self::Set => lww(record.siblings(&FieldPath::opaque())).map(|latest| latest.value.clone()),
+            Self::Counter => counter::value(record).map(|number| number.to_string().into()),
+            Self::Redis => cell_value(record),
+        };
+        single(value)
+    }
+
+    /// Whether the changes of one record only add to its sum.
+    fn is_increment(self, dot: Dot, changes: &[&Change]) -> bool {
+        let adds = |change: &&Change| {
+            let Some(total) = change.effect.value() else { return false };
+            let continues = self == Self::Counter || change.supersedes.is_empty() || !is_new_total(dot, total);
+            is_total(&change.field) && continues && !changes.iter().any(|other| is_reset_mark(other))
+        };
+        changes.iter().filter(|change| self.is_content(&change.field)).all(adds)
+    }
+}
+
+impl Cell {
+    pub(super) fn is_empty(&self) -> bool {
+        self.live.is_empty() && self.old.is_empty() && self.wanted.is_none()
+    }
+
+    pub(super) fn wanted_values(&self, form: Form) -> Values {
+        let Some(Wanted { record, sum }) = &self.wanted else { return form.values(&self.live) };
+        let mut record = record.clone();
+        record.retain_siblings(|path, _| !is_total(path));
+        let values = form.values(&record);
+        let Some(sum) = sum else { return values };
+        let base = first(&values).map_or(Some(Sum::default()), |string| Sum::parse(string));
+        base.map_or(values, |base| single(Some(base.plus(sum).to_string().into())))
+    }
+
+    /// Whether a reverted write or a revert has replaced a wanted value.
+    pub(super) fn has_removed_content(&self, form: Form) -> bool {
+        let fields = self.wanted.iter().flat_map(|wanted| wanted.record.fields());
+        let mut content = fields.filter(|field| form.is_content(field.path()));
+        content.any(|field| field.siblings().iter().any(|one| !self.live.siblings(field.path()).contains(one)))
+    }
+
+    /// Whether a value is wanted that is older than the history.
+    pub(super) fn wants_unknown(&self, form: Form, record_key: &[u8]) -> bool {
+        // The record key of a member says all about it.
+        let is_member = form == Form::Set || form == Form::Redis && Place::is_member(record_key);
+        let matters = |path: &FieldPath| {
+            form.is_content(path) && !is_member || is_deadline(path) || path.as_str() == Part::Name.path()
+        };
+        let fields = self.wanted.iter().flat_map(|wanted| wanted.record.fields());
+        fields.filter(|field| matters(field.path())).any(|field| {
+            let is_lost = |one: &Sibling| one.hlc == UNKNOWN && !self.live.siblings(field.path()).contains(one);
+            field.siblings().iter().any(is_lost)
+        })
+    }
+
+    pub(super) fn apply_reverted(&mut self, form: Form, stamp: Stamp<'_>, changes: &[&Change]) {
+        self.wanted.get_or_insert_with(|| Wanted { record: self.live.clone(), sum: form.sum(&self.live) });
+        self.apply_to_live(stamp, changes);
+    }
+
+    /// Applies changes that stay. Returns whether they replace a value that would otherwise be reverted.
+    pub(super) fn apply_kept(&mut self, form: Form, stamp: Stamp<'_>, changes: &[&Change]) -> bool {
+        if self.wanted.is_none() {
+            self.apply_to_live(stamp, changes);
+            return false;
+        }
+        let wanted_before = self.wanted_values(form);
+        let live_before = form.values(&self.live);
+        let sum_before = form.sum(&self.live).unwrap_or_default();
+        self.apply_to_live(stamp, changes);
+        let Self { live, wanted: Some(wanted), .. } = self else { return false };
+        let is_increment = form.is_increment(stamp.dot, changes);
+        let is_reset = !is_increment && matches!(form, Form::Counter | Form::Redis);
+        let is_determined = |path: &FieldPath| match form {
+            _ if is_total(path) || (is_reset && form.is_content(path)) => is_reset,
+            Form::Doc => changes.iter().any(|change| replaces(change, path, changes)),
+            _ => changes.iter().any(|change| change.field == *path),
+        };
+        let is_named =
+            |path: &FieldPath, dot| changes.iter().any(|one| one.field == *path && one.supersedes.contains(&dot));
+        wanted.record.retain_siblings(|path, one| {
+            let is_replaced = is_determined(path) && (stamp.seen.includes(one.dot) || is_named(path, one.dot));
+            !is_replaced || live.siblings(path).contains(one)
+        });
+        for change in changes.iter().filter(|change| is_reset || !is_total(&change.field)) {
+            let written = live.siblings(&change.field).iter().filter(|one| one.dot == stamp.dot);
+            wanted.record.add_siblings(&change.field, written.cloned());
+        }
+        if is_increment {
+            if let Some(sum) = form.sum(live).filter(|_| changes.iter().any(|change| is_total(&change.field))) {
+                wanted.sum = Some(wanted.sum.take().unwrap_or_default().plus(&sum.minus(&sum_before)));
+            }
+            return false;
+        }
+        wanted.sum = form.sum(live);
+        // The reset has not seen these increments, and some of them may be reverted ones.
+        let mut totals = live.fields().iter().filter(|field| is_total(field.path())).flat_map(|field| field.siblings());
+        let has_concurrent_totals = totals.any(|one| one.dot != stamp.dot);
+        let wanted_after = self.wanted_values(form);
+        let live_after = form.values(&self.live);
+        let is_replaced = |path| has_concurrent_totals || wanted_after.get(path) != wanted_before.get(path);
+        differing(&live_before, &wanted_before).chain(differing(&live_after, &wanted_after)).any(is_replaced)
+    }
+
+    fn apply_to_live(&mut self, Stamp { dot, hlc, seen }: Stamp<'_>, changes: &[&Change]) {
+        for Change { field, supersedes, effect, .. } in changes {
+            let _ = self.live.apply(dot, hlc, &FieldChange { path: field, supersedes, put: effect.value() }, seen);
+        }
+    }
+}
+
+/// The fields in which two versions differ, in order.
+pub(super) fn differing<'a>(one: &'a Values, other: &'a Values) -> impl Iterator<Item = &'a FieldPath> {
+    let paths = one.keys().chain(other.keys().filter(|path| !one.contains_key(*path)));
+    paths.filter(|path| one.get(*path) != other.get(*path))
+}
+
+/// The value of a record that has one field without conflicts.
+pub(super) fn first(values: &Values) -> Option<&Bytes> {
+    values.values().flatten().next()
+}
+
+fn single(value: Option<Bytes>) -> Values {
+    value.map(|value| (FieldPath::opaque(), vec![value])).into_iter().collect()
+}
+
+fn conflicting_values(record: &Record) -> Values {
+    let mut values = Values::new();
+    for field in record.fields().iter().filter(|field| field.path().is_of_the_application()) {
+        let mut siblings = field.siblings().to_vec();
+        siblings.sort_by_key(|one| (one.hlc, one.dot));
+        for sibling in siblings {
+            values.entry(field.path().clone()).or_default().push(sibling.value);
+        }
+    }
+    // An empty object yields to the fields below it.
+    let parents: Vec<FieldPath> = values.keys().flat_map(FieldPath::ancestors).map(FieldPath::from).collect();
+    for parent in parents {
+        if values.get(&parent).is_some_and(|held| held.iter().all(|value| value == EMPTY_OBJECT)) {
+            values.remove(&parent);
+        }
+    }
+    values
+}
+
+/// Whether a change of a document would have replaced a value at `path`, had its writer seen that value.
+fn replaces(change: &Change, path: &FieldPath, all: &[&Change]) -> bool {
+    let puts = |change: &Change| change.effect.value().is_some();
+    // The first member of an object removes the `{}`, and not the members that a reverted write has removed.
+    let fills_object = || !puts(change) && all.iter().any(|other| puts(other) && other.field.is_below(&change.field));
+    change.field == *path
+        || (path.is_below(&change.field) && !fills_object())
+        || (change.field.is_below(path) && puts(change))
+}
+
+/// The kind `counter` names its fields as the kind `redis` does.
+fn is_total(path: &FieldPath) -> bool {
+    matches!(Part::of(path), Some(Part::Totals | Part::Floats))
+}
+
+fn is_reset_mark(change: &Change) -> bool {
+    matches!(Part::of(&change.field), Some(Part::Marks | Part::FloatMarks)) && change.effect.value().is_some()
+}
+
+pub(super) fn is_deadline(path: &FieldPath) -> bool {
+    [expiry::FIELD, Part::Ttl.path()].contains(&path.as_str())
+}

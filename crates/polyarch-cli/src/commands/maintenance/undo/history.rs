@@ -1,0 +1,246 @@
+//! The history that an undo replays: the records at its start, and all write sets since, from a chain of backups and
+//! from one node's log.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
+
+use bytes::Bytes;
+use polyarch_client::{AppliedSet, ChainHeads, Client, Error, NodeAddress, Origin, Session};
+use polyarch_protocol::{SnapshotPart, SnapshotRecord, WriteSet};
+use polyarch_store::BackupChain;
+use tokio::task::yield_now;
+
+use crate::failure::Failure;
+
+pub(super) struct History {
+    pub(super) log: NodeLog,
+    chain: Option<BackupChain>,
+    /// The write sets that precede the history.
+    pub(super) start: AppliedSet,
+    /// The write sets that cannot be selected, because the records at the start may have their effects.
+    pub(super) unselectable: AppliedSet,
+    /// The time up to which write sets can be unselectable, in Unix milliseconds.
+    pub(super) unselectable_until_ms: Option<u64>,
+    /// The node's part of the history, as frames that follow their lengths. The file has no name.
+    spool: File,
+}
+
+/// A position in the log of the node through which the undo reads and writes.
+pub(super) struct NodeLog {
+    pub(super) client: Session,
+    node: NodeAddress,
+    heads: ChainHeads,
+}
+
+/// What each origin had applied at its last write set. A write set only lists what is new since the previous one.
+#[derive(Default)]
+pub(super) struct Causality {
+    /// All origins count as having seen what precedes the history.
+    start: AppliedSet,
+    seen: BTreeMap<Origin, AppliedSet>,
+}
+
+impl NodeLog {
+    /// The write sets that were read.
+    pub(super) fn applied(&self) -> &AppliedSet {
+        self.heads.applied()
+    }
+
+    /// Passes the write sets that the node has applied since the last call to `visit`, a part at a time.
+    pub(super) async fn catch_up(
+        &mut self,
+        visit: &mut dyn FnMut(Vec<Bytes>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let unreadable = |error| match error {
+            Error::SnapshotGivenUp { node, reason } => {
+                Failure::refused(format_args!("cannot read the log of {node}: {reason}"))
+                    .hint("choose another node with --node; with --from-backup, pass every increment of the chain")
+            }
+            error => error.into(),
+        };
+        let mut stream = self.client.increment_of(&self.node, self.heads.clone()).await.map_err(unreadable)?;
+        while let Some(frame) = stream.next().await.map_err(unreadable)? {
+            match SnapshotPart::decode(&frame).map_err(invalid)? {
+                SnapshotPart::Log(write_sets) => visit(write_sets)?,
+                SnapshotPart::End(heads) => self.heads = heads,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+impl History {
+    /// Copies the node's log from the end of `chain`, or else from its own start, into a temporary file.
+    pub(super) async fn fetch(
+        client: &Client,
+        node: NodeAddress,
+        log_start: ChainHeads,
+        chain: Option<BackupChain>,
+    ) -> Result<Self, Failure> {
+        let client = client.session();
+        let heads = chain.as_ref().map_or(log_start, |chain| chain.heads().clone());
+        let mut history = Self {
+            start: heads.applied().clone(),
+            unselectable: heads.applied().clone(),
+            unselectable_until_ms: None,
+            log: NodeLog { client, node, heads },
+            chain,
+            spool: tempfile::tempfile().map_err(spool_failure)?,
+        };
+        let mut first_ms = None;
+        let mut store = |write_sets: Vec<Bytes>| {
+            if first_ms.is_none() {
+                first_ms = Some(decode(&write_sets[0])?.hlc.millis());
+            }
+            append(&history.spool, write_sets)
+        };
+        history.log.catch_up(&mut store).await?;
+        if history.chain.is_some() {
+            history.survey_full_backup().await?;
+        } else if !history.start.is_empty() {
+            history.unselectable_until_ms = Some(first_ms.map_or(u64::MAX, |first_ms| first_ms.saturating_sub(1)));
+        }
+        Ok(history)
+    }
+
+    /// The records of a full backup are of no single moment between its start and its end.
+    async fn survey_full_backup(&mut self) -> Result<(), Failure> {
+        let Some(chain) = &self.chain else { return Ok(()) };
+        let mut latest_ms = 0;
+        for part in chain.full().parts()? {
+            match part? {
+                SnapshotPart::Begin(begin) => {
+                    self.start = begin.start.heads.applied().clone();
+                    latest_ms = begin.start.hlc.millis();
+                }
+                SnapshotPart::Log(write_sets) => {
+                    for bytes in write_sets {
+                        latest_ms = latest_ms.max(decode(&bytes)?.hlc.millis());
+                    }
+                }
+                SnapshotPart::End(heads) => self.unselectable = heads.applied().clone(),
+                _ => yield_now().await,
+            }
+        }
+        self.unselectable_until_ms = Some(latest_ms);
+        Ok(())
+    }
+
+    /// Whether the history has all values that existed at its start.
+    pub(super) fn is_complete(&self) -> bool {
+        self.chain.is_some() || self.start.is_empty()
+    }
+
+    /// Passes the records of the full backup to `visit`, in key order, until it returns `false`. A large record comes in
+    /// pieces.
+    pub(super) async fn read_backup(&self, visit: &mut dyn FnMut(SnapshotRecord) -> bool) -> Result<(), Failure> {
+        let Some(chain) = &self.chain else { return Ok(()) };
+        for part in chain.full().parts()? {
+            if let SnapshotPart::Records { records, .. } = part?
+                && !records.into_iter().all(&mut *visit)
+            {
+                break;
+            }
+            yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Passes the node's records to `visit`, with only the values that precede the history. Such a value was live during
+    /// the whole history.
+    pub(super) async fn read_survivors(&self, visit: &mut dyn FnMut(SnapshotRecord)) -> Result<(), Failure> {
+        let mut stream = self.log.client.snapshot_of(&self.log.node, None).await?;
+        while let Some(frame) = stream.next().await? {
+            let SnapshotPart::Records { records, .. } = SnapshotPart::decode(&frame).map_err(invalid)? else {
+                continue;
+            };
+            for mut piece in records {
+                piece.record.retain_siblings(|_, sibling| self.start.includes(sibling.dot));
+                visit(piece);
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends what the node has applied since the last fetch.
+    pub(super) async fn extend(&mut self) -> Result<(), Failure> {
+        let mut spool = &self.spool;
+        spool.seek(io::SeekFrom::End(0)).map_err(spool_failure)?;
+        self.log.catch_up(&mut |write_sets| append(spool, write_sets)).await
+    }
+
+    /// Passes each write set to `visit` once, in causal order, with the write sets that its writer had seen.
+    pub(super) async fn read(&self, visit: &mut dyn FnMut(WriteSet, &AppliedSet)) -> Result<Causality, Failure> {
+        let mut causality = Causality { start: self.start.clone(), seen: BTreeMap::new() };
+        let mut visit_part = |part: SnapshotPart| match part {
+            SnapshotPart::Log(write_sets) => causality.read(&write_sets, visit),
+            _ => Ok(()),
+        };
+        for link in self.chain.iter().flat_map(BackupChain::links) {
+            for part in link.parts()? {
+                visit_part(part?)?;
+                yield_now().await;
+            }
+        }
+        let mut spool = BufReader::new(&self.spool);
+        spool.rewind().map_err(spool_failure)?;
+        while let Some(frame) = next_frame(&mut spool).map_err(spool_failure)? {
+            visit_part(SnapshotPart::decode(&frame).map_err(invalid)?)?;
+            yield_now().await;
+        }
+        Ok(causality)
+    }
+}
+
+impl Causality {
+    /// Continues [`History::read`] with the next write sets.
+    pub(super) fn read(
+        &mut self,
+        write_sets: &[Bytes],
+        visit: &mut dyn FnMut(WriteSet, &AppliedSet),
+    ) -> Result<(), Failure> {
+        for bytes in write_sets {
+            let write_set = decode(bytes)?;
+            let dot = write_set.dot;
+            let seen = self.seen.entry(dot.origin).or_insert_with(|| self.start.clone());
+            // Increments can overlap.
+            if !seen.includes(dot) {
+                seen.join(write_set.dependencies.applied());
+                visit(write_set, seen);
+                seen.reach(dot);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn decode(bytes: &[u8]) -> Result<WriteSet, Failure> {
+    WriteSet::decode(bytes).map_err(invalid)
+}
+
+fn append(mut spool: &File, write_sets: Vec<Bytes>) -> Result<(), Failure> {
+    let frame = SnapshotPart::Log(write_sets).encode();
+    spool.write_all(&frame.len().to_ne_bytes()).and_then(|()| spool.write_all(&frame)).map_err(spool_failure)
+}
+
+fn next_frame(spool: &mut BufReader<&File>) -> io::Result<Option<Vec<u8>>> {
+    if spool.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    let mut length = [0; size_of::<usize>()];
+    spool.read_exact(&mut length)?;
+    let mut frame = vec![0; usize::from_ne_bytes(length)];
+    spool.read_exact(&mut frame)?;
+    Ok(Some(frame))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
+fn spool_failure(error: io::Error) -> Failure {
+    Failure::system("keep a copy of the log in $TMPDIR", &error)
+}
+
+fn invalid(error: impl std::fmt::Display) -> Failure {
+    Failure::refused(format_args!("the history cannot be read: {error}"))
+}

@@ -1,0 +1,317 @@
+//! The history of one key: its records, its deadline, and what was written after the first reverted write.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::{self, NEVER};
+use polyarch_crdt::{Dot, Record, Sibling};
+use polyarch_protocol::{Change, Effect};
+use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePage, Transaction};
+
+use super::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline};
+use super::selection::Selection;
+
+/// A native write has a time to live, so the deadline that it restores depends on its delay and on the node's clock.
+const DEADLINE_ERROR_MS_MAX: u64 = 60_000;
+
+/// The writer of a write set, as it concerns one key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writer {
+    /// The write is to be reverted.
+    Mistake,
+    /// This undo, or an earlier run that selected the same writes of the key. It does not change what is wanted.
+    ThisUndo,
+    /// An undo that selected other writes of the key.
+    OtherUndo,
+    Application,
+}
+
+/// One write set's changes of one key.
+pub(super) struct Write<'a> {
+    pub(super) stamp: Stamp<'a>,
+    pub(super) writer: Writer,
+    pub(super) changes: Vec<Change>,
+    /// When it was written, in Unix milliseconds.
+    pub(super) at_ms: u64,
+}
+
+pub(super) struct KeyHistory {
+    pub(super) key: Bytes,
+    pub(super) form: Form,
+    /// A hash of the selected writes of the key. The undo [marks](super::mark) its writes with it.
+    pub(super) tag: u32,
+    /// By record key. Boxed, because most keys have one cell and a node of the map has room for eleven.
+    pub(super) cells: BTreeMap<Bytes, Box<Cell>>,
+    /// The deadline, if reverted writes have changed it. It can be [`NEVER`].
+    pub(super) wanted_deadline_ms: Option<u64>,
+    /// The time of the first reverted write.
+    pub(super) mistake_ms: Option<u64>,
+    mistake_dot: Option<Dot>,
+    pub(super) later: Later,
+    /// How many of the missing elements of a list the undo has pushed.
+    pub(super) pushed: usize,
+    pub(super) has_own_write: bool,
+    /// Whether the key has expired at a deadline that a reverted write has set.
+    has_expired_early: bool,
+}
+
+/// What applications did after the first reverted write.
+#[derive(Debug, Default)]
+pub(super) struct Later {
+    pub(super) has_written: bool,
+    /// They replaced a value that would otherwise be reverted.
+    pub(super) has_replaced: bool,
+    /// They created the key while it was absent.
+    pub(super) has_created: bool,
+    /// They removed the last element of a collection while it was missing others. That may or may not have been a delete
+    /// of the whole key.
+    pub(super) has_emptied: bool,
+    pub(super) has_other_undo: bool,
+}
+
+/// One version of the records of a Redis key.
+pub(super) struct Records<'a> {
+    pub(super) history: &'a KeyHistory,
+    pub(super) version: fn(&Cell) -> &Record,
+}
+
+impl KeyHistory {
+    pub(super) fn new(key: Bytes, form: Form, tag: u32) -> Self {
+        Self {
+            key,
+            form,
+            tag,
+            cells: BTreeMap::new(),
+            wanted_deadline_ms: None,
+            mistake_ms: None,
+            mistake_dot: None,
+            later: Later::default(),
+            pushed: 0,
+            has_own_write: false,
+            has_expired_early: false,
+        }
+    }
+
+    /// The deadline of the live key, which can be [`NEVER`]. `None` if the key is absent.
+    pub(super) fn deadline(&self, now_ms: u64) -> Option<u64> {
+        match self.form {
+            Form::Redis => {
+                let records = Records { history: self, version: |cell| &cell.live };
+                let Ok(deadline) =
+                    Transaction::read_only(now_ms).with(records, |database| database.deadline(&self.key));
+                deadline
+            }
+            Form::Set | Form::Counter => self.has_content().then_some(NEVER),
+            _ => self.cells.values().find_map(|cell| expiry::deadline(&cell.live, now_ms)),
+        }
+    }
+
+    /// The type of the collection that a record of a Redis key belongs to.
+    pub(super) fn collection_of(&self, record_key: &[u8]) -> Option<CollectionType> {
+        let place = Place::parse(record_key).filter(|_| self.form == Form::Redis)?;
+        place.element.map(|(of, _)| of)
+    }
+
+    /// The elements of a list that reverted writes have removed, in order.
+    pub(super) fn missing_elements(&self) -> impl Iterator<Item = (&Bytes, &Cell)> {
+        self.elements(LIST).filter(|(_, cell)| self.is_missing(cell))
+    }
+
+    /// The cells of one type of collection, in order.
+    pub(super) fn elements(&self, of: CollectionType) -> impl Iterator<Item = (&Bytes, &Cell)> {
+        let prefix = Place::element(&self.key, of, b"");
+        let cells = self.cells.range(prefix.clone()..).map(|(record_key, cell)| (record_key, &**cell));
+        cells.take_while(move |(record_key, _)| self.form == Form::Redis && record_key.starts_with(&prefix))
+    }
+
+    /// Applies a write set. They must arrive in causal order.
+    pub(super) fn apply(&mut self, write: &Write<'_>, selection: &Selection) {
+        let is_kept = matches!(write.writer, Writer::Application | Writer::OtherUndo);
+        if self.mistake_ms.is_none() && is_kept {
+            self.apply_changes(write, |_| false);
+            return;
+        }
+        let before = self.deadline(write.at_ms);
+        self.has_expired_early = before.is_none() && (self.has_expired_early || self.has_content());
+        // Whether the key has expired without the reverted writes too.
+        let has_ended =
+            self.wanted_deadline_ms.map_or(self.has_expired_early, |deadline_ms| deadline_ms <= write.at_ms);
+        if has_ended && before.is_none() {
+            self.cells.values_mut().for_each(|cell| cell.live = Record::default());
+            self.forget(write.stamp);
+        } else if has_ended && is_kept {
+            self.later.has_replaced = true;
+            self.forget(write.stamp);
+        }
+        if self.mistake_ms.is_none() {
+            self.mistake_ms = Some(write.at_ms);
+            self.mistake_dot = Some(write.stamp.dot);
+            self.cells.values_mut().for_each(|cell| cell.old = cell.live.clone());
+        }
+        if is_kept {
+            self.apply_kept(write, before);
+        } else {
+            self.apply_reverted(write, before, selection);
+        }
+    }
+
+    fn apply_reverted(&mut self, write: &Write<'_>, before: Option<u64>, selection: &Selection) {
+        let form = self.form;
+        let is_own = write.writer == Writer::ThisUndo;
+        self.has_own_write |= is_own;
+        let is_push =
+            |change: &Change| is_own && change.supersedes.is_empty() && self.collection_of(&change.key) == Some(LIST);
+        let pushes = write.changes.iter().filter(|change| is_push(change)).count();
+        // A pushed element has a new position, so it counts instead of the missing one.
+        self.apply_changes(write, |change| pushes == 0 && selection.has_field(form, change));
+        self.pushed += pushes;
+        if pushes > 0 && self.pushed >= self.missing_elements().count() {
+            self.pushed = 0;
+            let restored: Vec<Bytes> = self.missing_elements().map(|(record_key, _)| record_key.clone()).collect();
+            for record_key in restored {
+                self.cells.entry(record_key).and_modify(|cell| cell.wanted = None);
+            }
+        }
+        let after = self.deadline(write.at_ms);
+        if after == before {
+            return;
+        }
+        let error_ms = after.zip(self.wanted_deadline_ms).map(|(after, wanted)| after.abs_diff(wanted));
+        if is_own && error_ms.is_some_and(|error_ms| error_ms <= DEADLINE_ERROR_MS_MAX) {
+            self.wanted_deadline_ms = after;
+        } else if is_own || after.is_none() || selection.fields.is_empty() {
+            self.wanted_deadline_ms.get_or_insert(before.unwrap_or(NEVER));
+        }
+    }
+
+    fn apply_kept(&mut self, write: &Write<'_>, before: Option<u64>) {
+        let form = self.form;
+        let is_sweep = |change: &Change| change.effect == Effect::Delete;
+        let has_expired_early = self.has_expired_early;
+        self.apply_changes(write, |change| has_expired_early && is_sweep(change));
+        let after = self.deadline(write.at_ms);
+        let mut written = write.changes.iter().filter(|change| !(has_expired_early && is_sweep(change)));
+        let sets_deadline = written.clone().any(|change| is_deadline(&change.field));
+        if after == before && !sets_deadline && !written.any(|change| form.is_content(&change.field)) {
+            return;
+        }
+        self.later.has_written = true;
+        self.later.has_other_undo |= write.writer == Writer::OtherUndo;
+        self.later.has_created |= before.is_none() && after.is_some();
+        let is_delete = (before.is_some() && after.is_none()) || (!has_expired_early && self.deletes_all_seen(write));
+        if write.changes.iter().any(|change| self.sets_whole_key(change)) {
+            self.later.has_replaced |= self.cells.values().any(|cell| self.is_missing(cell));
+            self.forget(write.stamp);
+        } else if is_delete && self.missing_elements().next().is_none() {
+            let has_missing = self.cells.values().any(|cell| self.is_missing(cell));
+            self.later.has_emptied |= has_missing && matches!(form, Form::Set | Form::Redis);
+            self.later.has_replaced |= self.cells.values().any(|cell| cell.has_removed_content(form));
+            self.later.has_replaced |= has_missing;
+            self.forget(write.stamp);
+        } else if after.is_some_and(|deadline_ms| deadline_ms != before.unwrap_or(NEVER)) {
+            let wanted = self.wanted_deadline_ms.take();
+            self.later.has_replaced |= wanted.is_some_and(|wanted| Some(wanted) != before && Some(wanted) != after);
+        } else if sets_deadline {
+            // It has copied the deadline of a reverted write, or was concurrent with that write.
+            self.later.has_replaced |= self.wanted_deadline_ms.is_some_and(|wanted| Some(wanted) != after);
+        }
+        // Without the reverted writes the key would be absent now, and its deadline gone.
+        let has_deadline =
+            [after, self.wanted_deadline_ms].into_iter().flatten().any(|deadline_ms| deadline_ms != NEVER);
+        if has_deadline && self.cells.values().all(|cell| cell.wanted_values(form).is_empty()) {
+            self.later.has_replaced = true;
+        }
+    }
+
+    /// Whether a writer who knew of the mistake has deleted all that it saw of the key. A concurrent revert can remain.
+    fn deletes_all_seen(&self, Write { stamp, changes, .. }: &Write<'_>) -> bool {
+        let is_seen = |one: &Sibling| one.dot == stamp.dot || stamp.seen.includes(one.dot);
+        let mut fields = self.cells.values().flat_map(|cell| cell.live.fields());
+        self.mistake_dot.is_some_and(|dot| stamp.seen.includes(dot))
+            && changes.iter().any(|change| change.effect == Effect::Delete && self.form.is_content(&change.field))
+            && !fields.any(|field| self.form.is_content(field.path()) && field.siblings().iter().any(is_seen))
+    }
+
+    /// Whether the history has all values that the key had before its first reverted write.
+    pub(super) fn knows_old_value(&self) -> bool {
+        let fields = self.cells.values().flat_map(|cell| cell.old.fields());
+        let mut content = fields.filter(|field| self.form.is_content(field.path())).flat_map(|field| field.siblings());
+        content.all(|one| one.hlc != UNKNOWN)
+    }
+
+    /// Whether a change replaces a Redis key of any type, or a whole value, together with its deadline.
+    fn sets_whole_key(&self, change: &Change) -> bool {
+        let is_value = change.field.as_str() == Part::Value.path() && change.effect != Effect::Delete;
+        is_value
+            && (matches!(self.form, Form::Lww | Form::Mv) || self.form == Form::Redis && Place::is_head(&change.key))
+    }
+
+    fn apply_changes(&mut self, write: &Write<'_>, is_reverted: impl Fn(&Change) -> bool) {
+        let mut records = BTreeMap::<&Bytes, Vec<&Change>>::new();
+        for change in &write.changes {
+            records.entry(&change.key).or_default().push(change);
+        }
+        for (record_key, changes) in records {
+            // An entry has the dot of its write, so one that is imported again has another value.
+            let is_import = self.collection_of(record_key) == Some(STREAM) && changes[0].effect != Effect::Delete;
+            let cell = self.cells.entry(record_key.clone()).or_default();
+            let (reverted, kept): (Vec<_>, Vec<_>) = changes.into_iter().partition(|change| is_reverted(change));
+            if !reverted.is_empty() {
+                cell.apply_reverted(self.form, write.stamp, &reverted);
+            }
+            if !kept.is_empty() {
+                self.later.has_replaced |= cell.apply_kept(self.form, write.stamp, &kept) && !is_import;
+            }
+            if cell.is_empty() {
+                self.cells.remove(record_key);
+            }
+        }
+    }
+
+    /// Gives up the deadline and the earlier values that reverted writes have removed.
+    fn forget(&mut self, stamp: Stamp<'_>) {
+        self.wanted_deadline_ms = None;
+        self.has_expired_early = false;
+        self.pushed = 0;
+        for Cell { live, wanted, .. } in self.cells.values_mut().map(|cell| &mut **cell) {
+            let Some(wanted) = wanted else { continue };
+            wanted
+                .record
+                .retain_siblings(|path, one| live.siblings(path).contains(one) || !stamp.seen.includes(one.dot));
+            wanted.sum = self.form.sum(live);
+        }
+    }
+
+    pub(super) fn is_missing(&self, cell: &Cell) -> bool {
+        cell.wanted.is_some() && self.form.values(&cell.live).is_empty() && !cell.wanted_values(self.form).is_empty()
+    }
+
+    fn has_content(&self) -> bool {
+        let mut fields = self.cells.values().flat_map(|cell| cell.live.fields());
+        fields.any(|field| !field.siblings().is_empty() && self.form.is_content(field.path()))
+    }
+}
+
+impl Source for Records<'_> {
+    type Error = Infallible;
+
+    fn get(&mut self, key: &[u8]) -> Result<Record, Infallible> {
+        Ok(self.history.cells.get(key).map(|cell| (self.version)(cell).clone()).unwrap_or_default())
+    }
+
+    fn scan(&mut self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<SourcePage, Infallible> {
+        let start = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        let cells = self.history.cells.range::<[u8], _>((start, Bound::Unbounded));
+        let records =
+            cells.take_while(|(key, _)| key.starts_with(prefix)).map(|(key, cell)| (key, (self.version)(cell)));
+        let records = records.filter(|(_, record)| !record.is_empty()).take(limit);
+        let records: Vec<_> = records.map(|(key, record)| (key.clone(), record.clone())).collect();
+        Ok(SourcePage { has_more: records.len() == limit, records })
+    }
+
+    fn reserve(&mut self, _bytes: usize) -> Result<(), Infallible> {
+        Ok(())
+    }
+}

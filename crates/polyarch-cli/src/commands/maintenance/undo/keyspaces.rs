@@ -1,0 +1,322 @@
+//! The keyspaces of an undo, and the settings of those that selected writes have dropped or truncated.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_client::redis::DatabaseId;
+use polyarch_client::{Client, Dot, Error, FieldRules, Hlc, KeyspaceId, KeyspaceKind, Owner, Refusal, RoutingPolicy};
+use polyarch_crdt::{FieldChange, Record};
+use polyarch_protocol::catalog::{Catalog, keyspace_key};
+use polyarch_protocol::ownership::Ownership;
+use polyarch_protocol::{Change, RecordKey, SnapshotRecord, WriteSet};
+
+use super::cell::Form;
+use super::history::History;
+use super::selection::Selection;
+use crate::failure::Failure;
+use crate::terminal::counted;
+
+/// A keyspace by its name. A drop or a truncation ends one *generation* of it, and the next has a new id.
+pub(super) struct Keyspace {
+    pub(super) name: String,
+    pub(super) kind: KeyspaceKind,
+    pub(super) form: Form,
+    /// The selected drops and truncations, in order.
+    pub(super) drops: Vec<Dropped>,
+    /// The present generation. `None` until the undo has created it.
+    pub(super) id: Option<KeyspaceId>,
+    pub(super) missing_settings: Vec<Setting>,
+    /// Whether the present generation has issued sequence ids that a dropped one had issued too.
+    pub(super) has_repeated_ids: bool,
+}
+
+pub(super) struct Dropped {
+    pub(super) id: KeyspaceId,
+    pub(super) name: String,
+    pub(super) dot: Dot,
+    pub(super) hlc: Hlc,
+    /// Whether the same write set defines a keyspace.
+    is_truncation: bool,
+    /// The keyspaces that were created before.
+    earlier: BTreeSet<KeyspaceId>,
+    catalog: Box<Catalog>,
+}
+
+/// What a dropped or truncated keyspace had, and its successor is missing.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Setting {
+    Definition,
+    Rules,
+    SizeLimit,
+    Ranges,
+    Policy,
+    /// The number of ids that each server must skip.
+    Ids(u64),
+}
+
+/// The changes of the catalog and of the id sequences in a history.
+#[derive(Default)]
+pub(super) struct CatalogHistory {
+    system: BTreeMap<RecordKey, Record>,
+    /// The drops that [`CatalogHistory::take_keyspaces`] has left. The undo cannot reach their keyspaces.
+    pub(super) drops: Vec<Dropped>,
+    created: BTreeSet<KeyspaceId>,
+    /// How many ids each server has reserved, by the key of that record.
+    id_marks: BTreeMap<Vec<u8>, u64>,
+}
+
+impl CatalogHistory {
+    pub(super) async fn read(history: &History) -> Result<Self, Failure> {
+        let mut catalogs = Self::default();
+        let mut read_record = |piece: SnapshotRecord| {
+            if piece.key.keyspace() == KeyspaceId::SYSTEM {
+                catalogs.system.entry(piece.key.clone()).or_default().unite(piece.record);
+            } else if piece.key.keyspace() == KeyspaceId::IDS {
+                let marks = piece.record.fields().iter().flat_map(|field| field.siblings());
+                marks.for_each(|mark| catalogs.raise_id_mark(piece.key.key(), &mark.value));
+            }
+            piece.key.keyspace() <= KeyspaceId::IDS
+        };
+        history.read_backup(&mut read_record).await?;
+        history
+            .read(&mut |write_set, seen| {
+                for id in write_set.changes.iter().filter_map(dropped_id) {
+                    catalogs.note_drop(id, &write_set);
+                }
+                for change in &write_set.changes {
+                    let Change { keyspace, key, field, supersedes, effect } = change;
+                    if *keyspace == KeyspaceId::SYSTEM {
+                        let field_change = FieldChange { path: field, supersedes, put: effect.value() };
+                        let record = catalogs.system.entry(change.record_key()).or_default();
+                        let _ = record.apply(write_set.dot, write_set.hlc, &field_change, seen);
+                        catalogs.created.extend(created_id(change));
+                    } else if let (KeyspaceId::IDS, Some(mark)) = (*keyspace, effect.value()) {
+                        catalogs.raise_id_mark(key, mark);
+                    }
+                }
+            })
+            .await?;
+        let catalog = catalogs.catalog();
+        catalogs.drops.iter_mut().for_each(|drop| drop.name = catalog.name_of(drop.id));
+        Ok(catalogs)
+    }
+
+    /// The write set that has dropped each keyspace.
+    pub(super) fn drop_dots(&self) -> BTreeMap<KeyspaceId, Dot> {
+        self.drops.iter().map(|drop| (drop.id, drop.dot)).collect()
+    }
+
+    /// Whether a keyspace was created in the history, which then has all its values.
+    pub(super) fn has_created(&self, id: KeyspaceId) -> bool {
+        self.created.contains(&id)
+    }
+
+    /// The selected keyspaces, each with the selected drops that no other drop follows.
+    pub(super) async fn take_keyspaces(
+        &mut self,
+        history: &History,
+        selection: &Selection,
+    ) -> Result<Vec<Keyspace>, Failure> {
+        let mut keyspaces = BTreeMap::new();
+        for view in history.log.client.keyspaces().await? {
+            let name = if view.by_name { view.name } else { view.id.to_string() };
+            keyspaces.insert(name.clone(), Keyspace::new(name, view.kind, view.id, Some(view.id)));
+        }
+        let is_known = |name: &String| keyspaces.contains_key(name) || self.drops.iter().any(|drop| drop.name == *name);
+        if let Some(name) = selection.keyspaces.iter().find(|name| !is_known(name)) {
+            return Err(Error::Refused(Refusal::UnknownKeyspace(name.clone())).into());
+        }
+        keyspaces.retain(|name, _| selection.has_keyspace(name));
+        let mut ended = BTreeSet::new();
+        for drop in std::mem::take(&mut self.drops).into_iter().rev() {
+            if !selection.has_keyspace(&drop.name) {
+                continue;
+            }
+            if !selection.has_write(drop.dot, drop.hlc) || ended.contains(&drop.name) {
+                ended.insert(drop.name.clone());
+                self.drops.push(drop);
+                continue;
+            }
+            let is_in_history = history.is_complete() || self.has_created(drop.id);
+            let Some(kind) = drop.catalog.kind(drop.id).filter(|_| is_in_history) else {
+                return Err(Failure::refused(format_args!("keyspace `{}` is older than the node's log", drop.name))
+                    .hint("pass a backup from before the mistake with --from-backup"));
+            };
+            let absent = || Keyspace::new(drop.name.clone(), kind, drop.id, None);
+            keyspaces.entry(drop.name.clone()).or_insert_with(absent).drops.insert(0, drop);
+        }
+        let catalog = self.catalog();
+        for keyspace in keyspaces.values_mut().filter(|keyspace| !keyspace.drops.is_empty()) {
+            self.check_generations(keyspace, &catalog)?;
+            self.find_missing_settings(keyspace, &catalog);
+        }
+        Ok(keyspaces.into_values().collect())
+    }
+
+    /// Each generation must be a new keyspace of the same kind, or else its data has nothing to do with the old data.
+    fn check_generations(&self, keyspace: &Keyspace, now: &Catalog) -> Result<(), Failure> {
+        let kind = |id, catalog: &Catalog| (catalog.kind(id), id.is_redis(), catalog.certification().certifies(id));
+        let successors = keyspace.drops.iter().skip(1).map(|drop| (drop.id, &*drop.catalog));
+        for (drop, (id, catalog)) in keyspace.drops.iter().zip(successors.chain(keyspace.id.map(|id| (id, now)))) {
+            if drop.earlier.contains(&id) || !self.has_created(id) || kind(id, catalog) != kind(drop.id, &drop.catalog)
+            {
+                let Keyspace { name, .. } = keyspace;
+                return Err(Failure::refused(format_args!(
+                    "a different keyspace has taken the name `{name}` since {}",
+                    drop.dot
+                ))
+                .hint("rename that keyspace first, or leave this one out with --keyspace"));
+            }
+        }
+        Ok(())
+    }
+
+    fn find_missing_settings(&self, keyspace: &mut Keyspace, now: &Catalog) {
+        let Dropped { id: old, catalog: before, .. } = &keyspace.drops[0];
+        let new = keyspace.id;
+        let is_missing =
+            |has: fn(&Catalog, KeyspaceId) -> bool| has(before, *old) && !new.is_some_and(|id| has(now, id));
+        let mut missing = Vec::new();
+        if !keyspace.drops.iter().all(|drop| drop.is_truncation) {
+            missing.extend(new.is_none().then_some(Setting::Definition));
+            missing
+                .extend(is_missing(|catalog, id| catalog.field_rules_version(id).is_some()).then_some(Setting::Rules));
+            missing.extend(is_missing(|catalog, id| catalog.size_limit(id).is_some()).then_some(Setting::SizeLimit));
+            missing.extend(
+                is_missing(|catalog, id| catalog.ownership(id).is_some_and(has_owner)).then_some(Setting::Ranges),
+            );
+            let has_policy = |catalog: &Catalog, id| {
+                catalog.ownership(id).is_some_and(|one| one.policy() != RoutingPolicy::default())
+            };
+            missing.extend(is_missing(has_policy).then_some(Setting::Policy));
+        }
+        let mut skipped = 0;
+        for (server, mark) in keyspace.drops.iter().flat_map(|drop| self.id_marks_of(drop.id)) {
+            let reached = new.and_then(|id| self.id_marks.get(&[&id.to_bytes(), server].concat())).copied();
+            keyspace.has_repeated_ids |= reached.is_some();
+            skipped = skipped.max(mark.saturating_sub(reached.unwrap_or(0)));
+        }
+        missing.extend((skipped > 0).then_some(Setting::Ids(skipped)));
+        keyspace.missing_settings = missing;
+    }
+
+    /// Two nodes can drop a keyspace concurrently, and the first drop counts. The creation of a certified Redis database
+    /// drops an id that was never defined.
+    fn note_drop(&mut self, id: KeyspaceId, write_set: &WriteSet) {
+        let is_definition = |change: &Change| change.keyspace == KeyspaceId::SYSTEM && change.key == keyspace_key(id);
+        if write_set.changes.iter().any(is_definition) && self.drops.iter().all(|drop| drop.id != id) {
+            self.drops.push(Dropped {
+                id,
+                name: String::new(),
+                dot: write_set.dot,
+                hlc: write_set.hlc,
+                is_truncation: write_set.changes.iter().any(|change| created_id(change).is_some()),
+                earlier: self.created.clone(),
+                catalog: Box::new(self.catalog()),
+            });
+        }
+    }
+
+    fn catalog(&self) -> Catalog {
+        Catalog::load(&self.system.clone().into_iter().collect::<Vec<_>>())
+    }
+
+    fn raise_id_mark(&mut self, key: &[u8], value: &[u8]) {
+        let mark = self.id_marks.entry(key.to_vec()).or_default();
+        *mark = value.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)).max(*mark);
+    }
+
+    /// Each mark with the bytes of its server id.
+    fn id_marks_of(&self, id: KeyspaceId) -> impl Iterator<Item = (&[u8], u64)> {
+        self.id_marks.iter().filter_map(move |(key, mark)| Some((key.strip_prefix(&id.to_bytes())?, *mark)))
+    }
+}
+
+impl Keyspace {
+    fn new(name: String, kind: KeyspaceKind, any_id: KeyspaceId, id: Option<KeyspaceId>) -> Self {
+        let form = Form::of(any_id, kind);
+        Self { name, kind, form, drops: Vec::new(), id, missing_settings: Vec::new(), has_repeated_ids: false }
+    }
+
+    /// The ids of all generations, oldest first.
+    pub(super) fn generations(&self) -> impl Iterator<Item = KeyspaceId> {
+        self.drops.iter().map(|drop| drop.id).chain(self.id)
+    }
+
+    /// Restores the missing settings, and the keyspace itself if it is absent.
+    pub(super) async fn restore_settings(&mut self, client: &Client) -> Result<(), Error> {
+        let Some(Dropped { id: old, catalog, .. }) = self.drops.first() else { return Ok(()) };
+        let name = &self.name;
+        for setting in &self.missing_settings {
+            match setting {
+                Setting::Definition => self.create(*old, catalog, client).await?,
+                Setting::Rules => {
+                    client.set_field_rules(name, FieldRules { rules: catalog.field_rules(*old).to_vec() }).await?;
+                }
+                Setting::SizeLimit => _ = client.set_size_limit(name, catalog.size_limit(*old)).await?,
+                Setting::Ranges => {
+                    let Some(ownership) = catalog.ownership(*old) else { continue };
+                    let owned = |(range, owner)| if let Owner::Server(id) = owner { Some((range, id)) } else { None };
+                    let ranges: Vec<_> = ownership.ranges().into_iter().filter_map(owned).collect();
+                    client.set_ranges(name, ranges).await?;
+                }
+                Setting::Policy => {
+                    let Some(ownership) = catalog.ownership(*old) else { continue };
+                    client.set_routing_policy(name, ownership.policy()).await?;
+                }
+                Setting::Ids(count) => _ = client.skip_ids(name, *count).await?,
+            }
+        }
+        if self.id.is_none() {
+            self.id =
+                client.keyspaces().await?.iter().find(|view| view.by_name && view.name == *name).map(|view| view.id);
+        }
+        Ok(())
+    }
+
+    async fn create(&self, old: KeyspaceId, catalog: &Catalog, client: &Client) -> Result<(), Error> {
+        let Self { name, kind, .. } = self;
+        let sequence = catalog.sequence(old);
+        let database = DatabaseId::named(name).filter(|_| old.is_redis());
+        match (database, catalog.certification().certifies(old)) {
+            (Some(database), true) => client.certify_database(database, |_| {}).await?,
+            (Some(database), false) => client.create_database(database).await?,
+            (None, true) => client.create_certified_keyspace_with(name, *kind, sequence).await?,
+            (None, false) => client.create_keyspace_with_sequence(name, *kind, sequence).await?,
+        };
+        Ok(())
+    }
+}
+
+impl Setting {
+    /// The step that restores it, for the plan.
+    pub(super) fn step(self) -> String {
+        match self {
+            Self::Definition => "create the keyspace".to_owned(),
+            Self::Rules => "restore the merge rules".to_owned(),
+            Self::SizeLimit => "restore the size limit".to_owned(),
+            Self::Ranges => "restore the key ranges".to_owned(),
+            Self::Policy => "restore the routing policy".to_owned(),
+            Self::Ids(count) => format!("skip {}", counted(count, "id")),
+        }
+    }
+}
+
+fn has_owner(ownership: &Ownership) -> bool {
+    ownership.owners().values().any(|owner| matches!(owner, Owner::Server(_)))
+}
+
+/// The keyspace that a change drops, if any.
+pub(super) fn dropped_id(change: &Change) -> Option<KeyspaceId> {
+    id_in(change, b"dropped/")
+}
+
+fn created_id(change: &Change) -> Option<KeyspaceId> {
+    id_in(change, b"keyspace/").filter(|_| change.supersedes.is_empty())
+}
+
+fn id_in(change: &Change, prefix: &[u8]) -> Option<KeyspaceId> {
+    if change.keyspace != KeyspaceId::SYSTEM || change.effect.value().is_none() {
+        return None;
+    }
+    str::from_utf8(change.key.strip_prefix(prefix)?).ok()?.parse().ok()
+}

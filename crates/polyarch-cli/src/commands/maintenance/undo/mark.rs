@@ -1,0 +1,54 @@
+//! The marks by which an undo recognizes its writes in the log, so that a repetition adds nothing twice.
+//!
+//! A mark is in the write set that it marks. That of a native write is its idempotency key, whose receipt is stored. Redis
+//! commands have no such key, so a script also writes a string that expires after a millisecond. Its key follows the
+//! marked key closely, and therefore has the same owner.
+//!
+//! (Rejected: a journal in a file or a keyspace. It cannot be written atomically with a certified or a Redis write.)
+
+use bytes::Bytes;
+use polyarch_client::{ChainHash, Dot, KeyspaceId, Uuid};
+use polyarch_protocol::Change;
+use polyarch_redis::{Part, Place};
+
+/// The bytes 6 and 7 of an idempotency key. They give it version 8, so it differs from every UUIDv7.
+const UUID_MARK: [u8; 2] = [0x8e, 0xd0];
+const KEY_SUFFIX: &[u8] = b"\0polyarch-undo";
+
+/// What a selected write adds to the tag of a key. Nodes apply writes in different orders, so a tag is a sum.
+pub(super) fn tag_of(dot: Dot) -> u32 {
+    let ChainHash([a, b, c, d, ..]) = ChainHash::default().extended(dot.to_string().as_bytes());
+    u32::from_be_bytes([a, b, c, d])
+}
+
+/// A new idempotency key: the time (6 bytes), the mark (2), the tag (4) and random bytes (4).
+pub(super) fn idempotency_key(tag: u32) -> Uuid {
+    let mut bytes = Uuid::now_v7().into_bytes();
+    bytes[6..8].copy_from_slice(&UUID_MARK);
+    bytes[8..12].copy_from_slice(&tag.to_be_bytes());
+    Uuid::from_bytes(bytes)
+}
+
+/// The Redis command that marks a write of `key`.
+pub(super) fn command(key: &[u8], tag: u32) -> Vec<Bytes> {
+    vec!["set".into(), [key, KEY_SUFFIX].concat().into(), tag.to_string().into(), "px".into(), "1".into()]
+}
+
+/// Whether a Redis key is a mark.
+pub(super) fn is_mark(key: &[u8]) -> bool {
+    key.ends_with(KEY_SUFFIX)
+}
+
+/// The tag, if a change is a mark.
+pub(super) fn tag_in(change: &Change) -> Option<u32> {
+    let value = change.effect.value()?;
+    if change.keyspace == KeyspaceId::RECEIPTS {
+        let tag = change.key.get(6..)?.strip_prefix(&UUID_MARK)?.first_chunk()?;
+        return Some(u32::from_be_bytes(*tag));
+    }
+    let is_string = Place::is_head(&change.key) && change.field.as_str() == Part::Value.path();
+    if !(change.keyspace.is_redis() && is_string && is_mark(&change.key)) {
+        return None;
+    }
+    str::from_utf8(value).ok()?.parse().ok()
+}

@@ -1,0 +1,289 @@
+//! `polyarch undo`: revert selected writes in a running cluster.
+//!
+//! - `history` has the write sets of a chain of backups and of one node's log.
+//! - `selection`, `keyspaces` and `survey` find the selected keys and the dropped settings in it.
+//! - `replay` computes each `key` twice, `cell` by cell: as it is, and as it would be without the selected writes.
+//! - `plan` turns the difference into ordinary writes, or finds no safe rule. `script` has those of Redis keys.
+//! - `rounds` runs `write` for each key and replays the new write sets, until no difference is left. The writes have a
+//!   `mark`.
+//! - `report` and `old_values` are the output.
+//!
+//! **Architecture Invariant:** the undo's own writes never change what is wanted. Any interrupted or overtaken write is
+//! therefore only a difference that the next round or the next run removes.
+
+mod cell;
+mod history;
+mod key;
+mod keyspaces;
+mod mark;
+mod old_values;
+mod plan;
+mod replay;
+mod report;
+mod rounds;
+mod script;
+mod selection;
+mod survey;
+mod write;
+
+use std::cell::Cell;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressFinish};
+use polyarch_client::{Client, Error, Refusal};
+use polyarch_node::BackupReadError;
+use polyarch_store::BackupChain;
+use tempfile::TempDir;
+
+use super::archive;
+use super::backup::chains;
+use super::backup::set::BackupSet;
+use crate::connection::{Connection, ConnectionArguments};
+use crate::coverage::note_if_root_only;
+use crate::failure::Failure;
+use crate::signals::{StopSignal, StopSignals};
+use crate::terminal::{answer, counted, note};
+use history::History;
+use keyspaces::CatalogHistory;
+use replay::Replay;
+use report::{Outcome, Report};
+use rounds::Rounds;
+use selection::{Selection, SelectionArguments};
+
+/// Revert selected writes in a running cluster, and keep the later ones
+#[derive(Debug, Args)]
+#[command(after_help = "\
+A value is reverted only while a selected write still determines it. Selected increments are subtracted, and a dropped \
+or truncated keyspace gets its data and settings back. The command prints its plan and asks. It can be interrupted and \
+repeated, and needs the role admin.
+
+At the end it lists the keys that are not simply reverted:
+  merged      it has the old data and later writes
+  kept        a later write or delete stays
+  unresolved  no safe rule exists; the old value is written to a file, and the exit status is 6
+
+With --json, one line for each key, also for those that are \"reverted\":
+  {\"keyspace\", \"key\", \"outcome\", \"reason\"}
+
+Examples:
+  polyarch undo 2-9f2c01ab:88107 2-9f2c01ab:88108
+  polyarch undo --since 14:00 --until 14:20 --keyspace products --field price
+  polyarch undo 3-41be09d3:512 --from-backup monday --from-backup tuesday --dry-run")]
+pub(crate) struct Undo {
+    #[command(flatten)]
+    selection: SelectionArguments,
+    /// Take the values that are older than the log from this backup: a directory or a tar archive. Repeat it for each
+    /// increment
+    #[arg(long, value_name = "BACKUP")]
+    from_backup: Vec<PathBuf>,
+    /// Where to write the old values of unresolved keys, as exports [default: undo-TIME]
+    #[arg(long, value_name = "DIR")]
+    old_values: Option<PathBuf>,
+    /// List what would happen to each key, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Proceed although members do not respond. Repeat the command when they are back
+    #[arg(long)]
+    force: bool,
+    /// Print JSON lines
+    #[arg(long)]
+    json: bool,
+}
+
+/// An undo that has read its history, and has changed nothing yet.
+struct Planned {
+    history: History,
+    replay: Replay,
+    report: Report,
+    server_id: u32,
+    is_member_missing: bool,
+    /// Why the undo does less than was meant, apart from single keys.
+    omissions: Vec<String>,
+}
+
+impl Undo {
+    pub(crate) fn run(self, mut connection: ConnectionArguments) -> Result<(), Failure> {
+        let selection = self.selection.parse()?;
+        // Each round ends when every member has its writes.
+        connection.take_write_concern();
+        connection.run(async |connection| {
+            let (_unpacked, chain) = self.open_backups(connection).await?;
+            let mut signals = StopSignals::listen()?.and_hang_up()?;
+            let unchanged =
+                |signal: StopSignal| Failure::stopped(signal, format_args!("nothing was changed: {}", signal.name()));
+            let mut planned = tokio::select! {
+                planned = self.plan(connection, selection, chain) => planned?,
+                signal = signals.next() => return Err(unchanged(signal)),
+            };
+            if planned.has_work() && !self.dry_run {
+                tokio::select! {
+                    confirmed = self.confirm() => confirmed?,
+                    signal = signals.next() => return Err(unchanged(signal)),
+                }
+                let repetition = planned.replay.selection.repetition();
+                let incomplete = |failure: Failure| failure.after("the undo is incomplete").and_hint(repetition);
+                planned.execute_until(&mut signals).await.map_err(incomplete)?;
+            }
+            self.conclude(planned).await
+        })
+    }
+
+    async fn open_backups(&self, connection: &Connection) -> Result<(Option<TempDir>, Option<BackupChain>), Failure> {
+        if self.from_backup.is_empty() {
+            return Ok((None, None));
+        }
+        let placement = connection.client.placement_name().cloned();
+        let wanted = placement.clone();
+        let verify = move |sets: &[BackupSet]| {
+            let parts = chains::selected(sets, placement.as_ref())?;
+            Ok(Some(chains::verified(&parts).map_err(BackupReadError::from)?))
+        };
+        archive::open(self.from_backup.clone(), move |name| Some(name) == wanted.as_ref(), verify).await
+    }
+
+    async fn plan(
+        &self,
+        connection: &Connection,
+        selection: Selection,
+        chain: Option<BackupChain>,
+    ) -> Result<Planned, Failure> {
+        let (node, status) = connection.member_status().await?;
+        if chain.as_ref().is_some_and(|chain| chain.cluster_id().to_string() != status.cluster_id) {
+            return Err(Failure::usage("the backup belongs to another cluster or placement"));
+        }
+        let client = connection.bulk_client().only(&node);
+        let progress =
+            ProgressBar::new_spinner().with_message("reading the history").with_finish(ProgressFinish::AndClear);
+        progress.enable_steady_tick(Duration::from_millis(100));
+        let log_start = client.log_start().await?;
+        let is_member_missing = !self.synchronize(&client).await?;
+        let mut history = History::fetch(&client, node, log_start, chain).await?;
+        survey::check_reach(&history, &selection)?;
+        let mut catalogs = CatalogHistory::read(&history).await?;
+        let (replay, survey) = Replay::of(&mut history, &mut catalogs, selection).await?;
+        survey.check_period(&replay.selection)?;
+        let report = Report::planned(&replay);
+        progress.finish_and_clear();
+        if replay.selection.period.is_some() && replay.selection.keyspaces.is_empty() {
+            note_if_root_only("the undo covers", &client).await;
+        }
+        let mut omissions = survey.omissions(&replay.selection);
+        if is_member_missing {
+            omissions.push("some members do not respond; repeat the command when they are back".to_owned());
+        }
+        omissions.iter().for_each(|omission| note(omission));
+        note(&survey.summary().ok_or_else(|| {
+            Failure::not_found(format_args!("no write of data matches {}; nothing was changed", replay.selection))
+        })?);
+        report.print_plan(&replay);
+        Ok(Planned { history, replay, report, server_id: status.server_id, is_member_missing, omissions })
+    }
+
+    /// Brings the writes of all members to the node. Returns whether all have responded.
+    async fn synchronize(&self, client: &Client) -> Result<bool, Failure> {
+        match client.synchronize().await {
+            Ok(()) => Ok(true),
+            Err(Error::Refused(Refusal::MembersMissing { .. })) if self.force => Ok(false),
+            Err(error @ Error::Refused(Refusal::MembersMissing { .. })) => Err(Failure::from(error)
+                .hint("the undo could overwrite their later writes; wait for them, or accept that with --force")),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn confirm(&self) -> Result<(), Failure> {
+        if self.yes {
+            return Ok(());
+        }
+        if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {
+            return Err(
+                Failure::usage("nothing was changed").hint("pass --yes to proceed, or --dry-run to list the keys")
+            );
+        }
+        note("proceed? [y/N]");
+        match answer().await?.unwrap_or_default().trim().to_lowercase().as_str() {
+            "y" | "yes" => Ok(()),
+            _ => Err(Failure::usage("not confirmed; nothing was changed")),
+        }
+    }
+
+    async fn conclude(&self, Planned { replay, report, mut omissions, .. }: Planned) -> Result<(), Failure> {
+        let mut saved = report.keys(|outcome| matches!(outcome, Outcome::Unresolved(_)));
+        let unresolved = saved.len() as u64;
+        saved.retain(|name| replay.keys[*name].knows_old_value());
+        if saved.len() as u64 != unresolved {
+            omissions.push("some old values are older than the log, and need --from-backup".to_owned());
+        }
+        let directory = self.old_values.clone().unwrap_or_else(|| format!("undo-{}", now_ms() / 1_000).into());
+        let saves = !saved.is_empty() && !self.dry_run;
+        if saves {
+            old_values::write(&directory, &replay, &saved).await?;
+        }
+        report.print_keys(&replay, self.dry_run || self.json, self.json)?;
+        let reverted = counted(report.keys(Outcome::has_write).len() as u64, "key");
+        note(&format!("{} {reverted}", if self.dry_run { "would revert" } else { "reverted" }));
+        if unresolved > 0 {
+            omissions.insert(0, format!("{} cannot be reverted", counted(unresolved, "key")));
+        }
+        if omissions.is_empty() {
+            return Ok(());
+        }
+        let failure = Failure::incomplete(omissions.join("; "));
+        Err(if saves { failure.hint(format_args!("the old values are in {}", directory.display())) } else { failure })
+    }
+}
+
+impl Planned {
+    fn has_work(&self) -> bool {
+        self.replay.keyspaces.iter().any(|keyspace| !keyspace.missing_settings.is_empty())
+            || self.report.outcomes.values().any(Outcome::has_write)
+    }
+
+    /// After the first signal, it only finishes the keys that it has begun. A second signal stops that too.
+    async fn execute_until(&mut self, signals: &mut StopSignals) -> Result<(), Failure> {
+        let is_stopping = Cell::new(false);
+        let mut execution = pin!(self.execute(&is_stopping));
+        let signal = tokio::select! {
+            ended = &mut execution => return ended,
+            signal = signals.next() => signal,
+        };
+        is_stopping.set(true);
+        note("finishing the keys that are in progress");
+        tokio::select! {
+            ended = execution => ended?,
+            _ = signals.next() => {}
+        }
+        Err(Failure::stopped(signal, signal.name()))
+    }
+
+    async fn execute(&mut self, is_stopping: &Cell<bool>) -> Result<(), Failure> {
+        let Self { history: History { log, .. }, replay, report, .. } = self;
+        let keys = counted(report.keys(Outcome::has_write).len() as u64, "key");
+        log.client.audit_undo(&format!("{keys}: {}", replay.selection)).await?;
+        for keyspace in &mut replay.keyspaces {
+            keyspace.restore_settings(&log.client).await?;
+        }
+        replay.index_generations();
+        Rounds {
+            replay,
+            log,
+            report,
+            server_id: self.server_id,
+            is_member_missing: self.is_member_missing,
+            is_stopping,
+        }
+        .run()
+        .await
+    }
+}
+
+/// This machine's time, in Unix milliseconds.
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}

@@ -1,0 +1,229 @@
+//! The replay of a history for the keys that selected writes have changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use polyarch_client::{AppliedSet, Dot, KeyspaceId};
+use polyarch_crdt::Sibling;
+use polyarch_protocol::{Change, Effect, SnapshotRecord, WriteSet, client_key};
+
+use super::cell::{Stamp, UNKNOWN};
+use super::history::{Causality, History, NodeLog};
+use super::key::{KeyHistory, Write, Writer};
+use super::keyspaces::{CatalogHistory, Keyspace, dropped_id};
+use super::mark;
+use super::now_ms;
+use super::selection::Selection;
+use super::survey::Survey;
+use crate::failure::Failure;
+
+/// An index into [`Replay::keyspaces`], and a key.
+pub(super) type KeyName = (usize, Bytes);
+
+pub(super) struct Replay {
+    pub(super) selection: Selection,
+    pub(super) keyspaces: Vec<Keyspace>,
+    pub(super) keys: BTreeMap<KeyName, KeyHistory>,
+    /// The writes of this run.
+    pub(super) own: BTreeSet<Dot>,
+    /// The write sets that the plan is based on. No later one is selected.
+    planned: AppliedSet,
+    /// The index of the keyspace and the number of the generation.
+    generations: BTreeMap<KeyspaceId, (usize, usize)>,
+    drop_dots: BTreeMap<KeyspaceId, Dot>,
+    causality: Causality,
+}
+
+impl Replay {
+    pub(super) async fn of(
+        history: &mut History,
+        catalogs: &mut CatalogHistory,
+        selection: Selection,
+    ) -> Result<(Self, Survey), Failure> {
+        let mut replay = Self {
+            drop_dots: catalogs.drop_dots(),
+            causality: Causality::default(),
+            keyspaces: catalogs.take_keyspaces(history, &selection).await?,
+            selection,
+            keys: BTreeMap::new(),
+            own: BTreeSet::new(),
+            planned: history.log.applied().clone(),
+            generations: BTreeMap::new(),
+        };
+        replay.index_generations();
+        let survey = replay.find_keys(history, catalogs).await?;
+        history.read_backup(&mut |piece| replay.add_piece(piece)).await?;
+        let is_old = |keyspace: &Keyspace| keyspace.id.is_some_and(|id| !catalogs.has_created(id));
+        if !history.is_complete() && replay.keys.keys().any(|(index, _)| is_old(&replay.keyspaces[*index])) {
+            history.read_survivors(&mut |piece| _ = replay.add_piece(piece)).await?;
+            // The history must have every write that has replaced a value before the scan reached it.
+            history.extend().await?;
+            history.read(&mut |write_set, _| replay.add_unknown_values(&write_set, &history.start)).await?;
+        }
+        // A write to a dropped keyspace can arrive after writes to its successor, so each generation has its own pass.
+        let last = replay.keyspaces.iter().map(|keyspace| keyspace.drops.len()).max().unwrap_or(0);
+        for generation in 0..=last {
+            let mut apply = |write_set, seen: &AppliedSet| replay.apply(write_set, seen, |number| number == generation);
+            replay.causality = history.read(&mut apply).await?;
+            replay.apply_drops(generation);
+        }
+        Ok((replay, survey))
+    }
+
+    pub(super) fn index_generations(&mut self) {
+        for (index, keyspace) in self.keyspaces.iter().enumerate() {
+            self.generations.extend(keyspace.generations().enumerate().map(|(number, id)| (id, (index, number))));
+        }
+    }
+
+    /// Applies what the node has applied since the last call.
+    pub(super) async fn catch_up(&mut self, log: &mut NodeLog) -> Result<(), Failure> {
+        let mut causality = std::mem::take(&mut self.causality);
+        let present: BTreeSet<KeyspaceId> = self.keyspaces.iter().filter_map(|keyspace| keyspace.id).collect();
+        let mut drop = None;
+        let mut apply = |mut write_set: WriteSet, seen: &AppliedSet| {
+            if write_set.changes.iter().filter_map(dropped_id).any(|id| present.contains(&id)) {
+                drop = Some(write_set.dot);
+            }
+            write_set.changes.retain(|change| present.contains(&change.keyspace) || !change.keyspace.is_of_clients());
+            self.apply(write_set, seen, |_| true);
+        };
+        log.catch_up(&mut |write_sets| causality.read(&write_sets, &mut apply)).await?;
+        self.causality = causality;
+        match drop {
+            Some(dot) => Err(Failure::refused(format_args!("{dot} has just dropped or truncated a keyspace"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the changes of a dropped keyspace whose writer knew of the drop. They are the sweeper's.
+    fn remove_sweeps(&self, write_set: &mut WriteSet, seen: &AppliedSet) {
+        write_set.changes.retain(|change| self.drop_dots.get(&change.keyspace).is_none_or(|dot| !seen.includes(*dot)));
+    }
+
+    /// Begins a history for each key that a selected write has changed.
+    async fn find_keys(&mut self, history: &History, catalogs: &CatalogHistory) -> Result<Survey, Failure> {
+        let mut survey = Survey::default();
+        let mut find = |mut write_set: WriteSet, seen: &AppliedSet| {
+            self.remove_sweeps(&mut write_set, seen);
+            let is_selected = self.selection.has_write(write_set.dot, write_set.hlc);
+            survey.note_batch(&write_set, is_selected);
+            if !is_selected {
+                return;
+            }
+            let names: BTreeSet<KeyName> = write_set.changes.iter().filter_map(|one| self.selected_key(one)).collect();
+            let drops = write_set.changes.iter().filter_map(dropped_id).any(|id| self.generations.contains_key(&id));
+            survey.note_selected(&write_set, drops || !names.is_empty(), catalogs);
+            let tag = mark::tag_of(write_set.dot);
+            for name in names {
+                let key = self.begin_key(name);
+                key.tag = key.tag.wrapping_add(tag);
+            }
+        };
+        history.read(&mut find).await?;
+        Ok(survey)
+    }
+
+    fn selected_key(&self, change: &Change) -> Option<KeyName> {
+        let (name, _) = self.locate(change.keyspace, &change.key)?;
+        self.selection.has_field(self.keyspaces[name.0].form, change).then_some(name)
+    }
+
+    /// The key and the generation of a record, if its keyspace and prefix are selected.
+    fn locate(&self, id: KeyspaceId, record_key: &[u8]) -> Option<(KeyName, usize)> {
+        let (index, generation) = *self.generations.get(&id)?;
+        let key = client_key(id, self.keyspaces[index].kind, record_key)?;
+        (key.starts_with(&self.selection.prefix) && !mark::is_mark(&key)).then_some(((index, key), generation))
+    }
+
+    fn begin_key(&mut self, name: KeyName) -> &mut KeyHistory {
+        self.keys.entry(name).or_insert_with_key(|(index, key)| {
+            let Keyspace { form, drops, .. } = &self.keyspaces[*index];
+            let tag = drops.iter().map(|drop| mark::tag_of(drop.dot)).fold(0, u32::wrapping_add);
+            KeyHistory::new(key.clone(), *form, tag)
+        })
+    }
+
+    /// The history of a key, if it is selected. A drop selects all keys of its generation.
+    fn key_mut(&mut self, name: KeyName, generation: usize) -> Option<&mut KeyHistory> {
+        if generation < self.keyspaces[name.0].drops.len() {
+            return Some(self.begin_key(name));
+        }
+        self.keys.get_mut(&name)
+    }
+
+    /// Adds values that precede the history. Returns whether records of later keyspaces are needed.
+    fn add_piece(&mut self, SnapshotRecord { key, record }: SnapshotRecord) -> bool {
+        if let Some((name, generation)) = self.locate(key.keyspace(), key.key())
+            && !record.is_empty()
+            && let Some(history) = self.key_mut(name, generation)
+        {
+            history.cells.entry(key.key_bytes()).or_default().live.unite(record);
+        }
+        self.generations.last_key_value().is_some_and(|(last, _)| key.keyspace() <= *last)
+    }
+
+    /// Adds a placeholder for each value that precedes the history, and that a write set of the history has replaced.
+    fn add_unknown_values(&mut self, write_set: &WriteSet, start: &AppliedSet) {
+        for change in &write_set.changes {
+            let earlier = change.supersedes.iter().filter(|dot| start.includes(**dot));
+            let siblings: Vec<_> =
+                earlier.map(|dot| Sibling { dot: *dot, hlc: UNKNOWN, value: Bytes::new() }).collect();
+            if !siblings.is_empty()
+                && let Some((name, generation)) = self.locate(change.keyspace, &change.key)
+                && let Some(history) = self.key_mut(name, generation)
+            {
+                history.cells.entry(change.key.clone()).or_default().live.add_siblings(&change.field, siblings);
+            }
+        }
+    }
+
+    fn apply(&mut self, mut write_set: WriteSet, seen: &AppliedSet, is_due: impl Fn(usize) -> bool) {
+        self.remove_sweeps(&mut write_set, seen);
+        let WriteSet { dot, hlc, changes, .. } = write_set;
+        let is_selected = self.planned.includes(dot) && self.selection.has_write(dot, hlc);
+        let is_own = self.own.contains(&dot);
+        let tag = changes.iter().find_map(mark::tag_in);
+        let mut keys = BTreeMap::<(KeyName, usize), Vec<Change>>::new();
+        for change in changes {
+            if let Some(place) = self.locate(change.keyspace, &change.key).filter(|(_, number)| is_due(*number)) {
+                keys.entry(place).or_default().push(change);
+            }
+        }
+        for ((name, generation), changes) in keys {
+            if self.key_mut(name.clone(), generation).is_none() {
+                continue;
+            }
+            let Some(history) = self.keys.get_mut(&name) else { continue };
+            let writer = match tag {
+                _ if is_selected => Writer::Mistake,
+                _ if is_own || tag == Some(history.tag) => Writer::ThisUndo,
+                Some(_) => Writer::OtherUndo,
+                None => Writer::Application,
+            };
+            // Timestamps stay ahead after a clock was, and must not make a key look expired.
+            let at_ms = hlc.millis().min(now_ms());
+            history.apply(&Write { stamp: Stamp { dot, hlc, seen }, writer, changes, at_ms }, &self.selection);
+        }
+    }
+
+    /// Applies the drops that end a generation, as deletes of all its values.
+    fn apply_drops(&mut self, generation: usize) {
+        for ((index, _), history) in &mut self.keys {
+            let Some(drop) = self.keyspaces[*index].drops.get(generation) else { continue };
+            let mut changes = Vec::new();
+            for (key, cell) in &history.cells {
+                changes.extend(cell.live.fields().iter().map(|field| Change {
+                    keyspace: drop.id,
+                    key: key.clone(),
+                    field: field.path().clone(),
+                    supersedes: field.siblings().iter().map(|sibling| sibling.dot).collect(),
+                    effect: Effect::Delete,
+                }));
+            }
+            let stamp = Stamp { dot: drop.dot, hlc: drop.hlc, seen: &self.planned };
+            let at_ms = drop.hlc.millis().min(now_ms());
+            history.apply(&Write { stamp, writer: Writer::Mistake, changes, at_ms }, &self.selection);
+        }
+    }
+}
