@@ -137,7 +137,7 @@ impl Batch {
 
     /// Records the batch in the node's audit trail, as the action `write` with this note. The note must not be secret.
     ///
-    /// The client needs write access to all keys of the batch's keyspaces, and the node must run 0.6 or later.
+    /// The client needs the role `admin`, and the node must run 0.6 or later.
     pub fn audited(mut self, note: impl Into<String>) -> Self {
         self.audit_note = Some(note.into());
         self

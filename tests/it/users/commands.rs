@@ -171,12 +171,12 @@ async fn a_reverse_scan_returns_and_names_only_granted_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn an_audited_batch_needs_a_whole_keyspace_and_is_routed_and_retried_like_any_write() {
+async fn an_audited_batch_needs_an_administrator_and_is_routed_and_retried_like_any_write() {
     let cluster = Cluster::start(2);
     let shop = shop(&cluster);
     run(&cluster, "keyspace create stock --kind counter").ok();
     run(&cluster, "keyspace pin stock 2").ok();
-    run(&cluster, "user add shop --write stock:eu/").ok();
+    run(&cluster, "user add shop --write stock").ok();
     cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
     let key = polyarch_client::Uuid::now_v7();
     let durable = shop.with_write_concern(polyarch_client::WriteConcern::All);
@@ -184,7 +184,7 @@ async fn an_audited_batch_needs_a_whole_keyspace_and_is_routed_and_retried_like_
     let forbidden = batch.clone().commit().await.unwrap_err();
     assert!(matches!(forbidden.refusal(), Some(Refusal::Forbidden { .. })), "{forbidden}");
 
-    run(&cluster, "user grant shop --write stock --write-concern all").ok();
+    run(&cluster, "user grant shop --role admin --write-concern all").ok();
     let gtid = batch.clone().commit().await.unwrap().dot.unwrap();
     assert_eq!(gtid.origin.server_id, 2);
     assert_eq!(batch.commit().await.unwrap().dot, Some(gtid));

@@ -272,7 +272,10 @@ impl RequestV3 {
                 is_stale: *is_stale,
                 ..RequestClass::new(4, Verb::Read, Execution::Published).values().bulk()
             },
-            Self::AuditedCommit(audited) => RequestClass::of_commit(4, &audited.commit),
+            // Other users must not be able to fill the audit trail.
+            Self::AuditedCommit(audited) => {
+                RequestClass { verb: Verb::Administer, ..RequestClass::of_commit(4, &audited.commit) }
+            }
             Self::LogStart | Self::AuditUndo(_) => RequestClass::new(4, Verb::Administer, Execution::Deferred),
         }
     }

@@ -41,7 +41,7 @@ impl Action {
         match request {
             RequestV3::Frozen(Request::Edit(_) | Request::Commit(_)) => None,
             RequestV3::Frozen(request) => of_frozen(request),
-            RequestV3::AuditedCommit(audited) => Some(action!("write", "{:?}", audited.note).operation()),
+            RequestV3::AuditedCommit(audited) => Some(action!("write", "{:?}", audited.note)),
             RequestV3::AuditUndo(description) => Some(action!("undo", "{description:?}")),
             RequestV3::Placements
             | RequestV3::LogStart

@@ -128,13 +128,6 @@ impl Permissions {
             RequestV3::Frozen(request) => self.check(request),
             RequestV3::Placements => Ok(()),
             RequestV3::ReverseScan { scan, .. } => self.require_some(&scan.keyspace, Access::Read),
-            // It shares a file of the trail with flushes, so it needs the access of a flush.
-            RequestV3::AuditedCommit(audited) => {
-                let mut keyspaces = request.write_keys().map(|(keyspace, _)| keyspace).peekable();
-                self.demand(keyspaces.peek().is_some(), || "audit a write without keys".to_owned())?;
-                keyspaces.try_for_each(|keyspace| self.require(keyspace, b"", Access::Write))?;
-                self.check_commit(&audited.commit)
-            }
             // The service checks the grants for each page, because the keyspace may have been renamed.
             RequestV3::State(_) => Ok(()),
             // The result is filtered by the grants.
@@ -142,7 +135,9 @@ impl Permissions {
                 query.keyspace.as_ref().map_or(Ok(()), |keyspace| self.require_some(keyspace, Access::Read))
             }
             RequestV3::SizeLimit { .. } | RequestV3::Audit(_) => self.require_operator(),
-            RequestV3::Rules(_) | RequestV3::LogStart | RequestV3::AuditUndo(_) => self.require_role(verb),
+            RequestV3::Rules(_) | RequestV3::AuditedCommit(_) | RequestV3::LogStart | RequestV3::AuditUndo(_) => {
+                self.require_role(verb)
+            }
             _ => self.require_role(Verb::Administer),
         }
     }
