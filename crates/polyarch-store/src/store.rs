@@ -180,8 +180,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
         let mut space = Space::new(disk, config.log.reserve_bytes);
         space.measure(&*base.state);
         // Only a running store can rewrite, so a replay that cannot wait for that keeps no space for it.
-        let fits_in_memory = space.budget().is_some() && matches!(base.report, StateReport::Intact | StateReport::New);
-        let reserve_bytes = if fits_in_memory { config.log.reserve_bytes } else { 0 };
+        let may_defer = space.budget().is_some() && matches!(base.report, StateReport::Intact | StateReport::New);
+        let reserve_bytes = if may_defer { config.log.reserve_bytes } else { 0 };
         let budget = space.budget().map(|budget| Budget { disk: budget.disk.clone(), reserve_bytes });
         let published = Arc::new(Published::new(base.state));
         let mut staged_records = StagedRecords::new(Arc::clone(&published));
@@ -197,8 +197,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
             data: &files.data,
             pins: &pins,
             budget,
-            fits_in_memory,
-            is_deferring: false,
+            may_defer,
+            deferred_bytes: 0,
             #[cfg(feature = "seeded-bugs")]
             bugs: config.bugs,
         };

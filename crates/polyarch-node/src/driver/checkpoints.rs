@@ -19,7 +19,7 @@ const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 /// The time between two looks at the free space, and the delay after a rewrite that failed for another reason than space.
 const REWRITE_REVIEW_EVERY: Duration = Duration::from_millis(500);
 const REWRITE_RETRY: Duration = Duration::from_secs(60);
-/// A rewrite blocks the driver only within this time of its start. That of a large state store takes much longer.
+/// On a full disk, a rewrite blocks the driver only within this time of its start. That of a large state store takes much longer.
 const REWRITE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 type Outcome = Result<CheckpointDone, CheckpointError>;
@@ -135,11 +135,11 @@ impl Checkpoints {
         }
     }
 
-    /// Blocks writers until the running checkpoint finishes. During a long rewrite, they are rejected instead.
+    /// Blocks writers until the running checkpoint finishes. During a long rewrite of a full disk, they are rejected instead.
     fn await_running(&mut self, committer: &mut Committer) {
         let Some(running) = &self.running else { return };
         let remaining = |rewrite: &Rewrite| REWRITE_WAIT_MAX.saturating_sub(rewrite.began.elapsed());
-        let timeout = running.rewrite.as_ref().map_or(Duration::MAX, remaining);
+        let timeout = running.rewrite.as_ref().filter(|_| committer.replica.is_full()).map_or(Duration::MAX, remaining);
         if !timeout.is_zero() {
             warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
         }
@@ -262,6 +262,7 @@ impl Checkpoints {
                 "a copy of the remaining ones needs more than {} MiB; delete more data, or free disk space",
                 needed_bytes >> 20
             ),
+            _ if error.is_full() => format!("the disk became full during a rewrite ({error}); free disk space"),
             _ => {
                 self.next_rewrite_review = Instant::now() + REWRITE_RETRY;
                 format!("the state store cannot be rewritten ({error}); check the disk")

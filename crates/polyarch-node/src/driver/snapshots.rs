@@ -8,7 +8,7 @@ use polyarch_protocol::condition::SnapshotView;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{Durability, Input};
 use polyarch_store::JoinError;
-use polyarch_store::files::{Directory, Files};
+use polyarch_store::files::Directory;
 use polyarch_store::state::DiskState;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -190,7 +190,7 @@ impl Snapshots {
         let files = committer.replica.storage().snapshot_files().clone();
         let step_bytes = MERGE_STEP_BYTES_MAX.min(2 * self.progress.bytes.load(Ordering::Relaxed));
         let floor_bytes = self.floor_bytes(committer, step_bytes);
-        let has_space = move || files.free_bytes().is_none_or(|free| free >= floor_bytes);
+        let has_space = move || polyarch_store::unclaimed_bytes(&files).is_none_or(|free| free >= floor_bytes);
         let run = move || {
             // The driver may have stopped; the snapshot stays in its file.
             let _ = sender.send(job.run(|_| !stopped.load(Ordering::Relaxed) && has_space()));

@@ -55,7 +55,7 @@ impl Budget {
         if moved_bytes > 0 && self.can_rewrite() {
             // A checkpoint must not be the reason why clients' writes are rejected.
             let accepting_bytes = Some(self.floor_bytes(ReserveUse::Nothing)).filter(|floor| free_bytes >= *floor);
-            let needed_bytes = accepting_bytes.unwrap_or(self.disk.needed_bytes()) + 2 * moved_bytes;
+            let needed_bytes = accepting_bytes.unwrap_or(self.disk.needed_bytes()) + written_bytes(state, moved_bytes);
             if free_bytes < needed_bytes {
                 return Err(Shortage { needed_bytes, free_bytes });
             }

@@ -48,7 +48,6 @@ impl Disk {
     /// The file system of a locked data directory, whose ballast file is removed so that the store can open. `None` if
     /// one of its `parts` is a link to another file system.
     pub(crate) fn open(directory: &Directory, parts: &[&str]) -> Option<Self> {
-        let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
         let own = device(directory.path())?;
         let mut disks = SHARED.lock();
         let shared = disks.get(&own).and_then(Weak::upgrade).unwrap_or_default();
@@ -140,6 +139,17 @@ impl Disk {
         self.shared.ballast_bytes.store(0, Ordering::Relaxed);
         ballast.take().is_some_and(|directory| directory.remove(BALLAST).is_ok())
     }
+}
+
+/// The free space of a directory's file system, without what running checkpoints of this process are about to use.
+pub fn unclaimed_bytes(directory: &Directory) -> Option<u64> {
+    let shared = device(directory.path()).and_then(|device| SHARED.lock().get(&device)?.upgrade());
+    let claimed_bytes = shared.map_or(0, |shared| shared.claimed.load(Ordering::Relaxed));
+    Some(directory.free_bytes()?.saturating_sub(claimed_bytes))
+}
+
+fn device(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().map(|metadata| metadata.dev())
 }
 
 impl Share {

@@ -13,6 +13,7 @@ use crate::state::StateStore;
 pub(crate) use budget::{Budget, Shortage, written_bytes};
 pub(crate) use disk::Disk;
 use disk::Share;
+pub use disk::unclaimed_bytes;
 
 /// The size of the ballast file, unless half of the reserve is less.
 const BALLAST_BYTES_MAX: u64 = 64 << 20;
@@ -127,6 +128,11 @@ impl Space {
         self.checkpointed_bytes = 0;
         self.deleted_bytes_before = deleted_bytes;
         self.retry_bytes = None;
+    }
+
+    /// The rewrite has failed for another reason than its size, so the deletes that caused it still count.
+    pub(crate) fn note_rewrite_interrupted(&mut self) {
+        self.retry_bytes = Some(0);
     }
 
     /// A copy needs more than `needed_bytes`, whatever its estimate was.

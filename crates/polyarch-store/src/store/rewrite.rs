@@ -65,7 +65,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
         match error {
             CheckpointError::Full { needed_bytes, .. } => self.space.note_rewrite_too_large(*needed_bytes),
             CheckpointError::Install(error) => self.log.poison(error.to_string()),
-            _ => {}
+            _ => self.space.note_rewrite_interrupted(),
         }
     }
 
@@ -76,10 +76,13 @@ impl<F: Files, S: StateStore> Store<F, S> {
     }
 
     /// The disk space that a rebuild needs for a snapshot, a new state store and the log's last segment, or else that the
-    /// rewrites of all stores on the disk need, whichever is more.
+    /// next checkpoint and the rewrites of all stores on the disk need, whichever is more.
     pub fn rebuild_bytes(&self) -> u64 {
-        let own_bytes = 2 * self.reader().state_bytes().unwrap_or(0) + self.log.durable_end().offset;
-        own_bytes.max(self.space.budget().map_or(0, |budget| budget.disk.needed_bytes()))
+        let state_bytes = self.reader().state_bytes().unwrap_or(0);
+        let own_bytes = 2 * state_bytes + self.log.durable_end().offset;
+        let state = self.staged_records.published().memtable.state();
+        let moved_bytes = if state.leaf_len() > 0 { written_bytes(&*state, state_bytes) } else { 0 };
+        own_bytes.max(moved_bytes + self.space.budget().map_or(0, |budget| budget.disk.needed_bytes()))
     }
 
     /// Creates the ballast file if it is useful. Call it regularly, for one store of the process.
@@ -105,7 +108,7 @@ impl<F: Files, S: StateStore> RewriteJob<F, S> {
         let write = |batch: Vec<BatchEntry>, metadata: &Checkpoint| {
             let next = target.copy(batch, metadata, may_continue, |bytes| copied.set(bytes))?;
             let copy = next.adopt().map_err(CheckpointError::Install)?;
-            let copy_bytes = copy.size().ok();
+            let copy_bytes = target.budget.copy_bytes(&*copy);
             let state = target.published.memtable.replace_with_copy(copy);
             retired = Some(RetiredState { state, succession: Arc::clone(&target.succession) });
             Ok(copy_bytes)

@@ -58,6 +58,7 @@ impl Loading {
             return false;
         }
         let has_former = self.former_applied.as_ref().is_some_and(|former| applied.includes_all(former));
+        // After a kill, the salvage has acknowledged writes that are later than `former_applied`.
         let has_own = self.former_applied.is_none() || (!self.salvage_waits && applied.includes_all(&self.former_own));
         let mut has_target = false;
         for session in sessions.values_mut() {
@@ -70,7 +71,7 @@ impl Loading {
             }
             has_target |= session.load_target.as_ref().is_some_and(|target| applied.includes_all(target));
         }
-        let is_caught_up = has_former || (has_target && has_own);
+        let is_caught_up = has_own && (has_former || has_target);
         self.is_active = !is_caught_up;
         is_caught_up
     }
