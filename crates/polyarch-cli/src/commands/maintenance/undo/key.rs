@@ -216,6 +216,9 @@ impl KeyHistory {
         } else if sets_deadline {
             // It has copied the deadline of a reverted write, or was concurrent with that write.
             self.later.has_replaced |= self.wanted_deadline_ms.is_some_and(|wanted| Some(wanted) != after);
+            // A reverted value without a deadline hides a concurrent deadline.
+            let is_put = |change: &Change| is_deadline(&change.field) && change.effect != Effect::Delete;
+            self.later.has_replaced |= after == Some(NEVER) && write.changes.iter().any(is_put);
         }
         // Without the reverted writes the key would be absent now, and its deadline gone.
         let has_deadline =
