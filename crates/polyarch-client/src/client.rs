@@ -430,6 +430,17 @@ impl Client {
         SnapshotStream::open(&self.only(node), Fetch::Increment(IncrementFetch { since })).await
     }
 
+    /// Like [`increment_of`](Self::increment_of), or without `since` like [`snapshot_of`](Self::snapshot_of), but the
+    /// node does not count it as its last backup.
+    #[doc(hidden)]
+    pub async fn read_for_undo(&self, node: &NodeAddress, since: Option<ChainHeads>) -> Result<SnapshotStream, Error> {
+        let fetch = match since {
+            Some(since) => Fetch::Increment(IncrementFetch { since }),
+            None => Fetch::Snapshot(SnapshotFetch::default()),
+        };
+        SnapshotStream::open(&self.only(node), Fetch::ForUndo(Box::new(fetch))).await
+    }
+
     /// The name of the cluster in this client's certificate.
     pub fn cluster(&self) -> &str {
         self.nodes.dialler().endpoint().identity().cluster().as_str()

@@ -42,6 +42,8 @@ pub struct SnapshotStream {
 pub(crate) enum Fetch {
     Snapshot(SnapshotFetch),
     Increment(IncrementFetch),
+    /// Either of them, for an undo. The caller has checked that the node has client protocol 4.
+    ForUndo(Box<Self>),
 }
 
 impl Fetch {
@@ -51,6 +53,7 @@ impl Fetch {
             Self::Snapshot(fetch) if version >= FETCH_SINCE_VERSION => Some(fetch.encode()),
             Self::Snapshot(fetch) => Some(SnapshotRequest { resume: fetch.resume }.encode()),
             Self::Increment(fetch) => (version >= INCREMENT_SINCE_VERSION).then(|| fetch.encode()),
+            Self::ForUndo(fetch) => Some([&polyarch_model::UNDO_READ_HEADER[..], &fetch.encode(version)?].concat()),
         }
     }
 }

@@ -51,6 +51,8 @@ pub enum Kind {
     Part = b'L',
     /// A [`crate::IncrementFetch`].
     IncrementFetch = b'I',
+    /// A request for a snapshot or an increment that is read by an undo.
+    UndoRead = b'U',
 }
 
 /// Why a frame cannot be decoded.

@@ -63,7 +63,7 @@ pub use model::{range, sequence};
 pub use replication::digest_diff::{
     BucketKeys, BucketReader, BucketsWanted, DifferingKey, HeldBy, KeyHash, PeerDigest,
 };
-pub use replication::increment::{IncrementError, IncrementFetch, IncrementSource};
+pub use replication::increment::{IncrementError, IncrementFetch, IncrementSource, UNDO_READ_HEADER};
 pub use replication::pubsub;
 pub use replication::snapshot::{
     ForkedOrigin, FrontierOutline, KeysHeld, Resume, SnapshotBegin, SnapshotId, SnapshotPart, SnapshotRecord,

@@ -29,9 +29,9 @@ pub use polyarch_model::{
     PlacementDirectory, RecordKey, Records, RedisLimit, ReserveUse, Resume, Review, ScanBudget, ScanPage, Settled,
     SettledCopy, SettledField, SettledFields, SnapshotBegin, SnapshotFetch, SnapshotId, SnapshotPart, SnapshotRecord,
     SnapshotRecords, SnapshotRequest, SnapshotSource, SnapshotStep, Storage, StorageError, Topology, TopologyError,
-    WatchStep, Watcher, WriteSet, WriteSetError, admin, catalog, certificates, certification, client, client_key,
-    codec, commit, compress_part, compression, condition, conflict, conflict_rate, decompress_part, disk, edit,
-    element_key, elements_prefix, history, is_of_the_ledger, is_open_entry, key_change, limits, of_all_buckets,
+    UNDO_READ_HEADER, WatchStep, Watcher, WriteSet, WriteSetError, admin, catalog, certificates, certification, client,
+    client_key, codec, commit, compress_part, compression, condition, conflict, conflict_rate, decompress_part, disk,
+    edit, element_key, elements_prefix, history, is_of_the_ledger, is_open_entry, key_change, limits, of_all_buckets,
     one_line, open_entry, open_key, ownership, placements, plural, range, ranges, redis, rules, schema, sequence,
     sets_prefix, split_element, storage, users, voter,
 };

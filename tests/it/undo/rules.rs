@@ -60,6 +60,8 @@ fn every_kind_is_reverted_once_and_later_writes_stay() {
     assert!(deadline(&cluster, "lww a").unwrap().abs_diff(deadlines[0]) < 15_000);
     assert_eq!([deadline(&cluster, "doc a"), deadline(&cluster, "lww c")], [Some(deadlines[1]), None]);
     let trail = cluster.at(1, "audit --action undo --json").ok().json_lines();
+    let backups = cluster.at(1, "audit --action backup --json").ok().json_lines();
+    assert!(!backups.is_empty() && backups.iter().all(|entry| entry["detail"].as_str().unwrap().ends_with("an undo")));
     assert!(trail.len() == 1 && trail[0]["detail"].as_str().unwrap().contains("keys: 20"), "{trail:?}");
 }
 

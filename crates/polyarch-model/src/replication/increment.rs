@@ -29,6 +29,9 @@ pub struct IncrementFetch {
     pub since: ChainHeads,
 }
 
+/// Precedes a client's request for a snapshot or an increment that an undo reads. The node does not count it as a backup.
+pub const UNDO_READ_HEADER: [u8; 2] = [Kind::UndoRead as u8, 1];
+
 impl IncrementFetch {
     /// The bytes of its frame.
     pub fn encode(&self) -> Vec<u8> {

@@ -298,7 +298,7 @@ async fn serve_streams(link: LinkId, connection: Connection, links: Arc<Links>, 
                 }
                 // A driver that has stopped keeps no links.
                 let _ = donor.driver.send(Input::SnapshotSent { link, begins: true }.into());
-                donor.clone().serve(&frame, writer, format!("member {server_id}")).await;
+                donor.clone().serve(&frame, writer, format!("member {server_id}"), false).await;
                 let _ = donor.driver.send(Input::SnapshotSent { link, begins: false }.into());
             }
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use polyarch_protocol::client::{ClientRequest, ClientResponse, NodeCodec, Refusal, ResponseV3};
 use polyarch_protocol::limits::wire;
-use polyarch_protocol::{IncrementFetch, SnapshotRequest};
+use polyarch_protocol::{IncrementFetch, SnapshotRequest, UNDO_READ_HEADER};
 use polyarch_transport::{CloseCode, Connection, FrameReader, FrameWriter, StreamError};
 use tracing::warn;
 
@@ -54,7 +54,11 @@ impl Service {
         client.audit_login();
         match requests.next().await? {
             None => Ok(()),
-            Some((frame, _)) if SnapshotRequest::is_kind(&frame) || IncrementFetch::is_kind(&frame) => {
+            Some((frame, _))
+                if SnapshotRequest::is_kind(&frame)
+                    || IncrementFetch::is_kind(&frame)
+                    || frame.starts_with(&UNDO_READ_HEADER) =>
+            {
                 self.back_up(&client, &frame, writer).await;
                 Ok(())
             }
@@ -69,9 +73,12 @@ impl Service {
     /// Sends a snapshot or an increment of this node to an administrator.
     async fn back_up(&self, client: &Principal, frame: &[u8], mut writer: FrameWriter) {
         let to = format!("client {}", client.name());
+        let of_undo = frame.strip_prefix(&UNDO_READ_HEADER);
+        let frame = of_undo.unwrap_or(frame);
         let is_increment = IncrementFetch::is_kind(frame);
-        let detail = if is_increment { "incremental" } else { "full" };
-        let mut entry = client.source.entry(Some(client.name()), "backup", detail.to_owned());
+        let extent = if is_increment { "incremental" } else { "full" };
+        let detail = if of_undo.is_some() { format!("{extent}, read by an undo") } else { extent.to_owned() };
+        let mut entry = client.source.entry(Some(client.name()), "backup", detail);
         if let Err(refusal) = self.authorize_backup(&client.permissions()) {
             refusal.code().clone_into(&mut entry.outcome);
             self.audit.record(Category::Rejections, entry);
@@ -81,9 +88,9 @@ impl Service {
         "ok".clone_into(&mut entry.outcome);
         self.audit.record(Category::Changes, entry);
         if is_increment {
-            self.donor.clone().serve_increment(frame, writer, to).await;
+            self.donor.clone().serve_increment(frame, writer, to, of_undo.is_none()).await;
         } else {
-            self.donor.clone().serve(frame, writer, to).await;
+            self.donor.clone().serve(frame, writer, to, of_undo.is_none()).await;
         }
     }
 }

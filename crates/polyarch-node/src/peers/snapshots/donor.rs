@@ -56,7 +56,7 @@ impl Donor {
     }
 
     /// Serves a snapshot request on the stream that it arrived on. `to` describes the receiver, for the log.
-    pub(crate) async fn serve(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String) {
+    pub(crate) async fn serve(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String, is_backup: bool) {
         let (request, accepts_compression) = match SnapshotFetch::decode(frame) {
             Ok(request) => request,
             Err(error) => return give_up(&mut writer, error.to_string()).await,
@@ -77,7 +77,7 @@ impl Donor {
             Ok(records) => {
                 info!(%to, %id, records, "sent a snapshot");
                 self.snapshots.release(id);
-                if writer.connection().alpn() == Alpn::Client {
+                if is_backup {
                     self.note_backup(snapshot.begin.start.heads.applied().clone(), false);
                 }
             }
@@ -90,7 +90,13 @@ impl Donor {
     }
 
     /// Serves a client's request for an incremental backup, as [`Donor::serve`] does for a full one.
-    pub(crate) async fn serve_increment(self: Arc<Self>, frame: &[u8], mut writer: FrameWriter, to: String) {
+    pub(crate) async fn serve_increment(
+        self: Arc<Self>,
+        frame: &[u8],
+        mut writer: FrameWriter,
+        to: String,
+        is_backup: bool,
+    ) {
         let Ok(_permit) = self.transfers.clone().try_acquire_owned() else {
             return give_up(&mut writer, format!("the donor is already sending {SNAPSHOTS_MAX} snapshots")).await;
         };
@@ -104,7 +110,9 @@ impl Donor {
         match send(&mut writer, move |parts| donor.read_increment(&mut source, parts, compresses)).await {
             Ok(()) => {
                 info!(%to, "sent an incremental backup");
-                self.note_backup(applied, true);
+                if is_backup {
+                    self.note_backup(applied, true);
+                }
             }
             Err(reason) => {
                 warn!(%to, %reason, "an incremental backup was interrupted");

@@ -59,7 +59,7 @@ impl NodeLog {
             }
             error => error.into(),
         };
-        let mut stream = self.client.increment_of(&self.node, self.heads.clone()).await.map_err(unreadable)?;
+        let mut stream = self.client.read_for_undo(&self.node, Some(self.heads.clone())).await.map_err(unreadable)?;
         while let Some(frame) = stream.next().await.map_err(unreadable)? {
             match SnapshotPart::decode(&frame).map_err(invalid)? {
                 SnapshotPart::Log(write_sets) => visit(write_sets)?,
@@ -151,7 +151,7 @@ impl History {
     /// Passes the node's records to `visit`, with only the values that precede the history. Such a value was live during
     /// the whole history.
     pub(super) async fn read_survivors(&self, visit: &mut dyn FnMut(SnapshotRecord)) -> Result<(), Failure> {
-        let mut stream = self.log.client.snapshot_of(&self.log.node, None).await?;
+        let mut stream = self.log.client.read_for_undo(&self.log.node, None).await?;
         while let Some(frame) = stream.next().await? {
             let SnapshotPart::Records { records, .. } = SnapshotPart::decode(&frame).map_err(invalid)? else {
                 continue;
