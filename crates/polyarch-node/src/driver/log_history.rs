@@ -74,6 +74,12 @@ impl LogHistory {
         None
     }
 
+    /// Whether the closed segments take more space than [`LogHistory::floor`] allows.
+    pub(super) fn exceeds_its_space(&self, free_bytes: Option<u64>, wanted_bytes: u64) -> bool {
+        let total_bytes: u64 = self.ages.keys().map(|end| end.offset).sum();
+        free_bytes.is_some_and(|free_bytes| free_bytes < total_bytes + self.free_bytes_min + wanted_bytes)
+    }
+
     /// Stores the ages. The file is not synced, because its loss only keeps the log for longer.
     pub(super) fn save(&self) {
         if !self.age_min.is_zero()
@@ -143,6 +149,7 @@ mod tests {
         for (free_bytes, floor) in [(1_300, ALL), (1_299, Some(end(1))), (900, Some(end(2))), (899, None), (0, None)] {
             assert_eq!(history.floor(Some(free_bytes), 0), floor, "{free_bytes}");
             assert_eq!(history.floor(Some(free_bytes + 700), 700), floor, "{free_bytes}");
+            assert_eq!(history.exceeds_its_space(Some(free_bytes + 700), 700), floor != ALL, "{free_bytes}");
         }
     }
 }

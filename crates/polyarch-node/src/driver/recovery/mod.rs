@@ -34,8 +34,6 @@ const EARLIER_STORES_MAX: usize = 3;
 /// The time between two reviews of the check and of a damaged node's options.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 
-/// The end of the alarm's text while the disk is too full for a rebuild.
-const NO_SPACE: &str = "The node rebuilds it once the disk has space for a copy of the state store and the log";
 /// The end of the alarm's text while a rebuilt node is missing writes of its own.
 const OWN_WRITES_MISSING: &str = "The node serves no data until a member supplies the writes that it had acknowledged. \
     Start the offline members. If none has them, stop the node, delete the file `loading` in its data directory, and \
@@ -107,7 +105,7 @@ impl Facts {
         } else if self.earlier_stores >= EARLIER_STORES_MAX {
             Step::Wait("Check the disk. The node rebuilds it once the old directories state.damaged-N are deleted")
         } else if !self.has_space {
-            Step::Wait(NO_SPACE)
+            Step::Wait("The node rebuilds it once the disk has space for a copy of the state store and the log")
         } else if self.is_log_complete || self.has_snapshot || (self.has_source && self.has_failed) {
             if self.is_log_proved { Step::Restart } else { Step::ProveLog }
         } else if self.has_source {
@@ -194,13 +192,6 @@ impl StateRecovery {
             Step::Fetch => {
                 let donors = donors(committer, links, &self.unlogged(committer));
                 self.replacement.fetch(&self.directory, self.floor_bytes, &donors);
-            }
-            Step::Wait(NO_SPACE) => {
-                // The log's history yields only as far as two checkpoints have passed it.
-                let store = committer.replica.storage_mut();
-                if store.checkpoint_may_free_log() && store.state_failure().is_none() {
-                    store.request_checkpoints(1);
-                }
             }
             Step::Restart | Step::Wait(_) => {}
         }
