@@ -127,6 +127,11 @@ fn a_selection_by_prefix_and_field_leaves_the_rest_of_a_write() {
     assert_eq!(cluster.at(1, "get d eu/1").ok().json(), json!({"a": 1, "b": 1}));
     redis.expect("HMGET eu/1 a b; GET eu/2", "[2 1]; 2");
 
+    let creation = period_of(|| all(&cluster, 1, &[r#"put d new {"a":1,"b":1}"#]));
+    run(&cluster, &format!("undo {creation} --field a --dry-run"))
+        .ok()
+        .says("removes the new fields or values of `new`");
+
     run(&cluster, &format!("undo {period} --field c --yes")).exits(1).says("no write of data matches");
     run(&cluster, &format!("undo {period} --keyspace typo --yes")).exits(3).says("typo");
     run(&cluster, "undo 9-00000009:9 --yes").exits(2).says("has no write 9-00000009:9");

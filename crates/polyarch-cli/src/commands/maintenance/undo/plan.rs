@@ -120,6 +120,12 @@ pub(super) fn is_merge(key: &KeyHistory) -> bool {
     has_changed_list || is_ambiguous && key.cells.values().any(|cell| cell.wanted.is_some() && restores(cell))
 }
 
+/// Whether reverting a key removes a value or a field of a document, because the selected writes have created it.
+pub(super) fn removes_data(key: &KeyHistory) -> bool {
+    let removes = |Difference { live, wanted, .. }: &Difference<'_>| live.keys().any(|path| !wanted.contains_key(path));
+    matches!(key.form, Form::Lww | Form::Mv | Form::Doc) && differences(key, true).iter().any(removes)
+}
+
 impl Deadlines {
     pub(super) fn changed(self) -> Option<u64> {
         (self.wanted_ms != self.live_ms).then_some(self.wanted_ms)

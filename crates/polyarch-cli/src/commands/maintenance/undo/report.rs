@@ -100,16 +100,20 @@ impl Report {
     /// Prints one line for each keyspace with something to do.
     pub(super) fn print_plan(&self, replay: &Replay) {
         for (index, keyspace) in replay.keyspaces.iter().enumerate() {
-            let keys = |matches: fn(&Outcome) -> bool| {
-                let mut keys = self.keys(matches).into_iter().filter(|name| name.0 == index);
+            let summary = |names: Vec<&KeyName>| {
+                let mut keys = names.into_iter().filter(|name| name.0 == index);
                 let first = quoted(&keys.next()?.1);
                 Some(match keys.count() {
                     0 => first,
                     more => format!("{first} and {}", counted(more as u64, "more key")),
                 })
             };
+            let keys = |matches: fn(&Outcome) -> bool| summary(self.keys(matches));
+            let mut removing = self.keys(Outcome::has_write);
+            removing.retain(|name| name.0 == index && replay.keys.get(*name).is_some_and(plan::removes_data));
             let mut steps: Vec<String> = keyspace.missing_settings.iter().map(|setting| setting.step()).collect();
             steps.extend(keys(Outcome::has_write).map(|keys| format!("revert {keys}")));
+            steps.extend(summary(removing).map(|keys| format!("that removes the new fields or values of {keys}")));
             steps.extend(
                 keys(|one| matches!(one, Outcome::Kept { is_partly: false })).map(|keys| format!("keep {keys}")),
             );

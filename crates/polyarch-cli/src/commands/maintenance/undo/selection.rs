@@ -17,7 +17,7 @@ use super::now_ms;
 use crate::failure::Failure;
 use crate::json::scanner::quoted;
 use crate::terminal::moment;
-use crate::times::parse_time;
+use crate::times::parse_stop_time;
 
 /// A period may end with the current minute.
 const UNTIL_AHEAD_MS_MAX: u64 = 60_000;
@@ -27,11 +27,11 @@ pub(super) struct SelectionArguments {
     /// The writes to revert, as `log find` prints them
     #[arg(value_name = "GTID", required_unless_present = "since", conflicts_with_all = ["since", "until"])]
     gtids: Vec<Dot>,
-    /// Revert the writes from this time on, as in `log find`
-    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "until")]
+    /// Revert the writes from this time on, as in `log find`. Needs --until
+    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "until")]
     since: Option<u64>,
-    /// Revert the writes up to this time
-    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "since")]
+    /// Revert the writes up to this time, which can be `now`
+    #[arg(long, value_name = "TIME", value_parser = parse_stop_time, requires = "since")]
     until: Option<u64>,
     /// Only in this keyspace; Redis database N is redis-N. Can be repeated
     #[arg(long, value_name = "NAME")]
