@@ -200,7 +200,7 @@ impl Run<'_> {
                 match other.client.placements().await {
                     Ok(theirs) => views.extend(theirs.into_iter().filter(is_stored)),
                     Err(error) => {
-                        note(&format!("member {} did not list its placements: {error}", other.status.server_id))
+                        note(&format!("member {} did not list its placements: {error}", other.status.server_id));
                     }
                 }
             }
