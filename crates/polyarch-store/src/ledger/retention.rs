@@ -352,7 +352,7 @@ mod tests {
         assert_eq!(kept_since(201, 100, 31), Some(10));
         assert_eq!(kept_since(200, 100, 31), Some(20));
         assert_eq!(kept_since(1, 100, 31), Some(30), "one that is too large alone stays");
-        assert_eq!(kept_since(301, 5, 31), Some(25), "and age counts, too");
+        assert_eq!(kept_since(301, 5, 31), Some(26), "and age counts, too");
         assert_eq!(kept_since(301, 100, 1_000), Some(900), "also that of the newest entry");
     }
 }

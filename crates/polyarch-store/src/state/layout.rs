@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow, Range};
+use std::ops::{Bound, ControlFlow};
 
 use polyarch_crdt::{Record, append_encoded};
 use polyarch_model::RecordKey;
@@ -97,14 +97,19 @@ impl Layout {
     }
 
     /// The backend keys that can hold the keys of `range` that are less than `before`.
-    pub(super) fn places_before(&self, range: &ScanRange, before: Option<&RecordKey>) -> Range<Vec<u8>> {
+    pub(super) fn places_before(
+        &self,
+        range: &ScanRange,
+        before: Option<&RecordKey>,
+    ) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         let first = self.first(range);
-        let end = match before {
-            // The bundle of `before` can also have smaller keys.
-            Some(before) => self.end(range).min([self.place(before), vec![0]].concat()).max(first.clone()),
-            None => self.end(range),
+        let end = self.end(range);
+        let end = match before.map(|before| self.place(before)) {
+            // The bundle of `before` can also have smaller keys. No key after it may fit the backend.
+            Some(last) if last < end => Bound::Included(last.max(first.clone())),
+            _ => Bound::Excluded(end),
         };
-        first..end
+        (Bound::Included(first), end)
     }
 
     /// [`StateStore::last_keys`](super::StateStore::last_keys) over the backend's entries of [`Layout::places_before`],
