@@ -66,6 +66,8 @@ pub(crate) fn copy_with<E: From<StateError>>(
         .map_while(|entry| entry.map_err(|error| failed.set(Some(error))).ok())
         .map(|(key, record)| (key, Some(BatchRecord::Decoded(Arc::new(record)))));
     let mut entries = newest_first(batch.into_iter(), older).peekable();
+    // The records that can share a leaf with the next batch.
+    let mut tail_bytes = 0;
     while entries.peek().is_some() {
         let records = written.records;
         let mut part = Vec::new();
@@ -80,12 +82,14 @@ pub(crate) fn copy_with<E: From<StateError>>(
             let bytes = written.add(&key, &record);
             part_bytes += key.as_bytes().len() + bytes.len();
             part.push((key, Some(BatchRecord::Encoded(Cow::Owned(bytes)))));
-            if part_bytes >= BATCH_BYTES {
+            // Each flush writes the last leaf again, so a leaf of large records must not span many batches.
+            if part_bytes >= BATCH_BYTES && part.len() >= target.leaf_len() {
                 break;
             }
         }
         failed.take().map_or(Ok(()), Err)?;
-        progress(CopyProgress::Writing { records, batch_bytes: part_bytes as u64 })?;
+        progress(CopyProgress::Writing { records, batch_bytes: (tail_bytes + part_bytes) as u64 })?;
+        tail_bytes = part.iter().rev().take(target.leaf_len()).map(encoded_bytes).sum();
         if !part.is_empty() {
             target.apply_sorted(part, &unfinished)?;
             target.flush()?;
@@ -134,4 +138,9 @@ impl Fingerprint {
         self.records += 1;
         bytes
     }
+}
+
+fn encoded_bytes((key, record): &BatchEntry) -> usize {
+    let record_bytes = if let Some(BatchRecord::Encoded(bytes)) = record { bytes.len() } else { 0 };
+    key.as_bytes().len() + record_bytes
 }
