@@ -292,8 +292,8 @@ fn a_checkpoint_waits_until_the_leaves_that_it_moves_fit() {
     run_isolated("disk_full::a_checkpoint_waits_until_the_leaves_that_it_moves_fit", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
-        // Without the ballast, the disk must hold the log and two copies of all leaves, which have 48 MiB each.
-        let mut fixture = SmallDiskCluster::start(3 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
+        // Without the ballast, the disk must hold the log, two copies of all 48 MiB of leaves, and the claim for a third.
+        let mut fixture = SmallDiskCluster::start(5 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
         let client = fixture.cluster.client_of(1);
         for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
             spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;

@@ -96,7 +96,8 @@ fn fill_and_recover(disk_mib: u64, storage: &str, lengths: Lengths, deletes: &[D
 
 fn lose_the_free_space_and_recover(disk_mib: u64, storage: &str, lengths: Lengths) {
     let mut fixture = Fixture::start(1, disk_mib, storage, lengths);
-    fixture.data.write(&mut fixture.cluster.redis(1), (disk_mib << 20) / 4);
+    // A sled node is full when its values take a fifth of the disk.
+    fixture.data.write(&mut fixture.cluster.redis(1), (disk_mib << 20) / 6);
     // A checkpoint that loses its space while it runs stops the state store until the restart.
     fixture.disk.fill_leaving(0);
     fixture.restart();

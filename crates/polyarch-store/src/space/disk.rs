@@ -66,7 +66,12 @@ impl Disk {
 
     /// The space that the stores hold and will return: the ballast and the unfinished copies.
     pub(crate) fn returning_bytes(&self) -> u64 {
-        self.shared.ballast_bytes.load(Ordering::Relaxed) + self.shared.copied.load(Ordering::Relaxed)
+        self.shared.ballast_bytes.load(Ordering::Relaxed) + self.copied_bytes()
+    }
+
+    /// The space of the unfinished copies.
+    pub(crate) fn copied_bytes(&self) -> u64 {
+        self.shared.copied.load(Ordering::Relaxed)
     }
 
     /// The space that is free or will return.

@@ -103,6 +103,10 @@ impl Space {
         let Some(Budget { disk, .. }) = self.budget().filter(|_| self.reserve_bytes > 0) else {
             return self.floor_bytes(self.purpose);
         };
+        if self.purpose == ReserveUse::Deletes {
+            // An attempt to rewrite must not reject the deletes that would let it succeed.
+            return self.floor_bytes(ReserveUse::Deletes).saturating_sub(disk.copied_bytes()).max(disk.claimed_bytes());
+        }
         let needed_bytes = disk.needed_bytes() + write_set_bytes as u64 * self.halves_per_byte / 2;
         let floor_bytes = budget::floor_bytes(self.purpose, self.reserve_bytes, needed_bytes);
         let least_bytes = self.floor_bytes(ReserveUse::Deletes) + disk.claimed_bytes();
