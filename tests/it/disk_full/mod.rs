@@ -45,6 +45,22 @@ const SPREAD_BATCH: usize = 50;
 /// The free space after the initial load, which is more than the records of a checkpoint need.
 const SPREAD_LEFT: u64 = 13 << 20;
 
+/// Whether node 1 keeps rejecting writes. The checkpoint or rewrite that follows a first rejection can free space, and a
+/// rewrite holds space while it runs.
+fn stays_full(cluster: &Cluster) -> bool {
+    let state = cluster.directory().join("data/node-1/state");
+    let mut quiet_since = Instant::now();
+    eventually("the node to settle", WITHIN, || {
+        if cluster.status(1)?["writes_refused"].is_null() {
+            return Some(false);
+        }
+        if std::fs::read_dir(&state).unwrap().flatten().filter(|entry| entry.path().is_dir()).count() > 1 {
+            quiet_since = Instant::now();
+        }
+        (quiet_since.elapsed() >= Duration::from_secs(3)).then_some(true)
+    })
+}
+
 /// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
 fn run_isolated_on_each_backend(test: &str, body: impl AsyncFnOnce()) {
     run_isolated_with(test, &[&[("POLYARCH_STATE_BACKEND", "sled")], &[("POLYARCH_STATE_BACKEND", "fjall")]], body);
@@ -74,10 +90,16 @@ impl SmallDiskCluster {
         Self { disk, disk_mib, cluster }
     }
 
-    /// Writes to one key of node 1 until a write is rejected, and records all acknowledged writes.
+    /// Writes to one key of node 1 until writes stay rejected, and records all acknowledged writes.
     async fn fill(&self, rng: &mut Rng, history: &mut WriteHistory) -> Refusal {
         let writes = 2 * (self.disk_mib << 20) / FILLER_BYTES as u64;
-        self.fill_up_to(writes, rng, history).await.expect("node 1 accepts twice the size of its disk")
+        loop {
+            let refusal =
+                self.fill_up_to(writes, rng, history).await.expect("node 1 accepts twice the size of its disk");
+            if stays_full(&self.cluster) {
+                return refusal;
+            }
+        }
     }
 
     /// Like `fill`, but stops after `writes` writes. Returns the first rejection, if any.
@@ -144,6 +166,10 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         let alarms = fixture.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
         assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
 
+        let alarms_raised =
+            |cluster: &Cluster| cluster.at(1, "events --alarms").ok().text().matches("the disk is full").count();
+        let raised = alarms_raised(&fixture.cluster);
+
         // Node 2 accepts writes, which node 1 stores only until they have used half of its reserve.
         for _ in 0..(10 << 20) / FILLER_BYTES {
             replace(&clients[1], "other", noise(&mut rng), &mut history).await.expect("node 2 takes writes");
@@ -160,8 +186,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         fixture.wait_until_writable(&mut history).await;
         fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
         assert_eq!((fixture.cluster.node(1).is_running(), fixture.cluster.node(1).pid()), (true, pid));
-        let alarms = fixture.cluster.polyarch(["events", "--alarms", "--node", &node]).ok().text();
-        assert_eq!(alarms.matches("the disk is full").count(), 1, "{alarms}");
+        assert_eq!(alarms_raised(&fixture.cluster), raised, "the alarm is not raised again while the disk stays full");
         println!("{} writes acknowledged, seed {seed}", history.acked_len());
         fixture.check(&history).await;
     });
