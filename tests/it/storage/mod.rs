@@ -5,7 +5,6 @@ mod convert;
 mod damage;
 mod host;
 mod purge;
-mod rebuilds;
 mod space;
 
 use std::fs;
