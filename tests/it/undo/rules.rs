@@ -40,7 +40,7 @@ fn every_kind_is_reverted_once_and_later_writes_stay() {
     all(&cluster, 1, &["put lww b good", r#"patch doc a {"z":2}"#, "delete doc b", "add set a z"]);
     all(&cluster, 1, &["increment counter a 1", "increment counter b 1", "put counter c 7"]);
 
-    run(&cluster, &format!("undo {period}")).exits(2).says("lww: revert `a` and 2 more keys; keep `b`").says("--yes");
+    run(&cluster, &format!("undo {period}")).exits(2).says("fields or values of `new`; keep `b`").says("--yes");
     let planned = run(&cluster, &format!("undo {period} --dry-run")).ok().says("would revert 10 keys").text();
     assert!(planned.contains("reverted    lww       new\n"), "{planned}");
     assert_eq!(get(&cluster, "lww a"), "bad");
