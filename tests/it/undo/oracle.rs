@@ -25,17 +25,16 @@ const DAY_MS: u64 = 86_400_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn each_key_equals_the_oracle_or_is_reported() {
-    check(1).await;
+    check(1, Rng(1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "long; .ci/long runs it"]
 async fn each_key_equals_the_oracle_or_is_reported_in_many_histories() {
-    check(size("POLYARCH_HISTORIES", 40)).await;
+    check(size("POLYARCH_HISTORIES", 40), Rng::from_environment().1).await;
 }
 
-async fn check(histories: u64) {
-    let (_, mut rng) = Rng::from_environment();
+async fn check(histories: u64, mut rng: Rng) {
     let cluster = start(3);
     cluster.decided(1, "keyspace certify redis-3").ok();
     let client = cluster.client_of(1);
