@@ -83,7 +83,7 @@ describe('a client', () => {
         for (const urls of [[], 'localhost']) assert.throws(() => connect(urls), TypeError);
     });
 
-    it('rejects a prefix or a lifetime in the place of the options', async () => {
+    it('rejects a prefix or a lifetime instead of the options', async () => {
         const expected = { name: 'TypeError', message: /options must be an object/ };
         await docs.put('options', { n: 1 });
         for (const method of ['scan', 'keys', 'live', 'watch']) {
