@@ -113,7 +113,10 @@ impl Client {
             match self.send(&mut request, deadline, sink).await {
                 Err(Error::Refused(Refusal::RetryTooLate | Refusal::IdempotencyMismatch)) => break,
                 // The deciding member has no receipt and the condition fails, or the write stands.
-                result @ (Ok(_) | Err(Error::Refused(Refusal::Changed { .. } | Refusal::Unreplicated { .. }))) => {
+                result @ (Ok(_)
+                | Err(Error::Refused(
+                    Refusal::Changed { .. } | Refusal::Outdated { .. } | Refusal::Unreplicated { .. },
+                ))) => {
                     return result;
                 }
                 Err(_) => sleep_until(deadline.at().min(Instant::now() + backoff(failures))).await,

@@ -27,7 +27,11 @@ impl<T, R> Slot<T, R> {
 
 impl<T: Send + Sync> Sink for Slot<T> {
     fn put(&mut self, response: ResponseV3) -> bool {
-        let (ResponseV3::Frozen(response) | ResponseV3::Documents(response, _)) = response else { return false };
+        let (ResponseV3::Frozen(response) | ResponseV3::Documents(response, _) | ResponseV3::Remnants(response, ..)) =
+            response
+        else {
+            return false;
+        };
         self.value = (self.extract)(response);
         self.value.is_some()
     }

@@ -78,7 +78,9 @@ impl Client {
             let conflict = match attempt.commit(self, result.is_ok()).await {
                 Ok(()) => return result,
                 // A context is rejected if its keyspace was truncated after the read.
-                Err(conflict @ Error::Refused(Refusal::Changed { .. } | Refusal::Context(_))) => conflict,
+                Err(
+                    conflict @ Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. } | Refusal::Context(_)),
+                ) => conflict,
                 Err(error) => return Err(error.into()),
             };
             // The pause scales with the attempt's duration, which is how long the attempt could lose a conflict.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use polyarch_model::client::Written;
+use polyarch_model::client::{Refusal, Written};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -154,8 +154,11 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
         let mut updated = stored.clone();
         apply_changes(&mut updated, &before, self.to_json(key, &document)?);
         self.read_back(key, &updated)?;
-        self.keyspace.client().write_difference(name, key, &stored, &updated, record.shown()).await?;
-        Ok(Some(document))
+        match self.keyspace.client().write_difference(name, key, &stored, &updated, record.shown()).await {
+            // The document was deleted after the read.
+            Err(Error::Refused(Refusal::Outdated { dots, .. })) if dots.is_empty() => Ok(None),
+            result => result.map(|_| Some(document)),
+        }
     }
 
     /// Rejects a document that every later read would fail on. For example, serde_json serializes NaN as `null`.

@@ -37,13 +37,13 @@ impl<'a> ValueSearch<'a> {
 
     /// Fetches the missing values, and updates the conflict's state accordingly.
     pub(crate) async fn complete(&mut self, conflict: &mut ConflictView) -> Result<(), Error> {
-        let ConflictView { keyspace, key, field, state, values, .. } = conflict;
+        let ConflictView { keyspace, key, field, values, .. } = conflict;
         for value in values.iter_mut().filter(|value| value.known.is_none()) {
             let (keyspace, key, field, dot) = (keyspace.clone(), key.clone(), field.clone(), value.dot);
             value.known = self.find(ConflictValueQuery { keyspace, key, field, dot }).await?;
         }
-        if *state == ConflictState::Settled {
-            *state = ConflictState::of_settled(values);
+        if conflict.state == ConflictState::Settled {
+            conflict.state = conflict.settled_state();
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::document::{self, DocumentError};
+use crate::document::{self, DocumentError, Remnant};
 use crate::{Dot, FieldPath, Record};
 
 /// The version that has only dots.
@@ -12,6 +12,8 @@ const DOTS: u8 = 1;
 const DOCUMENT: u8 = 2;
 /// The version that has both of these and the renewals.
 const RENEWED: u8 = 3;
+/// The version that has all of these and the [`Structure`].
+const STRUCTURED: u8 = 4;
 const MAC_BYTES: usize = 16;
 const HEADER_BYTES: usize = 1 + 4;
 
@@ -29,6 +31,16 @@ pub struct CausalContext {
     /// Sorted. Only a context of version 3 has them, after the other fields.
     #[serde(skip)]
     renewals: Vec<Dot>,
+    #[serde(skip)]
+    structure: Structure,
+}
+
+/// The parts of a document that were not stored as leaves, or not returned.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Structure {
+    /// The returned objects that are stored as one value. Each has one hash.
+    whole: BTreeSet<FieldPath>,
+    remnants: BTreeSet<FieldPath>,
 }
 
 /// The first bytes of a value's BLAKE3.
@@ -74,10 +86,63 @@ impl CausalContext {
     ///
     /// # Errors
     /// When it is nested more deeply than a document may be.
-    pub fn with_document(mut self, shown: &serde_json::Value) -> Result<Self, DocumentError> {
-        let leaves = document::leaves(shown)?.into_iter();
-        self.shown = leaves.map(|(path, value)| (path, shown_hash(&document::text(value)))).collect();
+    pub fn with_document(self, shown: &serde_json::Value) -> Result<Self, DocumentError> {
+        self.with_document_of(&Record::default(), shown)
+    }
+
+    /// Like [`with_document`](Self::with_document), for a record that can have whole objects.
+    ///
+    /// # Errors
+    /// When the document is nested more deeply than it may be.
+    pub fn with_document_of(mut self, record: &Record, shown: &serde_json::Value) -> Result<Self, DocumentError> {
+        let leaves = document::leaves_in(record, shown)?;
+        let whole = leaves.iter().filter(|(_, value)| value.as_object().is_some_and(|members| !members.is_empty()));
+        self.structure.whole = whole.map(|(path, _)| path.clone()).collect();
+        self.shown = leaves.into_iter().map(|(path, value)| (path, shown_hash(&document::text(value)))).collect();
         Ok(self)
+    }
+
+    /// Adds the paths of the remnants that the read omitted.
+    #[must_use]
+    pub fn with_remnants(mut self, remnants: &[Remnant]) -> Self {
+        self.structure.remnants = remnants.iter().map(|remnant| remnant.path.clone()).collect();
+        self
+    }
+
+    pub(crate) fn remnants(&self) -> impl Iterator<Item = &FieldPath> {
+        self.structure.remnants.iter()
+    }
+
+    /// Whether the client read an object at this path that is stored as one value.
+    pub(crate) fn is_whole(&self, path: &str) -> bool {
+        self.structure.whole.contains(path)
+    }
+
+    /// Whether the read had neither whole objects nor remnants.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.structure == Structure::default()
+    }
+
+    /// Whether the client read a value at a path or below it.
+    pub(crate) fn shows(&self, path: &FieldPath) -> bool {
+        self.shown.contains_key(path) || self.shown_below(path).next().is_some()
+    }
+
+    /// The fields below a path that the client read.
+    pub(crate) fn shown_below<'a>(&'a self, path: &FieldPath) -> impl Iterator<Item = &'a FieldPath> + use<'a> {
+        entries_below(&self.shown, path).map(|(field, _)| field)
+    }
+
+    /// The dots at a path and below it, each with its field.
+    pub(crate) fn dots_within<'a>(&'a self, path: &FieldPath) -> impl Iterator<Item = (&'a FieldPath, Dot)> + use<'a> {
+        let fields = self.fields.get_key_value(path).into_iter().chain(entries_below(&self.fields, path));
+        fields.flat_map(|(field, dots)| dots.iter().map(move |dot| (field, *dot)))
+    }
+
+    /// Whether the context has the dots of all values of a record, and no others.
+    pub(crate) fn lists_exactly(&self, record: &Record) -> bool {
+        let held = record.fields().iter().flat_map(|field| field.siblings().iter().map(|one| (field.path(), one.dot)));
+        self.fields.iter().flat_map(|(path, dots)| dots.iter().map(move |dot| (path, *dot))).eq(held)
     }
 
     /// Whether the client read this value in a field of a document. If the context is that of a
@@ -132,7 +197,9 @@ impl CausalContext {
     ///
     /// `scope` names the cluster, keyspace and key; a context opens only under the same scope.
     pub fn seal(&self, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
-        let version = if !self.renewals.is_empty() {
+        let version = if !self.is_plain() {
+            STRUCTURED
+        } else if !self.renewals.is_empty() {
             RENEWED
         } else if !self.shown.is_empty() {
             DOCUMENT
@@ -144,7 +211,8 @@ impl CausalContext {
         let bytes = match version {
             DOTS => postcard::to_extend(&self.fields, bytes),
             DOCUMENT => postcard::to_extend(self, bytes),
-            _ => postcard::to_extend(&(self, &self.renewals), bytes),
+            RENEWED => postcard::to_extend(&(self, &self.renewals), bytes),
+            _ => postcard::to_extend(&(self, &self.renewals, &self.structure), bytes),
         };
         let mut bytes = bytes.expect("a Vec takes all that is written");
         let mac = key.mac(scope, &bytes);
@@ -153,9 +221,17 @@ impl CausalContext {
     }
 }
 
+fn entries_below<'a, V>(
+    map: &'a BTreeMap<FieldPath, V>,
+    path: &FieldPath,
+) -> impl Iterator<Item = (&'a FieldPath, &'a V)> + use<'a, V> {
+    let path = path.clone();
+    map.range(path.children_from()..).take_while(move |(field, _)| field.is_below(&path))
+}
+
 /// A [`CausalContext`] in the opaque form that clients receive. The bytes are a version (1 byte), a key id (4, little
-/// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2, and keys with a renewed
-/// lifetime version 3.
+/// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2, keys with a renewed
+/// lifetime version 3, and documents with whole objects or remnants version 4.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedContext(Vec<u8>);
 
@@ -212,7 +288,7 @@ impl SealedContext {
     /// If the context was not issued for this scope, or its key or version is unknown.
     pub fn open(&self, keys: &ClusterKeys, scope: &[&[u8]], dots_max: usize) -> Result<CausalContext, ContextError> {
         let version = *self.0.first().ok_or(ContextError::NotIssued)?;
-        if !matches!(version, DOTS | DOCUMENT | RENEWED) {
+        if !matches!(version, DOTS | DOCUMENT | RENEWED | STRUCTURED) {
             return Err(ContextError::UnknownVersion { version });
         }
         let (signed, mac) = self.0.split_last_chunk::<MAC_BYTES>().ok_or(ContextError::NotIssued)?;
@@ -229,8 +305,10 @@ impl SealedContext {
             DOTS => postcard::take_from_bytes(body)
                 .map(|(fields, rest)| (CausalContext { fields, ..CausalContext::default() }, rest)),
             DOCUMENT => postcard::take_from_bytes(body),
-            _ => postcard::take_from_bytes(body)
+            RENEWED => postcard::take_from_bytes(body)
                 .map(|((context, renewals), rest)| (CausalContext { renewals, ..context }, rest)),
+            _ => postcard::take_from_bytes(body)
+                .map(|((context, renewals, structure), rest)| (CausalContext { renewals, structure, ..context }, rest)),
         };
         let context = match opened {
             Ok((context, [])) => context,

@@ -7,13 +7,26 @@
 //! Two writers can give one path different shapes: `/a` is 5 on one node and `/a/b` is 1 on another. Both are kept. A
 //! read returns the shape that was written later, except that `{}` yields to any field below it, without a conflict.
 //!
+//! An object can also be stored *whole*, as the value of one field. Reads then return it instead of any fields below it.
+//!
 //! A write replaces what its writer saw at the leaf, above it and below it ([`field_writes`]), and nothing else.
 
+mod declarations;
+mod draft;
+mod pointer;
+mod required;
+
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
+pub use self::declarations::{Declarations, Form, FormError};
+pub use self::draft::{Draft, Edits, Operation};
+use self::pointer::{below, unescaped};
+pub use self::pointer::{is_within, member_at};
+pub use self::required::{REQUIRED_MAX, Remnant, Required, RequiredError, Split};
 pub use crate::duplicates::duplicate_name;
 pub use crate::number::normalized;
 use crate::{CausalContext, Dot, Field, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
@@ -80,6 +93,18 @@ pub enum DocumentError {
     DuplicateName {
         /// The first 48 characters of the name.
         name: String,
+    },
+    /// The result of the write does not have a member that the keyspace requires.
+    #[error("the required member `{}` is missing, so nothing was written", path.escape_debug())]
+    MissingMember {
+        /// The JSON Pointer of the member.
+        path: String,
+    },
+    /// The write changes a part of an object that the node no longer returns as the writer read it.
+    #[error("the object at `{}` has changed since it was read", path.escape_debug())]
+    Outdated {
+        /// The JSON Pointer of the object.
+        path: String,
     },
 }
 
@@ -160,16 +185,28 @@ fn write_text(value: &Value, text: &mut String) {
 /// # Errors
 /// If the document exceeds a limit.
 pub fn leaves(document: &Value) -> Result<BTreeMap<FieldPath, &Value>, DocumentError> {
-    leaves_below("", document)
+    leaves_below("", document, &|_| false)
+}
+
+/// Like [`leaves`], but an object that the record stores whole is one leaf.
+///
+/// # Errors
+/// If the document exceeds a limit.
+pub fn leaves_in<'a>(record: &Record, document: &'a Value) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
+    leaves_below("", document, &|path| has_whole_object(record.siblings(&path.into())))
 }
 
 /// The leaves of a value at a path. A value that exceeds a limit is rejected before the result is built.
-fn leaves_below<'a>(path: &str, document: &'a Value) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
+fn leaves_below<'a>(
+    path: &str,
+    document: &'a Value,
+    is_whole: &dyn Fn(&str) -> bool,
+) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
     let mut leaves = BTreeMap::new();
     let mut bytes = 0;
     let mut open = vec![(path.to_owned(), document)];
     while let Some((path, value)) = open.pop() {
-        let Value::Object(members) = value else {
+        let Some(members) = value.as_object().filter(|_| !is_whole(&path)) else {
             check_depth(&path, value)?;
             leaves.insert(FieldPath::from(&*path), value);
             continue;
@@ -190,11 +227,6 @@ fn leaves_below<'a>(path: &str, document: &'a Value) -> Result<BTreeMap<FieldPat
         }
     }
     Ok(leaves)
-}
-
-/// The path of a member.
-fn below(path: &str, name: &str) -> String {
-    format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
 /// Checks that a parser could read a document with this value at this path.
@@ -238,7 +270,7 @@ pub fn checked(edits: &[FieldEdit]) -> Result<Vec<FieldEdit>, DocumentError> {
             checked.push(FieldEdit { path: path.clone(), put: None });
         }
         if let Some(value) = &value {
-            let leaves = leaves_below(path.as_str(), value)?.into_iter();
+            let leaves = leaves_below(path.as_str(), value, &|_| false)?.into_iter();
             checked.extend(leaves.map(|(path, leaf)| FieldEdit { path, put: Some(text(leaf)) }));
         }
     }
@@ -285,7 +317,7 @@ fn outermost_gone<V>(path: FieldPath, kept: &BTreeMap<FieldPath, V>) -> FieldPat
 /// # Errors
 /// [`DocumentError::TooDeep`].
 pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let leaves = leaves(document)?;
+    let leaves = leaves_in(record, document)?;
     let is_held = |path: &FieldPath, text: &Bytes| match record.siblings(path) {
         [only] => only.value == *text || normalized(value_of(only)) == *leaves[path],
         _ => false,
@@ -304,7 +336,7 @@ pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit
 /// # Errors
 /// [`DocumentError::TooDeep`].
 pub fn replacing_shown(context: &CausalContext, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let leaves = leaves(document)?;
+    let leaves = leaves_below("", document, &|path| context.is_whole(path))?;
     let changed = leaves.iter().filter(|(path, value)| !context.has_shown(path, value));
     let puts = changed.map(|(path, value)| FieldEdit { path: path.clone(), put: Some(text(value)) }).collect();
     // A field that another shape hid from the writer does not count as removed.
@@ -318,12 +350,16 @@ pub fn replacing_shown(context: &CausalContext, document: &Value) -> Result<Vec<
 /// [`DocumentError::TooDeep`].
 pub fn patching(record: &Record, patch: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
     let before = show(record, |_, siblings| latest(siblings)).map_or(Value::Null, |shown| shown.value);
-    let mut edits = difference(&before, &patched(before.clone(), patch))?;
-    // A patch that names a field resolves its conflict, even with the value that reads already return.
+    patch_edits(&before, patch)
+}
+
+fn patch_edits(before: &Value, patch: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
+    let mut edits = difference(before, &patched(before.clone(), patch))?;
+    let changed: BTreeSet<FieldPath> = edits.iter().map(|edit| edit.path.clone()).collect();
+    // An equal value is written too. It resolves the field's conflict, and a merge rule sees it in a later one.
     let sets_a_value = |value: &Value| !value.is_null() && *value != Value::Object(Map::new());
-    for (path, value) in leaves(patch)?.into_iter().filter(|(_, value)| sets_a_value(value)) {
-        let is_contested = record.siblings(&path).len() > 1;
-        if is_contested && !edits.iter().any(|edit| edit.path == path) {
+    for (path, value) in leaves(patch)? {
+        if sets_a_value(value) && !changed.contains(&path) && !seeded_bug("patch-skips-equal") {
             edits.push(FieldEdit { path, put: Some(text(value)) });
         }
     }
@@ -382,17 +418,36 @@ pub fn conflicting(record: &Record) -> impl Iterator<Item = &Field> {
     live.filter(|field| field.is_in_conflict() || has_conflicting_shape(record, field.path()))
 }
 
-/// Whether a field is below a value other than `{}`, or has such a value and fields below it.
+/// Whether a field is below a value other than `{}`, has such a value and fields below it, or has both a whole object
+/// and `{}`.
 pub fn has_conflicting_shape(record: &Record, path: &FieldPath) -> bool {
     let has_value = |path: &FieldPath| record.siblings(path).iter().any(|sibling| sibling.value != EMPTY_OBJECT);
-    let has_members = || {
-        let first = path.children_from();
-        let start = record.fields().partition_point(|field| *field.path() < first);
-        let mut below = record.fields()[start..].iter().take_while(|field| field.path().is_below(path));
-        below.any(|field| !field.siblings().is_empty())
-    };
-    record.has_another_shape(path)
-        && (path.ancestors().any(|above| has_value(&above.into())) || (has_value(path) && has_members()))
+    let has_members = || fields_below(record, path).next().is_some();
+    let has_other_shape = record.has_another_shape(path)
+        && (path.ancestors().any(|above| has_value(&above.into())) || (has_value(path) && has_members()));
+    has_other_shape || contenders(record.siblings(path)).len() < record.siblings(path).len()
+}
+
+/// The fields below a path that have values.
+fn fields_below<'a>(record: &'a Record, path: &'a FieldPath) -> impl Iterator<Item = &'a Field> {
+    let first = path.children_from();
+    let start = record.fields().partition_point(|field| *field.path() < first);
+    let below = record.fields()[start..].iter().take_while(|field| field.path().is_below(path));
+    below.filter(|field| !field.siblings().is_empty())
+}
+
+/// Whether one of a field's values is an object that is stored whole.
+pub fn has_whole_object(siblings: &[Sibling]) -> bool {
+    siblings.iter().any(|sibling| sibling.value.starts_with(b"{\""))
+}
+
+/// The siblings of which a read returns one: all of them, except that `{}` never hides a whole object.
+pub fn contenders(siblings: &[Sibling]) -> Cow<'_, [Sibling]> {
+    if siblings.len() > 1 && has_whole_object(siblings) {
+        siblings.iter().filter(|sibling| sibling.value != EMPTY_OBJECT).cloned().collect()
+    } else {
+        Cow::Borrowed(siblings)
+    }
 }
 
 /// A document as a read returns it.
@@ -411,7 +466,8 @@ pub fn show(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Va
     for field in record.fields().iter().filter(|field| !field.siblings().is_empty()) {
         let stamps = field.siblings().iter().map(|sibling| (sibling.hlc, sibling.dot));
         let last = stamps.max().expect("it has siblings");
-        let leaf = Leaf { value: merge(field.path(), field.siblings()), last };
+        let is_whole = has_whole_object(field.siblings()) && !seeded_bug("leaves-hide-whole");
+        let leaf = Leaf { value: merge(field.path(), &contenders(field.siblings())), last, is_whole };
         root.at(field.path().as_str()).leaf = Some(leaf);
     }
     root.show().map(|(value, last)| ShownDocument { value, last })
@@ -442,6 +498,8 @@ struct TreeNode {
 struct Leaf {
     value: Value,
     last: (Hlc, Dot),
+    /// Whether the field has a whole object, so that no field below it is returned.
+    is_whole: bool,
 }
 
 impl TreeNode {
@@ -449,7 +507,7 @@ impl TreeNode {
     /// such a field, and a peer that sends one must not overflow the stack.
     fn at(&mut self, pointer: &str) -> &mut Self {
         let names = pointer.splitn(DOCUMENT_DEPTH_MAX + 1, '/').skip(1);
-        names.fold(self, |node, name| node.members.entry(name.replace("~1", "/").replace("~0", "~")).or_default())
+        names.fold(self, |node, name| node.members.entry(unescaped(name)).or_default())
     }
 
     fn show(self) -> Option<(Value, (Hlc, Dot))> {
@@ -465,6 +523,7 @@ impl TreeNode {
             return self.leaf.map(|leaf| (leaf.value, leaf.last));
         };
         match self.leaf {
+            Some(leaf) if leaf.is_whole => Some((leaf.value, leaf.last.max(last))),
             Some(leaf) if leaf.value != Value::Object(Map::new()) && leaf.last > last => Some((leaf.value, leaf.last)),
             leaf => Some((Value::Object(members), leaf.map_or(last, |leaf| leaf.last.max(last)))),
         }

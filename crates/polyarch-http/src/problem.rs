@@ -11,6 +11,8 @@ use polyarch_node::AuthError;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::json::RemnantObject;
+
 pub(crate) const MEDIA_TYPE: &str = "application/problem+json";
 /// A detail can quote the request.
 const DETAIL_BYTES_MAX: usize = 2_000;
@@ -24,7 +26,14 @@ pub(crate) struct Problem {
     retry_seconds: Option<u64>,
     /// The name and value of a header that lists what the route accepts.
     header: Option<&'static (&'static str, &'static str)>,
+    absent: Option<Box<AbsentKey>>,
+}
+
+/// The members of the problem for a key that a read does not find.
+#[derive(Debug, Clone, Default)]
+struct AbsentKey {
     context: Option<String>,
+    remnants: Vec<RemnantObject>,
 }
 
 /// Marks the response for a missing quorum, to which the server adds the members that the node waits for.
@@ -45,6 +54,10 @@ pub(crate) struct ProblemObject {
     /// If a read finds no key in an `lww`, `mv` or `doc` keyspace: the context of a write that has seen nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
+    /// If the document is absent because it is missing a required member: its values. The context covers them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    remnants: Vec<RemnantObject>,
 }
 
 impl Problem {
@@ -52,7 +65,7 @@ impl Problem {
         let mut detail = detail.to_string();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let retry_seconds = (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1);
-        Self { status, code: code.to_owned(), detail, retry_seconds, header: None, context: None }
+        Self { status, code: code.to_owned(), detail, retry_seconds, header: None, absent: None }
     }
 
     pub(crate) fn malformed(detail: impl Display) -> Self {
@@ -101,8 +114,8 @@ impl Problem {
         Self { header: Some(header), ..self }
     }
 
-    pub(crate) fn with_context(self, context: Option<String>) -> Self {
-        Self { context, ..self }
+    pub(crate) fn with_absent_key(self, context: Option<String>, remnants: Vec<RemnantObject>) -> Self {
+        Self { absent: Some(Box::new(AbsentKey { context, remnants })), ..self }
     }
 
     pub(crate) fn status(&self) -> StatusCode {
@@ -110,9 +123,10 @@ impl Problem {
     }
 
     pub(crate) fn into_json(self) -> String {
-        let Self { status, code, detail, context, .. } = self;
+        let Self { status, code, detail, absent, .. } = self;
+        let AbsentKey { context, remnants } = *absent.unwrap_or_default();
         let (r#type, title) = (format!("urn:polyarch:problem:{code}"), status.canonical_reason().unwrap_or_default());
-        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail, context };
+        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail, context, remnants };
         serde_json::to_string(&object).expect("strings and numbers are serializable")
     }
 

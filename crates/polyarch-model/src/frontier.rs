@@ -125,7 +125,8 @@ impl Frontier {
         mut keeps_lone_value: impl FnMut() -> bool,
     ) -> Result<ApplySummary, StorageError> {
         let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<[RecordKey; 1]>::new());
-        let settled_shapes = ledger::settled_shapes(&write_set.changes);
+        let mut settled_shapes = ledger::settled_shapes(&write_set.changes);
+        settled_shapes.extend(ledger::remnants::marked(&write_set.changes));
         for (at, change) in write_set.changes.iter().enumerate() {
             let key = change.record_key();
             let record = records.record_mut(&key)?;

@@ -37,6 +37,7 @@ pub use api::ranges;
 pub use api::redis;
 pub use api::redis_limit::RedisLimit;
 pub use api::rules;
+pub use api::survey;
 pub use api::users;
 pub use api::voter;
 pub use cluster::bases::{BasedSet, Bases};

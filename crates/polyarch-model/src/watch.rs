@@ -298,7 +298,7 @@ pub fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
             let operation = if value.is_some() { Operation::Add(element) } else { Operation::Remove(element) };
             Some(KeyChange { key: set.into(), field, operation, supersedes })
         }
-        _ if field.as_str() == expiry::FIELD => None,
+        _ if !field.is_of_the_application() => None,
         KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc => {
             Some(KeyChange { key, field, operation: value.map_or(Operation::Delete, Operation::Put), supersedes })
         }

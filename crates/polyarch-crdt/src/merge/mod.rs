@@ -210,6 +210,16 @@ pub fn is_leaf(value: &Value) -> bool {
     value.as_object().is_none_or(serde_json::Map::is_empty)
 }
 
+/// Whether a rule may return a value for these candidates. If any of them is a whole object, it must return one of them.
+pub fn is_result(value: &Value, candidates: impl IntoIterator<Item = Value>) -> bool {
+    let candidates: Vec<Value> = candidates.into_iter().collect();
+    if is_leaf(value) && candidates.iter().all(is_leaf) {
+        return true;
+    }
+    let value = crate::document::normalized(value.clone());
+    candidates.into_iter().any(|candidate| crate::document::normalized(candidate) == value)
+}
+
 /// Converts siblings into the input of a rule.
 pub fn candidates(siblings: &[Sibling]) -> Vec<Candidate> {
     siblings.iter().map(|s| Candidate { value: value_of(s), dot: s.dot, hlc: s.hlc }).collect()

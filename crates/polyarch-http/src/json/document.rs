@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_crdt::document;
+use polyarch_crdt::document::{self, Remnant};
+use polyarch_crdt::{Field, Sibling};
 use polyarch_model::client::{OpenConflict, RecordRead, SiblingView};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -19,6 +20,10 @@ pub struct DocumentObject {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = BTreeMap<String, Vec<CandidateObject>>, required = false)]
     conflicts: Option<ConflictsObject>,
+    /// The parts that are omitted because they are missing a required member. Only a read of single keys has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    remnants: Vec<RemnantObject>,
 }
 
 impl From<&RecordRead> for DocumentObject {
@@ -26,7 +31,41 @@ impl From<&RecordRead> for DocumentObject {
     fn from(read: &RecordRead) -> Self {
         let Some(conflicts) = &read.conflicts else { return Self::default() };
         let document = read.view.siblings.first().map(|shown| plain(&shown.value));
-        Self { document, conflicts: Some(ConflictsObject::of(conflicts)) }
+        Self { document, conflicts: Some(ConflictsObject::of(conflicts)), remnants: RemnantObject::all_of(read) }
+    }
+}
+
+/// What concurrent edits have left of a deleted document, object or array.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct RemnantObject {
+    /// The JSON Pointer of the object or array. It is empty for the document.
+    path: String,
+    /// The JSON Pointer of a required member that it is missing.
+    missing: String,
+    /// The remnant, with the latest value of each field.
+    value: serde_json::Value,
+    /// All values, by JSON Pointer.
+    fields: BTreeMap<String, Vec<CandidateObject>>,
+}
+
+impl RemnantObject {
+    pub(crate) fn all_of(read: &RecordRead) -> Vec<Self> {
+        read.remnants.iter().map(Self::from).collect()
+    }
+}
+
+impl From<&Remnant> for RemnantObject {
+    fn from(remnant: &Remnant) -> Self {
+        let candidate = |Sibling { dot, hlc, value }: Sibling| CandidateObject::from(&SiblingView { dot, hlc, value });
+        let entry = |field: &Field| {
+            (field.path().as_str().to_owned(), field.siblings().iter().cloned().map(candidate).collect())
+        };
+        Self {
+            path: remnant.path.as_str().to_owned(),
+            missing: remnant.missing.as_str().to_owned(),
+            value: remnant.value(),
+            fields: remnant.values.fields().iter().map(entry).collect(),
+        }
     }
 }
 
@@ -48,7 +87,7 @@ impl ConflictsObject {
 }
 
 /// One of the concurrent values of a field.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, ToSchema)]
 pub(crate) struct CandidateObject {
     /// Any JSON value.
     #[schema(value_type = Value)]

@@ -10,7 +10,7 @@ mod watch;
 pub use cluster::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject, RangeObject, range_text};
 pub use conflict::ConflictObject;
 pub(crate) use document::CandidateObject;
-pub use document::{ConflictsObject, DocumentObject};
+pub use document::{ConflictsObject, DocumentObject, RemnantObject};
 pub use record::{ExplainedFieldObject, FieldRulesObject, KeyText, SiblingObject, ValueText};
 pub(crate) use record::{NameText, text_or_base64};
 pub use rules::{RuleCheckObject, RuleTrialObject, StoredRuleObject};

@@ -27,7 +27,7 @@ use super::edits::{self, FieldInput, KeyspaceKey, with_value_actions};
 use super::reads::{self, Record};
 use super::{Reply, Written, fetch, json, keyspaces, write};
 use crate::call::{Call, invalid, parse};
-use crate::json::ConflictObject;
+use crate::json::{ConflictObject, RemnantObject};
 use crate::problem::Problem;
 
 const LIMIT_DEFAULT: u32 = 100;
@@ -121,6 +121,10 @@ struct KeyConflicts {
     /// The newest conflicts of the key, in all states.
     conflicts: Vec<Conflict>,
     has_more: bool,
+    /// The parts of the document that are missing a required member.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    remnants: Vec<RemnantObject>,
 }
 
 /// Get a key's current values and its conflicts
@@ -131,9 +135,9 @@ struct KeyConflicts {
 async fn get_conflict(call: Call) -> Reply {
     let place = place(&call)?;
     // The context is read first, so that it covers no live value that the reviewer does not see.
-    let view = reads::get(&call, &place, true).await?.view;
+    let read = reads::get(&call, &place, true).await?;
     let explanation = reads::explain(&call, &place).await?;
-    let record = Record::of(&call, &place, &view, Some(&explanation)).await?;
+    let record = Record::of(&call, &place, &read.view, Some(&explanation)).await?;
     let (mut page, mut lookups) = (newest(&call, query_of(&place, &ConflictState::ALL)).await?, 0..LOOKUPS_MAX);
     for conflict in &mut page.conflicts {
         for value in &mut conflict.values {
@@ -142,11 +146,12 @@ async fn get_conflict(call: Call) -> Reply {
             }
         }
         if conflict.state == ConflictState::Settled {
-            conflict.state = ConflictState::of_settled(&conflict.values);
+            conflict.state = conflict.settled_state();
         }
     }
     let (id, conflicts) = (call.path("conflict")?, page.conflicts.iter().map(Conflict::from).collect());
-    json(&KeyConflicts { id, keyspace: place.keyspace, record, conflicts, has_more: page.has_more })
+    let remnants = RemnantObject::all_of(&read);
+    json(&KeyConflicts { id, keyspace: place.keyspace, record, conflicts, has_more: page.has_more, remnants })
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -187,12 +192,16 @@ with_value_actions! {
         context: String,
         /// Keeps the value with this GTID, in each conflicting field that it wrote.
         sibling: Option<String>,
+        /// Removes all remnants. The key must be unchanged since the read.
+        #[serde(default)]
+        discard: bool,
     }
 }
 
 /// Resolve a key's conflicts
 ///
 /// The ledger records the reviewer. The status is 409 if the key has no conflict, or if another reviewer has claimed it.
+/// `fields` inside a remnant complete it: its other values are kept.
 #[utoipa::path(
     post, path = "/v1/conflicts/{conflict}/resolve", tag = "conflicts", request_body = ResolveInput,
     responses((status = 200, body = Written)),
@@ -200,8 +209,10 @@ with_value_actions! {
 async fn resolve_conflict(call: Call) -> Reply {
     let (mut input, place) = (call.json::<ResolveInput>()?, writable_place(&call)?);
     let (mut actions, supersede) = (input.take_actions()?, Supersede::Shown(edits::context(&input.context)?));
-    if actions.len() + usize::from(input.sibling.is_some()) != 1 {
-        return Err(Problem::malformed("give one of `sibling`, `value`, `document`, `delete`, `patch` and `fields`"));
+    if actions.len() + usize::from(input.sibling.is_some()) + usize::from(input.discard) != 1 {
+        return Err(Problem::malformed(
+            "give one of `sibling`, `value`, `document`, `delete`, `patch`, `fields` and `discard`",
+        ));
     }
     if newest(&call, query_of(&place, &UNRESOLVED)).await?.conflicts.is_empty() {
         let detail = "the key has no unresolved conflict on this node, so nothing was written";
@@ -210,12 +221,30 @@ async fn resolve_conflict(call: Call) -> Reply {
     let action = match actions.pop() {
         Some(Action::Put(value)) => putting(&call, &place, [(FieldPath::opaque(), value)].into()).await?,
         Some(action) => action,
+        None if input.discard => discarding(&call, &place, &supersede).await?,
         None => {
             let dot = parse("sibling", input.sibling.unwrap_or_default().as_bytes())?;
             putting(&call, &place, written_by(&call, &place, dot, &UNRESOLVED, None).await?).await?
         }
     };
     review(&call, place, ReviewAction::Resolve { action, supersede }).await
+}
+
+/// The node's remnants can differ from those that the reviewer has seen, unless both reads have the same context.
+async fn discarding(call: &Call, place: &KeyspaceKey, seen: &Supersede) -> Result<Action, Problem> {
+    let read = reads::get(call, place, true).await?;
+    if read.view.context.clone().map(Supersede::Shown).as_ref() != Some(seen) {
+        let detail = "the key has changed since it was read, so nothing was written; read it again";
+        return Err(Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail));
+    }
+    if read.remnants.is_empty() {
+        return Err(Problem::new(
+            StatusCode::CONFLICT,
+            "no-conflict",
+            "the key has no remnant, so nothing was written",
+        ));
+    }
+    Ok(Action::SetFields(read.discarding()))
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -101,6 +101,10 @@ struct KeyspaceInput {
     id_increment: Option<u64>,
     /// The number of sequence ids of a group of `id_increment` servers. Default: 2^40.
     id_span: Option<u64>,
+    /// The required members of a `doc` keyspace that is not certified.
+    #[serde(default)]
+    #[schema(max_items = 256)]
+    required: Vec<String>,
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -121,6 +125,9 @@ enum Kind {
 )]
 async fn create_keyspace(call: Call) -> Reply {
     let (input, name, default) = (call.json::<KeyspaceInput>()?, call.keyspace()?, Sequence::default());
+    if !input.required.is_empty() && (input.certified || !matches!(input.kind, Kind::Doc)) {
+        return Err(Problem::wrong_kind("only a `doc` keyspace that is not certified can have `required` members"));
+    }
     let kind = match input.kind {
         Kind::Lww => KeyspaceKind::Lww,
         Kind::Mv => KeyspaceKind::Mv,
@@ -133,7 +140,8 @@ async fn create_keyspace(call: Call) -> Reply {
     let sequence = Sequence { increment, span: input.id_span.unwrap_or(default.span) };
     created(match input.certified {
         true => administer(&call, Command::CreateCertified { name, kind, sequence }).await,
-        false => administer(&call, Command::Create { name, kind, sequence }).await,
+        false if input.required.is_empty() => administer(&call, Command::Create { name, kind, sequence }).await,
+        false => administer(&call, Command::CreateRequiring { name, sequence, members: input.required }).await,
     })
 }
 

@@ -3,6 +3,7 @@
 mod changes;
 mod cluster;
 mod conflicts;
+mod declarations;
 mod describe;
 mod edits;
 mod elements;
@@ -61,7 +62,7 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let administration =
         [keyspaces::router(), rules::router(), ranges::router(), cluster::router(), users::router(), login::router()];
     let browsing = [describe::router(), elements::router(), redis::router(), load::router()];
-    let routers = data.into_iter().chain(administration).chain(browsing);
+    let routers = data.into_iter().chain(administration).chain([declarations::router()]).chain(browsing);
     let (router, document) = routers.fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));
     // Without a state, axum would convert each handler to a service for every request.

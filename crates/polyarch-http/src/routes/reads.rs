@@ -16,7 +16,7 @@ use utoipa_axum::routes;
 use super::edits::{KeyInput, KeyspaceKey};
 use super::{JSON, List, Raw, Reply, fetch, json, list};
 use crate::call::Call;
-use crate::json::{DocumentObject, ExplainedFieldObject, KeyText, SiblingObject};
+use crate::json::{DocumentObject, ExplainedFieldObject, KeyText, RemnantObject, SiblingObject};
 use crate::openapi::{CONFLICTS, CONTEXT, IF_NONE_MATCH};
 use crate::problem::Problem;
 
@@ -109,7 +109,8 @@ async fn get_key(call: Call) -> Reply {
     let read = get(&call, &place, call.flag("stale")?).await?;
     let context = context_text(&read.view);
     let Some(etag) = etag(&read) else {
-        let problem = Problem::not_found("the key does not exist on this node").with_context(context.clone());
+        let problem = Problem::not_found("the key does not exist on this node");
+        let problem = problem.with_absent_key(context.clone(), RemnantObject::all_of(&read));
         return Ok((AppendHeaders(context.map(|text| (CONTEXT, text))), problem).into_response());
     };
     let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(tags, &etag)) {
@@ -192,6 +193,7 @@ async fn get_all(call: &Call, places: &[KeyspaceKey], mut is_stale: bool) -> Res
         for conflict in read.open_conflicts() {
             budget.spend(&conflict.siblings, conflict.path.as_str().len())?;
         }
+        budget.spend(&[], read.remnants.iter().map(|remnant| 2 * remnant.values.encoded_bytes()).sum())?;
         views.push(read);
     }
     Ok(views)

@@ -194,8 +194,26 @@ pub enum Command {
     UnassignRule {
         /// The keyspace.
         keyspace: String,
-        /// The assignment's pattern.
+        /// The assignment's pattern. If it has both a merge rule and a declaration, the rule is removed.
         pattern: String,
+    },
+    /// Replaces the required members of a document keyspace.
+    Require {
+        /// The keyspace.
+        keyspace: String,
+        /// JSON Pointers, in which `*` stands for any member or element.
+        #[serde(deserialize_with = "codec::changes")]
+        members: Vec<String>,
+    },
+    /// Creates a document keyspace with required members.
+    CreateRequiring {
+        /// The name.
+        name: String,
+        /// How its sequence ids are divided among servers.
+        sequence: Sequence,
+        /// As in [`Command::Require`].
+        #[serde(deserialize_with = "codec::changes")]
+        members: Vec<String>,
     },
 }
 

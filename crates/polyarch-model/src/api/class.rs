@@ -145,6 +145,7 @@ impl RequestClass {
             // The rule is checked first.
             Command::DefineRule { .. } | Command::AssignRule { .. } => class(3, Execution::Deferred).write(),
             Command::UndefineRule { .. } | Command::UnassignRule { .. } => class(3, Execution::Direct).write(),
+            Command::Require { .. } | Command::CreateRequiring { .. } => class(4, Execution::Direct).write(),
             Command::FinishUpgrade
             | Command::Confirm { .. }
             | Command::Drop { .. }
@@ -276,6 +277,8 @@ impl RequestV3 {
             Self::AuditedCommit(audited) => {
                 RequestClass { verb: Verb::Administer, ..RequestClass::of_commit(4, &audited.commit) }
             }
+            Self::Required { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),
+            Self::Survey(_) => RequestClass::new(4, Verb::Read, Execution::Deferred).bulk(),
             Self::LogStart | Self::AuditUndo(_) => RequestClass::new(4, Verb::Administer, Execution::Deferred),
         }
     }

@@ -43,6 +43,9 @@ impl NodeCodec {
     /// Encodes a response as a frame.
     pub fn encode(&self, response: ClientResponse<ResponseV3>) -> Vec<u8> {
         let result = match response.result {
+            Ok(ResponseV3::Remnants(record, conflicts, _)) if self.version == V3 => {
+                return v3::encode_response(response.id, ResponseV3::Documents(record, vec![conflicts]));
+            }
             Ok(result) if self.version >= V3 => return v3::encode_response(response.id, result),
             Ok(result) => Ok(result.into_frozen()),
             Err(refusal) => Err(self.errors.adapt(refusal, self.server_id)),

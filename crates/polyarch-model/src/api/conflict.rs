@@ -12,6 +12,9 @@ use crate::codec;
 pub use crate::ledger::review::Claim;
 use crate::limits::wire;
 
+/// The [rule](ConflictView::rule) of the fields of a remnant, which conflict with the removal of a required member.
+pub const REMNANT_RULE: &str = "@required";
+
 /// The filter of a conflict listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictQuery {
@@ -171,7 +174,7 @@ pub struct ConflictView {
     pub field: FieldPath,
     /// The conflict's state.
     pub state: ConflictState,
-    /// The merge rule that applies, if any.
+    /// The merge rule that applies, if any, or [`REMNANT_RULE`].
     pub rule: Option<String>,
     /// The values, ordered by dot.
     #[serde(deserialize_with = "crate::codec::large_items")]
@@ -254,6 +257,17 @@ impl ConflictView {
     pub fn latest(&self) -> Hlc {
         let values = self.values.iter().filter_map(|value| value.known.as_ref().map(|(hlc, _)| *hlc));
         values.chain(self.settled_by.as_ref().map(|settler| settler.hlc)).max().unwrap_or_default()
+    }
+
+    /// Whether the values are, or were, part of a remnant.
+    pub fn is_remnant(&self) -> bool {
+        self.rule.as_deref() == Some(REMNANT_RULE)
+    }
+
+    /// The state of a resolved conflict, given the values that are known now.
+    #[doc(hidden)]
+    pub fn settled_state(&self) -> ConflictState {
+        if self.is_remnant() { ConflictState::Settled } else { ConflictState::of_settled(&self.values) }
     }
 
     /// Whether any of the conflict's values is missing.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
+use polyarch_crdt::document::{self, FieldEdit, Remnant};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{RecordView, SiblingView};
@@ -36,6 +37,10 @@ pub struct RecordRead {
     pub view: RecordView,
     /// The open conflicts in the order of their fields, if the record is known to be of a `doc` keyspace.
     pub conflicts: Option<Vec<OpenConflict>>,
+    /// The parts of a document that are omitted because they are missing a required member. Only the read of a single
+    /// key has them.
+    #[serde(skip)]
+    pub remnants: Vec<Remnant>,
 }
 
 /// The keys of a page with their records, and the position of the next page.
@@ -44,7 +49,27 @@ pub type PageRead = (Vec<(Bytes, RecordRead)>, Option<Bytes>);
 impl RecordRead {
     /// A document, which may be absent.
     pub fn document(view: RecordView, conflicts: Vec<OpenConflict>) -> Self {
-        Self { view, conflicts: Some(conflicts) }
+        Self { view, conflicts: Some(conflicts), remnants: Vec::new() }
+    }
+
+    /// Adds the remnants of a document.
+    #[must_use]
+    pub fn with_remnants(self, remnants: Vec<Remnant>) -> Self {
+        Self { remnants, ..self }
+    }
+
+    /// The edits of a resolution that discards all remnants, and changes nothing that the read returned.
+    pub fn discarding(&self) -> Vec<FieldEdit> {
+        let shown = self.view.siblings.first().map(|shown| document::read(&shown.value));
+        let mut edits: Vec<FieldEdit> = Vec::new();
+        for Remnant { path, .. } in &self.remnants {
+            if !edits.iter().any(|edit| path.is_below(&edit.path)) {
+                // A concurrent value at the same path can be complete.
+                let returned = shown.as_ref().and_then(|shown| document::member_at(shown, path.as_str()));
+                edits.push(FieldEdit { path: path.clone(), put: returned.map(document::text) });
+            }
+        }
+        edits
     }
 
     /// The open conflicts. Only a document has any.
@@ -55,6 +80,6 @@ impl RecordRead {
 
 impl From<RecordView> for RecordRead {
     fn from(view: RecordView) -> Self {
-        Self { view, conflicts: None }
+        Self { view, conflicts: None, remnants: Vec::new() }
     }
 }

@@ -24,6 +24,7 @@ mod refusal;
 pub mod rules;
 pub(crate) mod state;
 mod status;
+pub mod survey;
 pub mod users;
 pub mod v3;
 pub mod voter;

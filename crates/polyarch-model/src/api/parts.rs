@@ -20,6 +20,8 @@ impl RequestV3 {
             | Self::FindWrites(_)
             | Self::Audit(_)
             | Self::LogStart
+            | Self::Required { .. }
+            | Self::Survey(_)
             | Self::AuditUndo(_)
             | Self::ReverseScan { .. } => None,
         }
@@ -38,6 +40,8 @@ impl RequestV3 {
             | Self::FindWrites(_)
             | Self::Audit(_)
             | Self::LogStart
+            | Self::Required { .. }
+            | Self::Survey(_)
             | Self::AuditUndo(_)
             | Self::ReverseScan { .. } => None,
         }
@@ -56,6 +60,8 @@ impl RequestV3 {
             | Self::FindWrites(_)
             | Self::Audit(_)
             | Self::LogStart
+            | Self::Required { .. }
+            | Self::Survey(_)
             | Self::AuditUndo(_)
             | Self::ReverseScan { .. }
             | Self::AuditedCommit(_) => None,

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::mem::take;
 
 use bytes::Bytes;
+use polyarch_crdt::document::Remnant;
 use polyarch_redis::Invocation;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -17,6 +18,7 @@ use crate::api::placements::PlacementView;
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StatePage, StateRequest};
+use crate::api::survey::{Survey, SurveyPage};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHeads;
@@ -55,6 +57,13 @@ pub enum RequestV3 {
     LogStart,
     /// Records in the node's audit trail that an undo begins, with this description. The response is [`Response::Done`].
     AuditUndo(String),
+    /// Reads the required members of a keyspace.
+    Required {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+    },
+    /// Examines the next part of a keyspace's documents.
+    Survey(Box<Survey>),
 }
 
 /// A response of client protocol 3 or later.
@@ -80,6 +89,13 @@ pub enum ResponseV3 {
     Audit(AuditPage),
     /// To [`RequestV3::LogStart`].
     LogStart(Box<ChainHeads>),
+    /// To a read of one document that has remnants: a [`Response::Record`], its open conflicts and the remnants. Protocol
+    /// 3 carries it as [`ResponseV3::Documents`].
+    Remnants(Response, Vec<OpenConflict>, Vec<Remnant>),
+    /// To [`RequestV3::Required`].
+    Required(Vec<String>),
+    /// To [`RequestV3::Survey`].
+    Survey(Box<SurveyPage>),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -96,6 +112,8 @@ enum EncodedRequest<'a> {
     AuditedCommit(Cow<'a, AuditedCommit>),
     LogStart,
     AuditUndo(Cow<'a, str>),
+    Required(Cow<'a, str>),
+    Survey(Box<Survey>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -116,6 +134,13 @@ enum EncodedResponse {
     FoundWrites(Box<LogPage>),
     Audit(AuditPage),
     LogStart(Box<ChainHeads>),
+    Remnants(
+        Response,
+        #[serde(deserialize_with = "codec::large_items")] Vec<OpenConflict>,
+        #[serde(deserialize_with = "codec::large_items")] Vec<Remnant>,
+    ),
+    Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    Survey(Box<SurveyPage>),
 }
 
 impl RequestV3 {
@@ -127,9 +152,10 @@ impl RequestV3 {
 
 impl ResponseV3 {
     /// The response to a read of one key.
-    pub fn of_record(RecordRead { view, conflicts }: RecordRead, token: Bytes) -> Self {
+    pub fn of_record(RecordRead { view, conflicts, remnants }: RecordRead, token: Bytes) -> Self {
         let response = Response::Record { record: view, token };
         match conflicts {
+            Some(conflicts) if !remnants.is_empty() => Self::Remnants(response, conflicts, remnants),
             Some(conflicts) => Self::Documents(response, vec![conflicts]),
             None => Self::Frozen(response),
         }
@@ -149,7 +175,10 @@ impl ResponseV3 {
 
     /// The part of the response that protocol 2 has too, if any.
     pub fn frozen(&self) -> Option<&Response> {
-        if let Self::Frozen(response) | Self::Documents(response, _) = self { Some(response) } else { None }
+        match self {
+            Self::Frozen(response) | Self::Documents(response, _) | Self::Remnants(response, ..) => Some(response),
+            _ => None,
+        }
     }
 
     /// The record, if this is the response to a read of one key.
@@ -158,6 +187,9 @@ impl ResponseV3 {
             Self::Frozen(Response::Record { record, .. }) => Some(record.into()),
             Self::Documents(Response::Record { record, .. }, mut conflicts) => {
                 Some(RecordRead::document(record, conflicts.pop().unwrap_or_default()))
+            }
+            Self::Remnants(Response::Record { record, .. }, conflicts, remnants) => {
+                Some(RecordRead::document(record, conflicts).with_remnants(remnants))
             }
             _ => None,
         }
@@ -171,7 +203,9 @@ impl ResponseV3 {
             _ => return None,
         };
         let mut conflicts = conflicts.into_iter();
-        let reads = records.into_iter().map(|(key, view)| (key, RecordRead { view, conflicts: conflicts.next() }));
+        let reads = records
+            .into_iter()
+            .map(|(key, view)| (key, RecordRead { conflicts: conflicts.next(), ..RecordRead::from(view) }));
         Some((reads.collect(), next))
     }
 }
@@ -192,6 +226,8 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         }
         RequestV3::LogStart => frame(Kind::RequestV3, request, &EncodedRequest::LogStart),
         RequestV3::AuditUndo(text) => frame(Kind::RequestV3, request, &EncodedRequest::AuditUndo(text.into())),
+        RequestV3::Required { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Required(keyspace.into())),
+        RequestV3::Survey(survey) => frame(Kind::RequestV3, request, &EncodedRequest::Survey(survey.clone())),
         RequestV3::SizeLimit { keyspace } => {
             frame(Kind::RequestV3, request, &EncodedRequest::SizeLimit(keyspace.into()))
         }
@@ -224,6 +260,8 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::AuditedCommit(audited) => RequestV3::AuditedCommit(Box::new(audited.into_owned())),
         EncodedRequest::LogStart => RequestV3::LogStart,
         EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),
+        EncodedRequest::Required(keyspace) => RequestV3::Required { keyspace: keyspace.into_owned() },
+        EncodedRequest::Survey(survey) => RequestV3::Survey(survey),
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -239,6 +277,9 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::FoundWrites(page) => EncodedResponse::FoundWrites(page),
         ResponseV3::Audit(page) => EncodedResponse::Audit(page),
         ResponseV3::LogStart(heads) => EncodedResponse::LogStart(heads),
+        ResponseV3::Remnants(record, conflicts, remnants) => EncodedResponse::Remnants(record, conflicts, remnants),
+        ResponseV3::Required(members) => EncodedResponse::Required(members),
+        ResponseV3::Survey(page) => EncodedResponse::Survey(page),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(codec::encode_unframed).collect(), is_aborted, written }
         }
@@ -269,6 +310,9 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::FoundWrites(page) => ResponseV3::FoundWrites(page),
         EncodedResponse::Audit(page) => ResponseV3::Audit(page),
         EncodedResponse::LogStart(heads) => ResponseV3::LogStart(heads),
+        EncodedResponse::Remnants(record, conflicts, remnants) => ResponseV3::Remnants(record, conflicts, remnants),
+        EncodedResponse::Required(members) => ResponseV3::Required(members),
+        EncodedResponse::Survey(page) => ResponseV3::Survey(page),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))

@@ -119,6 +119,12 @@ pub enum Feature {
     FlushReports,
     /// Forwarded scripts that have a hash instead of their text, which an older member could not decode.
     ScriptHashes,
+    /// Declared forms of values, such as whole objects, which an older member would misread.
+    Declarations,
+    /// Required members. An older member would return remnants.
+    RequiredMembers,
+    /// The error for a write inside an object that has changed, which an older member could not decode.
+    OutdatedErrors,
 }
 
 impl Feature {
@@ -166,6 +172,9 @@ impl Feature {
             Self::StoredRules => (Level::V5, "a stored merge rule"),
             Self::FlushReports => (Level::V5, "the report of a flush in a script"),
             Self::ScriptHashes => (Level::V5, "forwarding a script by its hash"),
+            Self::Declarations => (Level::V6, "a declaration such as `@whole`"),
+            Self::RequiredMembers => (Level::V6, "a required member"),
+            Self::OutdatedErrors => (Level::V6, "the path in the error of an outdated write"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

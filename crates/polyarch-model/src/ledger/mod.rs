@@ -28,6 +28,7 @@
 
 pub(crate) mod pending;
 pub(crate) mod recent_values;
+pub mod remnants;
 pub mod review;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,6 +106,11 @@ impl Settled {
     pub fn reviewer(&self) -> Option<String> {
         let name = self.values.siblings(&REVIEWER.into()).first()?;
         Some(String::from_utf8_lossy(&name.value).into_owned())
+    }
+
+    /// Whether a field of the entry was part of a remnant.
+    pub fn is_of_remnant(&self, field: &FieldPath) -> bool {
+        remnants::marker_fields(field).any(|marker| self.values.field(&marker).is_some())
     }
 
     /// Merges the parts of an entry, or the copies of several nodes. A value is known if any of them knows it.
@@ -274,7 +280,8 @@ pub(crate) struct AppliedChange<'a> {
     pub(crate) meets_shape_of_others: bool,
     /// The only sibling that the change left. The write that supersedes it will not know that it had siblings.
     pub(crate) left_alone: Option<Sibling>,
-    /// Whether another change of the write set supersedes such a shape ([`settled_shapes`]).
+    /// Whether another change of the write set supersedes such a shape ([`settled_shapes`]), or marks the field as part
+    /// of a remnant.
     pub(crate) settles_shape: bool,
     /// The Redis increments that the record had, if the change may have superseded them together with a string.
     pub(crate) increments: &'a [Sibling],
@@ -285,6 +292,11 @@ impl AppliedChange<'_> {
     pub(crate) fn write(&self, notes: &mut LedgerNotes, keeps_lone_value: impl FnMut() -> bool) -> bool {
         if self.change.keyspace == KeyspaceId::REVIEWS {
             self.note_reviewer(notes);
+        }
+        if remnants::is_marker(self.change) {
+            let WriteSet { dot, hlc, .. } = *self.write_set;
+            let values = &[SiblingRef { dot, hlc, value: &[] }];
+            notes.settled.push(SettledField { key: self.key, dot, hlc, path: &self.change.field, values });
         }
         if !self.change.keyspace.is_of_clients() || !self.change.field.is_of_the_application() {
             return false;
@@ -380,6 +392,13 @@ impl AppliedChange<'_> {
             settled.dedup_by_key(|sibling| sibling.dot);
         }
     }
+}
+
+/// Whether the ledger gets an entry for these changes of a write set.
+pub fn settles_conflicts(changes: &[Change]) -> bool {
+    changes.iter().any(|change| change.supersedes.len() > 1 && can_differ(change))
+        || !settled_shapes(changes).is_empty()
+        || !remnants::marked(changes).is_empty()
 }
 
 /// The changes that together supersede different shapes of a document. Those are values above and below each other,

@@ -45,6 +45,8 @@ impl Action {
             RequestV3::AuditUndo(description) => Some(action!("undo", "{description:?}")),
             RequestV3::Placements
             | RequestV3::LogStart
+            | RequestV3::Required { .. }
+            | RequestV3::Survey(_)
             | RequestV3::SizeLimit { .. }
             | RequestV3::Rules(_)
             | RequestV3::State(_)
@@ -131,6 +133,16 @@ fn of_command(command: &Command) -> Option<Action> {
             action!("rule-add", "{keyspace:?}{}", each(std::slice::from_ref(rule), assignment))
         }
         Command::UnassignRule { keyspace, pattern } => action!("rule-remove", "{keyspace:?} {pattern:?}"),
+        Command::CreateRequiring { name, members, .. } => {
+            action!(
+                "keyspace-create",
+                "{name:?} kind doc requiring{}",
+                each(members, |member, f| write!(f, " {member:?}"))
+            )
+        }
+        Command::Require { keyspace, members } => {
+            action!("keyspace-require", "{keyspace:?}{}", each(members, |member, f| write!(f, " {member:?}")))
+        }
         Command::SetRanges { keyspace, ranges } => {
             let owners = each(ranges, |(range, owner), f| write!(f, " {:?}={owner}", range.to_string()));
             action!("ranges-set", "{keyspace:?}{owners}")

@@ -13,8 +13,9 @@ use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use polyarch_crdt::document::{contenders, value_of};
 use polyarch_crdt::merge::law::{self, Breach};
-use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, candidates, is_built_in, is_leaf};
+use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, candidates, is_built_in, is_result};
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::rules::RuleCheck;
@@ -80,6 +81,7 @@ impl Merging {
         path: &FieldPath,
         siblings: &[Sibling],
     ) -> FieldMerged {
+        let siblings = &*contenders(siblings);
         let unmerged = Merged::of(path, siblings, None);
         // Most fields have one value, and need no rule.
         let is_contested = matches!(unmerged, Merged::Kept(_));
@@ -87,7 +89,14 @@ impl Merging {
             return FieldMerged { merged: unmerged, obstacle: None };
         };
         match self.apply(catalog, &rule.rule, path, candidates(siblings)) {
-            Ok(Some(value)) if is_leaf(&value) => {
+            Ok(Some(value))
+                if let Some(missing) = catalog.declarations(keyspace).required.missing(path.as_str(), &value) =>
+            {
+                let obstacle =
+                    format!("its result is missing the required member `{}`", missing.as_str().escape_debug());
+                FieldMerged { merged: unmerged, obstacle: Some(obstacle) }
+            }
+            Ok(Some(value)) if is_result(&value, siblings.iter().map(value_of)) => {
                 self.merged.fetch_add(1, Ordering::Relaxed);
                 FieldMerged { merged: Merged::Merged(value), obstacle: None }
             }

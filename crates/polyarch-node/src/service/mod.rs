@@ -24,6 +24,7 @@ mod rule_check;
 mod rule_queries;
 pub(crate) mod scope;
 mod stats;
+mod survey;
 mod watch;
 
 use std::sync::Arc;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{Field, Record, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{
@@ -77,6 +78,8 @@ impl Service {
             | RequestV3::FindWrites(_)
             | RequestV3::Audit(_)
             | RequestV3::LogStart
+            | RequestV3::Required { .. }
+            | RequestV3::Survey(_)
             | RequestV3::AuditUndo(_)
             | RequestV3::AuditedCommit(_) => Err(not_a_read()),
             _ => Err(not_a_read()),
@@ -194,7 +197,9 @@ impl Service {
         let record = self.view.records.get(&RecordKey::new(keyspace, key));
         let record = record.map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let now_ms = self.view.expiry_clock();
-        let lifetime = lifetime_at(expiry::deadline(&record, now_ms), now_ms);
+        let required = &found.declarations().required;
+        let is_remnant = !required.is_empty() && required.split(&record.visible(now_ms)).kept.is_deleted();
+        let lifetime = lifetime_at(expiry::deadline(&record, now_ms).filter(|_| !is_remnant), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })
     }
 
@@ -295,6 +300,12 @@ pub(crate) struct Found {
     pub(crate) keyspace: KeyspaceId,
     pub(crate) kind: KeyspaceKind,
     pub(super) catalog: Arc<Catalog>,
+}
+
+impl Found {
+    pub(super) fn declarations(&self) -> &Declarations {
+        self.catalog.declarations(self.keyspace)
+    }
 }
 
 fn not_a_read() -> Refusal {

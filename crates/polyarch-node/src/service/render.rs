@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use polyarch_crdt::document::Split;
 use polyarch_crdt::merge::Merged;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv};
 use polyarch_protocol::Feature;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView};
+use polyarch_protocol::conflict::REMNANT_RULE;
 use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, context_scope, plural};
@@ -78,7 +80,9 @@ impl Renderer<'_> {
     }
 
     fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
-        let mut context = self.context(record, expiry_dots);
+        let Split { kept, remnants, .. } = self.split(record);
+        let mut context = self.context(record, expiry_dots).with_remnants(&remnants);
+        let record = &*kept;
         let mut siblings = Vec::new();
         let (shown, unmerged) = self.shown(record);
         if let Some(document::ShownDocument { mut value, last: (hlc, dot) }) = shown {
@@ -87,10 +91,15 @@ impl Renderer<'_> {
                 value = document::normalized(value);
             }
             // No node writes a document that is too deep. Its dots suffice to replace it.
-            context = context.clone().with_document(&value).unwrap_or(context);
+            context = context.clone().with_document_of(record, &value).unwrap_or(context);
         }
         let context = self.sealed(record_key, &context);
         RecordRead::document(RecordView { siblings, context }, open_conflicts(record, &unmerged))
+            .with_remnants(remnants)
+    }
+
+    fn split<'r>(&self, record: &'r Record) -> Split<'r> {
+        self.catalog.declarations(self.keyspace).required.split(record)
     }
 
     /// Explains the value that a read of a record returns.
@@ -98,11 +107,20 @@ impl Renderer<'_> {
         if self.kind == KeyspaceKind::Counter {
             return explained_counter(record);
         }
+        let Split { kept, remnants, .. } = self.split(record);
+        let mut fields = self.explained_fields(&kept);
+        fields.extend(remnants.iter().flat_map(|remnant| remnant.values.fields()).map(explained_remnant));
+        fields.sort_by(|one, other| one.path.cmp(&other.path));
+        fields
+    }
+
+    fn explained_fields(&self, record: &Record) -> Vec<ExplainedField> {
         let document = match self.kind {
             KeyspaceKind::Doc => self.shown(record).0.map(|shown| shown.value),
             _ => None,
         };
-        let leaves = document.as_ref().and_then(|document| document::leaves(document).ok()).unwrap_or_default();
+        let leaves =
+            document.as_ref().and_then(|document| document::leaves_in(record, document).ok()).unwrap_or_default();
         // An empty object that has members again is neither a value of the document nor a conflict.
         let has_yielded = |field: &polyarch_crdt::Field| {
             document.is_some()
@@ -151,6 +169,15 @@ fn open_conflicts(record: &Record, unmerged: &BTreeSet<FieldPath>) -> Vec<OpenCo
     };
     let open = record.fields().iter().filter(|field| !field.siblings().is_empty() && is_open(field.path()));
     open.map(|field| OpenConflict::new(field.path().clone(), field.siblings().iter().map(json).collect())).collect()
+}
+
+fn explained_remnant(field: &polyarch_crdt::Field) -> ExplainedField {
+    ExplainedField {
+        path: field.path().clone(),
+        siblings: field.siblings().iter().cloned().map(view).collect(),
+        outcome: FieldOutcome::Hidden,
+        rule: Some(REMNANT_RULE.to_owned()),
+    }
 }
 
 /// Explains a counter by the amount that each process added.

@@ -44,6 +44,10 @@ impl Service {
 
     /// An assignment that an operator accepts despite the check keeps its flag only if the check fails.
     fn check_assignment(&self, keyspace: &str, assignment: &mut FieldRule) -> Result<(), Refusal> {
+        if assignment.is_declaration() {
+            assignment.is_unlawful = false;
+            return Ok(());
+        }
         let mut samples = Samples::default();
         self.add_samples(&mut samples, keyspace, &assignment.pattern)?;
         match self.check_on(&assignment.rule, samples) {

@@ -1,5 +1,6 @@
 //! Counts the keys and bytes of a keyspace, one page per request.
 
+use polyarch_crdt::document::Split;
 use polyarch_crdt::{Record, counter, document, expiry};
 use polyarch_protocol::admin::KeyspaceStats;
 use polyarch_protocol::catalog::KeyspaceKind;
@@ -14,7 +15,8 @@ const PAGE: ScanBudget = ScanBudget::new(16_384, 8 << 20);
 
 impl Service {
     pub(super) fn keyspace_stats(&self, name: &str, after: Option<&[u8]>) -> Result<Response, Refusal> {
-        let Found { keyspace, kind, .. } = self.resolve(name)?;
+        let found = self.resolve(name)?;
+        let Found { keyspace, kind, .. } = found;
         let range = ScanRange::prefix(keyspace, b"");
         let range = match after {
             Some(after) => range.after(RecordKey::new(keyspace, after)),
@@ -34,7 +36,7 @@ impl Service {
                     counted_set = Some(set);
                 }
                 None if keyspace.is_redis() => stats += self.redis_stats(key, record)?,
-                None => stats += of_record(key.key(), record, kind, now_ms),
+                None => stats += of_record(key.key(), record, &found, now_ms),
             }
         }
         let last = live().next_back().or(page.records.last()).filter(|_| page.is_full());
@@ -42,9 +44,11 @@ impl Service {
     }
 }
 
-fn of_record(key: &[u8], record: &Record, kind: KeyspaceKind, now_ms: u64) -> KeyspaceStats {
-    let (mut stats, visible) = (KeyspaceStats::default(), record.visible(now_ms));
-    let value_bytes = match kind {
+fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> KeyspaceStats {
+    let mut stats = KeyspaceStats::default();
+    let unexpired = record.visible(now_ms);
+    let Split { kept: visible, remnants, .. } = found.declarations().required.split(&unexpired);
+    let value_bytes = match found.kind {
         KeyspaceKind::Counter => counter::shown(record).map(|shown| shown.value.len()),
         _ if visible.is_deleted() => None,
         _ => {
@@ -54,12 +58,13 @@ fn of_record(key: &[u8], record: &Record, kind: KeyspaceKind, now_ms: u64) -> Ke
         }
     };
     match value_bytes {
-        None => stats.expired_keys = u64::from(record.has_expiry()),
+        None => stats.expired_keys = u64::from(record.has_expiry() && remnants.is_empty()),
         Some(value_bytes) => {
             (stats.keys, stats.bytes) = (1, (key.len() + value_bytes) as u64);
             stats.conflicting_keys = u64::from(document::conflicting(&visible).next().is_some());
             stats.expiring_keys = u64::from(expiry::deadline(record, now_ms).is_some_and(|at| at != expiry::NEVER));
         }
     }
+    stats.conflicting_keys |= u64::from(!remnants.is_empty());
     stats
 }

@@ -28,7 +28,7 @@ impl RequestV3 {
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
             Self::Rules(_) | Self::State(_) => return None,
             Self::FindWrites(_) | Self::Audit(_) | Self::LogStart | Self::AuditUndo(_) => return None,
-            Self::ReverseScan { .. } | Self::AuditedCommit(_) => return None,
+            Self::ReverseScan { .. } | Self::AuditedCommit(_) | Self::Required { .. } | Self::Survey(_) => return None,
         };
         // Neither command waits for other members.
         Some(Request::Administer { command, timeout_ms: 0 })
@@ -40,14 +40,14 @@ impl ResponseV3 {
     #[inline]
     pub fn into_frozen(self) -> Response {
         match self {
-            Self::Frozen(response) | Self::Documents(response, _) => response,
+            Self::Frozen(response) | Self::Documents(response, _) | Self::Remnants(response, ..) => response,
             Self::Placements(views) => PlacementView::response(&views),
             Self::SizeLimit(bytes) => {
                 let stats = KeyspaceStats { bytes: bytes.unwrap_or(0), ..KeyspaceStats::default() };
                 Response::KeyspaceStats { stats, next: None }
             }
             // No request of protocol 2 has this response.
-            Self::Rules(_) | Self::State(_) => Response::Done,
+            Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Survey(_) => Response::Done,
             Self::FoundWrites(_) | Self::Audit(_) | Self::LogStart(_) => Response::Done,
         }
     }
@@ -63,6 +63,7 @@ impl ResponseV3 {
             (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
             (RequestV3::FindWrites(_) | RequestV3::Audit(_) | RequestV3::LogStart | RequestV3::AuditUndo(_), _) => None,
             (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
+            (RequestV3::Required { .. } | RequestV3::Survey(_), _) => None,
         }
     }
 }

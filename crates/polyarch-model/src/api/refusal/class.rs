@@ -184,7 +184,7 @@ impl Refusal {
             Self::Joining => class("joining", Kind::Loading).retry(Retry::AnyNode),
             Self::Unreplicated { .. } => class("unreplicated", Kind::Timeout).outcome(Outcome::Applied),
             Self::ConcernTooHigh { .. } => class("concern-too-high", Kind::Invalid),
-            Self::Changed { .. } => class("changed", Kind::ConditionFailed),
+            Self::Changed { .. } | Self::Outdated { .. } => class("changed", Kind::ConditionFailed),
             Self::ConditionNotLocal { .. } => class("condition-not-local", Kind::Invalid),
             Self::Busy => class("busy", Kind::Unavailable).retry(Retry::Later),
             Self::WatchGap => class("watch-gap", Kind::Gone).retry(Retry::AvoidingNode),
@@ -231,6 +231,7 @@ impl Refusal {
             }
             Self::NotHeld { .. } => class("not-held", Kind::Misdirected).retry(Retry::Elsewhere),
             Self::PlacementClosed(_) => class("placement-closed", Kind::Unavailable).retry(Retry::AnyNode),
+            Self::DocumentsAffected { .. } => class("documents-affected", Kind::Conflict),
         }
     }
 }
@@ -253,7 +254,8 @@ mod tests {
         no-voters mixed-transaction not-for-certified invalid-voters voter-change unauthenticated no-such-user
         user-exists no-such-token invalid-user-change not-for-redis command reply-too-long
         transaction-too-large delete-too-large watch script-stopped converting conversion-running
-        conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed";
+        conversion-cancelled certified-delete-too-large placement placement-not-permitted not-held placement-closed
+        changed documents-affected";
 
     /// One value of every variant, decoded from its index and filler bytes.
     fn every_refusal() -> Vec<Refusal> {

@@ -588,6 +588,27 @@ pub enum Refusal {
     /// The node should hold a placement, and does not serve it now. Retryable.
     #[error("placement `{0}` is not open on this node; `polyarch placement list` shows why")]
     PlacementClosed(String),
+    /// A write changes a part of an object that this node no longer has as the writer read it. Its code is that of
+    /// [`Refusal::Changed`], which older clients receive instead.
+    #[error("{}", text::outdated(keyspace, key, path))]
+    Outdated {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+        /// The JSON Pointer of the object. It is empty for the document.
+        path: String,
+        /// The GTIDs of the key's current values, at most 16. Empty if the key is absent.
+        dots: Vec<Dot>,
+    },
+    /// Stored documents do not have the members that a change would require.
+    #[error("{}", text::affected(*count, key, "pass --force"))]
+    DocumentsAffected {
+        /// Their number on one node.
+        count: u64,
+        /// The key of one of them.
+        key: Bytes,
+    },
 }
 
 impl From<ContextError> for Refusal {

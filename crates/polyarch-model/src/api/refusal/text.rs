@@ -13,6 +13,7 @@ impl Refusal {
             Self::Claimed(claim) => format!("{} has claimed this key; take over the claim to continue", claim.by),
             Self::ConditionNotLocal { keyspace, key } => not_local(keyspace, key, "set \"local\": true"),
             Self::NoQuorum { voters } => no_quorum(voters, "`stale`"),
+            Self::DocumentsAffected { count, key } => affected(*count, key, "set \"force\": true"),
             _ => self.to_string(),
         }
     }
@@ -23,6 +24,24 @@ pub(super) fn not_local(keyspace: &str, key: &[u8], opt_in: &str) -> String {
         "key `{}` of keyspace `{keyspace}` has no owner, so a condition on it holds on one node only, and another node \
          can accept a conflicting write. Give the key an owner (`polyarch ranges set`, `polyarch keyspace pin`), or \
          {opt_in} to accept that",
+        String::from_utf8_lossy(key).escape_debug()
+    )
+}
+
+pub(super) fn outdated(keyspace: &str, key: &[u8], path: &str) -> String {
+    let part = if path.is_empty() { String::new() } else { format!("the object `{}` of ", path.escape_debug()) };
+    format!(
+        "{part}document `{}` in keyspace `{keyspace}` was deleted, has expired or was changed by another write, so \
+         nothing was written; read the key again, and write with that context",
+        String::from_utf8_lossy(key).escape_debug()
+    )
+}
+
+pub(super) fn affected(count: u64, key: &[u8], opt_in: &str) -> String {
+    let documents = if count == 1 { "1 document is".to_owned() } else { format!("{count} documents are") };
+    format!(
+        "{documents} missing a member that would be required, such as `{}`, so nothing was changed. Reads would omit \
+         the incomplete objects; complete them first, or {opt_in}",
         String::from_utf8_lossy(key).escape_debug()
     )
 }

@@ -121,10 +121,17 @@ impl Catalog {
                     Some(id) => {
                         let lost = siblings.iter().filter(|sibling| sibling.value != winner.value);
                         catalog.field_rules_losers.extend(lost.map(|sibling| (sibling.dot, id)));
+                        catalog.declarations.entry(id).or_default().forms = rules.forms();
                         catalog.field_rules.insert(id, (winner.dot, rules));
                     }
                     None => catalog.unreadable.push(key.key_bytes()),
                 },
+                // `keyspace/` sorts before it.
+                Ok(SystemRecord::Required(_)) if let Some(id) = named_by(key, "required/") => {
+                    if catalog.kind(id).is_some() {
+                        catalog.declarations.entry(id).or_default().required = required(siblings).collect();
+                    }
+                }
                 Ok(SystemRecord::MemberRules(held)) if key.key() == member_rules_key(held.server_id) => {
                     catalog.member_rules.insert(held.server_id, held.rules.into_iter().collect());
                 }
@@ -230,6 +237,14 @@ fn resolved(latest: Member, siblings: &[Sibling]) -> Member {
         (Some(own), Some(wanted)) => Member { status: wanted.status, ..own },
         _ => latest,
     }
+}
+
+/// The members that any of these concurrent lists requires.
+fn required(siblings: &[Sibling]) -> impl Iterator<Item = String> {
+    siblings.iter().flat_map(|sibling| match SystemRecord::decode(&sibling.value) {
+        Ok(SystemRecord::Required(members)) => members,
+        _ => Vec::new(),
+    })
 }
 
 /// All topologies among these siblings that can be read.

@@ -13,6 +13,7 @@ mod rules;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use polyarch_crdt::document::{Declarations, Form};
 use polyarch_crdt::merge::{PathPattern, is_built_in};
 use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 
@@ -30,7 +31,7 @@ pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
 pub use member::{Member, MemberChange, MemberStatus};
 pub use record::{
     BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, keyspace_key, member_key,
-    member_rules_key, size_limit_key, stored_level, stored_rule_key, topology_key,
+    member_rules_key, required_key, size_limit_key, stored_level, stored_rule_key, topology_key,
 };
 pub use rules::{FieldRule, FieldRules, MemberRules, RuleDefinition, StoredRule};
 
@@ -56,6 +57,8 @@ pub struct Catalog {
     field_rules: BTreeMap<KeyspaceId, (Dot, FieldRules)>,
     /// The write sets of rules that were set concurrently with those in force, and differ.
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
+    /// The required members of each keyspace, and the declarations among its rules.
+    declarations: BTreeMap<KeyspaceId, Declarations>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,
     restores: RestoreMarks,
@@ -202,10 +205,16 @@ impl Catalog {
         &self.field_rules_losers
     }
 
-    /// The rule that applies to a field, if any.
+    /// The declared forms and the required members of a keyspace.
+    pub fn declarations(&self, keyspace: KeyspaceId) -> &Declarations {
+        static NONE: Declarations = Declarations::NONE;
+        self.declarations.get(&keyspace).unwrap_or(&NONE)
+    }
+
+    /// The merge rule that applies to a field, if any.
     pub fn field_rule(&self, keyspace: KeyspaceId, path: &FieldPath) -> Option<&FieldRule> {
         let matches = |rule: &&FieldRule| rule.pattern.parse().is_ok_and(|pattern: PathPattern| pattern.matches(path));
-        self.field_rules(keyspace).iter().find(matches)
+        self.field_rules(keyspace).iter().filter(|rule| !rule.is_declaration()).find(matches)
     }
 
     /// The rule in Lua with this name. It takes precedence over a custom rule of a member's binary.
@@ -244,7 +253,7 @@ impl Catalog {
     ///
     /// The result depends only on the system keyspace, so nodes with equal applied-sets apply the same rules.
     pub fn members_without(&self, rule: &str) -> Vec<u32> {
-        if is_built_in(rule) || self.stored_rules.contains_key(rule) {
+        if Form::is_named_by(rule) || is_built_in(rule) || self.stored_rules.contains_key(rule) {
             return Vec::new();
         }
         let versions: Vec<(u32, Option<u32>)> =

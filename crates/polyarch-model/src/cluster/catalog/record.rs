@@ -75,6 +75,8 @@ pub enum SystemRecord {
     StoredRule(RuleDefinition),
     /// The node that wrote this record was restored from a backup. Older releases ignore it, so it needs no level.
     Restore,
+    /// The required members of a document keyspace.
+    Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
 }
 
 /// A published base, as the difference from its parent.
@@ -120,6 +122,11 @@ pub fn cluster_key_key(key_id: u32) -> Bytes {
 /// The key of a keyspace's merge rules.
 pub fn field_rules_key(id: KeyspaceId) -> Bytes {
     format!("field-rules/{id}").into()
+}
+
+/// The key of a keyspace's required members.
+pub fn required_key(id: KeyspaceId) -> Bytes {
+    format!("required/{id}").into()
 }
 
 /// The key of a stored merge rule.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
+use polyarch_crdt::document::Form;
 use polyarch_crdt::merge::PathPattern;
 use polyarch_crdt::merge::law::SAMPLES_MAX;
 use serde::{Deserialize, Serialize};
@@ -25,14 +26,20 @@ impl FieldRules {
     }
 
     /// Adds an assignment, or replaces the one with the same pattern. A new one comes before the first pattern that
-    /// would hide it, and otherwise last.
+    /// would hide it, and otherwise last. Declarations and merge rules neither replace nor hide each other.
     #[doc(hidden)]
     pub fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
+        let is_alike = |other: &FieldRule| other.is_declaration() == assignment.is_declaration();
         let covers = |other: &FieldRule| other.pattern.parse().is_ok_and(|other: PathPattern| other.covers(pattern));
         // A pattern covers itself, so no assignment before this position is removed.
-        let position = self.rules.iter().position(covers);
-        self.rules.retain(|other| !other.has_pattern(pattern));
+        let position = self.rules.iter().position(|other| is_alike(other) && covers(other));
+        self.rules.retain(|other| !(is_alike(other) && other.has_pattern(pattern)));
         self.rules.insert(position.unwrap_or(self.rules.len()), assignment);
+    }
+
+    /// The declarations among the assignments.
+    pub(super) fn forms(&self) -> Vec<(PathPattern, Form)> {
+        self.rules.iter().filter_map(|rule| Some((rule.pattern.parse().ok()?, rule.rule.parse().ok()?))).collect()
     }
 
     /// The assignments that `other` does not have.
@@ -50,7 +57,7 @@ impl FieldRules {
 pub struct FieldRule {
     /// The fields: see [`PathPattern`](polyarch_crdt::merge::PathPattern).
     pub pattern: String,
-    /// The rule's name.
+    /// The rule's name, or a declaration such as `@whole`.
     pub rule: String,
     /// Whether an operator set the rule although it fails the convergence check, so that nodes may return different
     /// documents. In a request, `true` accepts such a rule. The node clears the flag if the check passes.
@@ -61,6 +68,11 @@ impl FieldRule {
     /// The assignment of the rule `rule` to the fields that match `pattern`. The rule must pass the convergence check.
     pub fn new(pattern: impl Into<String>, rule: impl Into<String>) -> Self {
         Self { pattern: pattern.into(), rule: rule.into(), is_unlawful: false }
+    }
+
+    /// Whether it declares the form of values, instead of assigning a merge rule.
+    pub fn is_declaration(&self) -> bool {
+        Form::is_named_by(&self.rule)
     }
 
     #[doc(hidden)]

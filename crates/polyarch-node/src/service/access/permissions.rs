@@ -128,6 +128,8 @@ impl Permissions {
             RequestV3::Frozen(request) => self.check(request),
             RequestV3::Placements => Ok(()),
             RequestV3::ReverseScan { scan, .. } => self.require_some(&scan.keyspace, Access::Read),
+            RequestV3::Required { keyspace } => self.require_some(keyspace, Access::Read),
+            RequestV3::Survey(survey) => self.require(&survey.keyspace, &survey.prefix, Access::Read),
             // The service checks the grants for each page, because the keyspace may have been renamed.
             RequestV3::State(_) => Ok(()),
             // The result is filtered by the grants.

@@ -1,7 +1,8 @@
 //! Reads of the conflict ledger.
 //!
 //! The ledger only indexes open conflicts, whose values are read from the records. Resolved conflicts are stored in the
-//! ledger. A value that an entry names but does not contain may be in another entry of its key, or in the log.
+//! ledger. Remnants depend on the required members and on the clock, so no index has them: a listing scans the keyspaces
+//! that have required members. A value that an entry names but does not contain may be in another entry of its key, or in the log.
 
 mod places;
 
@@ -14,11 +15,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use polyarch_crdt::merge::Merged;
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Record, Sibling, document};
-use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
+use polyarch_protocol::catalog::{Catalog, KeyspaceDefinition, KeyspaceKind};
 use polyarch_protocol::client::{Refusal, Response};
 use polyarch_protocol::commit::Lifetime;
 use polyarch_protocol::conflict::{
-    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView, Settler,
+    ConflictOrder, ConflictPage, ConflictQuery, ConflictState, ConflictValue, ConflictValueQuery, ConflictView,
+    REMNANT_RULE, Settler,
 };
 use polyarch_protocol::users::Access;
 use polyarch_protocol::{Change, KeyspaceId, LedgerScope, LogSource, RecordKey, Review, Settled, WriteSet};
@@ -127,7 +129,7 @@ impl Service {
                     bytes += len(value);
                 }
             }
-            conflict.state = ConflictState::of_settled(&conflict.values);
+            conflict.state = conflict.settled_state();
         }
         Ok(())
     }
@@ -303,9 +305,10 @@ impl ConflictReader<'_> {
             None => None,
         };
         let mut last: Option<RecordKey> = None;
+        let scanned = self.scanned(scopes);
         let open = scopes.iter().map(|scope| (KeyspaceId::OPEN, scope, scope.open_prefix()));
         let settled = scopes.iter().map(|scope| (KeyspaceId::SETTLED, scope, scope.settled_prefix()));
-        for (part, scope, prefix) in open.chain(settled) {
+        for (part, scope, prefix) in scanned.into_iter().chain(open).chain(settled) {
             if !is_read_for(self.query, part) {
                 continue;
             }
@@ -322,7 +325,8 @@ impl ConflictReader<'_> {
                 self.examined_bytes += entry.encoded_bytes();
                 let continues = match part {
                     KeyspaceId::OPEN => self.take_open(scope, &key, &entry)?,
-                    _ => self.take_settled(scope, &key, entry),
+                    KeyspaceId::SETTLED => self.take_settled(scope, &key, entry),
+                    _ => self.take_scanned(scope, &key, entry)?,
                 };
                 if !continues {
                     break;
@@ -336,6 +340,37 @@ impl ConflictReader<'_> {
         Ok(None)
     }
 
+    /// The keyspaces of the scopes that have required members, in order, each with the prefix of its keys.
+    fn scanned<'s>(&self, scopes: &'s [LedgerScope]) -> Vec<(KeyspaceId, &'s LedgerScope, Vec<u8>)> {
+        let is_scanned = |(id, definition, _): &(KeyspaceId, &KeyspaceDefinition, bool)| {
+            self.is_scanned(*id) && self.permissions.allows_some(&definition.name, Access::Read)
+        };
+        let mut scanned = Vec::new();
+        for (id, ..) in self.catalog.keyspaces().filter(is_scanned) {
+            for scope in scopes {
+                match scope {
+                    LedgerScope::Key(key) if key.keyspace() == id => scanned.push((id, scope, key.key().to_vec())),
+                    _ if scope.includes(&RecordKey::new(id, b"")) => scanned.push((id, scope, Vec::new())),
+                    _ => {}
+                }
+            }
+        }
+        scanned
+    }
+
+    fn is_scanned(&self, keyspace: KeyspaceId) -> bool {
+        !self.catalog.declarations(keyspace).required.is_empty()
+    }
+
+    /// Collects the open conflicts of a scanned record. Returns whether the scan continues.
+    fn take_scanned(&mut self, scope: &LedgerScope, key: &RecordKey, record: Arc<Record>) -> Result<bool, Refusal> {
+        if !scope.includes(key) {
+            return Ok(false);
+        }
+        self.take_record(key, &self.service.view.visible(record))?;
+        Ok(true)
+    }
+
     /// Whether the request has reached a limit.
     fn is_at_end(&self) -> bool {
         let is_full = self.query.order == ConflictOrder::Ledger && self.collected.is_full();
@@ -347,30 +382,43 @@ impl ConflictReader<'_> {
         let Some(key) = RecordKey::from_bytes(ledger_key.key()).filter(|key| scope.includes(key)) else {
             return Ok(false);
         };
-        if self.is_too_old(entry) || self.service.is_of_expired_redis_key(&key)? {
+        if self.is_scanned(key.keyspace()) || self.is_too_old(entry) || self.service.is_of_expired_redis_key(&key)? {
             return Ok(true);
         }
-        let unreadable = |error: polyarch_store::state::StateError| Refusal::Unreadable(error.to_string());
-        let record = self.service.view.visible(self.service.view.records.get(&key).map_err(unreadable)?);
+        let record = self.service.view.records.get(&key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let record = self.service.view.visible(record);
         self.examined_bytes += record.encoded_bytes();
-        let review_key = Review::key(&RecordKey::new(key.keyspace(), &key.logical_key()));
-        let reviews = self.service.view.records.get(&review_key).map_err(unreadable)?;
-        let claims = Review::claims(&reviews, now().wall_ms);
-        let record = redis::with_hidden_increments(&record);
+        self.take_record(&key, &record)?;
+        Ok(true)
+    }
+
+    /// Collects the conflicting fields and the remnants of a record.
+    fn take_record(&mut self, key: &RecordKey, record: &Record) -> Result<(), Refusal> {
+        let record = redis::with_hidden_increments(record);
+        let split = self.catalog.declarations(key.keyspace()).required.split(&record);
         // The index also has documents whose only other shape is `{}`. In a Redis key, that is a string like any other.
         let fields: Vec<&Field> = if key.keyspace().is_redis() {
             record.contested().collect()
         } else {
-            document::conflicting(&record).collect()
+            document::conflicting(&split.kept).collect()
         };
-        for field in fields {
-            let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
+        let mut open: Vec<_> =
+            fields.into_iter().filter_map(|field| Some((field, self.state_of(key.keyspace(), field)?))).collect();
+        let omitted = split.remnants.iter().flat_map(|remnant| remnant.values.fields());
+        open.extend(omitted.map(|field| (field, (ConflictState::Open, Some(REMNANT_RULE.to_owned())))));
+        if open.is_empty() {
+            return Ok(());
+        }
+        let reviews = self.service.view.records.get(&Review::key(&RecordKey::new(key.keyspace(), &key.logical_key())));
+        let reviews = reviews.map_err(|error| Refusal::Unreadable(error.to_string()))?;
+        let claims = Review::claims(&reviews, now().wall_ms);
+        for (field, (state, rule)) in open {
             let state = if state == ConflictState::Open && !claims.is_empty() { ConflictState::Claimed } else { state };
-            let conflict = ConflictView { rule, claims: claims.clone(), ..self.view(&key, field.path(), state) };
-            let values = field.siblings().iter().map(|sibling| value(&key, sibling)).collect();
+            let conflict = ConflictView { rule, claims: claims.clone(), ..self.view(key, field.path(), state) };
+            let values = field.siblings().iter().map(|sibling| value(key, sibling)).collect();
             self.collect_conflict(ConflictView { values, ..conflict });
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Whether the latest value of a record's conflicts is too old for the response, so that the record need not be
@@ -419,9 +467,11 @@ impl ConflictReader<'_> {
             if kind == Some(KeyspaceKind::Doc) { document_fields(&settled) } else { settled.fields().collect() };
         for (path, values) in fields {
             let values: Vec<ConflictValue> = values.into_iter().map(|sibling| value(&settled.key, sibling)).collect();
-            let state = ConflictState::of_settled(&values);
+            let rule = settled.is_of_remnant(path).then(|| REMNANT_RULE.to_owned());
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
-            self.collect_conflict(ConflictView { values, settled_by, ..self.view(&settled.key, path, state) });
+            let conflict =
+                ConflictView { rule, values, settled_by, ..self.view(&settled.key, path, ConflictState::Settled) };
+            self.collect_conflict(ConflictView { state: conflict.settled_state(), ..conflict });
         }
         if self.examined_bytes <= PASSED_BYTES_MAX {
             self.passed.push(settled);
@@ -464,7 +514,8 @@ fn document_fields(settled: &Settled) -> Vec<(&FieldPath, Vec<&Sibling>)> {
         superseded.add_siblings(path, values.into_iter().cloned());
     }
     let fields = settled.fields();
-    fields.filter(|(path, values)| values.len() > 1 || document::has_conflicting_shape(&superseded, path)).collect()
+    let is_conflict = |path| settled.is_of_remnant(path) || document::has_conflicting_shape(&superseded, path);
+    fields.filter(|(path, values)| values.len() > 1 || is_conflict(path)).collect()
 }
 
 fn value(key: &RecordKey, sibling: &Sibling) -> ConflictValue {

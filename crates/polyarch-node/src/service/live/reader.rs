@@ -88,7 +88,8 @@ impl KeyReader<'_> {
         let visible = record.visible(now_ms);
         let len = bytes_of(&visible);
         check_fits(len).map_err(|_| too_long(&record_key, len))?;
-        Ok(self.service.renderer(&self.selection.found).read(&record_key, &visible, &record.expiry_dots()))
+        let read = self.service.renderer(&self.selection.found).read(&record_key, &visible, &record.expiry_dots());
+        Ok(read.with_remnants(Vec::new()))
     }
 
     /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].

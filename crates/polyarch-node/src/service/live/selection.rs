@@ -80,6 +80,9 @@ fn hash_rendering(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultH
     // Both determine the contexts.
     catalog.schema().level().number().hash(hasher);
     catalog.cluster_keys().sealing().map(|key| key.id).hash(hasher);
+    for member in catalog.declarations(keyspace).required.patterns() {
+        member.hash(hasher);
+    }
     for assignment in catalog.field_rules(keyspace) {
         let rule = assignment.rule.as_str();
         let version = catalog.present().into_iter().filter_map(|member| catalog.member_rule(member, rule)).max();

@@ -101,6 +101,16 @@ impl<T: Transport> Pipeline<T> {
                 Ok(ResponseV3::FoundWrites(Box::new(page)))
             }
             RequestV3::LogStart => Ok(ResponseV3::LogStart(self.service.donor.log.complete_after().into())),
+            RequestV3::Required { keyspace } => {
+                let found = self.service.resolve(&keyspace)?;
+                Ok(ResponseV3::Required(found.declarations().required.patterns().to_vec()))
+            }
+            RequestV3::Survey(survey) => {
+                let service = self.service.clone();
+                let _permit = self.service.view.scan_permit().await;
+                let page = blocking(move || service.survey(&survey)).await?;
+                Ok(ResponseV3::Survey(Box::new(page)))
+            }
             // Its entry in the audit trail is its only effect.
             RequestV3::AuditUndo(_) => Ok(ResponseV3::Frozen(Response::Done)),
             // Their classes lead to other handlers.
@@ -176,6 +186,8 @@ impl<T: Transport> Pipeline<T> {
             | Command::GetSizeLimit { .. }
             | Command::UndefineRule { .. }
             | Command::UnassignRule { .. }
+            | Command::Require { .. }
+            | Command::CreateRequiring { .. }
             | Command::FinishUpgrade
             | Command::Confirm { .. }
             | Command::Drop { .. }

@@ -33,6 +33,8 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest<RequestV3>, client: 
         | RequestV3::FindWrites(_)
         | RequestV3::Audit(_)
         | RequestV3::LogStart
+        | RequestV3::Required { .. }
+        | RequestV3::Survey(_)
         | RequestV3::AuditUndo(_)
         | RequestV3::ReverseScan { .. } => unreachable!("the request is deferred"),
         _ => unreachable!("Clippy reports a request that has no arm"),
@@ -66,7 +68,7 @@ pub(super) fn named_write_sets(result: &Result<Response, Refusal>) -> &[Dot] {
         Ok(Response::Replies(replies)) if replies.written.dot.is_some_and(is_certified) => &[],
         Ok(Response::Replies(replies)) => replies.written.dot.as_slice(),
         Err(Refusal::Unreplicated { gtid, .. }) => gtid.as_slice(),
-        Err(Refusal::Changed { dots, .. }) => dots,
+        Err(Refusal::Changed { dots, .. } | Refusal::Outdated { dots, .. }) => dots,
         _ => &[],
     }
 }

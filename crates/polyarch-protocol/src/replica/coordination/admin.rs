@@ -116,6 +116,12 @@ impl<S: Storage> Replica<S> {
             Command::UnassignRule { keyspace, pattern } => {
                 self.change_catalog(now, |editor| editor.unassign_rule(&keyspace, &pattern)).map(Some)
             }
+            Command::CreateRequiring { name, sequence, members } => {
+                self.change_catalog(now, |editor| editor.create_requiring(name, sequence, &members)).map(Some)
+            }
+            Command::Require { keyspace, members } => {
+                self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)
+            }
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),

@@ -3,6 +3,7 @@
 pub(in crate::replica) mod databases;
 mod directory;
 pub(in crate::replica) mod ranges;
+mod required;
 pub(in crate::replica) mod rules;
 pub(in crate::replica) mod schema;
 pub(in crate::replica) mod size_limit;

@@ -1,6 +1,7 @@
 //! Merge rules: those that keyspaces use, and those that this member's binary provides.
 
 use polyarch_crdt::Dot;
+use polyarch_crdt::document::Form;
 use polyarch_crdt::merge::PathPattern;
 
 use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
@@ -9,6 +10,7 @@ use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::health::MergeRuleView;
 use crate::cluster::catalog::{self, Catalog, FieldRule, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
+use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::ReplicaConfig;
 use crate::replica::write::admission::Admission;
@@ -35,6 +37,10 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         for rule in &rules.rules {
             parse_pattern(&rule.pattern)?;
+            if rule.is_declaration() {
+                rule.rule.parse::<Form>().map_err(|error| Refusal::FieldRules(error.to_string()))?;
+                self.view.check_feature(Feature::Declarations)?;
+            }
         }
         self.put(catalog::field_rules_key(id), &SystemRecord::FieldRules(rules))
     }
@@ -42,7 +48,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
     /// Adds or replaces one assignment, and keeps the others.
     pub(in crate::replica) fn assign_rule(&mut self, name: &str, assignment: FieldRule) -> Result<Decision, Refusal> {
         let rule = &assignment.rule;
-        let is_own = self.view.config.merge_rules.iter().any(|(own, _)| own == rule);
+        let is_own = assignment.is_declaration() || self.view.config.merge_rules.iter().any(|(own, _)| own == rule);
         // It can have been removed during its check.
         if !is_own && !is_in_a_binary(self.view.catalog, rule) && self.view.catalog.stored_rule(rule).is_none() {
             return Err(Refusal::FieldRules(format!("there is no merge rule `{rule}`")));
@@ -52,7 +58,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.set_field_rules(name, rules)
     }
 
-    /// Removes one assignment, and keeps the others.
+    /// Removes the merge rule with a pattern, or else its declaration, and keeps the other assignments.
     pub(in crate::replica) fn unassign_rule(&mut self, name: &str, fields: &str) -> Result<Decision, Refusal> {
         let pattern = parse_pattern(fields)?;
         let mut rules = self.rules_of(name)?;
@@ -61,7 +67,8 @@ impl<S: Storage> CatalogEditor<'_, S> {
                 "keyspace `{name}` has no merge rule with the pattern `{fields}`"
             )));
         }
-        rules.rules.retain(|rule| !rule.has_pattern(&pattern));
+        let has_merge_rule = rules.rules.iter().any(|rule| rule.has_pattern(&pattern) && !rule.is_declaration());
+        rules.rules.retain(|rule| !rule.has_pattern(&pattern) || (has_merge_rule && rule.is_declaration()));
         self.set_field_rules(name, rules)
     }
 

@@ -69,7 +69,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
 
     /// The id of the first generation of this name and these settings that the catalog does not have. Members that create the same
     /// keyspace concurrently derive the same id.
-    fn derive_id(
+    pub(super) fn derive_id(
         &self,
         name: &str,
         kind: KeyspaceKind,
@@ -121,9 +121,11 @@ impl<S: Storage> CatalogEditor<'_, S> {
         let dropped = system_change(dropped_key(id), Vec::new(), &SystemRecord::Dropped(definition.name.clone()));
         let settings = [catalog::keyspace_key(id), catalog::field_rules_key(id), expiring_key(id), sequence_key(id)];
         let ranges = self.ownership_records(id, id).into_iter().map(|record| record.key);
-        let mut changes = self.system_deletes(
-            settings.into_iter().chain(ranges).chain([assignment_key(id), catalog::size_limit_key(id)]),
-        )?;
+        let mut changes = self.system_deletes(settings.into_iter().chain(ranges).chain([
+            assignment_key(id),
+            catalog::size_limit_key(id),
+            catalog::required_key(id),
+        ]))?;
         changes.push(dropped);
         Ok(changes)
     }
@@ -160,6 +162,10 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if !rules.is_empty() {
             let rules = SystemRecord::FieldRules(FieldRules { rules });
             changes.push(system_change(catalog::field_rules_key(new), Vec::new(), &rules));
+        }
+        let required = self.view.catalog.declarations(old).required.patterns().to_vec();
+        if !required.is_empty() {
+            changes.push(system_change(catalog::required_key(new), Vec::new(), &SystemRecord::Required(required)));
         }
         self.view.check_length(&changes)?;
         Ok(changes)

@@ -1,5 +1,7 @@
 //! The conditions of a commit, checked against the staged state.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Record, counter, document, lww, seeded_bug};
 use polyarch_redis::Summary;
@@ -59,7 +61,12 @@ impl<S: Storage> Editor<'_, S> {
         }
         let keyspace = condition.keyspace.clone();
         let key = condition.key.clone();
-        Ok(Some(Refusal::Changed { keyspace, key, dots: current_dots(&record, kind) }))
+        Ok(Some(Refusal::Changed { keyspace, key, dots: current_dots(&self.kept(&record_key, &record), kind) }))
+    }
+
+    /// A record without its remnants.
+    fn kept<'r>(&self, key: &RecordKey, record: &'r Record) -> Cow<'r, Record> {
+        self.view.catalog.declarations(key.keyspace()).required.split(record).kept
     }
 
     fn holds(
@@ -72,7 +79,7 @@ impl<S: Storage> Editor<'_, S> {
     ) -> Result<bool, Refusal> {
         let siblings = record.siblings(&FieldPath::opaque());
         Ok(match (&condition.check, kind) {
-            (Check::Absent, _) => current_dots(record, kind).is_empty(),
+            (Check::Absent, _) => current_dots(&self.kept(record_key, record), kind).is_empty(),
             (Check::Unchanged(context), KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc) => {
                 let read = self.view.open_context(context, record_key, usize::MAX)?;
                 let current = CausalContext::of(record).with_expiries(expiry_dots);
@@ -87,6 +94,7 @@ impl<S: Storage> Editor<'_, S> {
             (Check::Value(text), KeyspaceKind::Doc) => {
                 // Merge rules run outside the replica, so a document with a conflict has no value here.
                 let expected = document::normalized(document::parse(text)?);
+                let record = &*self.kept(record_key, record);
                 let shown = document::show(record, |_, all| document::latest(all));
                 document::conflicting(record).next().is_none()
                     && shown.is_some_and(|shown| document::normalized(shown.value) == expected)
@@ -120,7 +128,7 @@ impl<S: Storage> Editor<'_, S> {
 }
 
 /// The GTIDs of the values that a client would read.
-fn current_dots(record: &Record, kind: KeyspaceKind) -> Vec<Dot> {
+pub(super) fn current_dots(record: &Record, kind: KeyspaceKind) -> Vec<Dot> {
     let mut dots: Vec<Dot> = match kind {
         KeyspaceKind::Counter => counter::shown(record).map(|shown| shown.dot).into_iter().collect(),
         _ => CausalContext::of(record).iter().collect(),

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use polyarch_crdt::Record;
 use polyarch_crdt::document::FieldWrite;
 use polyarch_crdt::expiry::{self, Format, NEVER, Update};
 
@@ -83,7 +84,12 @@ impl<S: Storage> Editor<'_, S> {
     }
 
     /// Adds the changes of expiries and expired values to the changes of a write.
-    pub(super) fn with_deadlines(&mut self, changes: Vec<Change>, updates: Updates) -> Result<Vec<Change>, Refusal> {
+    pub(super) fn with_deadlines(
+        &mut self,
+        changes: Vec<Change>,
+        updates: Updates,
+        writer: Writer,
+    ) -> Result<Vec<Change>, Refusal> {
         let mut completed = Vec::with_capacity(changes.len() + updates.len());
         let mut writes: BTreeMap<RecordKey, Vec<FieldWrite>> = BTreeMap::new();
         for change in changes {
@@ -99,13 +105,14 @@ impl<S: Storage> Editor<'_, S> {
         let format = if has_histories { Format::WithHistory } else { Format::DeadlineOnly };
         for (key, update) in updates {
             let record = self.staged.stored(&key)?;
-            let writes = expiry::complete(
-                &record,
-                self.view.state.wall_ms(),
-                writes.remove(&key).unwrap_or_default(),
-                update,
-                format,
-            );
+            let writes = writes.remove(&key).unwrap_or_default();
+            // An absent document has no deadline to set or to inherit. Its remnant keeps its own.
+            let update = match update {
+                Update::Renew if writer != Writer::Reviewer && self.is_remnant(&key, &record) => Update::None,
+                Update::All(_) if writes.is_empty() && self.is_remnant(&key, &record) => continue,
+                update => update,
+            };
+            let writes = expiry::complete(&record, self.view.state.wall_ms(), writes, update, format);
             let keyspace = key.keyspace();
             let key = key.key_bytes();
             let sets_deadline = writes.last().is_some_and(|write| write.path.as_str() == expiry::FIELD);
@@ -117,5 +124,15 @@ impl<S: Storage> Editor<'_, S> {
         let marker = |keyspace| system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring);
         completed.extend(first_expiries.into_iter().map(marker));
         Ok(completed)
+    }
+
+    /// Whether a record has values, and reads omit all of them.
+    fn is_remnant(&self, key: &RecordKey, record: &Record) -> bool {
+        let required = &self.view.catalog.declarations(key.keyspace()).required;
+        if required.is_empty() {
+            return false;
+        }
+        let visible = record.visible(self.view.state.wall_ms());
+        !visible.is_deleted() && required.split(&visible).kept.is_deleted()
     }
 }

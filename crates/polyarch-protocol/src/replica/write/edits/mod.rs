@@ -2,20 +2,22 @@
 
 mod conditions;
 mod deadlines;
+mod document_size;
+mod documents;
 mod resolve;
 mod review;
 #[cfg(test)]
 mod tests;
 mod under_review;
 
-use std::collections::BTreeSet;
-
+use self::documents::Documents;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
 use crate::api::commit::{Check, Commit, Condition, KeyExpiry};
 use crate::api::edit::Edit;
 use crate::api::{Refusal, Supersede};
+use crate::ledger::remnants;
 use crate::model::write_set::{Change, has_duplicate_field};
 use crate::replica::conflicts::Conflicts;
 use crate::storage::Storage;
@@ -50,10 +52,10 @@ impl<S: Storage> Editor<'_, S> {
     ) -> Result<Vec<Change>, Refusal> {
         let updates = self.deadline_updates(&edits, expiries, writer)?;
         let mut puts = 0;
-        let mut documents = BTreeSet::new();
+        let mut documents = Documents::new();
         for edit in edits {
             let before = changes.len();
-            documents.extend(self.resolve(edit, writer, &mut changes)?);
+            self.resolve(edit, writer, &mut changes, &mut documents)?;
             // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent
             // writes can have created more values than one write may, and those must remain deletable.
             puts += changes[before..].iter().filter(|change| change.effect.value().is_some()).count();
@@ -64,13 +66,21 @@ impl<S: Storage> Editor<'_, S> {
             return Err(Refusal::DuplicateKey);
         }
         if !updates.is_empty() {
-            changes = self.with_deadlines(changes, updates)?;
+            changes = self.with_deadlines(changes, updates, writer)?;
             check_wire_count(&changes)?;
         }
-        documents.iter().try_for_each(|document| self.check_document(document, &changes))?;
+        documents.keys().try_for_each(|document| self.check_document(document, &changes))?;
         self.view.check_length(&changes)?;
         // A delete that supersedes nothing has no effect on any node.
         changes.retain(|change| change.effect.value().is_some() || !change.supersedes.is_empty());
+        if documents.values().any(|remnants| !remnants.is_empty()) {
+            for (key, paths) in &documents {
+                changes.extend(paths.iter().map(|path| remnants::marker(key, path)));
+            }
+            changes.dedup();
+            check_wire_count(&changes)?;
+            self.view.check_length(&changes)?;
+        }
         Ok(changes)
     }
 }

@@ -1,13 +1,12 @@
 //! Translation of a client's edit into written fields and superseded dots, based on the keyspace's kind and the staged
 //! state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{self, FieldEdit, FieldWrite};
-use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, Sibling, counter, seeded_bug};
+use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seeded_bug};
 
-use super::under_review::keep_conflicts_open;
+use super::documents::Documents;
 use super::{Editor, Writer};
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
@@ -15,17 +14,13 @@ use crate::cluster::catalog::KeyspaceKind;
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey, element_key, elements_prefix};
 use crate::model::write_set::{Change, Effect};
-use crate::replica::write::sizes::{CHANGE_BYTES, DOT_BYTES};
 use crate::storage::Storage;
 
-/// The built-in rule whose conflicts only a reviewer resolves.
-const REVIEW: &str = "review";
-
 /// The record that an edit changes.
-struct EditTarget {
-    keyspace: KeyspaceId,
-    key: Bytes,
-    record_key: RecordKey,
+pub(super) struct EditTarget {
+    pub(super) keyspace: KeyspaceId,
+    pub(super) key: Bytes,
+    pub(super) record_key: RecordKey,
 }
 
 impl EditTarget {
@@ -34,20 +29,21 @@ impl EditTarget {
         Self { keyspace, key, record_key }
     }
 
-    fn change(&self, field: FieldPath, supersedes: Vec<Dot>, put: Option<Bytes>) -> Change {
+    pub(super) fn change(&self, field: FieldPath, supersedes: Vec<Dot>, put: Option<Bytes>) -> Change {
         let effect = put.map_or(Effect::Delete, Effect::Put);
         Change { keyspace: self.keyspace, key: self.key.clone(), field, supersedes, effect }
     }
 }
 
 impl<S: Storage> Editor<'_, S> {
-    /// Appends the changes of an edit to `changes`. Returns the document that the edit changes, if any.
+    /// Appends the changes of an edit to `changes`. A document that it changes is added to `documents`.
     pub(super) fn resolve(
         &mut self,
         edit: Edit,
         writer: Writer,
         changes: &mut Vec<Change>,
-    ) -> Result<Option<RecordKey>, Refusal> {
+        documents: &mut Documents,
+    ) -> Result<(), Refusal> {
         let Edit { keyspace: name, key, action, supersede } = edit;
         let Some((keyspace, definition)) = self.view.catalog.keyspace(&name) else {
             return Err(Refusal::UnknownKeyspace(name));
@@ -83,8 +79,8 @@ impl<S: Storage> Editor<'_, S> {
                 KeyspaceKind::Doc,
                 action @ (Action::Put(_) | Action::Delete | Action::Patch(_) | Action::SetFields(_)),
             ) => {
-                self.resolve_document(&target, &action, &supersede, writer, changes)?;
-                return Ok(Some(target.record_key));
+                let remnants = self.resolve_document(&target, &action, &supersede, writer, changes)?;
+                documents.entry(target.record_key).or_default().extend(remnants);
             }
             (KeyspaceKind::Set, Action::Put(element)) => self.resolve_element(&target, &element, true, changes)?,
             (KeyspaceKind::Set, Action::Add(elements)) => self.resolve_elements(&target, elements, true, changes)?,
@@ -99,11 +95,11 @@ impl<S: Storage> Editor<'_, S> {
                 return Err(Refusal::WrongKind { keyspace: name, kind, action: action.name().to_owned() });
             }
         }
-        Ok(None)
+        Ok(())
     }
 
     /// The staged record without its expired values.
-    fn visible_record(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
+    pub(super) fn visible_record(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
         let record = self.staged.record(&target.record_key)?;
         Ok(self.view.visible_part(record))
     }
@@ -146,7 +142,7 @@ impl<S: Storage> Editor<'_, S> {
     ///
     /// A conflict is listed completely even if a part of it was superseded since, because the ledger has no other
     /// record of it. The exception is a conflict that an applied write has just resolved.
-    fn superseding(
+    pub(super) fn superseding(
         &self,
         dots: Vec<Dot>,
         seen: &CausalContext,
@@ -179,97 +175,12 @@ impl<S: Storage> Editor<'_, S> {
     }
 
     /// Rejects a value that would exceed a field's limit of siblings.
-    fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
+    pub(super) fn check_siblings(&self, held: &[Dot], supersedes: &[Dot], puts: bool) -> Result<(), Refusal> {
         let kept = held.iter().filter(|dot| supersedes.binary_search(dot).is_err()).count();
         if puts && kept >= self.view.config.limits.siblings_max {
             Err(Refusal::TooManySiblings { siblings: kept as u64, max: self.view.config.limits.siblings_max as u64 })
         } else {
             Ok(())
-        }
-    }
-
-    fn resolve_document(
-        &mut self,
-        target: &EditTarget,
-        action: &Action,
-        supersede: &Supersede,
-        writer: Writer,
-        changes: &mut Vec<Change>,
-    ) -> Result<(), Refusal> {
-        let record = self.visible_record(target)?;
-        let seen: CausalContext = match supersede {
-            Supersede::Held => CausalContext::of(&record),
-            Supersede::Nothing => CausalContext::empty(),
-            // Each field can have siblings. A context that no node sealed is rejected whatever its length.
-            Supersede::Shown(context) => self.view.open_context(context, &target.record_key, usize::MAX)?,
-        };
-        let edits = match (action, supersede) {
-            (Action::Put(text), Supersede::Shown(_)) => document::replacing_shown(&seen, &document::parse(text)?)?,
-            (Action::Put(text), Supersede::Held) => document::replacing_held(&record, &document::parse(text)?)?,
-            (Action::Put(text), Supersede::Nothing) => {
-                document::replacing_held(&Record::default(), &document::parse(text)?)?
-            }
-            (Action::Patch(text), _) => document::patching(&record, &document::parse(text)?)?,
-            (Action::SetFields(edits), _) => document::checked(edits)?,
-            _ => vec![FieldEdit { path: FieldPath::opaque(), put: None }],
-        };
-        let mut writes = document::field_writes(edits, seen.fields());
-        let has_review = self.view.catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
-        if has_review && writer == Writer::Application && *action != Action::Delete {
-            let is_under_review = |path: &FieldPath| {
-                self.view.catalog.field_rule(target.keyspace, path).is_some_and(|rule| rule.rule == REVIEW)
-            };
-            keep_conflicts_open(&mut writes, &record, &seen, is_under_review)?;
-        }
-        for FieldWrite { path, supersedes, put } in writes {
-            let held = dots(&record, &path);
-            let supersedes = self.superseding(supersedes, &seen, target, &record, &path);
-            self.check_siblings(&held, &supersedes, put.is_some())?;
-            if put.is_some() || !supersedes.is_empty() {
-                changes.push(target.change(path, supersedes, put));
-            }
-        }
-        Ok(())
-    }
-
-    /// Rejects a write after which one write could no longer delete or replace the document. `changes` are all changes
-    /// of the write, of any key.
-    pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
-        let record = self.staged.record(key)?;
-        let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
-        let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
-        let live = live.filter(|field| field.path().is_of_the_application());
-        let held = live.map(|field| (field.path(), bytes(field)));
-        let mut fields: BTreeMap<&FieldPath, ValueBytes> = held.collect();
-        let before = DocumentSize::of(key, &fields);
-        let changes = changes.iter().filter(|change| change.keyspace == key.keyspace() && change.key == key.key());
-        for change in changes.filter(|change| change.field.is_of_the_application()) {
-            let is_kept = |held: &&Sibling| change.supersedes.binary_search(&held.dot).is_err();
-            let kept = record.siblings(&change.field).iter().filter(is_kept);
-            let mut values = kept.map(|held| &held.value).chain(change.effect.value()).peekable();
-            match values.peek() {
-                None => _ = fields.remove(&change.field),
-                Some(_) => _ = fields.insert(&change.field, ValueBytes::of(values)),
-            }
-        }
-        let after = DocumentSize::of(key, &fields);
-        let limits = &self.view.config.limits;
-        let bounds = [
-            (before.fields, after.fields, limits.changes_max, "fields"),
-            (before.text_bytes, after.text_bytes, limits.value_bytes_max, "bytes"),
-            // A write set also needs space for its dependencies.
-            (
-                before.write_bytes,
-                after.write_bytes,
-                limits.write_set_bytes_max / 8 * 7,
-                "bytes, including the path of each field",
-            ),
-        ];
-        match bounds.into_iter().find(|(before, after, max, _)| after > before && after > max) {
-            None => Ok(()),
-            Some((.., max, what)) => {
-                Err(Refusal::Document(format!("a document can have at most {max} {what}; split it")))
-            }
         }
     }
 
@@ -345,47 +256,6 @@ pub(super) fn number(text: &[u8]) -> Result<i128, Refusal> {
     number.ok_or_else(|| Refusal::NotANumber(String::from_utf8_lossy(&text[..text.len().min(48)]).into_owned()))
 }
 
-/// The bytes of a field's values.
-#[derive(Default)]
-struct ValueBytes {
-    longest: usize,
-    all: usize,
-}
-
-impl ValueBytes {
-    fn of<'a>(values: impl Iterator<Item = &'a Bytes>) -> Self {
-        values.fold(Self::default(), |sum, value| Self {
-            longest: sum.longest.max(value.len()),
-            all: sum.all + value.len(),
-        })
-    }
-}
-
-/// The size of a document.
-struct DocumentSize {
-    fields: usize,
-    /// The approximate length of its JSON text.
-    text_bytes: usize,
-    /// The size of all fields as separate changes, with all their values.
-    write_bytes: usize,
-}
-
-impl DocumentSize {
-    fn of(key: &RecordKey, fields: &BTreeMap<&FieldPath, ValueBytes>) -> Self {
-        let mut size = Self { fields: fields.len(), text_bytes: 0, write_bytes: 0 };
-        let mut last = "";
-        for (path, values) in fields {
-            let path = path.as_str();
-            // The name of an object occurs only once in the text.
-            let named = path.bytes().zip(last.bytes()).take_while(|(one, other)| one == other).count();
-            size.text_bytes += path.len() - named + values.longest;
-            size.write_bytes += CHANGE_BYTES + DOT_BYTES + key.key().len() + path.len() + values.all;
-            last = path;
-        }
-        size
-    }
-}
-
-fn dots(record: &Record, path: &FieldPath) -> Vec<Dot> {
+pub(super) fn dots(record: &Record, path: &FieldPath) -> Vec<Dot> {
     record.siblings(path).iter().map(|sibling| sibling.dot).collect()
 }

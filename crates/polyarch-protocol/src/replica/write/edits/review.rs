@@ -10,8 +10,8 @@ use super::Editor;
 use crate::api::Refusal;
 use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::edit::Edit;
-use crate::ledger::can_differ;
 use crate::ledger::review::{Claim, Review};
+use crate::ledger::{can_differ, settles_conflicts};
 use crate::limits::wire;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::{Change, Effect};
@@ -118,7 +118,8 @@ impl AcceptedReview<'_> {
 /// The records whose ledger entries name the reviewer of a key.
 fn resolved_records(keyspace: KeyspaceId, key: &[u8], changes: &[Change]) -> BTreeSet<RecordKey> {
     if !keyspace.is_redis() {
-        return [RecordKey::new(keyspace, key)].into();
+        // A conversion resolves nothing.
+        return settles_conflicts(changes).then(|| RecordKey::new(keyspace, key)).into_iter().collect();
     }
     let fields = changes.iter().filter(|change| change.supersedes.len() > 1 && can_differ(change));
     fields.map(Change::record_key).chain([RecordKey::new(keyspace, &Place::head(key))]).collect()

@@ -1,0 +1,242 @@
+//! Required members, and the remnants that reads omit.
+//!
+//! A delete removes only the values that its writer saw, so a concurrent edit leaves a part of the object. If that part
+//! is missing a required member, it is a *remnant*. Reads omit a remnant, and the record keeps it until a write discards
+//! or completes it. Nothing is stored about that state, so a change of the required members takes effect immediately.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::pointer::{below, member_at, parts, unescaped};
+use super::{EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, show, value_of};
+use crate::{FieldPath, Record, Sibling, seeded_bug};
+
+/// The most required members of a keyspace. Each read matches its fields against all of them.
+pub const REQUIRED_MAX: usize = 256;
+/// In a pattern, any member of an object or element of an array.
+const ANY: &str = "*";
+
+/// The members that the objects of a keyspace's documents must have.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Required {
+    /// JSON Pointers in which `*` stands for any member or element. Sorted and distinct.
+    patterns: Vec<String>,
+}
+
+/// Why a list of required members is invalid.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequiredError {
+    /// A pattern does not name a member.
+    #[error(
+        "`{}` does not name a required member; expected a path that ends with a name, such as `/name`, \
+         `/address/city` or `/items/*/id`",
+        .0.escape_debug()
+    )]
+    Pattern(String),
+    /// The list is too long.
+    #[error("{0} required members, the limit is {REQUIRED_MAX}")]
+    TooMany(usize),
+}
+
+/// The values of a document, object or array that is missing a required member. Reads omit them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Remnant {
+    /// The JSON Pointer of the object or array. It is empty for the document.
+    pub path: FieldPath,
+    /// The JSON Pointer of a missing member.
+    pub missing: FieldPath,
+    /// The values, by field.
+    pub values: Record,
+}
+
+/// A record, divided into what reads return and what they omit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Split<'a> {
+    /// The record without its remnants.
+    pub kept: Cow<'a, Record>,
+    /// The remnants, in the order of their paths.
+    pub remnants: Vec<Remnant>,
+}
+
+impl Remnant {
+    /// The remnant as JSON, with the latest value of each field.
+    pub fn value(&self) -> Value {
+        let document = show(&self.values, |_, siblings| latest(siblings));
+        document.and_then(|shown| member_at(&shown.value, self.path.as_str()).cloned()).unwrap_or_default()
+    }
+}
+
+impl Required {
+    /// No required members.
+    pub const NONE: Self = Self { patterns: Vec::new() };
+
+    /// Checks a list from a client.
+    ///
+    /// # Errors
+    /// If a pattern is invalid, or there are too many.
+    pub fn parse(patterns: &[String]) -> Result<Self, RequiredError> {
+        if patterns.len() > REQUIRED_MAX {
+            return Err(RequiredError::TooMany(patterns.len()));
+        }
+        match patterns.iter().find(|pattern| !is_pattern(pattern)) {
+            Some(invalid) => Err(RequiredError::Pattern(invalid.chars().take(200).collect())),
+            None => Ok(patterns.iter().cloned().collect()),
+        }
+    }
+
+    /// The patterns, in order.
+    pub fn patterns(&self) -> &[String] {
+        &self.patterns
+    }
+
+    /// Whether no member is required.
+    pub fn is_empty(&self) -> bool {
+        self.patterns.is_empty()
+    }
+
+    /// Whether the value at a path is a required member of its object.
+    pub fn is_member(&self, path: &str) -> bool {
+        self.patterns.iter().any(|pattern| rest_of(pattern, path) == Some(""))
+    }
+
+    /// The path of a required member that is missing anywhere in the value at `path`.
+    pub fn missing(&self, path: &str, value: &Value) -> Option<FieldPath> {
+        let missing = self.patterns.iter().find_map(|pattern| missing_below(rest_of(pattern, path)?, value))?;
+        Some(FieldPath::from(&*format!("{path}{missing}")))
+    }
+
+    /// Separates the remnants from a record that has no expired values.
+    pub fn split<'a>(&self, record: &'a Record) -> Split<'a> {
+        let mut split = Split { kept: Cow::Borrowed(record), remnants: Vec::new() };
+        if self.is_empty() {
+            return split;
+        }
+        self.omit_values(record, &mut split);
+        // A missing inner object can make its parent a remnant. A path sorts after those that contain it.
+        for (object, members) in self.objects(record).into_iter().rev() {
+            omit_object(&object.into(), &members, &mut split);
+        }
+        split.remnants.sort_by(|one, other| one.path.cmp(&other.path));
+        split
+    }
+
+    /// Omits the arrays and whole objects that are missing a member.
+    fn omit_values(&self, record: &Record, split: &mut Split<'_>) {
+        let has_parts = |one: &&Sibling| matches!(one.value.first(), Some(b'[' | b'{')) && one.value != EMPTY_OBJECT;
+        for field in record.fields().iter().filter(|field| field.path().is_of_the_application()) {
+            let path = field.path();
+            let reaches_inside =
+                |pattern: &String| rest_of(pattern, path.as_str()).is_some_and(|rest| !rest.is_empty());
+            for sibling in field.siblings().iter().filter(has_parts) {
+                if self.patterns.iter().any(reaches_inside)
+                    && let Some(missing) = self.missing(path.as_str(), &value_of(sibling))
+                    && !seeded_bug("values-unchecked")
+                {
+                    split.omit(path, missing, |other, one| other == path && one.dot == sibling.dot);
+                }
+            }
+        }
+    }
+
+    /// The paths of a record at which an object would need members, each with their escaped names.
+    fn objects<'a>(&'a self, record: &'a Record) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+        let mut objects: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for pattern in &self.patterns {
+            let (parent, member) = pattern.rsplit_once('/').expect("a pattern ends with a name");
+            let paths = record.fields().iter().map(|field| field.path()).filter(|path| path.is_of_the_application());
+            for object in paths.filter_map(|path| matching_start(parent, path.as_str())) {
+                objects.entry(object).or_default().insert(member);
+            }
+        }
+        objects
+    }
+}
+
+/// Keeps the valid patterns. Stored lists are read in this way, and concurrent ones are united.
+impl FromIterator<String> for Required {
+    fn from_iter<I: IntoIterator<Item = String>>(patterns: I) -> Self {
+        let patterns: BTreeSet<String> = patterns.into_iter().filter(|pattern| is_pattern(pattern)).collect();
+        Self { patterns: patterns.into_iter().collect() }
+    }
+}
+
+impl Split<'_> {
+    /// Moves values into the remnant at a path.
+    fn omit(&mut self, path: &FieldPath, missing: FieldPath, is_omitted: impl Fn(&FieldPath, &Sibling) -> bool) {
+        if self.remnants.iter().all(|remnant| remnant.path != *path) {
+            self.remnants.push(Remnant { path: path.clone(), missing, values: Record::default() });
+        }
+        let remnant = self.remnants.iter_mut().rfind(|remnant| remnant.path == *path).expect("it was just added");
+        for field in self.kept.field(path).into_iter().chain(fields_below(&self.kept, path)) {
+            let omitted = field.siblings().iter().filter(|sibling| is_omitted(field.path(), sibling));
+            remnant.values.add_siblings(field.path(), omitted.cloned());
+        }
+        self.kept.to_mut().retain_siblings(|field, sibling| !is_omitted(field, sibling));
+    }
+}
+
+/// Omits the object at a path, if the record has one and it is missing one of these members.
+fn omit_object(object: &FieldPath, members: &BTreeSet<&str>, split: &mut Split<'_>) {
+    let record = &*split.kept;
+    let has_members = |path: &FieldPath| fields_below(record, path).next().is_some();
+    if !has_members(object) && record.siblings(object).iter().all(|sibling| sibling.value != EMPTY_OBJECT) {
+        return;
+    }
+    let mut paths = members.iter().map(|member| FieldPath::from(&*format!("{}/{member}", object.as_str())));
+    if let Some(missing) = paths.find(|path| record.siblings(path).is_empty() && !has_members(path)) {
+        split.omit(object, missing, |path, sibling| {
+            path.is_below(object) || (path == object && sibling.value == EMPTY_OBJECT)
+        });
+    }
+}
+
+fn is_pattern(text: &str) -> bool {
+    let has_name = text.rsplit_once('/').is_some_and(|(_, name)| !name.is_empty() && name != ANY);
+    has_name && text.len() <= FIELD_BYTES_MAX && !text.contains("**") && FieldPath::from(text).check_pointer().is_ok()
+}
+
+/// What remains of a pattern after its start has matched all of a path.
+fn rest_of<'a>(pattern: &'a str, path: &str) -> Option<&'a str> {
+    parts(path).try_fold(pattern, |rest, name| {
+        let (part, rest) = split_first(rest)?;
+        (part == ANY || part == name).then_some(rest)
+    })
+}
+
+/// The start of a path that matches all of a pattern.
+fn matching_start<'a>(pattern: &str, path: &'a str) -> Option<&'a str> {
+    let rest = parts(pattern).try_fold(path, |rest, part| {
+        let (name, rest) = split_first(rest)?;
+        (part == ANY || part == name).then_some(rest)
+    })?;
+    Some(&path[..path.len() - rest.len()])
+}
+
+/// The first name of a path, and the path after it.
+fn split_first(path: &str) -> Option<(&str, &str)> {
+    let path = path.strip_prefix('/')?;
+    Some(path.split_at(path.find('/').unwrap_or(path.len())))
+}
+
+/// The path, relative to `value`, of a member that the pattern requires and the value does not have.
+fn missing_below(pattern: &str, value: &Value) -> Option<String> {
+    let (part, rest) = split_first(pattern)?;
+    let inside = |name: &str, member: &Value| Some(below("", name) + &missing_below(rest, member)?);
+    match value {
+        Value::Array(items) if part == ANY => {
+            items.iter().enumerate().find_map(|(index, item)| Some(format!("/{index}{}", missing_below(rest, item)?)))
+        }
+        Value::Object(members) if part == ANY => members.iter().find_map(|(name, member)| inside(name, member)),
+        Value::Object(members) => match members.get_key_value(&unescaped(part)) {
+            Some((name, member)) => inside(name, member),
+            None => rest.is_empty().then(|| format!("/{part}")),
+        },
+        _ => None,
+    }
+}

@@ -1,0 +1,118 @@
+//! The required members of a document keyspace, and the conversion of documents to their declared forms.
+
+use polyarch_model::admin::Command;
+use polyarch_model::client::{Request, RequestV3, ResponseV3};
+use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::{Reply, Written, administer, edits, json};
+use crate::call::Call;
+use crate::problem::Problem;
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new().routes(routes!(get_required, set_required)).routes(routes!(convert))
+}
+
+#[derive(Serialize, ToSchema)]
+struct RequiredMembers {
+    members: Vec<String>,
+}
+
+/// Get the required members of a document keyspace
+#[utoipa::path(
+    get, path = "/v1/keyspaces/{keyspace}/required", tag = "keyspaces",
+    responses((status = 200, body = RequiredMembers)),
+)]
+async fn get_required(call: Call) -> Reply {
+    match call.send_v3(RequestV3::Required { keyspace: call.keyspace()? }).await? {
+        ResponseV3::Required(members) => json(&RequiredMembers { members }),
+        _ => Err(Problem::unexpected()),
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RequiredInput {
+    /// JSON Pointers, in which `*` stands for any member or element.
+    #[schema(max_items = 256, example = json!(["/name", "/items/*/id"]))]
+    members: Vec<String>,
+    /// Accepts the list even if stored documents are missing its members.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Replace the required members of a document keyspace
+///
+/// Reads omit an object that is missing a required member, so a delete wins over a concurrent edit. If that would affect
+/// this node's documents, the status is 409 with the code `documents-affected`.
+#[utoipa::path(
+    put, path = "/v1/keyspaces/{keyspace}/required", tag = "keyspaces", request_body = RequiredInput,
+    responses((status = 200, body = Written)),
+)]
+async fn set_required(call: Call) -> Reply {
+    let RequiredInput { members, force } = call.json()?;
+    let keyspace = call.keyspace()?;
+    if !force && !members.is_empty() {
+        let mut survey = Survey::new(&keyspace, SurveySubject::Incomplete(members.clone()));
+        let mut sum = survey_page(&call, &survey).await?;
+        while sum.next.is_some() {
+            survey.after.clone_from(&sum.next);
+            sum.add(&survey_page(&call, &survey).await?);
+        }
+        sum.check_unaffected()?;
+    }
+    administer(&call, Command::Require { keyspace, members }).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ConvertInput {
+    /// `next` of the previous response.
+    after: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Converted {
+    /// The number of documents that were rewritten.
+    converted: u64,
+    /// The number of documents that still need it: they have an open conflict or a claim, or changed meanwhile.
+    skipped: u64,
+    /// The `after` of the next request, or null at the end.
+    next: Option<String>,
+}
+
+/// Convert the next documents of a keyspace to their declared forms
+///
+/// A rewritten value survives a concurrent delete, so convert at one node, while the keyspace is idle.
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/convert", tag = "keyspaces", request_body = ConvertInput,
+    responses((status = 200, body = Converted)),
+)]
+async fn convert(call: Call) -> Reply {
+    let mut survey = Survey::new(call.keyspace()?, SurveySubject::Conversions);
+    survey.after = edits::position(call.json::<ConvertInput>()?.after.as_deref())?;
+    let page = survey_page(&call, &survey).await?;
+    let mut converted = 0;
+    for request in page.conversions {
+        match call.send(Request::Review(request)).await {
+            Ok(_) => converted += 1,
+            Err(refusal) if SurveyPage::skips(&refusal) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    json(&Converted {
+        converted,
+        skipped: page.found - converted,
+        next: page.next.as_deref().map(edits::position_text),
+    })
+}
+
+async fn survey_page(call: &Call, survey: &Survey) -> Result<SurveyPage, Problem> {
+    match call.send_v3(RequestV3::Survey(Box::new(survey.clone()))).await? {
+        ResponseV3::Survey(page) => Ok(*page),
+        _ => Err(Problem::unexpected()),
+    }
+}

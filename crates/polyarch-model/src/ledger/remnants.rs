@@ -1,0 +1,45 @@
+//! The markers by which a write set names the remnants that it discards or completes.
+//!
+//! The ledger knows no required members, and must follow from the write sets alone. A marker is a change that deletes a
+//! nonexistent field of the document: `!` and the remnant's path. The ledger keeps all values that the write set
+//! supersedes at that path and below it.
+
+use std::collections::BTreeSet;
+
+use polyarch_crdt::FieldPath;
+
+use crate::limits::wire;
+use crate::model::keyspace::RecordKey;
+use crate::model::write_set::{Change, Effect};
+
+const PREFIX: char = '!';
+
+/// The marker of a document's remnant. If the remnant's path leaves no room for the prefix, it marks the parent.
+pub fn marker(key: &RecordKey, remnant: &FieldPath) -> Change {
+    let field = marker_fields(remnant).find(|field| field.as_str().len() <= wire::FIELD_BYTES_MAX).unwrap_or_default();
+    Change { keyspace: key.keyspace(), key: key.key_bytes(), field, supersedes: Vec::new(), effect: Effect::Delete }
+}
+
+/// The fields of the markers that would cover a field, nearest first.
+pub(super) fn marker_fields(field: &FieldPath) -> impl Iterator<Item = FieldPath> {
+    let paths = [field.as_str()].into_iter().chain(field.ancestors());
+    paths.map(|path| FieldPath::from(&*format!("{PREFIX}{path}")))
+}
+
+pub(super) fn is_marker(change: &Change) -> bool {
+    change.field.as_str().starts_with(PREFIX) && change.keyspace.is_of_clients() && !change.keyspace.is_redis()
+}
+
+/// The positions of the changes that supersede values of a marked remnant.
+pub(crate) fn marked(changes: &[Change]) -> BTreeSet<usize> {
+    let markers = changes.iter().filter(|change| is_marker(change));
+    let markers: BTreeSet<_> = markers.map(|marker| (marker.keyspace, &marker.key, &marker.field)).collect();
+    if markers.is_empty() {
+        return BTreeSet::new();
+    }
+    let is_marked = |change: &Change| {
+        !change.supersedes.is_empty()
+            && marker_fields(&change.field).any(|field| markers.contains(&(change.keyspace, &change.key, &field)))
+    };
+    changes.iter().enumerate().filter(|(_, change)| is_marked(change)).map(|(at, _)| at).collect()
+}

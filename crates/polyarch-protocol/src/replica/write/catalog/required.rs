@@ -1,0 +1,55 @@
+//! The required members of a document keyspace.
+
+use polyarch_crdt::document::Required;
+
+use super::schema::{check_creation, creation};
+use super::{CatalogEditor, Decision, system_change};
+use crate::api::Refusal;
+use crate::cluster::catalog::{KeyspaceDefinition, KeyspaceKind, SystemRecord, required_key};
+use crate::cluster::level::Feature;
+use crate::model::sequence::Sequence;
+use crate::storage::Storage;
+
+const FEATURE: &str = Feature::RequiredMembers.name();
+
+impl<S: Storage> CatalogEditor<'_, S> {
+    pub(in crate::replica) fn create_requiring(
+        &self,
+        name: String,
+        sequence: Sequence,
+        members: &[String],
+    ) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::RequiredMembers)?;
+        let required = SystemRecord::Required(parse(members)?.patterns().to_vec());
+        let kind = KeyspaceKind::Doc;
+        self.admission.check_writable()?;
+        self.check_name_is_free(&name)?;
+        check_creation(&name, kind, sequence, false)?;
+        let id = self.derive_id(&name, kind, sequence, false)?;
+        let required = vec![system_change(required_key(id), Vec::new(), &required)];
+        self.view.check_length(&required)?;
+        Ok(Decision::new(false, move |_, created| {
+            [creation(id, KeyspaceDefinition { name, kind, created }, sequence, false), required].concat()
+        }))
+    }
+
+    pub(in crate::replica) fn set_required(&mut self, name: &str, members: &[String]) -> Result<Decision, Refusal> {
+        self.view.check_feature(Feature::RequiredMembers)?;
+        self.admission.check_administrable()?;
+        self.view.check_not_certified(name, FEATURE)?;
+        let (id, definition) = self.view.definition(name)?;
+        if definition.kind != KeyspaceKind::Doc {
+            let keyspace = name.to_owned();
+            return Err(Refusal::WrongKind { keyspace, kind: definition.kind, action: FEATURE.to_owned() });
+        }
+        let required = parse(members)?;
+        if required == self.view.catalog.declarations(id).required {
+            return Ok(Decision::Nothing);
+        }
+        self.put(required_key(id), &SystemRecord::Required(required.patterns().to_vec()))
+    }
+}
+
+fn parse(members: &[String]) -> Result<Required, Refusal> {
+    Required::parse(members).map_err(|error| Refusal::FieldRules(error.to_string()))
+}

@@ -1,0 +1,103 @@
+//! The changes of a document. [`Draft`] decides them, with what this module reads from the catalog and the staged state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use polyarch_crdt::document::{self, DocumentError, Draft, FieldWrite, Operation};
+use polyarch_crdt::{CausalContext, FieldPath, Record};
+
+use super::conditions::current_dots;
+use super::resolve::{EditTarget, dots};
+use super::under_review::keep_conflicts_open;
+use super::{Editor, Writer};
+use crate::api::edit::Action;
+use crate::api::{Refusal, Supersede};
+use crate::cluster::catalog::KeyspaceKind;
+use crate::cluster::level::Feature;
+use crate::model::keyspace::RecordKey;
+use crate::model::write_set::Change;
+use crate::storage::Storage;
+
+/// The built-in rule whose conflicts only a reviewer resolves.
+const REVIEW: &str = "review";
+/// The built-in rules under which a read returns the latest value.
+const RULES_OF_THE_LATEST: [&str; 3] = ["keep", "lww", REVIEW];
+
+/// The documents of a write, each with the paths of the remnants that it discards or completes.
+pub(super) type Documents = BTreeMap<RecordKey, BTreeSet<FieldPath>>;
+
+impl<S: Storage> Editor<'_, S> {
+    /// Appends the changes of a document. Returns the paths of the remnants whose values they supersede.
+    pub(super) fn resolve_document(
+        &mut self,
+        target: &EditTarget,
+        action: &Action,
+        supersede: &Supersede,
+        writer: Writer,
+        changes: &mut Vec<Change>,
+    ) -> Result<BTreeSet<FieldPath>, Refusal> {
+        let record = self.visible_record(target)?;
+        let context = match supersede {
+            Supersede::Held => None,
+            Supersede::Nothing => Some(CausalContext::empty()),
+            // Each field can have siblings. A context that no node sealed is rejected whatever its length.
+            Supersede::Shown(context) => Some(self.view.open_context(context, &target.record_key, usize::MAX)?),
+        };
+        let declarations = self.view.catalog.declarations(target.keyspace);
+        let draft = Draft::new(declarations, &record, self.view.applied, context.as_ref());
+        let first = changes.len();
+        for FieldWrite { path, supersedes, put } in self.document_writes(&draft, target, action, writer)? {
+            let supersedes = self.superseding(supersedes, draft.context(), target, &record, &path);
+            self.check_siblings(&dots(&record, &path), &supersedes, put.is_some())?;
+            if put.is_some() || !supersedes.is_empty() {
+                changes.push(target.change(path, supersedes, put));
+            }
+        }
+        let superseding = changes[first..].iter().filter(|change| !change.supersedes.is_empty());
+        Ok(draft.remnants_of(superseding.map(|change| &change.field)))
+    }
+
+    fn document_writes(
+        &self,
+        draft: &Draft<'_>,
+        target: &EditTarget,
+        action: &Action,
+        writer: Writer,
+    ) -> Result<Vec<FieldWrite>, Refusal> {
+        let catalog = self.view.catalog;
+        let rule = |path: &FieldPath| catalog.field_rule(target.keyspace, path).map(|rule| rule.rule.as_str());
+        let has_rule = |path: &FieldPath| rule(path).is_some_and(|rule| !RULES_OF_THE_LATEST.contains(&rule));
+        let parsed;
+        let operation = match action {
+            Action::Put(text) => {
+                parsed = document::parse(text)?;
+                Operation::Put(&parsed)
+            }
+            Action::Patch(text) => {
+                parsed = document::parse(text)?;
+                Operation::Patch(&parsed)
+            }
+            Action::SetFields(edits) if writer == Writer::Reviewer => Operation::Resolve(edits),
+            Action::SetFields(edits) => Operation::Fields(edits),
+            _ => Operation::Delete,
+        };
+        let edits = draft.edits(operation, &has_rule).map_err(|error| self.refusal(error, target, draft.kept()))?;
+        let mut writes = draft.field_writes(&edits);
+        let has_review = catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
+        if has_review && writer == Writer::Application && *action != Action::Delete {
+            keep_conflicts_open(&mut writes, draft.kept(), draft.context(), |path| rule(path) == Some(REVIEW))?;
+        }
+        Ok(draft.complete(&edits, writes))
+    }
+
+    fn refusal(&self, error: DocumentError, target: &EditTarget, record: &Record) -> Refusal {
+        let DocumentError::Outdated { path } = error else { return error.into() };
+        let keyspace = self.view.catalog.name_of(target.keyspace);
+        let key = target.key.clone();
+        let dots = current_dots(record, KeyspaceKind::Doc);
+        if self.view.catalog.schema().supports(Feature::OutdatedErrors) {
+            Refusal::Outdated { keyspace, key, path, dots }
+        } else {
+            Refusal::Changed { keyspace, key, dots }
+        }
+    }
+}
