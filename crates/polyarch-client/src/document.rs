@@ -23,19 +23,21 @@ impl Client {
     /// that `change` leaves equal is not written, so its conflict stays open: [`Client::resolve`] can confirm a value.
     ///
     /// # Errors
-    /// As [`Client::get`] and [`Client::put`]. [`Refusal::Document`] if the result is nested too deeply.
+    /// As [`Client::get`] and [`Client::put`]. [`Refusal::Document`] if the result is nested too deeply or is missing
+    /// a required member. [`Refusal::Outdated`] if an object that `change` edits was deleted after the read.
     pub async fn update(
         &self,
         keyspace: &str,
         key: impl AsRef<[u8]>,
         change: impl FnOnce(&mut Value),
     ) -> Result<Option<Written>, Error> {
-        let record = self.get(keyspace, key.as_ref()).await?;
+        let (record, context) = self.get_with_context(keyspace, key.as_ref()).await?;
         let text = record.as_ref().and_then(|record| record.single_value().ok());
         let before = text.map_or(Ok(Value::Null), |text| document::parse(text)).map_err(|error| invalid(&error))?;
         let mut after = before.clone();
         change(&mut after);
-        let shown = record.map_or(Supersede::Nothing, |record| record.shown());
+        // The context of an absent key makes the first changes of a sum add up.
+        let shown = context.map_or(Supersede::Nothing, Supersede::Shown);
         self.write_difference(keyspace, key.as_ref(), &before, &after, shown).await
     }
 
@@ -69,7 +71,7 @@ impl Client {
     }
 
     /// Sets one field of a document and replaces all of its siblings on the node. `None` removes the field. `path` is a
-    /// JSON Pointer, such as `/address/city`.
+    /// JSON Pointer, such as `/address/city`. For a sum, this is a stocktake: changes that the node has not received add to it.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -81,6 +83,32 @@ impl Client {
         value: Option<&Value>,
     ) -> Result<Written, Error> {
         let edit = FieldEdit { path: FieldPath::from(path), put: value.map(document::text) };
+        self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
+    }
+
+    /// Adds `amount`, which may be negative, to a field that is declared as `@sum`. An absent field counts as 0.
+    ///
+    /// Each addition counts exactly once, as an exact decimal. [`Client::set_field`] sets the number as a stocktake. `path`
+    /// names an element of a list by its id, as [`ArrayForm::element`](crate::ArrayForm::element) does.
+    ///
+    /// ```no_run
+    /// # async fn example(client: polyarch_client::Client) -> Result<(), polyarch_client::Error> {
+    /// client.add_to_field("shop", "product/7", "/stock", -1).await?;
+    /// client.add_to_field("shop", "order/3", r#"/items/~[id]"a"/price"#, 0.1).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Client::increment`]. [`Refusal::Document`] if the field is not a sum, or the amount is not a finite number.
+    pub async fn add_to_field(
+        &self,
+        keyspace: &str,
+        key: impl AsRef<[u8]>,
+        path: &str,
+        amount: impl Into<Value>,
+    ) -> Result<Written, Error> {
+        let edit = FieldEdit { path: document::sums::totals_field(path), put: Some(document::text(&amount.into())) };
         self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
     }
 

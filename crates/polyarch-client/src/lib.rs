@@ -145,7 +145,7 @@ pub use futures_util::stream::{Stream, StreamExt, TryStreamExt};
 pub use serde_json;
 pub use uuid::Uuid;
 
-pub use polyarch_crdt::document::{FieldEdit, Remnant};
+pub use polyarch_crdt::document::{ArrayForm, FieldEdit, Remnant};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
 pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
 pub use polyarch_model::admin::MemberReport;

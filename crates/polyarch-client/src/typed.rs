@@ -74,6 +74,14 @@ impl<T> Documents<T> {
         self.keyspace.client().patch(self.keyspace.name(), key, patch.to_string()).await
     }
 
+    /// Adds to a field that is declared as `@sum`; see [`Client::add_to_field`].
+    ///
+    /// # Errors
+    /// As [`Client::add_to_field`].
+    pub async fn add(&self, key: impl AsRef<[u8]>, path: &str, amount: impl Into<Value>) -> Result<Written, Error> {
+        self.keyspace.client().add_to_field(self.keyspace.name(), key, path, amount).await
+    }
+
     /// Deletes a document. Concurrent writes of its fields are kept.
     ///
     /// # Errors

@@ -1,9 +1,13 @@
-use std::collections::{BTreeMap, BTreeSet};
+mod compact;
+pub(crate) mod structure;
+
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::document::{self, DocumentError, Remnant};
+use self::structure::Structure;
+use crate::document::{self, DocumentError, elements, sums};
 use crate::{Dot, FieldPath, Record};
 
 /// The version that has only dots.
@@ -35,14 +39,6 @@ pub struct CausalContext {
     structure: Structure,
 }
 
-/// The parts of a document that were not stored as leaves, or not returned.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Structure {
-    /// The returned objects that are stored as one value. Each has one hash.
-    whole: BTreeSet<FieldPath>,
-    remnants: BTreeSet<FieldPath>,
-}
-
 /// The first bytes of a value's BLAKE3.
 type ShownHash = [u8; 8];
 
@@ -58,7 +54,9 @@ impl CausalContext {
 
     /// The context of a client that has read all of `record`.
     pub fn of(record: &Record) -> Self {
-        let live = record.fields().iter().filter(|f| !f.siblings().is_empty());
+        // No write supersedes marks through a context.
+        let live =
+            record.fields().iter().filter(|f| !f.siblings().is_empty() && sums::number_of_marks(f.path()).is_none());
         let fields = live.map(|f| (f.path().clone(), f.siblings().iter().map(|s| s.dot).collect())).collect();
         Self { fields, ..Self::default() }
     }
@@ -86,63 +84,10 @@ impl CausalContext {
     ///
     /// # Errors
     /// When it is nested more deeply than a document may be.
-    pub fn with_document(self, shown: &serde_json::Value) -> Result<Self, DocumentError> {
-        self.with_document_of(&Record::default(), shown)
-    }
-
-    /// Like [`with_document`](Self::with_document), for a record that can have whole objects.
-    ///
-    /// # Errors
-    /// When the document is nested more deeply than it may be.
-    pub fn with_document_of(mut self, record: &Record, shown: &serde_json::Value) -> Result<Self, DocumentError> {
-        let leaves = document::leaves_in(record, shown)?;
-        let whole = leaves.iter().filter(|(_, value)| value.as_object().is_some_and(|members| !members.is_empty()));
-        self.structure.whole = whole.map(|(path, _)| path.clone()).collect();
-        self.shown = leaves.into_iter().map(|(path, value)| (path, shown_hash(&document::text(value)))).collect();
+    pub fn with_document(mut self, shown: &serde_json::Value) -> Result<Self, DocumentError> {
+        let leaves = document::leaves(shown)?.into_iter();
+        self.shown = leaves.map(|(path, value)| (path, shown_hash(&document::text(value)))).collect();
         Ok(self)
-    }
-
-    /// Adds the paths of the remnants that the read omitted.
-    #[must_use]
-    pub fn with_remnants(mut self, remnants: &[Remnant]) -> Self {
-        self.structure.remnants = remnants.iter().map(|remnant| remnant.path.clone()).collect();
-        self
-    }
-
-    pub(crate) fn remnants(&self) -> impl Iterator<Item = &FieldPath> {
-        self.structure.remnants.iter()
-    }
-
-    /// Whether the client read an object at this path that is stored as one value.
-    pub(crate) fn is_whole(&self, path: &str) -> bool {
-        self.structure.whole.contains(path)
-    }
-
-    /// Whether the read had neither whole objects nor remnants.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.structure == Structure::default()
-    }
-
-    /// Whether the client read a value at a path or below it.
-    pub(crate) fn shows(&self, path: &FieldPath) -> bool {
-        self.shown.contains_key(path) || self.shown_below(path).next().is_some()
-    }
-
-    /// The fields below a path that the client read.
-    pub(crate) fn shown_below<'a>(&'a self, path: &FieldPath) -> impl Iterator<Item = &'a FieldPath> + use<'a> {
-        entries_below(&self.shown, path).map(|(field, _)| field)
-    }
-
-    /// The dots at a path and below it, each with its field.
-    pub(crate) fn dots_within<'a>(&'a self, path: &FieldPath) -> impl Iterator<Item = (&'a FieldPath, Dot)> + use<'a> {
-        let fields = self.fields.get_key_value(path).into_iter().chain(entries_below(&self.fields, path));
-        fields.flat_map(|(field, dots)| dots.iter().map(move |dot| (field, *dot)))
-    }
-
-    /// Whether the context has the dots of all values of a record, and no others.
-    pub(crate) fn lists_exactly(&self, record: &Record) -> bool {
-        let held = record.fields().iter().flat_map(|field| field.siblings().iter().map(|one| (field.path(), one.dot)));
-        self.fields.iter().flat_map(|(path, dots)| dots.iter().map(move |dot| (path, *dot))).eq(held)
     }
 
     /// Whether the client read this value in a field of a document. If the context is that of a
@@ -175,7 +120,12 @@ impl CausalContext {
             let next = self.fields.range(path.children_from()..).next();
             next.is_some_and(|(next, _)| next.is_below(path))
         };
-        self.fields.len() > 1 && (path.ancestors().any(|above| self.fields.contains_key(above)) || is_next_below())
+        let has_another_form = || {
+            !self.is_plain()
+                && elements::containers(path.as_str()).any(|(at, form)| self.other_forms(at, form).next().is_some())
+        };
+        self.fields.len() > 1
+            && (path.ancestors().any(|above| self.fields.contains_key(above)) || is_next_below() || has_another_form())
     }
 
     /// How many dots the context names in all.
@@ -212,7 +162,7 @@ impl CausalContext {
             DOTS => postcard::to_extend(&self.fields, bytes),
             DOCUMENT => postcard::to_extend(self, bytes),
             RENEWED => postcard::to_extend(&(self, &self.renewals), bytes),
-            _ => postcard::to_extend(&(self, &self.renewals, &self.structure), bytes),
+            _ => postcard::to_extend(&compact::Compact::of(self), bytes),
         };
         let mut bytes = bytes.expect("a Vec takes all that is written");
         let mac = key.mac(scope, &bytes);
@@ -221,17 +171,9 @@ impl CausalContext {
     }
 }
 
-fn entries_below<'a, V>(
-    map: &'a BTreeMap<FieldPath, V>,
-    path: &FieldPath,
-) -> impl Iterator<Item = (&'a FieldPath, &'a V)> + use<'a, V> {
-    let path = path.clone();
-    map.range(path.children_from()..).take_while(move |(field, _)| field.is_below(&path))
-}
-
 /// A [`CausalContext`] in the opaque form that clients receive. The bytes are a version (1 byte), a key id (4, little
 /// endian), the context in postcard, and a keyed BLAKE3 MAC (16). Documents use version 2, keys with a renewed
-/// lifetime version 3, and documents with whole objects or remnants version 4.
+/// lifetime version 3, and documents with declared forms or remnants version 4.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedContext(Vec<u8>);
 
@@ -277,6 +219,12 @@ impl SealedContext {
         Self(bytes)
     }
 
+    /// Whether the read had declared forms or remnants.
+    #[doc(hidden)]
+    pub fn has_structure(&self) -> bool {
+        self.0.first() == Some(&STRUCTURED)
+    }
+
     /// The opaque bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -307,8 +255,9 @@ impl SealedContext {
             DOCUMENT => postcard::take_from_bytes(body),
             RENEWED => postcard::take_from_bytes(body)
                 .map(|((context, renewals), rest)| (CausalContext { renewals, ..context }, rest)),
-            _ => postcard::take_from_bytes(body)
-                .map(|((context, renewals, structure), rest)| (CausalContext { renewals, structure, ..context }, rest)),
+            _ => postcard::take_from_bytes::<compact::Compact>(body).and_then(|(compact, rest)| {
+                Ok((compact.expand().ok_or(postcard::Error::DeserializeBadEncoding)?, rest))
+            }),
         };
         let context = match opened {
             Ok((context, [])) => context,

@@ -7,14 +7,18 @@
 //! Two writers can give one path different shapes: `/a` is 5 on one node and `/a/b` is 1 on another. Both are kept. A
 //! read returns the shape that was written later, except that `{}` yields to any field below it, without a conflict.
 //!
-//! An object can also be stored *whole*, as the value of one field. Reads then return it instead of any fields below it.
+//! A keyspace can [declare](Declarations) other forms, which describe themselves. An object can be stored *whole*, as the
+//! value of one field. An array can be stored by its [elements](ArrayForm), and a number as a [sum](sums).
 //!
 //! A write replaces what its writer saw at the leaf, above it and below it ([`field_writes`]), and nothing else.
 
 mod declarations;
 mod draft;
+pub mod elements;
 mod pointer;
 mod required;
+pub mod sums;
+mod tree;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,13 +27,15 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 pub use self::declarations::{Declarations, Form, FormError};
-pub use self::draft::{Draft, Edits, Operation};
-use self::pointer::{below, unescaped};
+pub use self::draft::{Basis, Draft, Edits, Operation, WritingNode};
+pub use self::elements::ArrayForm;
+use self::pointer::below;
 pub use self::pointer::{is_within, member_at};
 pub use self::required::{REQUIRED_MAX, Remnant, Required, RequiredError, Split};
+pub use self::tree::{ShownDocument, StoredForm, show};
 pub use crate::duplicates::duplicate_name;
 pub use crate::number::normalized;
-use crate::{CausalContext, Dot, Field, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
+use crate::{CausalContext, Dot, Field, FieldPath, Record, Sibling, number, seeded_bug};
 
 /// The greatest nesting depth of a document, which is the JSON parser's limit.
 pub const DOCUMENT_DEPTH_MAX: usize = 127;
@@ -98,6 +104,37 @@ pub enum DocumentError {
     #[error("the required member `{}` is missing, so nothing was written", path.escape_debug())]
     MissingMember {
         /// The JSON Pointer of the member.
+        path: String,
+    },
+    /// An array that is declared as a list has an element without a distinct id.
+    #[error(
+        "element {index} of the list `{}` must be an object whose member `{}` is a string or a number that no other \
+         element has; nothing was written",
+        path.escape_debug(),
+        id.escape_debug()
+    )]
+    ElementId {
+        /// The JSON Pointer of the list.
+        path: String,
+        /// The element's position, from 0.
+        index: usize,
+        /// The name of the member.
+        id: String,
+    },
+    /// A field edit names an element that the document does not have, or would change its identity.
+    #[error("`{}` is not a member of an element that the document has; write the whole array instead", path.escape_debug())]
+    NoElement {
+        /// The path of the edit.
+        path: String,
+    },
+    /// An addition is not possible at a path.
+    #[error(
+        "cannot add to `{}`: that needs a number as the amount, a field that is absent or a number, and the declaration \
+         `@sum` outside whole objects",
+        path.escape_debug()
+    )]
+    NotASum {
+        /// The JSON Pointer of the field.
         path: String,
     },
     /// The write changes a part of an object that the node no longer returns as the writer read it.
@@ -185,28 +222,16 @@ fn write_text(value: &Value, text: &mut String) {
 /// # Errors
 /// If the document exceeds a limit.
 pub fn leaves(document: &Value) -> Result<BTreeMap<FieldPath, &Value>, DocumentError> {
-    leaves_below("", document, &|_| false)
-}
-
-/// Like [`leaves`], but an object that the record stores whole is one leaf.
-///
-/// # Errors
-/// If the document exceeds a limit.
-pub fn leaves_in<'a>(record: &Record, document: &'a Value) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
-    leaves_below("", document, &|path| has_whole_object(record.siblings(&path.into())))
+    leaves_below("", document)
 }
 
 /// The leaves of a value at a path. A value that exceeds a limit is rejected before the result is built.
-fn leaves_below<'a>(
-    path: &str,
-    document: &'a Value,
-    is_whole: &dyn Fn(&str) -> bool,
-) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
+fn leaves_below<'a>(path: &str, document: &'a Value) -> Result<BTreeMap<FieldPath, &'a Value>, DocumentError> {
     let mut leaves = BTreeMap::new();
     let mut bytes = 0;
     let mut open = vec![(path.to_owned(), document)];
     while let Some((path, value)) = open.pop() {
-        let Some(members) = value.as_object().filter(|_| !is_whole(&path)) else {
+        let Value::Object(members) = value else {
             check_depth(&path, value)?;
             leaves.insert(FieldPath::from(&*path), value);
             continue;
@@ -252,13 +277,20 @@ fn check_depth(path: &str, value: &Value) -> Result<(), DocumentError> {
 /// # Errors
 /// The problem of the first invalid edit, or an overlap of two edits.
 pub fn checked(edits: &[FieldEdit]) -> Result<Vec<FieldEdit>, DocumentError> {
+    checked_with(edits, FieldPath::check_pointer)
+}
+
+fn checked_with(
+    edits: &[FieldEdit],
+    check_path: impl Fn(&FieldPath) -> Result<(), DocumentError>,
+) -> Result<Vec<FieldEdit>, DocumentError> {
     if let Some(len) = edits.iter().map(|edit| edit.path.as_str().len()).find(|len| *len > FIELD_BYTES_MAX) {
         return Err(DocumentError::PathTooLong { len });
     }
     let puts: BTreeSet<&str> = edits.iter().filter(|edit| edit.put.is_some()).map(|edit| edit.path.as_str()).collect();
     let mut checked = Vec::with_capacity(edits.len());
     for FieldEdit { path, put } in edits {
-        path.check_pointer()?;
+        check_path(path)?;
         check_depth(path.as_str(), &Value::Null)?;
         if let Some(above) = path.ancestors().find(|above| puts.contains(above)) {
             let (above, below) = (above.to_owned(), path.as_str().to_owned());
@@ -270,7 +302,7 @@ pub fn checked(edits: &[FieldEdit]) -> Result<Vec<FieldEdit>, DocumentError> {
             checked.push(FieldEdit { path: path.clone(), put: None });
         }
         if let Some(value) = &value {
-            let leaves = leaves_below(path.as_str(), value, &|_| false)?.into_iter();
+            let leaves = leaves_below(path.as_str(), value)?.into_iter();
             checked.extend(leaves.map(|(path, leaf)| FieldEdit { path, put: Some(text(leaf)) }));
         }
     }
@@ -317,7 +349,7 @@ fn outermost_gone<V>(path: FieldPath, kept: &BTreeMap<FieldPath, V>) -> FieldPat
 /// # Errors
 /// [`DocumentError::TooDeep`].
 pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let leaves = leaves_in(record, document)?;
+    let leaves = leaves(document)?;
     let is_held = |path: &FieldPath, text: &Bytes| match record.siblings(path) {
         [only] => only.value == *text || normalized(value_of(only)) == *leaves[path],
         _ => false,
@@ -336,7 +368,7 @@ pub fn replacing_held(record: &Record, document: &Value) -> Result<Vec<FieldEdit
 /// # Errors
 /// [`DocumentError::TooDeep`].
 pub fn replacing_shown(context: &CausalContext, document: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
-    let leaves = leaves_below("", document, &|path| context.is_whole(path))?;
+    let leaves = leaves(document)?;
     let changed = leaves.iter().filter(|(path, value)| !context.has_shown(path, value));
     let puts = changed.map(|(path, value)| FieldEdit { path: path.clone(), put: Some(text(value)) }).collect();
     // A field that another shape hid from the writer does not count as removed.
@@ -418,22 +450,21 @@ pub fn conflicting(record: &Record) -> impl Iterator<Item = &Field> {
     live.filter(|field| field.is_in_conflict() || has_conflicting_shape(record, field.path()))
 }
 
-/// Whether a field is below a value other than `{}`, has such a value and fields below it, or has both a whole object
-/// and `{}`.
+/// Whether a field is below a value other than `{}`, has such a value and fields below it, is part of an object or array
+/// that also has another form, or has both a whole object and `{}`.
 pub fn has_conflicting_shape(record: &Record, path: &FieldPath) -> bool {
     let has_value = |path: &FieldPath| record.siblings(path).iter().any(|sibling| sibling.value != EMPTY_OBJECT);
     let has_members = || fields_below(record, path).next().is_some();
     let has_other_shape = record.has_another_shape(path)
-        && (path.ancestors().any(|above| has_value(&above.into())) || (has_value(path) && has_members()));
+        && (path.ancestors().any(|above| has_value(&above.into()))
+            || (has_value(path) && has_members())
+            || elements::has_another_form(record, path, &|_| true));
     has_other_shape || contenders(record.siblings(path)).len() < record.siblings(path).len()
 }
 
 /// The fields below a path that have values.
-fn fields_below<'a>(record: &'a Record, path: &'a FieldPath) -> impl Iterator<Item = &'a Field> {
-    let first = path.children_from();
-    let start = record.fields().partition_point(|field| *field.path() < first);
-    let below = record.fields()[start..].iter().take_while(|field| field.path().is_below(path));
-    below.filter(|field| !field.siblings().is_empty())
+fn fields_below<'a>(record: &'a Record, path: &FieldPath) -> impl Iterator<Item = &'a Field> + use<'a> {
+    record.fields_from(path.children_from().as_str()).iter().filter(|field| !field.siblings().is_empty())
 }
 
 /// Whether one of a field's values is an object that is stored whole.
@@ -450,29 +481,6 @@ pub fn contenders(siblings: &[Sibling]) -> Cow<'_, [Sibling]> {
     }
 }
 
-/// A document as a read returns it.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ShownDocument {
-    /// The document.
-    pub value: Value,
-    /// The timestamp and dot of its last write.
-    pub last: (Hlc, Dot),
-}
-
-/// Assembles a document. `merge` returns a field's value, given its siblings, of which there is at least one. Returns
-/// `None` if no value is live.
-pub fn show(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Value) -> Option<ShownDocument> {
-    let mut root = TreeNode::default();
-    for field in record.fields().iter().filter(|field| !field.siblings().is_empty()) {
-        let stamps = field.siblings().iter().map(|sibling| (sibling.hlc, sibling.dot));
-        let last = stamps.max().expect("it has siblings");
-        let is_whole = has_whole_object(field.siblings()) && !seeded_bug("leaves-hide-whole");
-        let leaf = Leaf { value: merge(field.path(), &contenders(field.siblings())), last, is_whole };
-        root.at(field.path().as_str()).leaf = Some(leaf);
-    }
-    root.show().map(|(value, last)| ShownDocument { value, last })
-}
-
 /// The value of the sibling that `lww` selects. Text that is not JSON becomes a string.
 pub fn latest(siblings: &[Sibling]) -> Value {
     crate::lww(siblings).map_or(Value::Null, value_of)
@@ -486,46 +494,4 @@ pub fn value_of(sibling: &Sibling) -> Value {
 /// Parses a value as JSON. Text that is not JSON becomes a string.
 pub fn read(text: &[u8]) -> Value {
     serde_json::from_slice(text).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(text).into_owned()))
-}
-
-/// A node of a document's tree: its own leaf and its members.
-#[derive(Default)]
-struct TreeNode {
-    leaf: Option<Leaf>,
-    members: BTreeMap<String, TreeNode>,
-}
-
-struct Leaf {
-    value: Value,
-    last: (Hlc, Dot),
-    /// Whether the field has a whole object, so that no field below it is returned.
-    is_whole: bool,
-}
-
-impl TreeNode {
-    /// The node that a pointer names. Beyond the depth limit, the rest of the pointer is one name. No writer creates
-    /// such a field, and a peer that sends one must not overflow the stack.
-    fn at(&mut self, pointer: &str) -> &mut Self {
-        let names = pointer.splitn(DOCUMENT_DEPTH_MAX + 1, '/').skip(1);
-        names.fold(self, |node, name| node.members.entry(unescaped(name)).or_default())
-    }
-
-    fn show(self) -> Option<(Value, (Hlc, Dot))> {
-        let mut last = None;
-        let mut members = Map::new();
-        for (name, node) in self.members {
-            if let Some((value, at)) = node.show() {
-                members.insert(name, value);
-                last = last.max(Some(at));
-            }
-        }
-        let Some(last) = last else {
-            return self.leaf.map(|leaf| (leaf.value, leaf.last));
-        };
-        match self.leaf {
-            Some(leaf) if leaf.is_whole => Some((leaf.value, leaf.last.max(last))),
-            Some(leaf) if leaf.value != Value::Object(Map::new()) && leaf.last > last => Some((leaf.value, leaf.last)),
-            leaf => Some((Value::Object(members), leaf.map_or(last, |leaf| leaf.last.max(last)))),
-        }
-    }
 }

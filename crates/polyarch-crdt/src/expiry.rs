@@ -7,6 +7,9 @@
 //!
 //! Reads hide expired values ([`Record::visible`]), and an ordinary delete removes them later ([`garbage`]). Until then
 //! they stay in the record, so no clock affects the digest.
+//!
+//! The total of a [sum](crate::document::sums) carries its earlier changes, so it cannot expire by its dot. An expiry lists
+//! the totals that it has seen instead, and when it has passed, those entries act as marks. Marks never expire.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::document::FieldWrite;
+use crate::decimal::Decimal;
+use crate::document::sums::{self, Mark, Total};
+use crate::document::{FieldWrite, elements};
 use crate::lifetime::{History, Lifetime};
-use crate::{Dot, Field, FieldPath, Record, Sibling, append_encoded, seeded_bug};
+use crate::{Dot, Field, FieldPath, Origin, Record, Sibling, append_encoded, seeded_bug, totals};
 
 /// The field that holds a record's expiries.
 pub const FIELD: &str = "expires";
@@ -60,6 +65,15 @@ struct Details {
     is_sole: bool,
     /// Whether it is that of [`Update::Rewritten`].
     is_rewrite: bool,
+}
+
+/// A total that an expiry has seen. These follow the [`Details`] if there are any.
+#[derive(Debug, Serialize, Deserialize)]
+struct ListedTotal {
+    number: String,
+    /// `None` for a total of the expiry's own write set.
+    dot: Option<Dot>,
+    sum: Decimal,
 }
 
 /// The format in which expiries are written.
@@ -113,7 +127,13 @@ impl Record {
             return Cow::Borrowed(self);
         }
         let (deadlines, mut visible) = (Deadlines::of(self), self.clone());
-        visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.get(sibling.dot) > now_ms);
+        visible.retain_siblings(|path, sibling| path.as_str() != FIELD && deadlines.of_value(path, sibling) > now_ms);
+        for (number, marks) in deadlines.marks(now_ms, |_| true) {
+            // No write has this dot, so none supersedes it.
+            let marks =
+                Sibling { dot: Dot::new(Origin::RESERVED, 1), hlc: Default::default(), value: sums::encode(&marks) };
+            visible.add_siblings(&sums::marks_field(number), [marks]);
+        }
         Cow::Owned(visible)
     }
 }
@@ -121,14 +141,16 @@ impl Record {
 /// When the last visible value of a record expires, which may be [`NEVER`]. Returns `None` if no value is visible.
 pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     let deadlines = Deadlines::of(record);
-    values(record).map(|(_, sibling)| deadlines.get(sibling.dot)).filter(|deadline| *deadline > now_ms).max()
+    let content = values(record).filter(|(path, _)| elements::element_of_position(path).is_none());
+    content.map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
 }
 
 /// When the next visible value of a record expires, which may be [`NEVER`].
 pub fn next_deadline(record: &Record, now_ms: u64) -> u64 {
     let deadlines = Deadlines::of(record);
-    let all = values(record).map(|(_, sibling)| deadlines.get(sibling.dot));
-    all.filter(|deadline| *deadline > now_ms).min().unwrap_or(NEVER)
+    let all = values(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
+    let listed = deadlines.listed().map(|(.., deadline_ms)| deadline_ms);
+    all.chain(listed).filter(|deadline| *deadline > now_ms).min().unwrap_or(NEVER)
 }
 
 /// The deadline of the value that the write set `dot` put into a record, which may be [`NEVER`].
@@ -145,7 +167,8 @@ pub fn garbage(record: &Record, now_ms: u64) -> Vec<FieldWrite> {
     let mut writes = Writes::default();
     writes.supersede_expired(record, &deadlines, now_ms);
     let survivors = writes.survivors(record);
-    writes.remove_expiries(&deadlines, &survivors, |_| false);
+    let removed = writes.remove_expiries(&deadlines, &survivors, now_ms, |_| false);
+    writes.store_marks(record, &deadlines, &removed, now_ms);
     writes.into_vec()
 }
 
@@ -160,30 +183,34 @@ pub fn complete(
     format: Format,
 ) -> Vec<FieldWrite> {
     let deadlines = Deadlines::of(record);
-    let puts = writes.iter().any(|write| write.put.is_some());
+    let puts = writes.iter().any(|write| write.put.is_some() && sums::number_of_marks(&write.path).is_none());
     let is_edited = puts || writes.iter().any(|write| !write.supersedes.is_empty());
     let mut writes = Writes(writes.into_iter().map(|write| (write.path.clone(), write)).collect());
     writes.supersede_expired(record, &deadlines, now_ms);
     let survivors = writes.survivors(record);
     let mut finite = survivors.clone();
-    finite.retain(|dot| deadlines.get(*dot) != NEVER);
+    finite.dots.retain(|dot| deadlines.get(*dot) != NEVER);
+    finite
+        .totals
+        .retain(|(number, total)| deadlines.continued(number, total).any(|(.., deadline_ms)| deadline_ms != NEVER));
 
     let is_rewrite = matches!(update, Update::Rewritten(_));
     let update = if let Update::Rewritten(deadline_ms) = update { Update::All(deadline_ms) } else { update };
-    let covering =
-        |deadline_ms, dots: &BTreeSet<Dot>| Some(Expiry { deadline_ms, dots: dots.iter().copied().collect() });
+    let covering = |deadline_ms, covered| Some((deadline_ms, covered));
     let (expiry, is_replaced): (_, fn(&Expiry) -> bool) = match update {
         Update::All(NEVER) if finite.is_empty() => (None, |_| false),
-        Update::All(deadline_ms) if puts || !survivors.is_empty() => (covering(deadline_ms, &survivors), |_| true),
-        Update::Written(deadline_ms) if puts => (covering(deadline_ms, &BTreeSet::new()), |_| false),
+        Update::All(deadline_ms) if puts || !survivors.is_empty() => {
+            (covering(deadline_ms, survivors.clone()), |_| true)
+        }
+        Update::Written(deadline_ms) if puts => (covering(deadline_ms, Survivors::default()), |_| false),
         // A resolution replaces whole values, so it inherits their latest deadline even if that is `NEVER`.
         Update::Renew if record.siblings(&FieldPath::opaque()).iter().any(|one| deadlines.get(one.dot) == NEVER) => {
             (None, |_| false)
         }
         Update::Renew if puts && !seeded_bug("patch-drops-deadline") => {
-            let current = values(record).map(|(_, sibling)| deadlines.get(sibling.dot));
+            let current = values(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
             match current.filter(|deadline| *deadline > now_ms && *deadline != NEVER).max() {
-                Some(deadline_ms) => (covering(deadline_ms, &finite), |held| held.deadline_ms != NEVER),
+                Some(deadline_ms) => (covering(deadline_ms, finite), |held| held.deadline_ms != NEVER),
                 None => (None, |_| false),
             }
         }
@@ -192,9 +219,10 @@ pub fn complete(
     if !is_edited && (update == Update::Renew || (survivors.is_empty() && matches!(update, Update::All(_)))) {
         return Vec::new();
     }
-    let replaced = writes.remove_expiries(&deadlines, &survivors, is_replaced);
-    if let Some(expiry) = expiry {
-        let mut bytes = expiry.encode().to_vec();
+    let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced);
+    writes.store_marks(record, &deadlines, &replaced, now_ms);
+    if let Some((deadline_ms, covered)) = expiry {
+        let mut bytes = Expiry { deadline_ms, dots: covered.dots.into_iter().collect() }.encode().to_vec();
         if format == Format::WithHistory {
             // A patch states nothing, so it must keep every statement that extends a concurrent deadline.
             let at_ms = (update != Update::Renew).then_some(now_ms);
@@ -205,6 +233,10 @@ pub fn complete(
                 is_rewrite,
             };
             append_encoded(&details, &mut bytes);
+            let listed = writes.listed_totals(&covered.totals);
+            if !listed.is_empty() {
+                append_encoded(&listed, &mut bytes);
+            }
         }
         writes.at(&FIELD.into()).put = Some(bytes.into());
     }
@@ -216,9 +248,12 @@ fn field(record: &Record) -> Option<&Field> {
     Some(&record.fields()[at])
 }
 
-/// All siblings of a record except its expiries.
+/// All siblings of a record except its expiries and marks.
 fn values(record: &Record) -> impl Iterator<Item = (&FieldPath, &Sibling)> {
-    let fields = record.fields().iter().filter(|field| field.path().as_str() != FIELD);
+    let fields = record
+        .fields()
+        .iter()
+        .filter(|field| field.path().as_str() != FIELD && sums::number_of_marks(field.path()).is_none());
     fields.flat_map(|field| field.siblings().iter().map(move |sibling| (field.path(), sibling)))
 }
 
@@ -231,14 +266,23 @@ struct Stored {
     is_rewrite: bool,
     /// Whether it has a history, and was set for values that existed before.
     is_renewal: bool,
+    /// The totals that it has seen, by the path of their number and their origin.
+    listed: BTreeMap<String, BTreeMap<Origin, Mark>>,
 }
 
 impl Stored {
     fn read(sibling: &Sibling) -> Option<Self> {
         let (mut expiry, rest) = postcard::take_from_bytes::<Expiry>(sibling.value.strip_prefix(&[VERSION])?).ok()?;
         expiry.dots.sort_unstable();
-        let details = postcard::from_bytes::<Details>(rest).ok();
-        let is_renewal = details.is_some() && !expiry.dots.is_empty();
+        let (details, rest) = postcard::take_from_bytes::<Details>(rest).ok().unzip();
+        let totals: Vec<ListedTotal> = rest.and_then(|rest| postcard::from_bytes(rest).ok()).unwrap_or_default();
+        let is_renewal =
+            details.is_some() && (!expiry.dots.is_empty() || totals.iter().any(|total| total.dot.is_some()));
+        let mut listed: BTreeMap<String, BTreeMap<Origin, Mark>> = BTreeMap::new();
+        for ListedTotal { number, dot, sum } in totals {
+            let dot = dot.unwrap_or(sibling.dot);
+            listed.entry(number).or_default().insert(dot.origin, Mark { dot, sum });
+        }
         let is_sole = details.as_ref().is_some_and(|details| details.is_sole);
         let is_rewrite = details.as_ref().is_some_and(|details| details.is_rewrite);
         let history = match details {
@@ -247,7 +291,17 @@ impl Stored {
             None => History::unknown(sibling),
         };
         let lifetime = Lifetime { deadline_ms: expiry.deadline_ms, history };
-        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal })
+        Some(Self { dot: sibling.dot, expiry, lifetime, is_sole, is_rewrite, is_renewal, listed })
+    }
+
+    fn mark(&self, number: &str, origin: Origin) -> Option<&Mark> {
+        self.listed.get(number)?.get(&origin)
+    }
+
+    /// Whether this expiry keeps a shorter one from passing, for a value that it `covers` or not.
+    fn extends(&self, shorter: &Self, covers: bool) -> bool {
+        let is_rewritten = self.is_rewrite && covers && self.expiry.deadline_ms > shorter.expiry.deadline_ms;
+        is_rewritten || self.lifetime.extends(&shorter.lifetime)
     }
 
     fn covers(&self, dot: Dot) -> bool {
@@ -270,20 +324,67 @@ impl Deadlines {
         if let [only] = &self.stored[..] {
             return if only.covers(dot) { only.expiry.deadline_ms } else { NEVER };
         }
-        let applying = self.applying(dot);
-        let is_extended = |shorter: &Stored| {
-            applying.iter().any(|longer| {
-                let is_rewritten =
-                    longer.is_rewrite && longer.covers(dot) && longer.expiry.deadline_ms > shorter.expiry.deadline_ms;
-                is_rewritten || longer.lifetime.extends(&shorter.lifetime)
-            })
-        };
+        let applying = self.applying(|one| one.covers(dot));
+        let is_extended = |shorter: &Stored| applying.iter().any(|longer| longer.extends(shorter, longer.covers(dot)));
         applying.iter().filter(|one| !is_extended(one)).map(|one| one.expiry.deadline_ms).min().unwrap_or(NEVER)
     }
 
+    /// The deadline of any sibling. A total has one only if it has not changed since an expiry listed it.
+    fn of_value(&self, path: &FieldPath, sibling: &Sibling) -> u64 {
+        match sums::number_of_totals(path) {
+            Some(number) => {
+                let complete = self.continued(number, sibling).filter(|(_, mark, _)| mark.dot >= sibling.dot);
+                complete.map(|(.., deadline_ms)| deadline_ms).min().unwrap_or(NEVER)
+            }
+            None if sums::number_of_marks(path).is_some() => NEVER,
+            None => self.get(sibling.dot),
+        }
+    }
+
+    /// When an expiry's entry for the total of an origin begins to act as a mark.
+    fn of_entry(&self, listing: &Stored, number: &str, origin: Origin) -> u64 {
+        let covers = |one: &Stored| one.mark(number, origin).is_some();
+        let extending = self.applying(covers).into_iter().filter(|longer| longer.extends(listing, covers(longer)));
+        extending.map(|longer| longer.expiry.deadline_ms).max().unwrap_or(listing.expiry.deadline_ms)
+    }
+
+    /// The entries that a total continues, each with its expiry and its deadline.
+    fn continued<'a>(
+        &'a self,
+        number: &'a str,
+        total: &Sibling,
+    ) -> impl Iterator<Item = (&'a Stored, &'a Mark, u64)> + use<'a> {
+        let origin = total.dot.origin;
+        let total: Option<Total> = sums::decode(&total.value);
+        self.stored.iter().filter_map(move |one| {
+            let mark = one.mark(number, origin)?;
+            mark.applies_to(origin, total.as_ref()?).then(|| (one, mark, self.of_entry(one, number, origin)))
+        })
+    }
+
+    /// All entries, each with its expiry, the path of its number, and its deadline.
+    fn listed(&self) -> impl Iterator<Item = (&Stored, &str, &Mark, u64)> {
+        let numbers =
+            self.stored.iter().flat_map(|one| one.listed.iter().map(move |(number, marks)| (one, number, marks)));
+        numbers.flat_map(move |(one, number, marks)| {
+            marks.iter().map(move |(origin, mark)| (one, &**number, mark, self.of_entry(one, number, *origin)))
+        })
+    }
+
+    /// The entries of some expiries that act as marks at a time, by the path of their number.
+    fn marks(&self, now_ms: u64, is_included: impl Fn(&Stored) -> bool) -> BTreeMap<&str, Vec<Mark>> {
+        let mut marks: BTreeMap<&str, Vec<Mark>> = BTreeMap::new();
+        for (one, number, mark, deadline_ms) in self.listed() {
+            if deadline_ms <= now_ms && is_included(one) && !seeded_bug("expiry-without-sums") {
+                marks.entry(number).or_default().push(mark.clone());
+            }
+        }
+        marks
+    }
+
     /// The expiries that cover a value, and the concurrent renewals that extend those.
-    fn applying(&self, dot: Dot) -> Vec<&Stored> {
-        let (mut applying, others): (Vec<_>, Vec<_>) = self.stored.iter().partition(|one| one.covers(dot));
+    fn applying(&self, covers: impl Fn(&Stored) -> bool) -> Vec<&Stored> {
+        let (mut applying, others): (Vec<_>, Vec<_>) = self.stored.iter().partition(|one| covers(one));
         let extends = |renewal: &&Stored| {
             renewal.is_renewal && applying.iter().any(|one| one.is_sole && renewal.lifetime.extends(&one.lifetime))
         };
@@ -296,6 +397,21 @@ impl Deadlines {
     fn history(&self, replaced: &[Dot], now_ms: u64) -> History {
         let continued = self.stored.iter().filter(|one| replaced.contains(&one.dot) && one.expiry.deadline_ms > now_ms);
         History::continuing(continued.map(|one| &one.lifetime))
+    }
+}
+
+/// The values that a write leaves in place.
+#[derive(Default, Clone)]
+struct Survivors<'a> {
+    /// Those of all values except totals.
+    dots: BTreeSet<Dot>,
+    /// Each with the path of its number.
+    totals: Vec<(&'a str, &'a Sibling)>,
+}
+
+impl Survivors<'_> {
+    fn is_empty(&self) -> bool {
+        self.dots.is_empty() && self.totals.is_empty()
     }
 }
 
@@ -313,7 +429,7 @@ impl Writes {
     }
 
     fn supersede_expired(&mut self, record: &Record, deadlines: &Deadlines, now_ms: u64) {
-        for (path, sibling) in values(record).filter(|(_, sibling)| deadlines.get(sibling.dot) <= now_ms) {
+        for (path, sibling) in values(record).filter(|(path, sibling)| deadlines.of_value(path, sibling) <= now_ms) {
             let supersedes = &mut self.at(path).supersedes;
             if let Err(at) = supersedes.binary_search(&sibling.dot) {
                 supersedes.insert(at, sibling.dot);
@@ -321,25 +437,59 @@ impl Writes {
         }
     }
 
-    /// The dots of the values that these writes leave in place.
-    fn survivors(&self, record: &Record) -> BTreeSet<Dot> {
+    fn survivors<'a>(&self, record: &'a Record) -> Survivors<'a> {
         let is_superseded =
             |path, dot| self.0.get::<FieldPath>(path).is_some_and(|write| write.supersedes.contains(dot));
-        values(record)
-            .filter(|(path, sibling)| !is_superseded(path, &sibling.dot))
-            .map(|(_, sibling)| sibling.dot)
-            .collect()
+        let mut survivors = Survivors::default();
+        for (path, sibling) in values(record).filter(|(path, sibling)| !is_superseded(path, &sibling.dot)) {
+            match sums::number_of_totals(path) {
+                Some(number) => survivors.totals.push((number, sibling)),
+                None => _ = survivors.dots.insert(sibling.dot),
+            }
+        }
+        survivors
+    }
+
+    /// The entries of a new expiry: these totals, and those that are written with it.
+    fn listed_totals(&self, covered: &[(&str, &Sibling)]) -> Vec<ListedTotal> {
+        let held = covered.iter().map(|(number, total)| (*number, Some(total.dot), &total.value));
+        let written =
+            self.0.values().filter_map(|write| Some((sums::number_of_totals(&write.path)?, None, write.put.as_ref()?)));
+        let listed = |(number, dot, total): (&str, _, &Bytes)| {
+            Some(ListedTotal { number: number.to_owned(), dot, sum: sums::decode::<Total>(total)?.sum })
+        };
+        held.chain(written).filter_map(listed).collect()
+    }
+
+    /// Stores the entries of removed expiries that act as marks. Marks that these writes put already include them.
+    fn store_marks(&mut self, record: &Record, deadlines: &Deadlines, removed: &[Dot], now_ms: u64) {
+        for (number, marks) in deadlines.marks(now_ms, |one| removed.contains(&one.dot)) {
+            let field = sums::marks_field(number);
+            let write = self.at(&field);
+            if write.put.is_none() {
+                let marks = totals::newest(marks.into_iter().chain(sums::marks(record, number).into_values()));
+                write.supersedes = record.siblings(&field).iter().map(|stored| stored.dot).collect();
+                write.put = Some(sums::encode(&marks.into_values().collect::<Vec<_>>()));
+            }
+        }
     }
 
     /// Removes the expiries that apply to no survivor or for which `is_replaced` holds, and returns their dots.
     fn remove_expiries(
         &mut self,
         deadlines: &Deadlines,
-        survivors: &BTreeSet<Dot>,
+        survivors: &Survivors<'_>,
+        now_ms: u64,
         is_replaced: fn(&Expiry) -> bool,
     ) -> Vec<Dot> {
-        let needed: BTreeSet<Dot> =
-            survivors.iter().flat_map(|dot| deadlines.applying(*dot)).map(|one| one.dot).collect();
+        let applying = survivors.dots.iter().flat_map(|dot| deadlines.applying(|one| one.covers(*dot)));
+        let mut needed: BTreeSet<Dot> = applying.map(|one| one.dot).collect();
+        for (number, total) in &survivors.totals {
+            if deadlines.continued(number, total).any(|(.., deadline_ms)| deadline_ms > now_ms) {
+                let applying = deadlines.applying(|one| one.mark(number, total.dot.origin).is_some());
+                needed.extend(applying.into_iter().map(|one| one.dot));
+            }
+        }
         let removed = deadlines.stored.iter().filter(|one| is_replaced(&one.expiry) || !needed.contains(&one.dot));
         let removed: Vec<Dot> = removed.map(|one| one.dot).collect();
         self.at(&FIELD.into()).supersedes.clone_from(&removed);

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
-use crate::document::DocumentError;
+use crate::document::{DocumentError, elements};
 use crate::{AppliedSet, Dot, Hlc, seeded_bug};
 
 /// The maximum encoded size of a dot: 5, 5 and 10 bytes.
@@ -363,6 +363,12 @@ impl Record {
         self.field(path).map_or(&[], |f| &f.siblings)
     }
 
+    /// The fields whose paths begin with a prefix, in order.
+    pub fn fields_from<'a>(&'a self, prefix: &str) -> &'a [Field] {
+        let rest = &self.fields[self.fields.partition_point(|field| field.path.as_str() < prefix)..];
+        &rest[..rest.partition_point(|field| field.path.as_str().starts_with(prefix))]
+    }
+
     /// All fields, in the order of their paths.
     pub fn fields(&self) -> &[Field] {
         &self.fields
@@ -396,6 +402,7 @@ impl Record {
         let mut beginning_alike = behind.iter().take_while(|field| field.path.0.starts_with(&*path.0));
         path.ancestors().any(is_live)
             || beginning_alike.any(|field| field.path.is_below(path) && field.siblings.iter().any(&counts))
+            || elements::has_another_form(self, path, &counts)
     }
 
     /// Whether no field has a live sibling.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use polyarch_crdt::document::sums;
 use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
 use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
@@ -145,6 +146,7 @@ impl Frontier {
             if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) {
                 summary.many_siblings = Some(key.clone());
             }
+            let meets_changes = !is_redis && sums::meets_changes(record, &change.field);
             let meets_shape = record.has_another_shape(&change.field);
             let meets_shape_of_others =
                 meets_shape && record.has_another_shape_with(&change.field, |value| value.dot != write_set.dot);
@@ -166,7 +168,7 @@ impl Frontier {
                 settles_shape: settled_shapes.contains(&at),
                 increments: &increments,
             };
-            let has_increments = hid_increments || hides_increments;
+            let has_increments = hid_increments || hides_increments || meets_changes;
             if records
                 .ledger()
                 .is_some_and(|notes| applied_change.write(notes, &mut keeps_lone_value) || has_increments)

@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
 use polyarch_redis::{Part, Place};
 
@@ -297,6 +298,11 @@ pub fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
             let element = key.slice_ref(element);
             let operation = if value.is_some() { Operation::Add(element) } else { Operation::Remove(element) };
             Some(KeyChange { key: set.into(), field, operation, supersedes })
+        }
+        _ if let Some(path) = sums::number_of_totals(&field).or_else(|| elements::element_of_position(&field)) => {
+            // The removal of a position is part of the removal of its element.
+            let is_shown = value.is_some() || sums::number_of_totals(&field).is_some();
+            is_shown.then(|| KeyChange { key, field: path.into(), operation: Operation::Count, supersedes: Vec::new() })
         }
         _ if !field.is_of_the_application() => None,
         KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc => {

@@ -321,6 +321,12 @@ impl Connector {
         })
     }
 
+    /// Whether a put or a patch would add to a sum, so that its repetition would count twice.
+    #[doc(hidden)]
+    pub fn adds_to_sum(&self, edit: &polyarch_protocol::edit::Edit) -> bool {
+        self.scope.service.upgrade().and_then(|service| service.adds_to_sum(edit)).unwrap_or(false)
+    }
+
     /// Stops the attempts to reach a leader for the Redis commands that wait on a [connection](LocalConnection::number).
     #[doc(hidden)]
     pub fn stop_retries(&self, connection: u64) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::{Record, expiry};
 use polyarch_redis::{Part, Source, SourcePage, Transaction};
 
@@ -31,7 +32,7 @@ pub struct BackgroundScan {
 pub(crate) enum Goal {
     /// In one page, the records that have a value.
     Live,
-    /// In one page, the records that have [`expiry::garbage`] at this time.
+    /// In one page, the records that have [`expiry::garbage`] at this time, or unused marks or positions.
     Expired(u64),
     /// The digest of the whole range.
     Digest,
@@ -163,8 +164,11 @@ fn keys((records, next): Page, matches: impl Fn(&RecordKey, &Record) -> bool) ->
 }
 
 fn outlook_of(record: &Record, now_ms: u64) -> Outlook {
+    if !elements::garbage(record, &|_| true).is_empty() {
+        return Outlook { due_ms: 0, is_plain: false };
+    }
     if !record.has_expiry() {
-        return Outlook::PLAIN;
+        return Outlook { is_plain: !sums::has_marks(record), ..Outlook::PLAIN };
     }
     let due_ms = if expiry::garbage(record, now_ms).is_empty() { expiry::next_deadline(record, now_ms) } else { 0 };
     Outlook { due_ms, is_plain: false }

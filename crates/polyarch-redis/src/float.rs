@@ -2,12 +2,11 @@
 
 use std::fmt;
 
+pub use polyarch_crdt::decimal::parse_float;
 use serde::{Deserialize, Serialize};
 
 use crate::{Arguments, ErrorReply};
 
-/// The longest text of a number. It fits any exact sum of floats, and parsing a decimal takes quadratic time.
-pub(crate) const FLOAT_BYTES_MAX: usize = 768;
 pub(crate) const NOT_FLOAT: ErrorReply = ErrorReply::fixed("ERR value is not a valid float");
 /// Integers up to this size are printed with all their digits.
 const INTEGER_MAX: f64 = (1_u64 << 62) as f64;
@@ -54,17 +53,6 @@ impl Arguments<'_> {
     pub(crate) fn float(self, index: usize) -> Result<f64, ErrorReply> {
         parse_float(&self.all[index]).ok_or(NOT_FLOAT)
     }
-}
-
-/// Parses a decimal number or an infinity. As Redis does, it rejects NaN and numbers that overflow or round to zero.
-pub fn parse_float(text: &[u8]) -> Option<f64> {
-    if text.len() > FLOAT_BYTES_MAX {
-        return None;
-    }
-    let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
-    let mut mantissa = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
-    let is_out_of_range = (number == 0.0 || number.is_infinite()) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
-    (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
 #[cfg(test)]

@@ -5,9 +5,14 @@
 use serde_json::Value;
 
 use super::pointer::below;
-use super::{FieldEdit, Required, has_whole_object, text};
+use super::{ArrayForm, FieldEdit, Required, ShownDocument, StoredForm, sums, text};
 use crate::merge::PathPattern;
 use crate::{FieldPath, Record};
+
+/// The longest name of a list's id member.
+const ID_BYTES_MAX: usize = 128;
+/// The most totals that a sum keeps through a conversion. Each start of a node adds one.
+const TOTALS_KEPT_MAX: usize = 16;
 
 /// A form of storage that a path can be declared to have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,11 +20,15 @@ use crate::{FieldPath, Record};
 pub enum Form {
     /// An object is one value, so concurrent changes of it conflict instead of mixing.
     Whole,
+    /// Concurrent changes of a number add up.
+    Sum,
+    /// The elements of an array are added, changed and removed independently.
+    Array(ArrayForm),
 }
 
 /// The text is not a declaration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{}` is not a declaration; expected `@whole`", .0.escape_debug())]
+#[error("`{}` is not a declaration; expected `@whole`, `@sum`, `@set`, or `@list:` and the name of the id member", .0.escape_debug())]
 pub struct FormError(String);
 
 impl Form {
@@ -35,6 +44,11 @@ impl std::str::FromStr for Form {
     fn from_str(text: &str) -> Result<Self, FormError> {
         match text {
             "@whole" => Ok(Self::Whole),
+            "@sum" => Ok(Self::Sum),
+            "@set" => Ok(Self::Array(ArrayForm::Set)),
+            _ if let Some(id) = text.strip_prefix("@list:").filter(|id| (1..=ID_BYTES_MAX).contains(&id.len())) => {
+                Ok(Self::Array(ArrayForm::List(id.to_owned())))
+            }
             _ => Err(FormError(text.chars().take(200).collect())),
         }
     }
@@ -68,21 +82,47 @@ impl Declarations {
         self.form(path) == Some(&Form::Whole)
     }
 
-    /// The rewrites of the values that are not stored in their declared form. `document` is what a read of `record`
-    /// returns.
-    pub fn conversion(&self, record: &Record, document: &Value) -> Vec<FieldEdit> {
+    /// The document itself is never a sum.
+    pub(crate) fn is_sum(&self, path: &str) -> bool {
+        self.form(path) == Some(&Form::Sum) && (1..=sums::PATH_BYTES_MAX).contains(&path.len())
+    }
+
+    pub(super) fn array_form(&self, path: &str) -> Option<&ArrayForm> {
+        if let Some(Form::Array(form)) = self.form(path) { Some(form) } else { None }
+    }
+
+    /// The rewrites of the values that are not stored in their declared form, and of the sums with many totals. `shown`
+    /// is what a read of `record` returns.
+    pub fn conversion(&self, record: &Record, shown: &ShownDocument) -> Vec<FieldEdit> {
         let mut edits = Vec::new();
-        let mut open = vec![(String::new(), document)];
+        let mut open = vec![(String::new(), &shown.value)];
         while let Some((path, value)) = open.pop() {
-            let Some(members) = value.as_object().filter(|members| !members.is_empty()) else { continue };
-            let field = FieldPath::from(&*path);
-            let is_whole = has_whole_object(record.siblings(&field));
-            if is_whole != self.is_whole(&path) {
-                edits.push(FieldEdit { path: field, put: Some(text(value)) });
-            } else if !is_whole {
-                open.extend(members.iter().map(|(name, member)| (below(&path, name), member)));
+            match (shown.forms.get(&*path), value) {
+                (stored, _) if self.needs_rewrite(record, &path, stored, value) => {
+                    edits.push(FieldEdit { path: FieldPath::from(&*path), put: Some(text(value)) });
+                }
+                (None, Value::Object(members)) => {
+                    open.extend(members.iter().map(|(name, member)| (below(&path, name), member)));
+                }
+                (Some(StoredForm::Elements(ArrayForm::List(_), elements)), Value::Array(items)) => {
+                    open.extend(elements.iter().cloned().zip(items));
+                }
+                _ => {}
             }
         }
         edits
+    }
+
+    fn needs_rewrite(&self, record: &Record, path: &str, stored: Option<&StoredForm>, value: &Value) -> bool {
+        match (value, stored) {
+            (Value::Object(members), _) => !members.is_empty() && stored.is_some() != self.is_whole(path),
+            (Value::Array(_), Some(StoredForm::Elements(form, _))) => self.array_form(path) != Some(form),
+            (Value::Array(items), _) => !items.is_empty() && self.array_form(path).is_some(),
+            (Value::Number(_), _) => {
+                let totals = record.siblings(&sums::totals_field(path)).len();
+                totals > 0 && (totals > TOTALS_KEPT_MAX || !self.is_sum(path))
+            }
+            _ => false,
+        }
     }
 }

@@ -1,10 +1,17 @@
-//! JSON Pointers into the objects of a document. Unlike in RFC 6901, no name is the index of an array.
+//! Paths into a document. Unlike in RFC 6901, an array has no indexes: a path names an [element](super::elements) by its id.
 
 use serde_json::{Map, Value};
 
+use super::elements::{self, ArrayForm};
+
 /// The path of a member.
 pub(super) fn below(path: &str, name: &str) -> String {
-    format!("{path}/{}", name.replace('~', "~0").replace('/', "~1"))
+    format!("{path}/{}", escaped(name))
+}
+
+/// The part of a path that stands for a name.
+pub(super) fn escaped(name: &str) -> String {
+    name.replace('~', "~0").replace('/', "~1")
 }
 
 /// The name of a member, given its part of a path.
@@ -29,29 +36,54 @@ pub fn is_within(path: &str, outer: &str) -> bool {
 
 /// The value at a path.
 pub fn member_at<'a>(document: &'a Value, path: &str) -> Option<&'a Value> {
-    parts(path).try_fold(document, |value, part| value.as_object()?.get(&unescaped(part)))
+    parts(path).try_fold(document, |value, part| match elements::parse(part) {
+        Some((form, id)) => value.as_array()?.get(form.index_of(value.as_array()?, &id?)?),
+        None => value.as_object()?.get(&unescaped(part)),
+    })
 }
 
-/// Sets the value at a path. Each value above it that is not an object is replaced with one.
-pub(super) fn set(document: &mut Value, path: &str, value: Value) {
-    let mut place = document;
-    for part in parts(path) {
-        if !place.is_object() {
-            *place = Value::Object(Map::new());
+/// The value at a path, which is `null` if it was absent. Each value above it that has the wrong type is replaced. An
+/// anchor and an element of a set have no value of their own.
+pub(super) fn entry<'a>(document: &'a mut Value, path: &str) -> Option<&'a mut Value> {
+    parts(path).try_fold(document, |value, part| {
+        let Some((form, id)) = elements::parse(part) else {
+            if !value.is_object() {
+                *value = Value::Object(Map::new());
+            }
+            return Some(&mut value[unescaped(part)]);
+        };
+        if !value.is_array() {
+            *value = Value::Array(Vec::new());
         }
-        place = &mut place[unescaped(part)];
+        let items = value.as_array_mut()?;
+        let id = id?;
+        let index = form.index_of(items, &id).unwrap_or_else(|| {
+            items.push(form.with_id(Value::Null, id));
+            items.len() - 1
+        });
+        items.get_mut(index).filter(|_| form != ArrayForm::Set)
+    })
+}
+
+/// Sets the value at a path.
+pub(super) fn set(document: &mut Value, path: &str, value: Value) {
+    if let Some(place) = entry(document, path) {
+        *place = value;
     }
-    *place = value;
 }
 
 /// Removes the value at a path, if there is one. A removed document is `null`.
 pub(super) fn remove(document: &mut Value, path: &str) {
-    let Some((parent, name)) = path.rsplit_once('/') else {
+    let Some((parent, part)) = path.rsplit_once('/') else {
         *document = Value::Null;
         return;
     };
-    let parent = parts(parent).try_fold(document, |value, part| value.as_object_mut()?.get_mut(&unescaped(part)));
-    if let Some(Value::Object(members)) = parent {
-        members.remove(&unescaped(name));
+    if member_at(document, path).is_none() {
+        return;
+    }
+    match (entry(document, parent), elements::parse(part)) {
+        (Some(Value::Object(members)), _) => _ = members.remove(&unescaped(part)),
+        (Some(Value::Array(items)), Some((form, Some(id)))) => _ = form.index_of(items, &id).map(|at| items.remove(at)),
+        _ => {}
     }
 }

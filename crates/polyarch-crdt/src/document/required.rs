@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::elements::{self, ArrayForm, unused_positions};
 use super::pointer::{below, member_at, parts, unescaped};
-use super::{EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, show, value_of};
+use super::{EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, show, sums, value_of};
 use crate::{FieldPath, Record, Sibling, seeded_bug};
 
 /// The most required members of a keyspace. Each read matches its fields against all of them.
@@ -58,7 +59,7 @@ pub struct Remnant {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Split<'a> {
-    /// The record without its remnants.
+    /// The record without its remnants, and with the changes of its sums [added up](sums::folded).
     pub kept: Cow<'a, Record>,
     /// The remnants, in the order of their paths.
     pub remnants: Vec<Remnant>,
@@ -111,33 +112,38 @@ impl Required {
         Some(FieldPath::from(&*format!("{path}{missing}")))
     }
 
-    /// Separates the remnants from a record that has no expired values.
+    /// Prepares a record without expired values for a read: adds up its sums, and separates its remnants.
     pub fn split<'a>(&self, record: &'a Record) -> Split<'a> {
-        let mut split = Split { kept: Cow::Borrowed(record), remnants: Vec::new() };
-        if self.is_empty() {
-            return split;
+        let (kept, only_changes) = sums::folded(record);
+        let mut split = Split { kept, remnants: Vec::new() };
+        if !self.is_empty() {
+            self.omit_values(record, &mut split);
+            // A missing inner object can make its parent a remnant. A path sorts after those that contain it.
+            for (object, members) in self.objects(record).into_iter().rev() {
+                omit_object(&object.into(), &members, &only_changes, &mut split);
+            }
+            split.remnants.sort_by(|one, other| one.path.cmp(&other.path));
         }
-        self.omit_values(record, &mut split);
-        // A missing inner object can make its parent a remnant. A path sorts after those that contain it.
-        for (object, members) in self.objects(record).into_iter().rev() {
-            omit_object(&object.into(), &members, &mut split);
+        let unused: BTreeSet<FieldPath> = unused_positions(&split.kept).map(|field| field.path().clone()).collect();
+        if !unused.is_empty() {
+            split.kept.to_mut().retain_siblings(|path, _| !unused.contains(path));
         }
-        split.remnants.sort_by(|one, other| one.path.cmp(&other.path));
         split
     }
 
-    /// Omits the arrays and whole objects that are missing a member.
+    /// Omits the arrays, whole objects and elements of sets that are missing a member.
     fn omit_values(&self, record: &Record, split: &mut Split<'_>) {
-        let has_parts = |one: &&Sibling| matches!(one.value.first(), Some(b'[' | b'{')) && one.value != EMPTY_OBJECT;
         for field in record.fields().iter().filter(|field| field.path().is_of_the_application()) {
             let path = field.path();
-            let reaches_inside =
-                |pattern: &String| rest_of(pattern, path.as_str()).is_some_and(|rest| !rest.is_empty());
-            for sibling in field.siblings().iter().filter(has_parts) {
-                if self.patterns.iter().any(reaches_inside)
-                    && let Some(missing) = self.missing(path.as_str(), &value_of(sibling))
-                    && !seeded_bug("values-unchecked")
-                {
+            if self.patterns.iter().all(|pattern| rest_of(pattern, path.as_str()).is_none_or(str::is_empty)) {
+                continue;
+            }
+            for sibling in field.siblings().iter().filter(|sibling| sibling.value != EMPTY_OBJECT) {
+                let value = match parts(path.as_str()).last().and_then(elements::parse) {
+                    Some((ArrayForm::Set, Some(element))) => element,
+                    _ => value_of(sibling),
+                };
+                if let Some(missing) = self.missing(path.as_str(), &value).filter(|_| !seeded_bug("values-unchecked")) {
                     split.omit(path, missing, |other, one| other == path && one.dot == sibling.dot);
                 }
             }
@@ -150,7 +156,8 @@ impl Required {
         for pattern in &self.patterns {
             let (parent, member) = pattern.rsplit_once('/').expect("a pattern ends with a name");
             let paths = record.fields().iter().map(|field| field.path()).filter(|path| path.is_of_the_application());
-            for object in paths.filter_map(|path| matching_start(parent, path.as_str())) {
+            let paths = paths.map(FieldPath::as_str).chain(sums::all_totals(record).map(|(number, _)| number));
+            for object in paths.filter_map(|path| matching_start(parent, path)) {
                 objects.entry(object).or_default().insert(member);
             }
         }
@@ -181,18 +188,28 @@ impl Split<'_> {
     }
 }
 
-/// Omits the object at a path, if the record has one and it is missing one of these members.
-fn omit_object(object: &FieldPath, members: &BTreeSet<&str>, split: &mut Split<'_>) {
+/// Omits the object at a path, if the record has one and it is missing one of these members. The changes of a sum do not
+/// count as a member, or they would undo a concurrent delete.
+fn omit_object(
+    object: &FieldPath,
+    members: &BTreeSet<&str>,
+    only_changes: &BTreeSet<FieldPath>,
+    split: &mut Split<'_>,
+) {
     let record = &*split.kept;
-    let has_members = |path: &FieldPath| fields_below(record, path).next().is_some();
-    if !has_members(object) && record.siblings(object).iter().all(|sibling| sibling.value != EMPTY_OBJECT) {
-        return;
-    }
+    let start = object.as_str().len() + 1;
+    let is_member = |path: &FieldPath| path.is_below(object) && !path.as_str()[start..].starts_with("~[");
+    let is_empty = |path: &FieldPath, sibling: &Sibling| path == object && sibling.value == EMPTY_OBJECT;
+    let exists = fields_below(record, object).any(|field| is_member(field.path()))
+        || record.siblings(object).iter().any(|sibling| is_empty(object, sibling));
+    let has_value = |path: &FieldPath| {
+        let own = record.field(path).filter(|field| !field.siblings().is_empty());
+        let mut fields = own.into_iter().chain(fields_below(record, path));
+        fields.any(|field| !only_changes.contains(field.path()) || seeded_bug("totals-suffice"))
+    };
     let mut paths = members.iter().map(|member| FieldPath::from(&*format!("{}/{member}", object.as_str())));
-    if let Some(missing) = paths.find(|path| record.siblings(path).is_empty() && !has_members(path)) {
-        split.omit(object, missing, |path, sibling| {
-            path.is_below(object) || (path == object && sibling.value == EMPTY_OBJECT)
-        });
+    if let Some(missing) = paths.find(|path| exists && !has_value(path)) {
+        split.omit(object, missing, |path, sibling| is_member(path) || is_empty(path, sibling));
     }
 }
 

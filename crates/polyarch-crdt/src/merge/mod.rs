@@ -5,7 +5,7 @@
 //! the writes arrived.
 
 pub mod law;
-mod order;
+pub(crate) mod order;
 mod pattern;
 mod rules;
 

@@ -7,7 +7,7 @@ use serde_json::{Number, Value};
 
 /// `null`, `false`, `true`, numbers by their size, strings, arrays, objects. Only equal texts are equal: `1` comes
 /// before `1.0`.
-pub(super) fn compare(one: &Value, two: &Value) -> Ordering {
+pub(crate) fn compare(one: &Value, two: &Value) -> Ordering {
     match (one, two) {
         (Value::Bool(one), Value::Bool(two)) => one.cmp(two),
         (Value::Number(one), Value::Number(two)) => compare_numbers(one, two),

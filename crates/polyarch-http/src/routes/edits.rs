@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::document::{FieldEdit, sums};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -49,16 +49,27 @@ impl KeyInput {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FieldInput {
-    /// A JSON Pointer.
+    /// A JSON Pointer. It names an element of a list by its id, as in `/items/~[id]"a"/qty`.
     path: String,
     /// JSON text. Without it the field is deleted.
     #[serde(default, deserialize_with = "value_text")]
     value: Option<String>,
+    /// Instead of `value`: adds this number to a field that is declared as `@sum`. It needs no context.
+    #[schema(value_type = Option<f64>)]
+    add: Option<Box<RawValue>>,
 }
 
-impl From<FieldInput> for FieldEdit {
-    fn from(FieldInput { path, value }: FieldInput) -> Self {
-        Self { path: path.as_str().into(), put: value.map(Bytes::from) }
+impl TryFrom<FieldInput> for FieldEdit {
+    type Error = Problem;
+
+    fn try_from(FieldInput { path, value, add }: FieldInput) -> Result<Self, Problem> {
+        match (value, add) {
+            (Some(_), Some(_)) => Err(Problem::malformed("give either `value` or `add` for a field")),
+            (None, Some(amount)) => {
+                Ok(Self { path: sums::totals_field(&path), put: Some(amount.get().to_owned().into()) })
+            }
+            (value, None) => Ok(Self { path: path.as_str().into(), put: value.map(Bytes::from) }),
+        }
     }
 }
 
@@ -89,12 +100,13 @@ macro_rules! with_value_actions {
 
         impl $name {
             fn take_actions(&mut self) -> Result<Vec<Action>, Problem> {
+                let fields = self.fields.take().map(|all| all.into_iter().map(TryInto::try_into).collect());
                 let actions = [
                     edits::bytes("value", self.value.take(), self.value_base64.take())?.map(Action::Put),
                     self.document.take().map(|document| Action::Put(document.get().to_owned().into())),
                     self.delete.then_some(Action::Delete),
                     self.patch.take().map(|patch| Action::Patch(patch.get().to_owned().into())),
-                    self.fields.take().map(|all| Action::SetFields(all.into_iter().map(Into::into).collect())),
+                    fields.transpose()?.map(Action::SetFields),
                 ];
                 Ok(actions.into_iter().flatten().collect())
             }

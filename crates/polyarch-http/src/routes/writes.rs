@@ -33,7 +33,7 @@ pub(super) fn router() -> OpenApiRouter {
 ///
 /// The body is the value: JSON for a document, one element for a set, an integer for a counter. It can have any media
 /// type but that of a patch, a form upload or byte ranges. Without a context, the value replaces all values that the node
-/// has.
+/// has. A document that would add to a sum needs an `Idempotency-Key`; without one the status is 428.
 #[utoipa::path(
     put, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(("ttl" = Option<u32>, Query, minimum = 1, description = "Seconds until the key expires.")),
@@ -223,8 +223,26 @@ async fn write_batch(call: Call) -> Reply {
 async fn write_action(call: &Call, action: Action) -> Reply {
     let (place, mut commit) = (KeyspaceKey::of_path(call)?, new_commit(call)?);
     commit.edits.push(edit(&place, action, call.header(CONTEXT)?)?);
+    check_repeatable(call, &commit)?;
     commit.expiries.extend(call.number("ttl", 1..=u32::MAX)?.map(|seconds| expiry(&place, Some(seconds))));
     write_key(call, place, commit).await
+}
+
+/// Proxies and browsers repeat a PUT or a PATCH, and a repeated change of a sum would count twice.
+fn check_repeatable(call: &Call, commit: &Commit) -> Result<(), Problem> {
+    let is_conditional =
+        call.header(IF_MATCH)?.is_some_and(|tags| tags != "*") || call.header(IF_NONE_MATCH)?.is_some();
+    if commit.idempotency.is_some()
+        || is_conditional
+        || !commit.edits.iter().any(|edit| call.connector().adds_to_sum(edit))
+    {
+        return Ok(());
+    }
+    let detail = format!(
+        "this write adds to a sum, so a repetition would count twice; nothing was written. Send an `{IDEMPOTENCY}`, or \
+         POST the document to the key's `edit` route"
+    );
+    Err(Problem::new(StatusCode::PRECONDITION_REQUIRED, "idempotency-required", detail))
 }
 
 /// Commits under the request's conditional headers. The key's owner or the leader decides them, or else this node.

@@ -134,6 +134,10 @@ pub struct Explanation {
     pub token: Bytes,
 }
 
+/// The [rule](ExplainedField::rule) of the additional explanation of a sum. Its siblings are what each process has added
+/// since the last overwrite, and its outcome is their sum. The field's own values include that sum.
+pub const CHANGES_RULE: &str = "@sum";
+
 /// An explanation of the value that a read of a field returns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainedField {

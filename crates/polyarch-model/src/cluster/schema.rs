@@ -71,7 +71,7 @@ impl Schema {
         &self.renamed_creations
     }
 
-    /// The keyspaces in which a key was ever given a deadline, and all `redis` keyspaces.
+    /// The keyspaces in which a key was ever given a deadline, a mark or a position, and all `redis` keyspaces.
     pub fn expiring(&self) -> &BTreeSet<KeyspaceId> {
         &self.expiring
     }

@@ -34,6 +34,7 @@ pub mod review;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::{Dot, Field, FieldPath, Hlc, Origin, Outcome, Record, Sibling, SiblingRef, seeded_bug};
 use polyarch_redis::{Place, with_hidden_increments};
 
@@ -238,6 +239,7 @@ impl OpenEntry {
     /// The entry for a record in a client keyspace.
     pub fn of(record: &Record) -> Option<Self> {
         let record = with_hidden_increments(record);
+        let (record, _) = sums::folded(&record);
         let latest = record.contested().flat_map(Field::siblings).max_by_key(|sibling| (sibling.hlc, sibling.dot))?;
         Some(Self { dot: latest.dot, hlc: latest.hlc })
     }
@@ -297,6 +299,14 @@ impl AppliedChange<'_> {
             let WriteSet { dot, hlc, .. } = *self.write_set;
             let values = &[SiblingRef { dot, hlc, value: &[] }];
             notes.settled.push(SettledField { key: self.key, dot, hlc, path: &self.change.field, values });
+        }
+        if let Some((number, value)) = sums::reset_number(&self.change.field)
+            && let [dot] = self.change.supersedes[..]
+            && self.change.keyspace.is_of_clients()
+        {
+            let WriteSet { dot: settler, hlc, .. } = *self.write_set;
+            let values = &[SiblingRef { dot, hlc, value: value.as_bytes() }];
+            notes.settled.push(SettledField { key: self.key, dot: settler, hlc, path: &number.into(), values });
         }
         if !self.change.keyspace.is_of_clients() || !self.change.field.is_of_the_application() {
             return false;
@@ -398,11 +408,11 @@ impl AppliedChange<'_> {
 pub fn settles_conflicts(changes: &[Change]) -> bool {
     changes.iter().any(|change| change.supersedes.len() > 1 && can_differ(change))
         || !settled_shapes(changes).is_empty()
-        || !remnants::marked(changes).is_empty()
+        || changes.iter().any(remnants::is_marker)
 }
 
-/// The changes that together supersede different shapes of a document. Those are values above and below each other,
-/// which only concurrent writes can produce.
+/// The changes that together supersede different shapes of a document. Those are values above and below each other, or
+/// parts of different forms of an array, which only concurrent writes can produce.
 pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
     let mut shapes = BTreeSet::new();
     // Most write sets change no documents, or one field.
@@ -410,7 +420,9 @@ pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
         return shapes;
     }
     // The elements of a Redis collection have no shapes, and a write set can delete very many.
-    let has_shapes = |change: &Change| !change.keyspace.is_redis() || Place::is_head(&change.key);
+    let has_shapes = |change: &Change| {
+        change.field.is_of_the_application() && (!change.keyspace.is_redis() || Place::is_head(&change.key))
+    };
     let superseding =
         changes.iter().enumerate().filter(|(_, change)| !change.supersedes.is_empty() && has_shapes(change));
     let place = |change: &'_ Change| (change.keyspace, change.key.clone());
@@ -421,6 +433,15 @@ pub(crate) fn settled_shapes(changes: &[Change]) -> BTreeSet<usize> {
         if let Some(above) = above.find_map(|above| places.get(&(record.clone(), above))) {
             shapes.extend([*at, *above]);
         }
+    }
+    if places.keys().any(|(_, path)| elements::is_in_array(path)) {
+        let mut containers: BTreeMap<_, BTreeMap<&str, Vec<usize>>> = BTreeMap::new();
+        for ((record, path), at) in &places {
+            for (container, form) in elements::containers(path) {
+                containers.entry((record, container)).or_default().entry(form).or_default().push(*at);
+            }
+        }
+        shapes.extend(containers.values().filter(|forms| forms.len() > 1).flat_map(BTreeMap::values).flatten());
     }
     shapes
 }

@@ -19,6 +19,7 @@ pub(crate) mod read_barrier;
 mod reads;
 mod redis;
 pub(crate) mod render;
+mod repetition;
 mod reverse_scan;
 mod rule_check;
 mod rule_queries;

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::document::Split;
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::document::{ShownDocument, Split, sums};
 use polyarch_crdt::merge::Merged;
+use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv};
 use polyarch_protocol::Feature;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView};
 use polyarch_protocol::conflict::REMNANT_RULE;
-use polyarch_protocol::edit::{ExplainedField, FieldOutcome};
+use polyarch_protocol::edit::{CHANGES_RULE, ExplainedField, FieldOutcome};
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{KeyspaceId, RecordKey, context_scope, plural};
 use serde_json::Value;
@@ -66,7 +68,7 @@ impl Renderer<'_> {
     }
 
     /// A document, and the fields whose different values no rule has merged.
-    fn shown(&self, record: &Record) -> (Option<document::ShownDocument>, BTreeSet<FieldPath>) {
+    pub(super) fn shown(&self, record: &Record) -> (Option<ShownDocument>, BTreeSet<FieldPath>) {
         let mut unmerged = BTreeSet::new();
         let merge = |path: &FieldPath, siblings: &[Sibling]| {
             let merged = self.merging.field(self.catalog, self.keyspace, path, siblings).merged;
@@ -80,22 +82,23 @@ impl Renderer<'_> {
     }
 
     fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
-        let Split { kept, remnants, .. } = self.split(record);
-        let mut context = self.context(record, expiry_dots).with_remnants(&remnants);
-        let record = &*kept;
+        let split = self.split(record);
         let mut siblings = Vec::new();
-        let (shown, unmerged) = self.shown(record);
-        if let Some(document::ShownDocument { mut value, last: (hlc, dot) }) = shown {
-            siblings.push(SiblingView { dot, hlc, value: document::text(&value) });
+        let (mut shown, unmerged) = self.shown(&split.kept);
+        if let Some(ShownDocument { value, last, .. }) = &mut shown {
+            // A change of a sum or of an order is a write too.
+            let totals = record.fields_from("+/").iter();
+            let internal = totals.chain(split.kept.fields_from("@/")).flat_map(polyarch_crdt::Field::siblings);
+            let (hlc, dot) = internal.map(|sibling| (sibling.hlc, sibling.dot)).fold(*last, Ord::max);
+            siblings.push(SiblingView { dot, hlc, value: document::text(value) });
             if self.catalog.schema().supports(Feature::NumbersByValue) {
-                value = document::normalized(value);
+                *value = document::normalized(value.take());
             }
-            // No node writes a document that is too deep. Its dots suffice to replace it.
-            context = context.clone().with_document_of(record, &value).unwrap_or(context);
         }
-        let context = self.sealed(record_key, &context);
-        RecordRead::document(RecordView { siblings, context }, open_conflicts(record, &unmerged))
-            .with_remnants(remnants)
+        let declarations = self.catalog.declarations(self.keyspace);
+        let context = self.context(record, expiry_dots).with_read(declarations, record, &split, shown.as_ref());
+        let view = RecordView { siblings, context: self.sealed(record_key, &context) };
+        RecordRead::document(view, open_conflicts(&split.kept, &unmerged)).with_remnants(split.remnants)
     }
 
     fn split<'r>(&self, record: &'r Record) -> Split<'r> {
@@ -110,17 +113,17 @@ impl Renderer<'_> {
         let Split { kept, remnants, .. } = self.split(record);
         let mut fields = self.explained_fields(&kept);
         fields.extend(remnants.iter().flat_map(|remnant| remnant.values.fields()).map(explained_remnant));
+        fields.extend(record.fields().iter().filter_map(|field| explained_changes(record, field.path())));
         fields.sort_by(|one, other| one.path.cmp(&other.path));
         fields
     }
 
     fn explained_fields(&self, record: &Record) -> Vec<ExplainedField> {
         let document = match self.kind {
-            KeyspaceKind::Doc => self.shown(record).0.map(|shown| shown.value),
+            KeyspaceKind::Doc => self.shown(record).0,
             _ => None,
         };
-        let leaves =
-            document.as_ref().and_then(|document| document::leaves_in(record, document).ok()).unwrap_or_default();
+        let leaves = document.as_ref().map(ShownDocument::leaves).unwrap_or_default();
         // An empty object that has members again is neither a value of the document nor a conflict.
         let has_yielded = |field: &polyarch_crdt::Field| {
             document.is_some()
@@ -128,7 +131,15 @@ impl Renderer<'_> {
                 && field.siblings().iter().all(|sibling| sibling.value == document::EMPTY_OBJECT)
                 && !document::has_conflicting_shape(record, field.path())
         };
+        // Positions and anchors are no values either.
+        let is_structure = |field: &polyarch_crdt::Field| {
+            let name = field.path().as_str().rsplit('/').next();
+            let is_anchor = matches!(name.and_then(document::elements::parse), Some((_, None)));
+            !field.path().is_of_the_application()
+                || (is_anchor && !document::has_conflicting_shape(record, field.path()))
+        };
         let fields = record.fields().iter().filter(|field| !field.siblings().is_empty() && !has_yielded(field));
+        let fields = fields.filter(|field| !is_structure(field));
         let explained = |field: &polyarch_crdt::Field| {
             let (rule, outcome) = match (&document, self.kind) {
                 (Some(_), _) => self.field_outcome(leaves.get(field.path()).copied(), field),
@@ -169,6 +180,21 @@ fn open_conflicts(record: &Record, unmerged: &BTreeSet<FieldPath>) -> Vec<OpenCo
     };
     let open = record.fields().iter().filter(|field| !field.siblings().is_empty() && is_open(field.path()));
     open.map(|field| OpenConflict::new(field.path().clone(), field.siblings().iter().map(json).collect())).collect()
+}
+
+/// Explains the totals in a field by the amount that each process has added.
+fn explained_changes(record: &Record, totals: &FieldPath) -> Option<ExplainedField> {
+    let number = sums::number_of_totals(totals)?;
+    let changes = sums::changes(record, number);
+    let sum = changes.iter().map(|(_, added)| added.clone()).reduce(|sum, added| sum.plus(&added))?;
+    let change =
+        |(total, added): (&Sibling, Decimal)| view(Sibling { value: added.to_json().to_string().into(), ..*total });
+    Some(ExplainedField {
+        path: number.into(),
+        siblings: changes.into_iter().map(change).collect(),
+        outcome: FieldOutcome::Merged(sum.to_json().to_string().into()),
+        rule: Some(CHANGES_RULE.to_owned()),
+    })
 }
 
 fn explained_remnant(field: &polyarch_crdt::Field) -> ExplainedField {

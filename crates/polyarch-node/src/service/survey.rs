@@ -43,7 +43,7 @@ impl Service {
             let is_found = match survey.subject {
                 SurveySubject::Remnants => !split.remnants.is_empty(),
                 SurveySubject::Incomplete(_) => !proposed.split(&split.kept).remnants.is_empty(),
-                _ => is_unconverted(&found, &split.kept),
+                _ => is_unconverted(&found, &record, &split.kept),
             };
             page.examined += 1;
             page.next = Some(key.key_bytes());
@@ -78,14 +78,15 @@ impl Service {
         if !is_settled || !Review::claims(&reviews, now().wall_ms).is_empty() {
             return Ok(None);
         }
-        let (Some(shown), Some(context)) = (read.view.siblings.first(), &read.view.context) else { return Ok(None) };
-        let action = Action::SetFields(found.declarations().conversion(record, &document::read(&shown.value)));
+        let (shown, _) = self.renderer(found).shown(&found.declarations().required.split(record).kept);
+        let (Some(shown), Some(context)) = (shown, &read.view.context) else { return Ok(None) };
+        let action = Action::SetFields(found.declarations().conversion(record, &shown));
         let action = ReviewAction::Resolve { action, supersede: Supersede::Shown(context.clone()) };
         Ok(Some(ReviewRequest { keyspace: keyspace.to_owned(), key: key.key_bytes(), action }))
     }
 }
 
-fn is_unconverted(found: &Found, record: &Record) -> bool {
-    let shown = document::show(record, |_, siblings| document::latest(siblings));
-    shown.is_some_and(|shown| !found.declarations().conversion(record, &shown.value).is_empty())
+fn is_unconverted(found: &Found, record: &Record, kept: &Record) -> bool {
+    let shown = document::show(kept, |_, siblings| document::latest(siblings));
+    shown.is_some_and(|shown| !found.declarations().conversion(record, &shown).is_empty())
 }

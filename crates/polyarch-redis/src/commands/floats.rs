@@ -1,12 +1,12 @@
 //! Float increments of strings and hash fields.
 
 use bytes::Bytes;
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::totals::Amount;
 
 use crate::Flag::{ReturnsOne, Write};
 use crate::database::{Database, Outcome};
 use crate::float::{NOT_FLOAT, parse_float};
-use crate::records::decimal::Decimal;
-use crate::records::totals::Amount;
 use crate::spec::{ONE, spec};
 use crate::{Arguments, CollectionType, ErrorReply, HASH, KeyType, Spec, Value};
 

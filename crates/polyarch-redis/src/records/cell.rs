@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{Dot, Hlc, Sibling, lww};
 
-use crate::records::decimal::Decimal;
 use crate::records::draft::Draft;
 use crate::records::horizon::Horizon;
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::part::{Part, Parts};
-use crate::records::totals::Amount;
 use crate::{CommandError, hides_increments};
 
 impl Draft {

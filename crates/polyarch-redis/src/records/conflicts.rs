@@ -5,10 +5,10 @@
 
 use std::borrow::Cow;
 
+use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::{FieldPath, Record, Sibling, lww};
 
 use crate::parse_integer;
-use crate::records::decimal::Decimal;
 use crate::records::draft::Draft;
 use crate::records::hyperloglog::HyperLogLog;
 use crate::records::part::Part;

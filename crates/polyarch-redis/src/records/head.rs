@@ -11,11 +11,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::expiry::NEVER;
 use polyarch_crdt::lifetime::{CLOCK_OFFSET_MS_MAX, History};
 use polyarch_crdt::{Dot, Hlc, Sibling, lww, seeded_bug};
 
-use crate::records::decimal::Decimal;
 use crate::records::draft::Draft;
 use crate::records::horizon::{Horizon, hides};
 use crate::records::hyperloglog::HyperLogLog;

@@ -2,7 +2,6 @@
 
 pub(crate) mod cell;
 pub(crate) mod conflicts;
-pub(crate) mod decimal;
 pub(crate) mod draft;
 pub(crate) mod head;
 pub(crate) mod horizon;
@@ -11,7 +10,6 @@ mod kept;
 pub(crate) mod name;
 pub(crate) mod part;
 pub(crate) mod place;
-pub(crate) mod position;
 pub(crate) mod state;
 pub(crate) mod stream;
 pub(crate) mod stream_id;

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use bytes::Bytes;
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{Dot, Record};
 
-use crate::records::decimal::Decimal;
 use crate::records::draft::Draft;
 use crate::records::part::Part;
-use crate::records::totals::{Amount, start_of_total};
+use crate::records::totals::start_of_total;
 
 /// An exact sum of integer and float increments.
 #[derive(Debug, Clone, Default)]

@@ -1,78 +1,46 @@
-//! The sum of each origin's increments to a cell.
-//!
-//! A reset supersedes the totals that it has seen and leaves a *mark* of each, because a concurrent increment carries the
-//! old total in its new one. Unlike in [`polyarch_crdt::counter`], an origin without a live total starts again at 0. A mark
-//! therefore matters only to increments that were concurrent with it, and the sweeper can remove it.
+//! The [totals and marks](polyarch_crdt::totals) of a cell.
 
 use std::collections::BTreeMap;
 
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::totals::{self, Amount, Mark, Total};
 use polyarch_crdt::{Dot, Origin, Sibling, seeded_bug};
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::records::draft::{Draft, VERSION, decode};
 use crate::records::part::Part;
 
-/// A kind of number that has totals and marks of its own. Its sums must not depend on their order.
-pub(crate) trait Amount: Default + Serialize + DeserializeOwned {
+/// A kind of number that has totals and marks of its own.
+pub(crate) trait CellAmount: Amount {
     const TOTALS: Part;
     const MARKS: Part;
-
-    fn plus(&self, other: &Self) -> Self;
-    fn minus(&self, other: &Self) -> Self;
 }
 
-impl Amount for i128 {
+impl CellAmount for i128 {
     const TOTALS: Part = Part::Totals;
     const MARKS: Part = Part::Marks;
-
-    fn plus(&self, other: &Self) -> Self {
-        self.wrapping_add(*other)
-    }
-
-    fn minus(&self, other: &Self) -> Self {
-        self.wrapping_sub(*other)
-    }
 }
 
-/// What an origin has added since its write set number `start`.
-#[derive(Debug, Serialize, Deserialize)]
-struct Total<A> {
-    start: u64,
-    sum: A,
-}
-
-/// A total that a reset superseded.
-#[derive(Debug, Serialize, Deserialize)]
-struct Mark<A> {
-    dot: Dot,
-    sum: A,
-}
-
-impl<A> Mark<A> {
-    fn applies_to(&self, origin: Origin, total: &Total<A>) -> bool {
-        self.dot.origin == origin && self.dot.seq >= total.start
-    }
+impl CellAmount for Decimal {
+    const TOTALS: Part = Part::Floats;
+    const MARKS: Part = Part::FloatMarks;
 }
 
 impl Draft {
     /// What each origin has added since the last reset.
-    pub(super) fn added<A: Amount>(&self) -> impl Iterator<Item = (&Sibling, A)> {
+    pub(super) fn added<A: CellAmount>(&self) -> impl Iterator<Item = (&Sibling, A)> {
         let marks = self.marks::<A>();
         self.decoded::<Total<A>>(A::TOTALS).map(move |(sibling, total)| {
-            match marks.get(&sibling.dot.origin).filter(|mark| mark.applies_to(sibling.dot.origin, &total)) {
-                Some(mark) => (sibling, total.sum.minus(&mark.sum)),
-                None => (sibling, total.sum),
-            }
+            let origin = sibling.dot.origin;
+            (sibling, total.added(origin, marks.get(&origin)))
         })
     }
 
     /// `base` plus what all origins have added.
-    pub(super) fn sum<A: Amount>(&self, base: A) -> A {
+    pub(super) fn sum<A: CellAmount>(&self, base: A) -> A {
         self.added::<A>().fold(base, |sum, (_, added)| sum.plus(&added))
     }
 
-    pub(super) fn add_to_total<A: Amount>(&mut self, amount: &A) {
+    pub(super) fn add_to_total<A: CellAmount>(&mut self, amount: &A) {
         let Dot { origin, seq } = self.own;
         let own = self.decoded(A::TOTALS).find(|(one, _)| is_same_writer(one.dot.origin, origin));
         let Total { start, sum } = own.map_or(Total { start: seq, sum: A::default() }, |(_, total)| total);
@@ -80,7 +48,7 @@ impl Draft {
         self.put_encoded(A::TOTALS, &Total { start, sum: sum.plus(amount) });
     }
 
-    pub(super) fn reset_totals<A: Amount>(&mut self, is_reset: &impl Fn(&Sibling) -> bool) {
+    pub(super) fn reset_totals<A: CellAmount>(&mut self, is_reset: &impl Fn(&Sibling) -> bool) {
         let totals = self.decoded::<Total<A>>(A::TOTALS).filter(|(one, _)| is_reset(one));
         let of_others = totals.filter(|(one, _)| !is_same_writer(one.dot.origin, self.own.origin));
         let new: Vec<Mark<A>> = of_others.map(|(one, total)| Mark { dot: one.dot, sum: total.sum }).collect();
@@ -93,7 +61,7 @@ impl Draft {
         self.remove_if(A::TOTALS, is_reset);
     }
 
-    pub(super) fn remove_unused_marks_of<A: Amount>(&mut self, is_stable: &impl Fn(&Sibling) -> bool) {
+    pub(super) fn remove_unused_marks_of<A: CellAmount>(&mut self, is_stable: &impl Fn(&Sibling) -> bool) {
         let totals: Vec<(Origin, Total<A>)> =
             self.decoded(A::TOTALS).map(|(one, total)| (one.dot.origin, total)).collect();
         let is_used = |mark: &Mark<A>| totals.iter().any(|(origin, total)| mark.applies_to(*origin, total));
@@ -101,12 +69,8 @@ impl Draft {
     }
 
     /// The newest mark of each origin.
-    fn marks<A: Amount>(&self) -> BTreeMap<Origin, Mark<A>> {
-        let mut marks: Vec<Mark<A>> = self.decoded::<Vec<Mark<A>>>(A::MARKS).flat_map(|(_, marks)| marks).collect();
-        marks.sort_unstable_by_key(|mark| mark.dot);
-        let mut newest = BTreeMap::new();
-        newest.extend(marks.into_iter().map(|mark| (mark.dot.origin, mark)));
-        newest
+    fn marks<A: CellAmount>(&self) -> BTreeMap<Origin, Mark<A>> {
+        totals::newest(self.decoded::<Vec<Mark<A>>>(A::MARKS).flat_map(|(_, marks)| marks))
     }
 }
 

@@ -41,7 +41,7 @@ pub enum SystemRecord {
     Redefined(KeyspaceDefinition),
     /// The drop of a keyspace, with the name that it had.
     Dropped(String),
-    /// A keyspace has keys with deadlines.
+    /// A keyspace has keys with deadlines, marks or positions, so the sweeper scans it.
     Expiring,
     /// A pause of client writes.
     Quiesce(Quiesce),

@@ -97,6 +97,7 @@ impl Service {
         let record = self.view.records.get(&place.key).map_err(|error| Refusal::Unreadable(error.to_string()))?;
         let record = self.view.visible(record);
         let record = redis::with_hidden_increments(&record);
+        let (record, _) = document::sums::folded(&record);
         let live =
             record.siblings(&place.field).iter().find(|sibling| sibling.dot == dot).map(|live| value(&place.key, live));
         let found = match live {

@@ -1,6 +1,6 @@
 //! What every handler of the write path reads, and the checks that need nothing else.
 
-use polyarch_crdt::{AppliedSet, CausalContext, Record, SealedContext, SessionToken, seeded_bug};
+use polyarch_crdt::{AppliedSet, CausalContext, Dot, Origin, Record, SealedContext, SessionToken, seeded_bug};
 
 use super::WritePath;
 use crate::api::{Refusal, Written};
@@ -90,6 +90,12 @@ impl<'a> WriteView<'a> {
         schema.quiesced_until(Some(keyspace), now_ms).map_or(Ok(()), |until_ms| {
             Err(Refusal::Quiesced { keyspace: self.catalog.name_of(keyspace), remaining_ms: until_ms - now_ms })
         })
+    }
+
+    /// The dot of the next write set. Before the first one of the process, only its sequence number is known.
+    pub(super) fn next_dot(&self) -> Dot {
+        let origin = self.state.open_origin().unwrap_or(Origin::RESERVED);
+        Dot::new(origin, self.applied.seq(origin) + 1)
     }
 
     pub(super) fn visible_part(&self, record: Record) -> Record {

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use super::List;
+use polyarch_crdt::position::{self, End};
+
 use crate::blocking::timeout_ms;
 use crate::commands::multi_pop::MultiPop;
 use crate::database::{Database, Outcome};
 use crate::index::By;
-use crate::records::position::{self, End};
 use crate::{Aborted, Arguments, ErrorReply, LIST, Value};
 
 const ENDS: [(&str, End); 2] = [("left", End::Left), ("right", End::Right)];

@@ -4,13 +4,13 @@ mod ends;
 mod search;
 
 use bytes::Bytes;
+use polyarch_crdt::position::End::{Left, Right};
 
 use crate::Flag::{self, Blocks, Conditional, Range, Read, ReturnsOne, Unbatched, Write};
 use crate::database::ranks::rank_range;
 use crate::database::{Database, Outcome};
 use crate::index::By;
 use crate::records::head::Head;
-use crate::records::position::End::{Left, Right};
 use crate::spec::{ALL_BUT_LAST, ONE, TWO, counted, spec};
 use crate::{Aborted, Arguments, CommandError, ErrorReply, LIST, Spec, Value};
 

@@ -4,9 +4,10 @@ use std::ops::Range;
 
 use super::List;
 use super::ends::{push, rank_from};
+use polyarch_crdt::position::{self, End};
+
 use crate::database::{Database, Outcome};
 use crate::index::{By, Order, fingerprint};
-use crate::records::position::{self, End};
 use crate::{Aborted, Arguments, ErrorReply, LIST, Value};
 
 const ZERO_RANK: ErrorReply = ErrorReply::fixed(

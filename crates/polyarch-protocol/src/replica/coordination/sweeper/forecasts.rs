@@ -6,6 +6,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::expiry;
 use polyarch_redis::{CollectionType, Part, Place};
 
@@ -97,7 +98,11 @@ impl<'a> PutElements<'a> {
 /// the write set puts an element of a type into the changed key.
 fn is_plain(change: &Change, puts_element: impl FnOnce(CollectionType) -> bool) -> bool {
     if !change.keyspace.is_redis() {
-        return change.field.as_str() != expiry::FIELD;
+        let field = &change.field;
+        // A removal and a concurrent move leave the position of an element.
+        let may_leave_position = elements::element_of_position(field).is_some()
+            || (!is_put(change) && elements::is_in_array(field.as_str()));
+        return field.as_str() != expiry::FIELD && sums::number_of_marks(field).is_none() && !may_leave_position;
     }
     // Deletes at two sites can leave the head of an empty collection, and so can a marker that comes without an element.
     match Part::of(&change.field).filter(|_| is_put(change)) {

@@ -1,4 +1,4 @@
-//! The sweeper, which deletes the records of dropped keyspaces, expired values and old receipts.
+//! The sweeper, which deletes the records of dropped keyspaces, expired values, unused marks and positions, and old receipts.
 //!
 //! It writes ordinary deletes that name exact dots. Digests therefore stay equal, a concurrent write survives, and two
 //! sweepers at once are harmless. The member that publishes bases sweeps. Scans run in the background and only propose
@@ -21,7 +21,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::document::{FieldWrite, elements};
 use polyarch_crdt::{AppliedSet, Dot, Field, Record, expiry, seeded_bug};
 
 use super::Ids;
@@ -212,6 +212,17 @@ impl Sweep {
         self.horizon.map_or(0, |horizon| horizon.expired_by_ms)
     }
 
+    /// The expired values of a record, or else its unused marks and positions. A member that did not respond to the
+    /// barrier may still have a change that needs a mark.
+    fn timed_garbage(&self, record: &Record) -> Vec<FieldWrite> {
+        let expired = expiry::garbage(record, self.expired_by_ms());
+        if !expired.is_empty() {
+            return expired;
+        }
+        let is_complete = self.horizon.is_some_and(|horizon| horizon.is_complete) || seeded_bug("sweep-early");
+        elements::garbage(record, &|sibling| is_complete && self.reached.includes(sibling.dot))
+    }
+
     /// Notes a write set of deletes, or with `None` that nothing was written.
     fn note_write(&mut self, dot: Option<Dot>, now: Now) {
         self.last_write = dot.map(|dot| (dot, now.mono_ms + WAIT_MS_MAX));
@@ -358,7 +369,7 @@ impl Sweeper<'_> {
     /// The deletes of a record's garbage.
     fn garbage(&mut self, record: &Record, range: Range) -> Vec<FieldWrite> {
         let (deletes, swept) = match range {
-            Range::Expiring => (expiry::garbage(record, self.state.expired_by_ms()), &mut self.counters.swept_expired),
+            Range::Expiring => (self.state.timed_garbage(record), &mut self.counters.swept_expired),
             Range::Receipts => (delete_all(record), &mut self.counters.swept_receipts),
             Range::Dropped | Range::DroppedClaims | Range::DroppedMarks => {
                 (delete_all(record), &mut self.counters.swept_dropped)

@@ -64,7 +64,7 @@ impl<S: Storage> Editor<'_, S> {
         Ok(Some(Refusal::Changed { keyspace, key, dots: current_dots(&self.kept(&record_key, &record), kind) }))
     }
 
-    /// A record without its remnants.
+    /// A record as reads use it: without remnants, and with its sums added up.
     fn kept<'r>(&self, key: &RecordKey, record: &'r Record) -> Cow<'r, Record> {
         self.view.catalog.declarations(key.keyspace()).required.split(record).kept
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::Record;
-use polyarch_crdt::document::FieldWrite;
+use polyarch_crdt::document::{FieldWrite, elements, sums};
 use polyarch_crdt::expiry::{self, Format, NEVER, Update};
 
 use super::{Editor, Writer};
@@ -124,6 +124,20 @@ impl<S: Storage> Editor<'_, S> {
         let marker = |keyspace| system_change(expiring_key(keyspace), Vec::new(), &SystemRecord::Expiring);
         completed.extend(first_expiries.into_iter().map(marker));
         Ok(completed)
+    }
+
+    /// Makes the sweeper scan the keyspaces that get their first mark or position.
+    pub(super) fn enable_sweeps(&self, changes: &mut Vec<Change>) {
+        let is_swept = |change: &&Change| {
+            sums::number_of_marks(&change.field).or_else(|| elements::element_of_position(&change.field)).is_some()
+        };
+        let keyspaces: BTreeSet<KeyspaceId> = changes.iter().filter(is_swept).map(|change| change.keyspace).collect();
+        for keyspace in keyspaces.difference(self.view.catalog.schema().expiring()) {
+            let marker = system_change(expiring_key(*keyspace), Vec::new(), &SystemRecord::Expiring);
+            if !changes.contains(&marker) {
+                changes.push(marker);
+            }
+        }
     }
 
     /// Whether a record has values, and reads omit all of them.

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::document::{self, DocumentError, Draft, FieldWrite, Operation};
-use polyarch_crdt::{CausalContext, FieldPath, Record};
+use polyarch_crdt::document::{self, Basis, DocumentError, Draft, FieldWrite, Operation, WritingNode};
+use polyarch_crdt::{FieldPath, Record};
 
 use super::conditions::current_dots;
 use super::resolve::{EditTarget, dots};
@@ -37,17 +37,29 @@ impl<S: Storage> Editor<'_, S> {
     ) -> Result<BTreeSet<FieldPath>, Refusal> {
         let record = self.visible_record(target)?;
         let context = match supersede {
-            Supersede::Held => None,
-            Supersede::Nothing => Some(CausalContext::empty()),
             // Each field can have siblings. A context that no node sealed is rejected whatever its length.
             Supersede::Shown(context) => Some(self.view.open_context(context, &target.record_key, usize::MAX)?),
+            Supersede::Held | Supersede::Nothing => None,
         };
-        let declarations = self.view.catalog.declarations(target.keyspace);
-        let draft = Draft::new(declarations, &record, self.view.applied, context.as_ref());
+        let basis = match &context {
+            Some(context) => Basis::Context(context),
+            None if *supersede == Supersede::Held => Basis::Held,
+            None => Basis::Nothing,
+        };
+        let node = WritingNode {
+            declarations: self.view.catalog.declarations(target.keyspace),
+            applied: self.view.applied,
+            dot: self.view.next_dot(),
+            now_ms: self.view.state.wall_ms(),
+        };
+        let draft = Draft::new(node, &record, basis);
         let first = changes.len();
-        for FieldWrite { path, supersedes, put } in self.document_writes(&draft, target, action, writer)? {
-            let supersedes = self.superseding(supersedes, draft.context(), target, &record, &path);
-            self.check_siblings(&dots(&record, &path), &supersedes, put.is_some())?;
+        for FieldWrite { path, mut supersedes, put } in self.document_writes(&draft, target, action, writer)? {
+            // A sum has a total for each process, and internal fields have no conflicts.
+            if path.is_of_the_application() {
+                supersedes = self.superseding(supersedes, draft.context(), target, &record, &path);
+                self.check_siblings(&dots(&record, &path), &supersedes, put.is_some())?;
+            }
             if put.is_some() || !supersedes.is_empty() {
                 changes.push(target.change(path, supersedes, put));
             }

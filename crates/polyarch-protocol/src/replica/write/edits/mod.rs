@@ -58,7 +58,7 @@ impl<S: Storage> Editor<'_, S> {
             self.resolve(edit, writer, &mut changes, &mut documents)?;
             // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent
             // writes can have created more values than one write may, and those must remain deletable.
-            puts += changes[before..].iter().filter(|change| change.effect.value().is_some()).count();
+            puts += changes[before..].iter().filter(|change| is_counted(change)).count();
             self.view.check_count(puts)?;
             check_wire_count(&changes)?;
         }
@@ -68,6 +68,9 @@ impl<S: Storage> Editor<'_, S> {
         if !updates.is_empty() {
             changes = self.with_deadlines(changes, updates, writer)?;
             check_wire_count(&changes)?;
+        }
+        if !documents.is_empty() {
+            self.enable_sweeps(&mut changes);
         }
         documents.keys().try_for_each(|document| self.check_document(document, &changes))?;
         self.view.check_length(&changes)?;
@@ -83,6 +86,12 @@ impl<S: Storage> Editor<'_, S> {
         }
         Ok(changes)
     }
+}
+
+/// Whether a change counts towards the limit of a write. The totals, marks and positions of a document accompany fields
+/// that count already.
+fn is_counted(Change { field, effect, .. }: &Change) -> bool {
+    effect.value().is_some() && (field.is_of_the_application() || !field.as_str().contains('/'))
 }
 
 /// Whether the client gave the context of a read.

@@ -1,4 +1,4 @@
-//! Exact decimal numbers, in which float increments are added.
+//! Exact decimal numbers, in which float increments and the sums of documents are added.
 //!
 //! (Rejected: `f64` totals. Their sum depends on the order, a mark cannot be subtracted from them without an error, and
 //! one node would not return the scores that Redis does.)
@@ -7,27 +7,28 @@ use std::fmt;
 
 use bigdecimal::{BigDecimal, RoundingMode};
 use serde::{Deserialize, Serialize};
+use serde_json::Number;
 
-use crate::float::{FLOAT_BYTES_MAX, parse_float};
-use crate::records::part::Part;
-use crate::records::totals::Amount;
+use crate::totals::Amount;
 
+/// The longest text of a number. It fits any exact sum of floats, and parsing a decimal takes quadratic time.
+pub const FLOAT_BYTES_MAX: usize = 768;
 /// Enough decimal places for the shortest form of every `f64`.
 const PLACES_MAX: i64 = 340;
 
 /// A finite number. It is stored and printed without an exponent.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub(crate) struct Decimal(BigDecimal);
+pub struct Decimal(BigDecimal);
 
 impl Decimal {
     /// Whether [`Decimal::parse`] accepts a text.
-    pub(crate) fn is_valid(text: &[u8]) -> bool {
+    pub fn is_valid(text: &[u8]) -> bool {
         parse_float(text).is_some_and(f64::is_finite)
     }
 
     /// Parses a number within the range of an `f64`.
-    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
+    pub fn parse(text: &[u8]) -> Option<Self> {
         // Only zero can have an exponent of any size.
         if parse_float(text).filter(|number| number.is_finite())? == 0.0 {
             return Some(Self::default());
@@ -35,7 +36,21 @@ impl Decimal {
         Some(Self(str::from_utf8(text).ok()?.parse().ok()?).rounded(PLACES_MAX))
     }
 
-    pub(crate) fn rounded(self, places: i64) -> Self {
+    /// The value of a JSON number, as it is printed.
+    pub fn of_json(number: &Number) -> Self {
+        Self::parse(number.to_string().as_bytes()).unwrap_or_default()
+    }
+
+    /// The nearest JSON number: a 64-bit integer if that is exact, and otherwise a finite float.
+    pub fn to_json(&self) -> Number {
+        let text = String::from(self.clone());
+        let nearest = || Number::from_f64(text.parse::<f64>().ok()?.clamp(f64::MIN, f64::MAX));
+        text.parse().ok().and_then(Number::from_i128).or_else(nearest).expect("a decimal is finite")
+    }
+
+    /// The number with at most this many decimal places.
+    #[must_use]
+    pub fn rounded(self, places: i64) -> Self {
         if self.0.fractional_digit_count() <= places {
             return self;
         }
@@ -44,9 +59,6 @@ impl Decimal {
 }
 
 impl Amount for Decimal {
-    const TOTALS: Part = Part::Floats;
-    const MARKS: Part = Part::FloatMarks;
-
     fn plus(&self, other: &Self) -> Self {
         Self(&self.0 + &other.0)
     }
@@ -85,6 +97,17 @@ impl fmt::Display for Decimal {
         let text = String::from(self.clone());
         f.pad_integral(!text.starts_with('-'), "", text.trim_start_matches('-'))
     }
+}
+
+/// Parses a decimal number or an infinity. As Redis does, it rejects NaN and numbers that overflow or round to zero.
+pub fn parse_float(text: &[u8]) -> Option<f64> {
+    if text.len() > FLOAT_BYTES_MAX {
+        return None;
+    }
+    let number: f64 = str::from_utf8(text).ok()?.parse().ok()?;
+    let mut mantissa = text.iter().take_while(|byte| !matches!(byte, b'e' | b'E'));
+    let is_out_of_range = (number == 0.0 || number.is_infinite()) && mantissa.any(|byte| matches!(byte, b'1'..=b'9'));
+    (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
 #[cfg(test)]

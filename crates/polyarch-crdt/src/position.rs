@@ -4,7 +4,8 @@
 //! pushes distinct records. A push takes its number from the clock, so those of different sites interleave by time.
 
 use bytes::Bytes;
-use polyarch_crdt::{Dot, seeded_bug};
+
+use crate::{Dot, seeded_bug};
 
 const COMPONENT_BYTES: usize = 24;
 /// Pushes on the left are below this number, and pushes on the right above it.
@@ -19,13 +20,15 @@ type Component = [u8; COMPONENT_BYTES];
 
 /// An end of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum End {
+pub enum End {
+    /// The start.
     Left,
+    /// The end.
     Right,
 }
 
 /// A position beyond `outermost`, which is the position at that end.
-pub(crate) fn beyond(end: End, outermost: Option<&[u8]>, now_ms: u64, dot: Dot) -> Bytes {
+pub fn beyond(end: End, outermost: Option<&[u8]>, now_ms: u64, dot: Dot) -> Bytes {
     let clock = now_ms.saturating_mul(NUMBERS_PER_MS).min(MIDDLE / 2);
     let outermost = outermost.map_or(MIDDLE, number_of);
     let number = match end {
@@ -36,7 +39,7 @@ pub(crate) fn beyond(end: End, outermost: Option<&[u8]>, now_ms: u64, dot: Dot) 
 }
 
 /// A position between two others. It is longer than they are if no number is left between them.
-pub(crate) fn between(before: &[u8], after: &[u8], dot: Dot) -> Bytes {
+pub fn between(before: &[u8], after: &[u8], dot: Dot) -> Bytes {
     let mut position = Vec::new();
     let mut lower_components = before.chunks(COMPONENT_BYTES);
     loop {
@@ -76,9 +79,8 @@ fn component(number: u64, dot: Dot) -> Component {
 
 #[cfg(test)]
 mod tests {
-    use polyarch_crdt::Origin;
-
     use super::*;
+    use crate::Origin;
 
     /// Inserts at the ranks that `rank_of` returns for each length, and returns the length of the longest position.
     fn insert_many(rank_of: fn(usize) -> usize) -> usize {

@@ -1,0 +1,187 @@
+//! The comparison of a new value with the read, and its storage in the declared forms.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde_json::{Number, Value};
+
+use super::{Edits, WritingNode};
+use crate::decimal::Decimal;
+use crate::document::pointer::{below, is_within};
+use crate::document::{ArrayForm, DocumentError, FIELD_BYTES_MAX, PATHS_BYTES_MAX, text, value_of};
+use crate::position::{self, End};
+use crate::totals::Amount;
+use crate::{CausalContext, FieldPath, Record, seeded_bug};
+
+/// Collects the edits that turn the read into new values.
+pub(super) struct Comparison<'a> {
+    pub(super) node: WritingNode<'a>,
+    pub(super) record: &'a Record,
+    /// It is empty for a rewrite.
+    pub(super) read: &'a CausalContext,
+    /// Whether a changed sum is added to, instead of overwritten.
+    pub(super) adds: bool,
+    /// The fields that are written even if they are equal.
+    pub(super) forced: Vec<&'a str>,
+    /// The total length of the paths so far.
+    pub(super) bytes: usize,
+    pub(super) edits: &'a mut Edits,
+}
+
+impl Comparison<'_> {
+    /// Writes the parts of a value that differ from the read.
+    pub(super) fn change(&mut self, path: &str, new: &Value) -> Result<(), DocumentError> {
+        let is_whole = || self.read.is_whole(path) || self.is_declared_whole(path);
+        let Some(members) = new.as_object().filter(|members| !members.is_empty() && !is_whole()) else {
+            return if self.differs(path, new) { self.store(path, new) } else { Ok(()) };
+        };
+        let mut removed = self.read.members(path);
+        if self.read.shows_leaf(path) && !self.read.has_shown(&path.into(), &Value::Object(Default::default())) {
+            removed = BTreeSet::from([path]);
+        }
+        for (name, member) in members {
+            let path = self.checked(below(path, name))?;
+            removed.remove(&*path);
+            self.change(&path, member)?;
+        }
+        self.edits.cleared.extend(removed.into_iter().map(FieldPath::from));
+        Ok(())
+    }
+
+    /// Writes a value other than an object that is stored by its members.
+    pub(super) fn store(&mut self, path: &str, new: &Value) -> Result<(), DocumentError> {
+        match new {
+            Value::Number(number) if self.adds && self.add(path, number) => {}
+            Value::Array(items) if let Some(form) = self.array_form(path) => self.store_elements(path, &form, items)?,
+            _ => self.put(path, text(new)),
+        }
+        Ok(())
+    }
+
+    fn is_declared_whole(&self, path: &str) -> bool {
+        self.node.declarations.is_whole(path) && !(seeded_bug("leaves-stay-leaves") && self.read.shows(path))
+    }
+
+    fn differs(&self, path: &str, new: &Value) -> bool {
+        if self.forced.iter().any(|field| is_within(field, path)) {
+            return true;
+        }
+        match new {
+            _ if self.read.shows_leaf(path) => !self.read.has_shown(&path.into(), new),
+            Value::Object(members) if !members.is_empty() => {
+                members.len() != self.read.members(path).len()
+                    || members.iter().any(|(name, member)| self.differs(&below(path, name), member))
+            }
+            _ => true,
+        }
+    }
+
+    fn put(&mut self, path: &str, value: Bytes) {
+        self.edits.puts.insert(path.into(), value);
+    }
+
+    fn checked(&mut self, path: String) -> Result<String, DocumentError> {
+        self.bytes += path.len();
+        // The field of a position is one byte longer.
+        if path.len() >= FIELD_BYTES_MAX {
+            return Err(DocumentError::PathTooLong { len: path.len() + 1 });
+        }
+        if self.bytes > PATHS_BYTES_MAX { Err(DocumentError::TooManyFields) } else { Ok(path) }
+    }
+
+    /// Adds the difference from the read to a sum. Returns false if the number must be overwritten instead.
+    fn add(&mut self, path: &str, new: &Number) -> bool {
+        let mut amount = Decimal::of_json(new);
+        if let Some(read) = self.read.number(path) {
+            amount = amount.minus(read);
+        } else if self.read.shows(path) || !self.node.declarations.is_sum(path) {
+            return false;
+        } else if !seeded_bug("no-first-zero") {
+            // Concurrent first changes then agree on their base, and the number counts as a required member.
+            self.put(path, Bytes::from_static(b"0"));
+        }
+        if amount != Decimal::default() {
+            self.edits.amounts.insert(path.into(), amount);
+        }
+        true
+    }
+
+    /// The form in which an array is stored, unless it is one value. An array that has elements keeps its form, because
+    /// two writers that both converted it would undo each other's removals.
+    fn array_form(&self, path: &str) -> Option<ArrayForm> {
+        let declared = self.node.declarations.array_form(path)?;
+        let field = FieldPath::from(path);
+        let mut values = self.record.siblings(&field).iter().map(value_of);
+        let has_no_elements = !self.read.shows_leaf(path)
+            || self.read.has_shown(&field, &Value::Array(Vec::new()))
+            || values.any(|value| !value.is_array() && self.read.has_shown(&field, &value));
+        let is_converted = has_no_elements || seeded_bug("convert-on-write");
+        (is_converted || self.read.array_form(path) == Some(declared)).then(|| declared.clone())
+    }
+
+    fn store_elements(&mut self, path: &str, form: &ArrayForm, items: &[Value]) -> Result<(), DocumentError> {
+        let is_known = self.read.array_form(path) == Some(form);
+        let anchor = self.checked(form.anchor(path))?;
+        if !is_known || self.read.dots(&FieldPath::from(&*anchor)).is_empty() {
+            self.put(&anchor, Bytes::from_static(b"true"));
+        }
+        let mut removed = if is_known { self.read.members(path) } else { BTreeSet::new() };
+        let mut elements = Vec::with_capacity(items.len());
+        let mut distinct = BTreeSet::new();
+        for (index, item) in items.iter().enumerate() {
+            let element = form.id_of(item).map(|id| self.checked(form.element(path, id))).transpose()?;
+            let is_distinct = element.as_ref().is_some_and(|element| distinct.insert(element.clone()));
+            if let (ArrayForm::List(id), false) = (form, is_distinct) {
+                return Err(DocumentError::ElementId { path: path.to_owned(), index, id: id.clone() });
+            }
+            let Some(element) = element else { continue };
+            removed.remove(&*element);
+            self.change(&element, if *form == ArrayForm::Set { &Value::Bool(true) } else { item })?;
+            elements.push(element);
+        }
+        self.edits.cleared.extend(removed.into_iter().map(FieldPath::from));
+        if *form != ArrayForm::Set {
+            self.place(&elements);
+        }
+        Ok(())
+    }
+
+    /// Keeps the longest run of elements that are still in order, and gives the others new positions.
+    fn place(&mut self, elements: &[String]) {
+        let read = self.read;
+        let position = |element: &String| read.position(element).filter(|_| read.shows(element));
+        let kept = longest_run(&elements.iter().map(position).collect::<Vec<_>>());
+        let WritingNode { dot, now_ms, .. } = self.node;
+        let mut previous: Option<Bytes> = None;
+        for (index, element) in elements.iter().enumerate() {
+            let next = kept.range(index..).next().and_then(|next| position(&elements[*next]));
+            let placed = match (previous.as_deref(), next) {
+                (_, Some(own)) if kept.contains(&index) => Bytes::copy_from_slice(own),
+                (Some(previous), Some(next)) => position::between(previous, next, dot),
+                (None, Some(next)) => position::beyond(End::Left, Some(next), now_ms, dot),
+                (previous, None) => position::beyond(End::Right, previous, now_ms, dot),
+            };
+            if !kept.contains(&index) {
+                self.edits.positions.insert(FieldPath::from(&**element), placed.clone());
+            }
+            previous = Some(placed);
+        }
+    }
+}
+
+/// The indexes of a longest strictly increasing subsequence of the positions that exist.
+fn longest_run(positions: &[Option<&[u8]>]) -> BTreeSet<usize> {
+    // For each length, the run that ends with the smallest position.
+    let mut ends: Vec<usize> = Vec::new();
+    let mut before = vec![None; positions.len()];
+    for (index, position) in positions.iter().enumerate().filter(|(_, position)| position.is_some()) {
+        let len = ends.partition_point(|end| positions[*end] < *position);
+        before[index] = len.checked_sub(1).map(|shorter| ends[shorter]);
+        match ends.get_mut(len) {
+            Some(end) => *end = index,
+            None => ends.push(index),
+        }
+    }
+    let last = ends.last().copied().filter(|_| !seeded_bug("move-everything"));
+    std::iter::successors(last, |index| before[*index]).collect()
+}

@@ -1,0 +1,217 @@
+//! Patches, field edits and resolutions, which name only a part of a document.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde_json::{Map, Value};
+
+use super::comparison::Comparison;
+use super::{Basis, Draft, Edits, is_addition};
+use crate::decimal::Decimal;
+use crate::document::pointer::{self, is_within, member_at, outer_paths, parts};
+use crate::document::{
+    ArrayForm, DocumentError, FieldEdit, checked_with, elements, normalized, parse, read, sums, text,
+};
+use crate::{CausalContext, Field, FieldPath, seeded_bug};
+
+impl Draft<'_> {
+    /// The leaves and the additions of an application's field edits.
+    pub(super) fn field_edits(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
+        let mut amounts = BTreeMap::new();
+        // An addition is checked like the put of the number that it starts from.
+        let mut plain: Vec<FieldEdit> = edits.iter().filter(|edit| !is_addition(edit)).cloned().collect();
+        for FieldEdit { path, put } in edits {
+            let Some(number) = sums::number_of_totals(path) else { continue };
+            let amount = self.amount(number, put.as_ref())?;
+            if plain.iter().any(|edit| is_within(number, edit.path.as_str())) {
+                return Err(DocumentError::Overlap { above: number.to_owned(), below: path.as_str().to_owned() });
+            }
+            amounts.insert(FieldPath::from(number), amount);
+            plain.push(FieldEdit { path: number.into(), put: Some(Bytes::from_static(b"0")) });
+        }
+        let mut leaves = self.leaves(&plain)?;
+        let is_in_absent_element = |path: &&FieldPath| element_paths(path.as_str()).any(|one| !self.context.shows(one));
+        if let Some(path) = leaves.puts.keys().find(is_in_absent_element) {
+            return Err(DocumentError::NoElement { path: path.as_str().to_owned() });
+        }
+        leaves.puts.retain(|path, _| !amounts.contains_key(path) || !self.context.shows(path.as_str()));
+        leaves.amounts = amounts;
+        leaves.amounts.retain(|_, amount| *amount != Decimal::default());
+        Ok(leaves)
+    }
+
+    fn amount(&self, number: &str, text: Option<&Bytes>) -> Result<Decimal, DocumentError> {
+        let declarations = self.node.declarations;
+        let is_sum = declarations.is_sum(number)
+            && (self.context.number(number).is_some() || !self.context.shows(number))
+            && outer_paths(number).all(|outer| !declarations.is_whole(outer) && !self.context.is_whole(outer));
+        match text.map(|text| parse(text)).transpose()? {
+            Some(Value::Number(amount)) if is_sum => Ok(Decimal::of_json(&amount)),
+            _ => Err(DocumentError::NotASum { path: number.to_owned() }),
+        }
+    }
+
+    /// The leaves of a resolution. The edits inside a remnant that the writer has read become a rewrite of it.
+    pub(super) fn resolution(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
+        let mut leaves = self.leaves(edits)?;
+        for remnant in self.held.remnants.iter().rev() {
+            let path = remnant.path.as_str();
+            let is_replaced =
+                leaves.clear(path) || outer_paths(path).chain([path]).any(|at| leaves.puts.contains_key(at));
+            if is_replaced || self.context.shows(path) || !leaves.put_within(path) {
+                continue;
+            }
+            let mut seen = remnant.clone();
+            seen.values.retain_siblings(|field, sibling| {
+                let totals = self.context.dots(&sums::totals_field(field.as_str()));
+                self.context.dots(field).contains(&sibling.dot) || totals.contains(&sibling.dot)
+            });
+            let mut document = Value::Null;
+            if !seen.values.is_deleted() {
+                pointer::set(&mut document, path, seen.value());
+            }
+            leaves.apply_to(&mut document);
+            leaves.puts.retain(|field, _| !field.is_below(&remnant.path));
+            let put = member_at(&document, path).map(text);
+            let rewrite = self.leaves(&[FieldEdit { path: remnant.path.clone(), put }])?;
+            leaves.puts.extend(rewrite.puts);
+            leaves.cleared.extend(rewrite.cleared);
+        }
+        let arrays = leaves.puts.iter().filter(|(_, value)| value.starts_with(b"["));
+        leaves.cleared.extend(arrays.map(|(path, _)| path.clone()));
+        Ok(leaves)
+    }
+
+    /// Splits edits into leaves. They can name elements, but not change their ids.
+    fn leaves(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
+        let check_path = if self.is_plain { FieldPath::check_pointer } else { elements::check_path };
+        let leaves = Edits::new(checked_with(edits, check_path)?);
+        match leaves.puts.iter().find(|(path, value)| changes_identity(path.as_str(), value)) {
+            Some((path, _)) => Err(DocumentError::NoElement { path: path.as_str().to_owned() }),
+            None => Ok(leaves),
+        }
+    }
+
+    /// Stores edits of leaves in the declared forms. In a resolution, all of them are rewrites.
+    pub(super) fn stored(
+        &self,
+        mut leaves: Edits,
+        has_rule: &dyn Fn(&FieldPath) -> bool,
+        is_resolution: bool,
+    ) -> Result<Edits, DocumentError> {
+        // The first member of an empty object replaces nothing.
+        let empty = Value::Object(Map::new());
+        let is_filled = |path: &FieldPath| self.context.has_shown(path, &empty) && leaves.put_within(path.as_str());
+        leaves.cleared = leaves.cleared.iter().filter(|path| is_resolution || !is_filled(path)).cloned().collect();
+
+        let result = self.result(&leaves, has_rule)?;
+        self.check_members(&result)?;
+        let mut values: BTreeMap<FieldPath, Value> = BTreeMap::new();
+        let mut edits = Edits { amounts: leaves.amounts.clone(), ..Edits::default() };
+        for (path, put) in leaves.all() {
+            match (self.whole_above(path, put.is_some(), &leaves).map(FieldPath::from), put) {
+                (Some(object), _) if !values.contains_key(&object) => {
+                    let value = member_at(&result, object.as_str());
+                    let value = value.filter(|value| put.is_some() || !self.context.has_shown(&object, value));
+                    values.extend(value.map(|value| (object, value.clone())));
+                }
+                (Some(_), _) => {}
+                (None, Some(value)) => _ = values.insert(path.clone(), read(value)),
+                (None, None) => _ = edits.cleared.insert(path.clone()),
+            }
+        }
+        let nothing = CausalContext::empty();
+        for (path, value) in &values {
+            let mut paths = outer_paths(path.as_str()).chain([path.as_str()]);
+            let is_rewrite = is_resolution || paths.any(|at| leaves.cleared.contains(at) && self.context.shows(at));
+            let mut comparison = self.comparison(&mut edits);
+            if is_rewrite {
+                comparison = Comparison { read: &nothing, adds: false, ..comparison };
+            }
+            comparison.store(path.as_str(), value)?;
+        }
+        Ok(edits)
+    }
+
+    /// The read with the edits. A context has only hashes, so unchanged leaves are `null`, except in the whole objects
+    /// that the edits change. An array has only the elements that the edits name.
+    fn result(&self, leaves: &Edits, has_rule: &dyn Fn(&FieldPath) -> bool) -> Result<Value, DocumentError> {
+        let mut result = Value::Null;
+        let named: BTreeSet<&str> = leaves.all().flat_map(|(path, _)| element_paths(path.as_str())).collect();
+        for path in self.context.shown_fields().map(FieldPath::as_str) {
+            if element_paths(path).all(|element| named.contains(element)) {
+                pointer::entry(&mut result, path);
+            }
+        }
+        let objects = leaves.all().filter_map(|(path, put)| self.whole_above(path, put.is_some(), leaves));
+        for object in objects.collect::<BTreeSet<&str>>().into_iter().filter(|object| !leaves.clear(object)) {
+            let own = FieldPath::from(object);
+            let fields =
+                self.context.is_whole(object).then_some(&own).into_iter().chain(self.context.shown_below(object));
+            for path in fields.filter(|path| !elements::is_in_array(&path.as_str()[object.len()..])) {
+                let value = self.value_read(path, has_rule);
+                let value = value.ok_or_else(|| DocumentError::Outdated { path: object.to_owned() })?;
+                pointer::set(&mut result, path.as_str(), value.clone());
+            }
+        }
+        leaves.apply_to(&mut result);
+        Ok(result)
+    }
+
+    /// The value that the writer read in a field, if the node has it.
+    fn value_read(&self, path: &FieldPath, has_rule: &dyn Fn(&FieldPath) -> bool) -> Option<&Value> {
+        let is_conflicting = self.kept().field(path).is_some_and(Field::is_in_conflict);
+        if matches!(self.basis, Basis::Held) && is_conflicting && has_rule(path) {
+            return None;
+        }
+        let value = member_at(self.value()?, path.as_str())?;
+        (self.context.has_shown(path, value) || seeded_bug("completes-from-any")).then_some(value)
+    }
+
+    /// The outermost object that contains an edit and is stored as one value. A rewrite uses only the declared form.
+    fn whole_above<'p>(&self, path: &'p FieldPath, is_put: bool, leaves: &Edits) -> Option<&'p str> {
+        let was_whole = |path: &str| self.context.is_whole(path) && !leaves.clear(path);
+        let objects = elements::containers(path.as_str()).filter(|(_, form)| form.is_empty());
+        let objects: Vec<&str> = objects.map(|(object, _)| object).collect();
+        // The removal of a value that the read did not return changes no object.
+        if !is_put && !self.context.shows(path.as_str()) && !objects.iter().any(|object| was_whole(object)) {
+            return None;
+        }
+        objects.into_iter().find(|object| was_whole(object) || self.node.declarations.is_whole(object))
+    }
+}
+
+impl Edits {
+    /// The removals, and then the puts.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&FieldPath, Option<&Bytes>)> {
+        self.cleared.iter().map(|path| (path, None)).chain(self.puts.iter().map(|(path, value)| (path, Some(value))))
+    }
+
+    fn apply_to(&self, document: &mut Value) {
+        for (path, put) in self.all() {
+            match put {
+                Some(value) => pointer::set(document, path.as_str(), read(value)),
+                None => pointer::remove(document, path.as_str()),
+            }
+        }
+    }
+}
+
+/// The elements and anchors that a path names or is inside.
+fn element_paths(path: &str) -> impl Iterator<Item = &str> {
+    let paths = outer_paths(path).skip(1).chain([path]);
+    paths.zip(parts(path)).filter(|(_, part)| !elements::form_of(part).is_empty()).map(|(element, _)| element)
+}
+
+/// Whether a leaf would give an element another id than its path has.
+fn changes_identity(path: &str, value: &[u8]) -> bool {
+    let names: Vec<&str> = parts(path).collect();
+    names.iter().enumerate().any(|(at, part)| match (elements::parse(part), &names[at + 1..]) {
+        (None, _) => false,
+        (Some((ArrayForm::List(name), Some(id))), [member, rest @ ..]) => {
+            *member == pointer::escaped(&name) && (!rest.is_empty() || normalized(read(value)) != id)
+        }
+        (Some((ArrayForm::List(_), Some(_))), []) => true,
+        (Some(_), _) => value != b"true",
+    })
+}

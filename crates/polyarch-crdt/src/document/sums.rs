@@ -1,0 +1,177 @@
+//! Numbers whose concurrent changes add up.
+//!
+//! ```text
+//! /stock       the last overwrite
+//! +/stock      one total for each process
+//! -/stock      the marks of the totals that overwrites and removals have reset
+//! =-1/stock    never stored: a write that resets changes which no read returned names their value for the ledger
+//! ```
+//!
+//! Reads first [fold](folded) the [totals](crate::totals) into the numbers, and then treat those like any other values.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Number, Value};
+
+use super::{FIELD_BYTES_MAX, elements, text};
+use crate::decimal::Decimal;
+use crate::totals::{self, Amount};
+use crate::{Field, FieldPath, Origin, Record, Sibling, append_encoded, lww, seeded_bug};
+
+pub(crate) type Total = totals::Total<Decimal>;
+pub(crate) type Mark = totals::Mark<Decimal>;
+
+const VERSION: u8 = 1;
+const TOTALS: &str = "+";
+const MARKS: &str = "-";
+const RESET: &str = "=";
+/// The longest path of a sum. It leaves room for the prefix and the number of a reset.
+pub(super) const PATH_BYTES_MAX: usize = FIELD_BYTES_MAX - 32;
+
+/// The field of a number's totals. As the path of a client's field edit, it adds the edit's value to the number.
+pub fn totals_field(number: &str) -> FieldPath {
+    FieldPath::from(&*format!("{TOTALS}{number}"))
+}
+
+pub(crate) fn marks_field(number: &str) -> FieldPath {
+    FieldPath::from(&*format!("{MARKS}{number}"))
+}
+
+pub(super) fn reset_field(number: &str, value: &Number) -> FieldPath {
+    FieldPath::from(&*format!("{RESET}{value}{number}"))
+}
+
+/// The number whose totals a field stores.
+pub fn number_of_totals(field: &FieldPath) -> Option<&str> {
+    field.as_str().strip_prefix(TOTALS).filter(|number| number.starts_with('/'))
+}
+
+/// The number whose marks a field stores.
+pub fn number_of_marks(field: &FieldPath) -> Option<&str> {
+    field.as_str().strip_prefix(MARKS).filter(|number| number.starts_with('/'))
+}
+
+/// The path and the JSON text of the number that a field names as reset.
+pub fn reset_number(field: &FieldPath) -> Option<(&str, &str)> {
+    let rest = field.as_str().strip_prefix(RESET)?;
+    let (value, number) = rest.split_at(rest.find('/')?);
+    Some((number, value))
+}
+
+/// Whether a record has marks.
+pub fn has_marks(record: &Record) -> bool {
+    !record.fields_from("-/").is_empty()
+}
+
+pub(crate) fn encode(value: &impl Serialize) -> Bytes {
+    let mut bytes = vec![VERSION];
+    append_encoded(value, &mut bytes);
+    bytes.into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()
+}
+
+/// The paths of the numbers that have totals, each with the field of those.
+pub(crate) fn all_totals(record: &Record) -> impl Iterator<Item = (&str, &Field)> {
+    let fields = record.fields_from("+/").iter().filter(|field| !field.siblings().is_empty());
+    fields.filter_map(|field| Some((number_of_totals(field.path())?, field)))
+}
+
+/// The newest stored mark of each origin.
+pub(crate) fn marks(record: &Record, number: &str) -> BTreeMap<Origin, Mark> {
+    let stored = record.siblings(&marks_field(number)).iter();
+    totals::newest(stored.filter_map(|sibling| decode::<Vec<Mark>>(&sibling.value)).flatten())
+}
+
+/// What each process has added to a number since its last reset, with the process's total.
+pub fn changes<'a>(record: &'a Record, number: &str) -> Vec<(&'a Sibling, Decimal)> {
+    let marks = marks(record, number);
+    let added = |sibling: &'a Sibling| {
+        let mark = marks.get(&sibling.dot.origin);
+        // A mark is ahead of its total if the context of the reset came from another node.
+        let is_reset = mark.is_some_and(|mark| mark.dot >= sibling.dot) && !seeded_bug("mark-is-never-ahead");
+        let total: Total = decode(&sibling.value).filter(|_| !is_reset)?;
+        Some((sibling, total.added(sibling.dot.origin, mark)))
+    };
+    record.siblings(&totals_field(number)).iter().filter_map(added).collect()
+}
+
+/// The record with the changes added to each number, and without totals and marks. Changes without a number add to 0,
+/// and the result has the dot of their latest total. Also returns the paths that have only changes.
+pub fn folded(record: &Record) -> (Cow<'_, Record>, BTreeSet<FieldPath>) {
+    let mut only_changes = BTreeSet::new();
+    if record.fields_from("+/").is_empty() && !has_marks(record) {
+        return (Cow::Borrowed(record), only_changes);
+    }
+    let mut numbers: BTreeMap<FieldPath, Vec<Sibling>> = BTreeMap::new();
+    for (number, _) in all_totals(record) {
+        let changes = changes(record, number);
+        let Some(latest) = changes.iter().map(|(total, _)| *total).max_by_key(|total| (total.hlc, total.dot)) else {
+            continue;
+        };
+        let sum = changes.iter().fold(Decimal::default(), |sum, (_, added)| sum.plus(added));
+        let path = FieldPath::from(number);
+        let mut values = record.siblings(&path).to_vec();
+        if values.is_empty() {
+            only_changes.insert(path.clone());
+        }
+        if values.iter().all(|value| number_of(value).is_none()) {
+            values.push(Sibling { value: Bytes::from_static(b"0"), ..*latest });
+        }
+        for value in &mut values {
+            if let Some(base) = number_of(value) {
+                value.value = text(&Value::Number(Decimal::of_json(&base).plus(&sum).to_json()));
+            }
+        }
+        numbers.insert(path, values);
+    }
+    let mut folded = record.clone();
+    folded.retain_siblings(|path, _| {
+        !numbers.contains_key(path) && number_of_totals(path).is_none() && number_of_marks(path).is_none()
+    });
+    numbers.into_iter().for_each(|(path, values)| folded.add_siblings(&path, values));
+    (Cow::Owned(folded), only_changes)
+}
+
+/// The number that is returned for the changes at a path of a [folded] record: the latest one.
+pub(crate) fn folded_number(folded: &Record, path: &FieldPath) -> Option<Number> {
+    let numbers: Vec<Sibling> = folded.siblings(path).iter().filter(|one| number_of(one).is_some()).cloned().collect();
+    number_of(lww(&numbers)?)
+}
+
+/// Whether a change of a field may have opened or closed a conflict between the changes of a sum and other values.
+pub fn meets_changes(record: &Record, field: &FieldPath) -> bool {
+    if let Some(number) = number_of_totals(field).map(FieldPath::from) {
+        return record.siblings(&number).iter().any(|value| number_of(value).is_none())
+            || record.has_another_shape(&number)
+            || all_totals(record).any(|(other, _)| elements::clash(other, number.as_str()));
+    }
+    // Only internal fields sort before the totals, so this is all that most records need.
+    let may_have_totals = record.fields().first().is_some_and(|first| first.path().as_str() < "/");
+    let meets = |(number, _): (&str, _)| number == field.as_str() || elements::clash(number, field.as_str());
+    may_have_totals && field.is_of_the_application() && all_totals(record).any(meets)
+}
+
+/// The marks that apply to no total, by field.
+pub(super) fn unused_marks(record: &Record) -> Vec<(&FieldPath, Vec<&Sibling>)> {
+    let mut unused = Vec::new();
+    for field in record.fields_from("-/") {
+        let totals = record.siblings(&totals_field(number_of_marks(field.path()).unwrap_or_default())).iter();
+        let totals: Vec<(Origin, Total)> =
+            totals.filter_map(|one| Some((one.dot.origin, decode(&one.value)?))).collect();
+        let is_used = |mark: &Mark| totals.iter().any(|(origin, total)| mark.applies_to(*origin, total));
+        let is_unused = |sibling: &&Sibling| !decode::<Vec<Mark>>(&sibling.value).iter().flatten().any(is_used);
+        unused.push((field.path(), field.siblings().iter().filter(is_unused).collect()));
+    }
+    unused
+}
+
+fn number_of(sibling: &Sibling) -> Option<Number> {
+    serde_json::from_slice(&sibling.value).ok()
+}
