@@ -24,6 +24,7 @@ mod diff;
 mod disk_full;
 mod durability;
 mod fault_injection;
+mod fields;
 mod half_close;
 mod history;
 mod http;

@@ -117,7 +117,11 @@ pub enum Error {
         key: Bytes,
     },
     /// A stored value cannot be deserialized as the requested type. Nothing was written.
-    #[error("the value of {} does not match the requested type: {cause}", place(keyspace, key))]
+    #[error(
+        "the value of {} does not match the requested type: {cause}{}",
+        place(keyspace, key),
+        remedy(keyspace, cause)
+    )]
     Decode {
         /// The keyspace.
         keyspace: String,
@@ -225,6 +229,14 @@ fn heading(tried: &[Tried]) -> &'static str {
         Obstacle::NotHeld => "none of these nodes holds the placement",
         _ => "no node could be reached",
     }
+}
+
+/// A delete that is concurrent with an edit leaves a document without most of its members.
+fn remedy(keyspace: &str, cause: &serde_json::Error) -> String {
+    if !cause.to_string().starts_with("missing field") {
+        return String::new();
+    }
+    format!(". If a concurrent delete removed it, `polyarch keyspace require {keyspace} /MEMBER` lets deletes win")
 }
 
 fn place(keyspace: &str, key: &[u8]) -> String {

@@ -1,5 +1,6 @@
 //! Writes that take effect once, and are therefore retried when their response is lost.
 
+use polyarch_crdt::document::sums;
 use polyarch_model::client::{ClientRequest, Refusal, Request, RequestV3};
 use polyarch_model::commit::Idempotency;
 use polyarch_model::edit::{Action, Edit};
@@ -61,7 +62,11 @@ impl Client {
 
     /// Whether a request has an idempotency key or gets one by default.
     pub(crate) fn is_idempotent(&self, request: &RequestV3) -> bool {
-        let is_increment = |edit: &Edit| matches!(edit.action, Action::Increment(_));
+        let is_increment = |edit: &Edit| match &edit.action {
+            Action::Increment(_) => true,
+            Action::SetFields(fields) => fields.iter().any(|field| sums::number_of_totals(&field.path).is_some()),
+            _ => false,
+        };
         let gets_key = |edits: &[Edit]| !self.has_plain_increments && edits.iter().any(is_increment);
         match request {
             RequestV3::Frozen(Request::Edit(edit)) => gets_key(&edit.edits),

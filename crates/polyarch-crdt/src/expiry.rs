@@ -196,6 +196,7 @@ pub fn complete(
 
     let is_rewrite = matches!(update, Update::Rewritten(_));
     let update = if let Update::Rewritten(deadline_ms) = update { Update::All(deadline_ms) } else { update };
+    let is_one_value = values(record).all(|(path, _)| path.as_str().is_empty());
     let covering = |deadline_ms, covered| Some((deadline_ms, covered));
     let (expiry, is_replaced): (_, fn(&Expiry) -> bool) = match update {
         Update::All(NEVER) if finite.is_empty() => (None, |_| false),
@@ -204,7 +205,7 @@ pub fn complete(
         }
         Update::Written(deadline_ms) if puts => (covering(deadline_ms, Survivors::default()), |_| false),
         // A resolution replaces whole values, so it inherits their latest deadline even if that is `NEVER`.
-        Update::Renew if record.siblings(&FieldPath::opaque()).iter().any(|one| deadlines.get(one.dot) == NEVER) => {
+        Update::Renew if is_one_value && values(record).any(|(_, one)| deadlines.get(one.dot) == NEVER) => {
             (None, |_| false)
         }
         Update::Renew if puts && !seeded_bug("patch-drops-deadline") => {
@@ -310,13 +311,14 @@ impl Stored {
 }
 
 /// The expiries of a record.
-struct Deadlines {
+struct Deadlines<'r> {
+    record: &'r Record,
     stored: Vec<Stored>,
 }
 
-impl Deadlines {
-    fn of(record: &Record) -> Self {
-        Self { stored: field(record).into_iter().flat_map(Field::siblings).filter_map(Stored::read).collect() }
+impl<'r> Deadlines<'r> {
+    fn of(record: &'r Record) -> Self {
+        Self { record, stored: field(record).into_iter().flat_map(Field::siblings).filter_map(Stored::read).collect() }
     }
 
     /// The deadline of a value.
@@ -348,16 +350,17 @@ impl Deadlines {
         extending.map(|longer| longer.expiry.deadline_ms).max().unwrap_or(listing.expiry.deadline_ms)
     }
 
-    /// The entries that a total continues, each with its expiry and its deadline.
+    /// The entries that a total continues and no mark has reset, each with its expiry and its deadline.
     fn continued<'a>(
         &'a self,
         number: &'a str,
         total: &Sibling,
-    ) -> impl Iterator<Item = (&'a Stored, &'a Mark, u64)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Stored, &'a Mark, u64)> + use<'a, 'r> {
         let origin = total.dot.origin;
         let total: Option<Total> = sums::decode(&total.value);
+        let reset = sums::marks(self.record, number).get(&origin).map(|mark| mark.dot);
         self.stored.iter().filter_map(move |one| {
-            let mark = one.mark(number, origin)?;
+            let mark = one.mark(number, origin).filter(|mark| Some(mark.dot) > reset)?;
             mark.applies_to(origin, total.as_ref()?).then(|| (one, mark, self.of_entry(one, number, origin)))
         })
     }
@@ -428,7 +431,7 @@ impl Writes {
         })
     }
 
-    fn supersede_expired(&mut self, record: &Record, deadlines: &Deadlines, now_ms: u64) {
+    fn supersede_expired(&mut self, record: &Record, deadlines: &Deadlines<'_>, now_ms: u64) {
         for (path, sibling) in values(record).filter(|(path, sibling)| deadlines.of_value(path, sibling) <= now_ms) {
             let supersedes = &mut self.at(path).supersedes;
             if let Err(at) = supersedes.binary_search(&sibling.dot) {
@@ -462,7 +465,7 @@ impl Writes {
     }
 
     /// Stores the entries of removed expiries that act as marks. Marks that these writes put already include them.
-    fn store_marks(&mut self, record: &Record, deadlines: &Deadlines, removed: &[Dot], now_ms: u64) {
+    fn store_marks(&mut self, record: &Record, deadlines: &Deadlines<'_>, removed: &[Dot], now_ms: u64) {
         for (number, marks) in deadlines.marks(now_ms, |one| removed.contains(&one.dot)) {
             let field = sums::marks_field(number);
             let write = self.at(&field);
@@ -477,7 +480,7 @@ impl Writes {
     /// Removes the expiries that apply to no survivor or for which `is_replaced` holds, and returns their dots.
     fn remove_expiries(
         &mut self,
-        deadlines: &Deadlines,
+        deadlines: &Deadlines<'_>,
         survivors: &Survivors<'_>,
         now_ms: u64,
         is_replaced: fn(&Expiry) -> bool,

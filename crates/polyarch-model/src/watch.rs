@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{elements, sums};
-use polyarch_crdt::{AppliedSet, expiry, seeded_bug};
+use polyarch_crdt::{AppliedSet, seeded_bug};
 use polyarch_redis::{Part, Place};
 
 use crate::api::Refusal;

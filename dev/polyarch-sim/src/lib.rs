@@ -12,6 +12,7 @@
 //! - [`coordination`]: scenarios for barriers, schema changes, quiesce, write concern, expiry and watch
 //! - [`ownership`]: scenarios for key ranges, compare-and-set, ids and idempotency keys
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
+//! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required members
 //! - [`rules`]: scenarios for merge rules in Lua
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
 //! - [`registers`], [`History`]: the expected state, derived from external observations
@@ -35,6 +36,7 @@ pub mod disk;
 pub mod evidence;
 pub mod exhaustive;
 pub mod fault;
+pub mod fields;
 pub mod formation;
 pub mod invariants;
 pub mod node;

@@ -4,6 +4,7 @@ mod certified;
 mod commands;
 mod coordination;
 mod exhaustive;
+mod fields;
 mod ownership_seeds;
 mod redis_seeds;
 mod regressions;

@@ -121,6 +121,10 @@ impl Comparison<'_> {
 
     fn store_elements(&mut self, path: &str, form: &ArrayForm, items: &[Value]) -> Result<(), DocumentError> {
         let is_known = self.read.array_form(path) == Some(form);
+        if !is_known && self.read.shows(path) {
+            // The value that the array replaces can hide elements of this form.
+            self.edits.cleared.insert(path.into());
+        }
         let anchor = self.checked(form.anchor(path))?;
         if !is_known || self.read.dots(&FieldPath::from(&*anchor)).is_empty() {
             self.put(&anchor, Bytes::from_static(b"true"));
@@ -137,6 +141,9 @@ impl Comparison<'_> {
             let Some(element) = element else { continue };
             removed.remove(&*element);
             self.change(&element, if *form == ArrayForm::Set { &Value::Bool(true) } else { item })?;
+            if let ArrayForm::List(id) = form {
+                self.restore_id(&element, id, item);
+            }
             elements.push(element);
         }
         self.edits.cleared.extend(removed.into_iter().map(FieldPath::from));
@@ -144,6 +151,16 @@ impl Comparison<'_> {
             self.place(&elements);
         }
         Ok(())
+    }
+
+    /// Stores the id of a changed element again if a concurrent removal has left it only in the element's path. Otherwise
+    /// the element would vanish with its last other member.
+    fn restore_id(&mut self, element: &str, name: &str, item: &Value) {
+        let path = below(element, name);
+        let is_lost = self.read.shows_leaf(&path) && self.read.dots(&FieldPath::from(&*path)).is_empty();
+        if is_lost && self.differs(element, item) && !self.is_declared_whole(element) {
+            self.put(&path, text(&item[name]));
+        }
     }
 
     /// Keeps the longest run of elements that are still in order, and gives the others new positions.

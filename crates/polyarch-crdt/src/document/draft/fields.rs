@@ -1,5 +1,6 @@
 //! Patches, field edits and resolutions, which name only a part of a document.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -15,6 +16,30 @@ use crate::document::{
 use crate::{CausalContext, Field, FieldPath, seeded_bug};
 
 impl Draft<'_> {
+    /// The objects of the read to which a patch applies. A patch writes every leaf that it names, so the values of leaves
+    /// do not matter.
+    pub(super) fn patch_target(&self, patch: &Value) -> Result<Cow<'_, Value>, DocumentError> {
+        let has_only_dots = self.context.is_plain() && !self.context.is_empty() && !self.context.shows("");
+        if matches!(self.basis, Basis::Held) || has_only_dots {
+            return Ok(Cow::Borrowed(self.value().unwrap_or(&Value::Null)));
+        }
+        let empty = Value::Object(Map::new());
+        let mut target = Value::Null;
+        for path in self.context.shown_fields().filter(|path| !elements::is_in_array(path.as_str())) {
+            let is_patched = member_at(patch, path.as_str()).is_some_and(Value::is_object);
+            let value = if is_patched && self.context.is_whole(path.as_str()) {
+                let outdated = || DocumentError::Outdated { path: path.as_str().to_owned() };
+                self.value_read(path, &|_| false).ok_or_else(outdated)?.clone()
+            } else if is_patched && self.context.has_shown(path, &empty) {
+                empty.clone()
+            } else {
+                Value::Bool(false)
+            };
+            pointer::set(&mut target, path.as_str(), value);
+        }
+        Ok(Cow::Owned(target))
+    }
+
     /// The leaves and the additions of an application's field edits.
     pub(super) fn field_edits(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
         let mut amounts = BTreeMap::new();

@@ -177,7 +177,7 @@ impl<'a> Draft<'a> {
             }
             Operation::Put(document) => Edits::new(replacing_shown(&self.context, document)?),
             Operation::Patch(patch) => {
-                let leaves = Edits::new(patch_edits(self.value().unwrap_or(&Value::Null), patch)?);
+                let leaves = Edits::new(patch_edits(&*self.patch_target(patch)?, patch)?);
                 if self.is_plain { leaves } else { self.stored(leaves, has_rule, false)? }
             }
             Operation::Fields(edits) | Operation::Resolve(edits) if self.is_plain && !edits.iter().any(is_addition) => {

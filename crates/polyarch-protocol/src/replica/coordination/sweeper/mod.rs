@@ -219,7 +219,7 @@ impl Sweep {
         if !expired.is_empty() {
             return expired;
         }
-        let is_complete = self.horizon.is_some_and(|horizon| horizon.is_complete) || seeded_bug("sweep-early");
+        let is_complete = self.horizon.is_some_and(|horizon| horizon.is_complete);
         elements::garbage(record, &|sibling| is_complete && self.reached.includes(sibling.dot))
     }
 

@@ -1,0 +1,25 @@
+//! Documents with declared forms and required members follow their specification, which detects its seeded bugs.
+
+use polyarch_sim::fields::{BUGS, run};
+
+/// Seeds of the default test run; `POLYARCH_SIM_SEEDS` asks for more.
+const COUNT: u64 = 300;
+/// Seeds within which each bug must be detected.
+const BUG_SEEDS_MAX: u64 = 2_000;
+
+#[test]
+fn every_history_follows_the_specification() {
+    let count = std::env::var("POLYARCH_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(COUNT);
+    let writes: usize = (0..count).map(|seed| run(seed).unwrap_or_else(|violation| panic!("{violation}"))).sum();
+    assert!(writes as u64 > 15 * count, "only {writes} writes were accepted");
+}
+
+#[test]
+fn each_seeded_bug_is_detected() {
+    for bug in BUGS {
+        polyarch_crdt::switch_on(Some(bug));
+        let is_detected = (0..BUG_SEEDS_MAX).any(|seed| run(seed).is_err());
+        polyarch_crdt::switch_on(None);
+        assert!(is_detected, "{bug} is not detected");
+    }
+}
