@@ -1,5 +1,7 @@
 //! `polyarch undo`.
 
+mod clocks;
+mod deadlines;
 mod history;
 mod keyspaces;
 mod load;

@@ -25,16 +25,17 @@ const DAY_MS: u64 = 86_400_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn each_key_equals_the_oracle_or_is_reported() {
-    check(1, Rng(1)).await;
+    check(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 #[ignore = "long; .ci/long runs it"]
 async fn each_key_equals_the_oracle_or_is_reported_in_many_histories() {
-    check(size("POLYARCH_HISTORIES", 40), Rng::from_environment().1).await;
+    check(size("POLYARCH_HISTORIES", 40)).await;
 }
 
-async fn check(histories: u64, mut rng: Rng) {
+async fn check(histories: u64) {
+    let (_, mut rng) = Rng::from_environment();
     let cluster = start(3);
     cluster.decided(1, "keyspace certify redis-3").ok();
     let client = cluster.client_of(1);
@@ -192,12 +193,18 @@ fn native(batch: Batch, kind: KeyspaceKind, keyspace: &str, key: &str, mut rng: 
     let patch = |batch: Batch, patch: serde_json::Value| {
         (batch.patch(keyspace, key, patch.to_string()), format!("patch {patch}"))
     };
-    match (kind, rng.below(8)) {
+    let can_expire = !matches!(kind, KeyspaceKind::Set | KeyspaceKind::Counter);
+    let whole = if kind == KeyspaceKind::Doc { json!({name: value}) } else { json!(value * 1_000) };
+    match (kind, rng.below(if can_expire { 11 } else { 8 })) {
+        (_, 8) => (batch.persist(keyspace, key), "persist".to_owned()),
+        (_, 9) => {
+            (batch.put(keyspace, key, whole.to_string()).expire(keyspace, key, ttl), format!("put {whole} ttl {value}"))
+        }
         (_, 0) => (batch.delete(keyspace, key), "delete".to_owned()),
         (KeyspaceKind::Set, 1..=2) => (batch.remove(keyspace, key, [name]), format!("remove {name}")),
         (KeyspaceKind::Set, _) => (batch.add(keyspace, key, [name]), format!("add {name}")),
         (KeyspaceKind::Counter, 2..) => (batch.increment(keyspace, key, value as i64), format!("increment {value}")),
-        (KeyspaceKind::Lww | KeyspaceKind::Doc, 1) => (batch.expire(keyspace, key, ttl), format!("expire {value}")),
+        (_, 1 | 10) if can_expire => (batch.expire(keyspace, key, ttl), format!("expire {value}")),
         (KeyspaceKind::Doc, 2) => {
             (batch.put(keyspace, key, json!({name: value}).to_string()), format!("put {name} {value}"))
         }
@@ -211,9 +218,11 @@ fn native(batch: Batch, kind: KeyspaceKind, keyspace: &str, key: &str, mut rng: 
 fn redis(of: &str, key: &str, rng: &mut Rng, value: u64) -> String {
     let name = ["a", "b", "c"][rng.below(3) as usize];
     let of = if of == "any" { TYPES[rng.below(5) as usize] } else { of };
-    match (of, rng.below(8)) {
+    match (of, rng.below(10)) {
         (_, 0) => format!("DEL {key}"),
-        (_, 1) => format!("PEXPIRE {key} {}", value * DAY_MS),
+        ("string", 9) => format!("SET {key} {value}000 PX {}", value * DAY_MS),
+        (_, 1 | 9) => format!("PEXPIRE {key} {}", value * DAY_MS),
+        (_, 8) => format!("PERSIST {key}"),
         ("string", 2..=4) => format!("SET {key} {value}000"),
         ("string", _) => format!("INCRBY {key} {value}"),
         ("hash", 2) => format!("HDEL {key} {name}"),

@@ -11,6 +11,7 @@ use polyarch_protocol::{Change, Effect};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePage, Transaction};
 
 use super::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline};
+use super::deadlines::{DeadlineHistory, has_several_deadlines};
 use super::selection::Selection;
 
 /// A native write has a time to live, so the deadline that it restores depends on its delay and on the node's clock.
@@ -46,6 +47,7 @@ pub(super) struct KeyHistory {
     pub(super) cells: BTreeMap<Bytes, Box<Cell>>,
     /// The deadline, if reverted writes have changed it. It can be [`NEVER`].
     pub(super) wanted_deadline_ms: Option<u64>,
+    pub(super) deadlines: DeadlineHistory,
     /// The time of the first reverted write.
     pub(super) mistake_ms: Option<u64>,
     mistake_dot: Option<Dot>,
@@ -85,6 +87,7 @@ impl KeyHistory {
             tag,
             cells: BTreeMap::new(),
             wanted_deadline_ms: None,
+            deadlines: DeadlineHistory::default(),
             mistake_ms: None,
             mistake_dot: None,
             later: Later::default(),
@@ -108,6 +111,23 @@ impl KeyHistory {
         }
     }
 
+    /// A deadline of a live value that a selected write has set. The key can have a later one.
+    pub(super) fn wrong_deadline(&self) -> Option<u64> {
+        let values = self.native_record().map(|record| self.deadlines.wrong_values(record)).unwrap_or_default();
+        values.into_iter().map(|(_, deadline_ms)| deadline_ms).min()
+    }
+
+    /// The values that have expired at a deadline that a selected write has set.
+    pub(super) fn expired_early(&self, now_ms: u64) -> Vec<Dot> {
+        self.native_record().map(|record| self.deadlines.expired_early(record, now_ms)).unwrap_or_default()
+    }
+
+    /// The live record, if each of its values has a deadline of its own.
+    fn native_record(&self) -> Option<&Record> {
+        let cell = self.cells.values().next().filter(|_| matches!(self.form, Form::Lww | Form::Mv | Form::Doc))?;
+        Some(&cell.live)
+    }
+
     /// The type of the collection that a record of a Redis key belongs to.
     pub(super) fn collection_of(&self, record_key: &[u8]) -> Option<CollectionType> {
         let place = Place::parse(record_key).filter(|_| self.form == Form::Redis)?;
@@ -129,12 +149,15 @@ impl KeyHistory {
     /// Applies a write set. They must arrive in causal order.
     pub(super) fn apply(&mut self, write: &Write<'_>, selection: &Selection) {
         let is_kept = matches!(write.writer, Writer::Application | Writer::OtherUndo);
+        let is_concurrent = self.deadlines.note_write(write.stamp, &write.changes, is_kept);
         if self.mistake_ms.is_none() && is_kept {
             self.apply_changes(write, |_| false);
             return;
         }
         let before = self.deadline(write.at_ms);
         self.has_expired_early = before.is_none() && (self.has_expired_early || self.has_content());
+        // The key had not expired for its writer, so the timestamp may be that of a wrong clock.
+        self.deadlines.is_uncertain |= self.has_expired_early && self.only_sets_deadline(write);
         // Whether the key has expired without the reverted writes too.
         let has_ended =
             self.wanted_deadline_ms.map_or(self.has_expired_early, |deadline_ms| deadline_ms <= write.at_ms);
@@ -149,9 +172,12 @@ impl KeyHistory {
             self.mistake_ms = Some(write.at_ms);
             self.mistake_dot = Some(write.stamp.dot);
             self.cells.values_mut().for_each(|cell| cell.old = cell.live.clone());
+            self.note_several_deadlines(write.at_ms);
         }
         if is_kept {
-            self.apply_kept(write, before);
+            self.apply_kept(write, before, is_concurrent);
+            self.note_several_deadlines(write.at_ms);
+            self.correct_wrong_deadline();
         } else {
             self.apply_reverted(write, before, selection);
         }
@@ -164,6 +190,12 @@ impl KeyHistory {
         let is_push =
             |change: &Change| is_own && change.supersedes.is_empty() && self.collection_of(&change.key) == Some(LIST);
         let pushes = write.changes.iter().filter(|change| is_push(change)).count();
+        if !is_own && selection.fields.is_empty() {
+            for change in write.changes.iter().filter(|change| is_deadline(&change.field)) {
+                let absent = Record::default();
+                self.deadlines.note_mistake(change, self.cells.get(&change.key).map_or(&absent, |cell| &cell.live));
+            }
+        }
         // A pushed element has a new position, so it counts instead of the missing one.
         self.apply_changes(write, |change| pushes == 0 && selection.has_field(form, change));
         self.pushed += pushes;
@@ -175,7 +207,7 @@ impl KeyHistory {
             }
         }
         let after = self.deadline(write.at_ms);
-        if after == before {
+        if after == before && self.wrong_deadline().is_none() {
             return;
         }
         let error_ms = after.zip(self.wanted_deadline_ms).map(|(after, wanted)| after.abs_diff(wanted));
@@ -186,13 +218,17 @@ impl KeyHistory {
         }
     }
 
-    fn apply_kept(&mut self, write: &Write<'_>, before: Option<u64>) {
+    fn apply_kept(&mut self, write: &Write<'_>, before: Option<u64>, is_concurrent: bool) {
         let form = self.form;
-        let is_sweep = |change: &Change| change.effect == Effect::Delete;
         let has_expired_early = self.has_expired_early;
-        self.apply_changes(write, |change| has_expired_early && is_sweep(change));
+        let expired = self.expired_early(write.at_ms);
+        let is_sweep = |change: &Change| {
+            let is_expired = !expired.is_empty() && change.supersedes.iter().all(|dot| expired.contains(dot));
+            change.effect == Effect::Delete && (has_expired_early || is_expired)
+        };
+        self.apply_changes(write, is_sweep);
         let after = self.deadline(write.at_ms);
-        let mut written = write.changes.iter().filter(|change| !(has_expired_early && is_sweep(change)));
+        let mut written = write.changes.iter().filter(|change| !is_sweep(change));
         let sets_deadline = written.clone().any(|change| is_deadline(&change.field));
         if after == before && !sets_deadline && !written.any(|change| form.is_content(&change.field)) {
             return;
@@ -201,24 +237,37 @@ impl KeyHistory {
         self.later.has_other_undo |= write.writer == Writer::OtherUndo;
         self.later.has_created |= before.is_none() && after.is_some();
         let is_delete = (before.is_some() && after.is_none()) || (!has_expired_early && self.deletes_all_seen(write));
+        let other_deadline_ms = self.wanted_deadline_ms.filter(|wanted| Some(*wanted) != after);
         if write.changes.iter().any(|change| self.sets_whole_key(change)) {
             self.later.has_replaced |= self.cells.values().any(|cell| self.is_missing(cell));
             self.forget(write.stamp);
+            // `APPEND` and `KEEPTTL` keep the deadline, and cannot be distinguished from a `SET` of the same one.
+            let may_have_copied = form == Form::Redis && after == before && other_deadline_ms.is_some();
+            if may_have_copied && after != Some(NEVER) {
+                self.wanted_deadline_ms = other_deadline_ms;
+            }
+            self.deadlines.is_uncertain |= may_have_copied;
         } else if is_delete && self.missing_elements().next().is_none() {
             let has_missing = self.cells.values().any(|cell| self.is_missing(cell));
             self.later.has_emptied |= has_missing && matches!(form, Form::Set | Form::Redis);
             self.later.has_replaced |= self.cells.values().any(|cell| cell.has_removed_content(form));
             self.later.has_replaced |= has_missing;
             self.forget(write.stamp);
+            if after.is_none() && !is_concurrent {
+                self.later.has_replaced |= std::mem::take(&mut self.deadlines.is_uncertain);
+            }
         } else if after.is_some_and(|deadline_ms| deadline_ms != before.unwrap_or(NEVER)) {
             let wanted = self.wanted_deadline_ms.take();
             self.later.has_replaced |= wanted.is_some_and(|wanted| Some(wanted) != before && Some(wanted) != after);
         } else if sets_deadline {
             // It has copied the deadline of a reverted write, or was concurrent with that write.
-            self.later.has_replaced |= self.wanted_deadline_ms.is_some_and(|wanted| Some(wanted) != after);
+            self.later.has_replaced |= other_deadline_ms.is_some();
             // A reverted value without a deadline hides a concurrent deadline.
             let is_put = |change: &Change| is_deadline(&change.field) && change.effect != Effect::Delete;
             self.later.has_replaced |= after == Some(NEVER) && write.changes.iter().any(is_put);
+        } else if form == Form::Doc {
+            // A put would have removed the wanted deadline, and a patch would have kept it. The log shows no difference.
+            self.deadlines.is_uncertain |= other_deadline_ms.is_some();
         }
         // Without the reverted writes the key would be absent now, and its deadline gone.
         let has_deadline =
@@ -226,6 +275,25 @@ impl KeyHistory {
         if has_deadline && self.cells.values().all(|cell| cell.wanted_values(form).is_empty()) {
             self.later.has_replaced = true;
         }
+    }
+
+    /// A revert gives all values one deadline.
+    fn note_several_deadlines(&mut self, now_ms: u64) {
+        self.deadlines.is_uncertain |= self.native_record().is_some_and(|record| has_several_deadlines(record, now_ms));
+    }
+
+    /// A write that stays can replace the deadline of the key, and leave a wrong one on some of its values.
+    fn correct_wrong_deadline(&mut self) {
+        if self.wanted_deadline_ms.is_none() && self.wrong_deadline().is_some() {
+            let wanted = self.cells.values().find_map(|cell| cell.wanted.as_ref());
+            self.wanted_deadline_ms = wanted.map(|wanted| self.deadlines.corrected(&wanted.record));
+            self.deadlines.is_uncertain = true;
+        }
+    }
+
+    fn only_sets_deadline(&self, Write { changes, .. }: &Write<'_>) -> bool {
+        changes.iter().any(|change| is_deadline(&change.field) && change.effect != Effect::Delete)
+            && !changes.iter().any(|change| self.form.is_content(&change.field))
     }
 
     /// Whether a writer who knew of the mistake has deleted all that it saw of the key. A concurrent revert can remain.

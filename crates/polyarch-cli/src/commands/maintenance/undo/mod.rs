@@ -12,6 +12,7 @@
 //! therefore only a difference that the next round or the next run removes.
 
 mod cell;
+mod deadlines;
 mod history;
 mod key;
 mod keyspaces;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use polyarch_client::{Action, FieldEdit, FieldPath};
 use polyarch_crdt::expiry::NEVER;
-use polyarch_crdt::{Record, Sibling};
+use polyarch_crdt::{Dot, Record, Sibling};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Sum};
 
 use super::cell::{Cell, Form, Values, differing, first};
@@ -77,11 +77,12 @@ pub(super) fn plan(key: &KeyHistory, keyspace: &Keyspace, now_ms: u64) -> Result
     }
     let live_ms = key.deadline(now_ms);
     let Some(wanted_ms) = key.wanted_deadline_ms.or(live_ms) else { return Ok(None) };
-    let mut deadlines = Deadlines { live_ms: live_ms.unwrap_or(NEVER), wanted_ms };
+    let replaced_ms = live_ms.map_or(NEVER, |live_ms| key.wrong_deadline().unwrap_or(live_ms));
+    let mut deadlines = Deadlines { live_ms: replaced_ms, wanted_ms };
     if wanted_ms <= now_ms {
         return Ok(live_ms.map(|_| expired(key, deadlines)));
     }
-    let differences = differences(key, live_ms.is_some());
+    let differences = differences(key, live_ms.is_some(), &key.expired_early(now_ms));
     if key.cells.iter().any(|(record_key, cell)| cell.wants_unknown(key.form, record_key)) {
         return Err(Unsafe::Unknown);
     }
@@ -123,7 +124,7 @@ pub(super) fn is_merge(key: &KeyHistory) -> bool {
 /// Whether reverting a key removes a value or a field of a document, because the selected writes have created it.
 pub(super) fn removes_data(key: &KeyHistory) -> bool {
     let removes = |Difference { live, wanted, .. }: &Difference<'_>| live.keys().any(|path| !wanted.contains_key(path));
-    matches!(key.form, Form::Lww | Form::Mv | Form::Doc) && differences(key, true).iter().any(removes)
+    matches!(key.form, Form::Lww | Form::Mv | Form::Doc) && differences(key, true, &[]).iter().any(removes)
 }
 
 impl Deadlines {
@@ -141,11 +142,14 @@ impl Difference<'_> {
     }
 }
 
-fn differences(key: &KeyHistory, is_live: bool) -> Vec<Difference<'_>> {
+/// `expired` are the values of a live key that reads no longer return.
+fn differences<'a>(key: &'a KeyHistory, is_live: bool, expired: &[Dot]) -> Vec<Difference<'a>> {
     let mut differences = Vec::new();
     // The records of an expired key are still stored, but all of them must be written again.
     for (record_key, cell) in key.cells.iter().filter(|(_, cell)| cell.wanted.is_some() || !is_live) {
-        let live = if is_live { key.form.values(&cell.live) } else { Values::new() };
+        let mut visible = cell.live.clone();
+        visible.retain_siblings(|_, one| is_live && !expired.contains(&one.dot));
+        let live = key.form.values(&visible);
         let wanted = cell.wanted_values(key.form);
         let has_sum =
             cell.wanted.as_ref().is_some_and(|wanted| wanted.sum.is_some()) || key.form.sum(&cell.live).is_some();

@@ -109,6 +109,7 @@ impl Replay {
             let is_selected = self.selection.has_write(write_set.dot, write_set.hlc);
             survey.note_batch(&write_set, is_selected);
             if !is_selected {
+                survey.note_unselected(&write_set);
                 return;
             }
             let names: BTreeSet<KeyName> = write_set.changes.iter().filter_map(|one| self.selected_key(one)).collect();

@@ -47,7 +47,7 @@ impl Outcome {
         match needs_write {
             Err(cause) => Some(Self::Unresolved(cause.to_string())),
             Ok(true) if plan::is_merge(key) => Some(Self::Merged),
-            Ok(is_partly) if key.later.has_replaced => Some(Self::Kept { is_partly }),
+            Ok(is_partly) if key.later.has_replaced || key.deadlines.is_uncertain => Some(Self::Kept { is_partly }),
             Ok(needs_write) => needs_write.then_some(Self::Reverted),
         }
     }
@@ -65,9 +65,12 @@ impl Outcome {
         }
     }
 
-    fn reason(&self) -> Option<&str> {
+    fn reason(&self, has_uncertain_deadline: bool) -> Option<&str> {
         match self {
             Self::Reverted => None,
+            Self::Merged | Self::Kept { .. } if has_uncertain_deadline => {
+                Some("its deadline is uncertain; check the value and `polyarch ttl`")
+            }
             Self::Merged => Some("it has the old data and later writes"),
             Self::Kept { is_partly: false } => Some("it was written or deleted later"),
             Self::Kept { is_partly: true } => Some("a part was written or deleted later; the rest is reverted"),
@@ -128,9 +131,9 @@ impl Report {
     pub(super) fn print_keys(&self, replay: &Replay, has_all: bool, json: bool) -> Result<(), Failure> {
         let mut output = Output::stdout();
         let listed = self.outcomes.iter().filter(|(_, outcome)| has_all || **outcome != Outcome::Reverted);
-        for (number, ((index, key), outcome)) in listed.enumerate() {
+        for (number, (name @ (index, key), outcome)) in listed.enumerate() {
             let keyspace = &replay.keyspaces[*index].name;
-            let reason = outcome.reason();
+            let reason = outcome.reason(replay.keys.get(name).is_some_and(|key| key.deadlines.is_uncertain));
             if json {
                 output.json(&KeyObject { keyspace, key: KeyText::of(key), outcome: outcome.name(), reason })?;
                 continue;

@@ -8,8 +8,8 @@ use polyarch_protocol::{Change, Effect, WriteSet};
 
 use super::history::History;
 use super::keyspaces::{CatalogHistory, dropped_id};
-use super::mark;
 use super::selection::Selection;
+use super::{mark, now_ms};
 use crate::failure::Failure;
 use crate::terminal::{counted, moment};
 
@@ -19,6 +19,8 @@ const CHANGE_BYTES: usize = 50;
 const DOT_BYTES: usize = 20;
 /// The batches of one delete are less than this apart.
 const BATCH_GAP_MS: u64 = 5_000;
+/// A timestamp that is further ahead of this machine's clock shows that a clock is or was wrong.
+const AHEAD_MS_MAX: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Survey {
@@ -30,6 +32,8 @@ pub(super) struct Survey {
     batches: Vec<(Dot, Hlc, bool)>,
     /// The first matching write that is a revert of an undo.
     revert: Option<Hlc>,
+    /// The first write that is not selected, and has a timestamp in the future.
+    future: Option<(Dot, Hlc)>,
 }
 
 /// Fails if the history may be missing selected writes.
@@ -66,6 +70,12 @@ impl Survey {
         let only_deletes = dot.origin.server_id != 0 && 2 * changes.iter().filter(is_delete).count() >= changes.len();
         if only_deletes && FULL_BATCH_BYTES.contains(&changes.iter().map(bytes).sum()) {
             self.batches.push((*dot, *hlc, is_selected));
+        }
+    }
+
+    pub(super) fn note_unselected(&mut self, WriteSet { dot, hlc, .. }: &WriteSet) {
+        if self.future.is_none() && hlc.millis() > now_ms() + AHEAD_MS_MAX {
+            self.future = Some((*dot, *hlc));
         }
     }
 
@@ -112,6 +122,13 @@ impl Survey {
         if !has_filter && self.dropped_later.is_empty() {
             let unmatched = selection.gtids.iter().filter(|dot| !self.matches.contains_key(dot));
             omissions.extend(unmatched.map(|dot| format!("{dot} changes no data, and no other change is reverted")));
+        }
+        if let Some((dot, hlc)) = self.future.filter(|_| selection.period.is_some()) {
+            omissions.push(format!(
+                "{dot} has the future timestamp {}, so a clock was wrong and the period may be missing writes; select \
+                 them by their GTIDs",
+                moment(hlc.millis())
+            ));
         }
         if let Some((dot, ..)) = self.batches.iter().find(|batch| self.is_cut_at(**batch)) {
             omissions.push(format!(

@@ -1,0 +1,103 @@
+//! What the deadline of a whole key does not show: wrong deadlines of single values, and concurrent writes.
+//!
+//! A key has the deadline of its last value to expire, so a concurrent put can hide a wrong deadline of the others.
+//! Concurrent deadlines also extend each other, and a revert can only give one deadline to all values.
+
+use polyarch_crdt::expiry::{self, Expiry, NEVER};
+use polyarch_crdt::{Dot, Record};
+use polyarch_protocol::Change;
+
+use super::cell::{Stamp, is_deadline};
+
+#[derive(Default)]
+pub(super) struct DeadlineHistory {
+    /// The deadlines that selected writes have set, except in Redis keys. A later patch copies them.
+    wrong_ms: Vec<u64>,
+    kept_writes: LatestWrites,
+    reverted_writes: LatestWrites,
+    deadline_writes: LatestWrites,
+    /// Whether a reverted write has set, copied or removed a deadline.
+    has_reverted_deadline: bool,
+    /// Whether the deadline without the reverted writes cannot be determined.
+    pub(super) is_uncertain: bool,
+}
+
+/// The writes of a group that no later write of that group has seen.
+#[derive(Default)]
+struct LatestWrites(Vec<Dot>);
+
+impl DeadlineHistory {
+    /// Records a write of the key. Returns whether it is concurrent with another, and at least one of them stays.
+    pub(super) fn note_write(&mut self, stamp: Stamp<'_>, changes: &[Change], is_kept: bool) -> bool {
+        let has_deadline = changes.iter().any(|change| is_deadline(&change.field));
+        let is_concurrent = self.kept_writes.has_unseen(stamp) || (is_kept && self.reverted_writes.has_unseen(stamp));
+        let involves_deadline = has_deadline || self.has_reverted_deadline || self.deadline_writes.has_unseen(stamp);
+        if is_kept {
+            self.kept_writes.add(stamp);
+        } else {
+            self.reverted_writes.add(stamp);
+            self.has_reverted_deadline |= has_deadline;
+        }
+        if has_deadline {
+            self.deadline_writes.add(stamp);
+        }
+        self.is_uncertain |= is_concurrent && involves_deadline && !self.reverted_writes.0.is_empty();
+        is_concurrent
+    }
+
+    /// Records the deadline that a selected change sets, unless it is a copy of one in `record`.
+    pub(super) fn note_mistake(&mut self, change: &Change, record: &Record) {
+        let stated = change.effect.value().filter(|_| change.field.as_str() == expiry::FIELD);
+        let Some(deadline_ms) = stated.and_then(|value| stored_deadline(value)) else { return };
+        let mut held = record.siblings(&change.field).iter().filter_map(|one| stored_deadline(&one.value));
+        if deadline_ms != NEVER && !held.any(|held_ms| held_ms == deadline_ms) {
+            self.wrong_ms.push(deadline_ms);
+        }
+    }
+
+    /// The values of a record that have a wrong deadline, each with that deadline.
+    pub(super) fn wrong_values(&self, record: &Record) -> Vec<(Dot, u64)> {
+        if self.wrong_ms.is_empty() {
+            return Vec::new();
+        }
+        let fields = record.fields().iter().filter(|field| !is_deadline(field.path()));
+        let dots = fields.flat_map(|field| field.siblings()).map(|one| one.dot);
+        let deadlines = dots.map(|dot| (dot, expiry::deadline_of_value(record, dot)));
+        deadlines.filter(|(_, deadline_ms)| self.wrong_ms.contains(deadline_ms)).collect()
+    }
+
+    /// The values of a record that have expired at a wrong deadline.
+    pub(super) fn expired_early(&self, record: &Record, now_ms: u64) -> Vec<Dot> {
+        let expired = self.wrong_values(record).into_iter().filter(|(_, deadline_ms)| *deadline_ms <= now_ms);
+        expired.map(|(dot, _)| dot).collect()
+    }
+
+    /// The deadline that a record has without the wrong ones.
+    pub(super) fn corrected(&self, record: &Record) -> u64 {
+        let is_wrong = |value: &[u8]| stored_deadline(value).is_some_and(|stored| self.wrong_ms.contains(&stored));
+        let mut record = record.clone();
+        record.retain_siblings(|path, one| !(is_deadline(path) && is_wrong(&one.value)));
+        expiry::deadline(&record, 0).unwrap_or(NEVER)
+    }
+}
+
+impl LatestWrites {
+    fn has_unseen(&self, stamp: Stamp<'_>) -> bool {
+        self.0.iter().any(|dot| *dot != stamp.dot && !stamp.seen.includes(*dot))
+    }
+
+    fn add(&mut self, stamp: Stamp<'_>) {
+        self.0.retain(|dot| !stamp.seen.includes(*dot));
+        self.0.push(stamp.dot);
+    }
+}
+
+/// Whether the visible values of a record expire at different times.
+pub(super) fn has_several_deadlines(record: &Record, now_ms: u64) -> bool {
+    record.has_expiry()
+        && expiry::deadline(record, now_ms).is_some_and(|last_ms| last_ms != expiry::next_deadline(record, now_ms))
+}
+
+fn stored_deadline(value: &[u8]) -> Option<u64> {
+    Expiry::decode(value).map(|expiry| expiry.deadline_ms)
+}
