@@ -1,9 +1,10 @@
-//! Builds Lua 5.1 as mlua's feature `vendored` would, but with `src/string_hash.h`.
+//! Builds Lua 5.1 as mlua's feature `vendored` would, but with `src/string_hash.h` and `src/string_work.h`.
 
 use std::env;
 
 fn main() {
     println!("cargo:rerun-if-changed=src/string_hash.h");
+    println!("cargo:rerun-if-changed=src/string_work.h");
     add_compiler_flags("-Isrc -DLUA_USER_H=<string_hash.h>");
     // A script has the same time limit in every build, so Lua is always optimized.
     let level = env::var("OPT_LEVEL").ok().filter(|level| level != "0").unwrap_or_else(|| "1".to_owned());

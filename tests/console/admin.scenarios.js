@@ -23,6 +23,7 @@ export function adminScenarios(scenario, cluster) {
         await tabAndType(field(page, 'Source'), 'return candidates[1]');
         await tabAndPress(button(page, 'Save'), 'Enter');
         await see(page.getByRole('alert'), 'not commutative');
+        await see(page, 'The rule is saved');
         await look(page, 'rule-counterexample');
         await field(page, 'Source').fill(LEAST);
         await tabAndPress(button(page, 'Check'), 'Enter');
@@ -41,10 +42,18 @@ export function adminScenarios(scenario, cluster) {
         await cluster.expectValues(key, ['{"item":"tea","left":9007199254740993}']);
         await look(page, 'rules');
 
+        await button(page, 'Assign a rule').click();
+        await field(page, 'Fields').fill('/item');
+        await modal(page).getByRole('combobox').selectOption('prefer servers');
+        await field(page, 'Server ids, best first').fill('2, 1');
+        await button(page, 'Assign').click();
+        await closed(page);
+        await see(page, 'prefer:2,1');
+
         await cluster.api(1, 'PUT', '/merge-rules/least', { source: `${LEAST} -- theirs` });
         await button(page, 'Save').click();
         await see(page.getByRole('alert'), 'has changed since');
-        for (const name of ['Remove the assignment of /left', 'Remove']) {
+        for (const name of ['Remove the assignment of /item', 'Remove the assignment of /left', 'Remove']) {
             await button(page, name).click();
             await confirm(page, 'Remove');
             await closed(page);

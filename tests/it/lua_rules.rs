@@ -10,7 +10,7 @@ use crate::support::{Cluster, EQUAL_MAX, eventually};
 
 const STAGE: &str = include_str!("../../examples/repairs/stage.lua");
 const DEFINE_STAGE: &str = r#"merge define stage - --sample "diagnosed" --sample "repaired""#;
-/// The greatest number. It misbehaves for numbers that the convergence check does not generate.
+/// The greatest number. It misbehaves for numbers that the rule check does not generate.
 const TROUBLED: &str = "
     calls = (calls or 0) + 1
     local best = 0
@@ -43,7 +43,7 @@ fn a_stored_rule_merges_a_field_that_two_sites_changed_and_is_in_backups() {
     assert!(diagnosis.contains("`polyarch merge add jobs /stage=lww`"), "{diagnosis}");
 
     let defined = cluster.at_with_input(1, DEFINE_STAGE, STAGE.as_bytes()).ok().text();
-    assert!(defined.starts_with("`stage` is defined. In the convergence check, it merged "), "{defined}");
+    assert!(defined.starts_with("`stage` is defined. In the rule check, it merged "), "{defined}");
     cluster.at(1, "merge add jobs /stage=stage").ok().keeps_silent();
     converge();
     let merged = json!({"phone": "555", "price": 40, "stage": "repaired"});
@@ -71,15 +71,16 @@ fn the_command_line_tries_and_checks_rules_and_names_the_assignments_that_it_rem
     cluster.at(1, "keyspace create d --kind doc").ok();
     let define = |source: &str| cluster.at_with_input(1, "merge define r -", source.as_bytes());
     define("return (").exits(3).says("merge rule `r` is not valid Lua: line 1");
-    define(STAGE).exits(3).says("it merged 0 of");
     define("\n").exits(3).says("is empty");
     define("r\0e\0").exits(2).says("not UTF-8");
     cluster.at_with_input(1, "merge define max -", STAGE.as_bytes()).exits(3).says("built-in");
-    define("return candidates[1]").exits(3).says("it is not commutative: for 1 and 2 it returns 1");
     cluster.at(1, "merge define r - --sample new").exits(2).says("double quotes");
     assert_eq!(cluster.at(1, "merge list").ok().text(), "");
+    define(STAGE).ok().says("warning: merge rule `r` fails the rule check: it merged 0 of");
+    define("return candidates[1]").ok().says("it is not commutative: for 1 and 2 it returns 1");
+    cluster.at(1, "merge check r").exits(3).says("it is not commutative");
 
-    let file = cluster.directory().join("stage.lua").display().to_string();
+    let file = cluster.directory().join("STAGE.LUA").display().to_string();
     std::fs::write(&file, STAGE).unwrap();
     let try_file = |second| cluster.polyarch(["merge", "try", &file, r#""repaired""#, second]);
     assert_eq!(try_file(r#""new""#).ok().text(), "\"repaired\"\n");
@@ -105,7 +106,7 @@ async fn rules_that_loop_fail_or_keep_state_give_equal_documents_on_every_node()
     let draft = RuleRef::Draft { name: "troubled", source: TROUBLED };
     let trial = client.try_rule(draft, &[json!(1), json!(4242)]).await.unwrap();
     assert_eq!(trial, RuleTrial::Failed("line 9: unlucky".to_owned()));
-    let looping = client.define_merge_rule("troubled", TROUBLED, &[json!(1), json!(4243)]).await;
+    let looping = client.check_rule(draft, &[json!(1), json!(4243)], None).await;
     assert!(matches!(&looping, Err(Error::Refused(Refusal::Unlawful(why))) if why.contains("reached a limit")));
     client.define_merge_rule("troubled", TROUBLED, &[]).await.unwrap();
     client.add_field_rule("d", FieldRule::new("/n", "troubled")).await.unwrap();
@@ -130,7 +131,7 @@ async fn rules_that_loop_fail_or_keep_state_give_equal_documents_on_every_node()
     assert_eq!(cluster.at(2, "scan d").ok().text().lines().count(), 3);
 
     // A new definition is checked with the values of the fields that it would merge.
-    let replaced = client.define_merge_rule("troubled", TROUBLED, &[]).await;
+    let replaced = client.check_rule(draft, &[], None).await;
     assert!(matches!(&replaced, Err(Error::Refused(Refusal::Unlawful(why))) if why.contains("424")), "{replaced:?}");
 }
 
@@ -138,10 +139,12 @@ async fn rules_that_loop_fail_or_keep_state_give_equal_documents_on_every_node()
 fn rules_are_defined_tried_checked_assigned_and_removed_over_http() {
     let sites = Sites::start(1, "");
     let admin = sites.admin(1);
-    admin.send("PUT", "/merge-rules/stage", json!({"source": STAGE})).fails(422, "unlawful");
+    let unchecked = admin.send("PUT", "/merge-rules/stage", json!({"source": STAGE})).ok();
+    assert!(unchecked["warning"].as_str().is_some_and(|warning| warning.contains("it merged 0 of")), "{unchecked}");
+    admin.post("/merge-rules/stage/check", json!({})).fails(422, "unlawful");
     let samples = json!(["new", "repaired"]);
     let defined = admin.send("PUT", "/merge-rules/stage", json!({"source": STAGE, "samples": samples})).ok();
-    assert!(defined["check"]["merged"].as_u64() > Some(0), "{defined}");
+    assert!(defined["check"]["merged"].as_u64() > Some(0) && defined["warning"].is_null(), "{defined}");
     // A replacement keeps the samples.
     let source = format!("\u{feff}{STAGE}");
     let replaced = admin.send("PUT", "/merge-rules/stage", json!({"source": source})).ok();
@@ -152,12 +155,14 @@ fn rules_are_defined_tried_checked_assigned_and_removed_over_http() {
     assert_eq!(trial(json!({"values": [1, 2]})).ok(), json!({"merged": false, "value": null, "failure": null}));
     let large = json!([9_007_199_254_740_993_u64, [], {}]);
     assert_eq!(trial(json!({"values": [large, 2], "source": "return candidates[1].value"})).ok()["value"], large);
-    trial(json!({"values": [{"a": 1}, 2]})).fails(422, "field-rules");
+    trial(json!({"values": [2, 2.0]})).fails(422, "field-rules");
+    let preferred = admin.post("/merge-rules/prefer:3,1/try", json!({"values": [{"a": 1}, 2]})).ok();
+    assert_eq!(preferred["value"], json!({"a": 1}));
 
-    for (fields, rule) in [("**", "lww"), ("/stage", "stage")] {
+    for (fields, rule) in [("**", "prefer:3,1"), ("/stage", "stage")] {
         admin.post("/keyspaces/doc/rules", json!({"fields": fields, "rule": rule})).ok();
     }
-    assert_eq!(column(&admin.get("/keyspaces/doc/rules").ok()["rules"], "rule"), ["stage", "lww"]);
+    assert_eq!(column(&admin.get("/keyspaces/doc/rules").ok()["rules"], "rule"), ["stage", "prefer:3,1"]);
     let expected = json!({"name": "stage", "version": replaced["gtid"], "source": source, "samples": samples, "keyspaces": ["doc"]});
     assert_eq!(admin.get("/merge-rules").ok()["items"], json!([expected]));
     admin.call("DELETE", "/merge-rules/stage", "").fails(422, "field-rules");

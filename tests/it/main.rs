@@ -34,6 +34,7 @@ mod ownership;
 mod packaging;
 mod pipeline;
 mod placements;
+mod popular_rules;
 mod redis;
 mod reverse_scans;
 mod rules;

@@ -9,12 +9,12 @@ use polyarch_client::{
 use polyarch_node::{Candidate, Node, NodeBuilder, NodeConfig};
 use serde_json::Value;
 
-/// The numbers that make the rules below misbehave. The convergence check generates none of them.
+/// The numbers that make the rules below misbehave. The rule check generates none of them.
 const PANICS: u64 = 4_242;
 const NEVER_ENDS: u64 = 4_243;
 const FORGETS: u64 = 4_244;
 
-/// More distinct values than the convergence check samples from a keyspace.
+/// More distinct values than the rule check samples from a keyspace.
 const OTHER_VALUES: u64 = 40;
 
 fn greatest(_path: &str, candidates: &[Candidate]) -> Option<Value> {
@@ -135,23 +135,21 @@ async fn a_rule_is_checked_with_stored_values_and_a_failing_one_needs_an_overrid
         ],
     };
     let why = unlawful(client.set_field_rules("d", rules(false)).await);
-    assert!(why.contains("`forgets` fails the convergence check") && why.contains("4244"), "{why}");
+    assert!(why.contains("`forgets` fails the rule check") && why.contains("4244"), "{why}");
     assert!(client.field_rules("d").await.expect("it is readable").rules.rules.is_empty(), "nothing was set");
     unlawful(client.check_merge_rule("average", Some("d")).await);
     let check = cluster.polyarch(["merge", "check", "average", "--keyspace", "d"]);
-    check
-        .exits(3)
-        .says("merge rule `average` fails the convergence check: it is not idempotent: for 1 and 2 it returns 1.5");
+    check.exits(3).says("merge rule `average` fails the rule check: it is not idempotent: for 1 and 2 it returns 1.5");
 
     let set = ["merge", "set", "d", "/z=forgets", "/y=average", "**=max"];
-    cluster.polyarch(set).exits(3).says("`forgets` fails the convergence check");
+    cluster.polyarch(set).exits(3).says("`forgets` fails the rule check");
     cluster.polyarch(set.into_iter().chain(["--accept-unlawful"])).ok();
     let taken = client.field_rules("d").await.expect("it is readable").rules.rules;
     assert_eq!(taken.iter().map(|rule| rule.is_unlawful).collect::<Vec<_>>(), [true, true, false], "{taken:?}");
     let status = cluster.polyarch(["status"]).ok().text();
-    assert!(status.contains("MERGING   rule `average` of keyspace d fails the convergence check"), "{status}");
+    assert!(status.contains("MERGING   rule `average` of keyspace d fails the rule check"), "{status}");
     let listed = cluster.polyarch(["merge", "list", "d"]).ok().text();
-    assert!(listed.starts_with("/z\tforgets\t(accepted although it fails the convergence check)\n"), "{listed}");
+    assert!(listed.starts_with("/z\tforgets\t(accepted although it fails the rule check)\n"), "{listed}");
     assert!(listed.contains("\n**\tmax\n"), "{listed}");
     node.stop().await;
 }

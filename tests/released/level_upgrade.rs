@@ -98,3 +98,45 @@ fn clients_and_nodes_of_both_releases_work_during_an_upgrade_from_0_5_0() {
     cluster.node(2).set_binary(&older);
     assert!(!cluster.node(2).try_serve(), "0.5.0 must not open a data directory of format 5");
 }
+
+#[test]
+#[ignore = "needs release 0.5.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
+fn merge_rules_give_equal_documents_during_an_upgrade_from_0_5_0() {
+    let lines = "
+        local count = 0
+        for _, one in ipairs(candidates) do
+          local text, own = tostring(one.value), 0
+          for _ in text:gmatch('[^;]+') do own = own + 1 end
+          count = math.max(count, own)
+        end
+        return count";
+    let older = OldBinary::at_least((0, 5)).path;
+    let mut cluster = Cluster::start_of(&older, 2, "");
+    cluster.at(1, "keyspace create d --kind doc").ok();
+    let definition =
+        b"local best = 0 for _, one in ipairs(candidates) do best = math.max(best, one.value) end return best";
+    cluster.at_with_input(1, "merge define first -", definition).ok();
+    upgrade(&mut cluster, 1);
+    cluster.wait_until_linked(EQUAL_MAX);
+    cluster.at_with_input(1, "merge define lines -", lines.as_bytes()).ok();
+    cluster.at(1, "merge set d /own=first /n=max /text=lines").ok();
+    cluster.at(1, "merge add d /site=prefer:1").exits(3).says("upgrade finish");
+    cluster.at(2, "merge add d /site=prefer:1").exits(3).says("no merge rule");
+    let text = "a line;".repeat(15_000);
+    let first = format!(r#"{{"own":2,"n":20.0,"site":1,"text":"{text}"}}"#);
+    cluster.at_with_input(1, "put d k - --write-concern all", first.as_bytes()).ok();
+    cluster.at(2, r#"put d k {"own":1,"n":20,"site":2,"text":"x"} --nothing-seen --write-concern all"#).ok();
+    let expect = |cluster: &Cluster, document: &str| {
+        cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+        for server_id in [1, 2] {
+            assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), document);
+        }
+    };
+    expect(&cluster, r#"{"n":20.0,"own":2,"site":2,"text":"x"}"#);
+
+    upgrade(&mut cluster, 2);
+    cluster.wait_until_linked(EQUAL_MAX);
+    cluster.at(1, "upgrade finish").ok();
+    cluster.at(1, "merge add d /site=prefer:1").ok();
+    expect(&cluster, r#"{"n":20,"own":2,"site":1,"text":15000}"#);
+}

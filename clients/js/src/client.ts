@@ -136,7 +136,7 @@ export class Client {
         await this.#administer('DELETE', `/v1/keyspaces/${segment(name)}`);
     }
 
-    /** Stores a merge rule in Lua. The convergence check runs it on the samples. */
+    /** Stores a merge rule in Lua. The samples are values that it merges, for `polyarch merge check`. */
     async defineRule(name: string, source: string, samples: Json[] = []): Promise<void> {
         await this.#administer('PUT', `/v1/merge-rules/${segment(name)}`, { source, samples });
     }

@@ -345,6 +345,11 @@ pub(crate) fn note(message: &str) {
     labelled("note", AnsiColor::Cyan, message);
 }
 
+/// Prints a problem that does not fail the command on standard error.
+pub(crate) fn warn(message: &str) {
+    labelled("warning", AnsiColor::Yellow, message);
+}
+
 fn labelled(label: &str, colour: AnsiColor, message: &str) {
     let stderr = io::stderr();
     let style = match has_colours(&stderr) {

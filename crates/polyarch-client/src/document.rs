@@ -117,7 +117,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::put`]. [`Refusal::FieldRules`] if a rule is invalid, and [`Refusal::Unlawful`] with a
-    /// counterexample if a rule does not converge.
+    /// counterexample if a custom rule fails the rule check.
     pub async fn set_field_rules(&self, keyspace: &str, rules: FieldRules) -> Result<Written, Error> {
         self.call(Request::SetFieldRules { keyspace: keyspace.to_owned(), rules }, written).await
     }
@@ -125,7 +125,7 @@ impl Client {
     /// Checks a merge rule for convergence, using generated values and, optionally, values from a keyspace.
     ///
     /// # Errors
-    /// As [`Client::get`]. [`Refusal::Unlawful`] with a counterexample if the rule does not converge.
+    /// As [`Client::get`]. [`Refusal::Unlawful`] with a counterexample if the rule fails the check.
     pub async fn check_merge_rule(&self, rule: &str, keyspace: Option<&str>) -> Result<(), Error> {
         let done = |response| matches!(response, Response::Done).then_some(());
         self.call(Request::CheckMergeRule { rule: rule.to_owned(), keyspace: keyspace.map(str::to_owned) }, done).await

@@ -55,7 +55,7 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::put`]. [`Refusal::FieldRules`](crate::Refusal::FieldRules) if the name, the source or a sample is
-    /// invalid. [`Refusal::Unlawful`](crate::Refusal::Unlawful) if the rule fails [`Client::check_rule`].
+    /// invalid. The rule need not pass [`Client::check_rule`], except at a node of release 0.5.
     pub async fn define_merge_rule(&self, name: &str, source: &str, samples: &[Value]) -> Result<Written, Error> {
         let definition = RuleDefinition::new(source, texts(samples));
         self.administer(Command::DefineRule { rule: name.to_owned(), definition }, written).await
@@ -82,12 +82,12 @@ impl Client {
         self.read(RequestV3::Rules(RuleQuery::List), list).await
     }
 
-    /// Checks a rule for convergence with generated values, `samples` and, optionally, values from a keyspace. Returns
+    /// Runs the rule check with generated values, `samples` and, optionally, values from a keyspace. Returns
     /// how many cases the rule merged.
     ///
     /// # Errors
-    /// As [`Client::get`]. [`Refusal::Unlawful`](crate::Refusal::Unlawful) with a counterexample if the rule does not
-    /// converge, and if a rule in Lua reaches a limit or merges no case.
+    /// As [`Client::get`]. [`Refusal::Unlawful`](crate::Refusal::Unlawful) with a counterexample if the rule breaks
+    /// a law, and if a rule in Lua reaches a limit or merges no case.
     pub async fn check_rule(
         &self,
         rule: RuleRef<'_>,

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 pub use crate::duplicates::duplicate_name;
-pub use crate::number::normalized;
+pub use crate::number::{have_one_value, is_same_text, is_same_value, normalized};
 use crate::{CausalContext, Dot, Field, FieldPath, Hlc, Record, Sibling, number, seeded_bug};
 
 /// The greatest nesting depth of a document, which is the JSON parser's limit.
@@ -376,10 +376,12 @@ pub fn field_writes(edits: Vec<FieldEdit>, seen: &BTreeMap<FieldPath, Vec<Dot>>)
 
 /// The fields of a document that are in conflict, whether or not a rule merges them.
 ///
-/// These are the fields of [`Record::contested`], except where `{}` is the only other shape.
+/// These are the fields of [`Record::contested`], except where `{}` is the only other shape, or only the spelling of
+/// numbers differs.
 pub fn conflicting(record: &Record) -> impl Iterator<Item = &Field> {
     let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
-    live.filter(|field| field.is_in_conflict() || has_conflicting_shape(record, field.path()))
+    let differs = |field: &Field| field.is_in_conflict() && !have_one_value(field.siblings());
+    live.filter(move |field| differs(field) || has_conflicting_shape(record, field.path()))
 }
 
 /// Whether a field is below a value other than `{}`, or has such a value and fields below it.

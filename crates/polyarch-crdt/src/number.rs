@@ -6,6 +6,8 @@
 
 use serde_json::{Number, Value};
 
+use crate::Sibling;
+
 /// Replaces each float that has the decimal value of a 64-bit integer with that integer, as JavaScript prints it.
 /// Values that differ only in the spelling of their numbers, such as `20.0` and `20`, are then equal.
 pub fn normalized(mut value: Value) -> Value {
@@ -23,6 +25,50 @@ pub fn normalized(mut value: Value) -> Value {
         }
     }
     value
+}
+
+/// Whether two values differ at most in the spelling of their numbers.
+pub fn is_same_value(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) => is_same_number(one, other),
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same_value(one, other))
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            let is_shared = |(name, one)| other.get::<String>(name).is_some_and(|other| is_same_value(one, other));
+            one.len() == other.len() && one.iter().all(is_shared)
+        }
+        _ => one == other,
+    }
+}
+
+/// As [`is_same_value`], for two stored texts. It stops at their first difference, and allocates no values.
+pub fn is_same_text(mut one: &[u8], mut other: &[u8]) -> bool {
+    let number = |token: &[u8]| str::from_utf8(token).ok()?.parse::<Number>().ok();
+    if one == other {
+        return true;
+    }
+    while !one.is_empty() && !other.is_empty() {
+        let (token, rest) = one.split_at(token_len(one));
+        let (other_token, other_rest) = other.split_at(token_len(other));
+        let is_same = token == other_token
+            || number(token).zip(number(other_token)).is_some_and(|(one, other)| is_same_number(&one, &other));
+        if !is_same {
+            return false;
+        }
+        one = rest;
+        other = other_rest;
+    }
+    one.is_empty() && other.is_empty()
+}
+
+/// Whether the concurrent values of a document's field are all the same, apart from the spelling of their numbers.
+pub fn have_one_value(siblings: &[Sibling]) -> bool {
+    siblings.windows(2).all(|pair| is_same_text(&pair[0].value, &pair[1].value))
+}
+
+fn is_same_number(one: &Number, other: &Number) -> bool {
+    one == other || as_integer(one).as_ref() == Some(other) || as_integer(other).as_ref() == Some(one)
 }
 
 fn as_integer(number: &Number) -> Option<Number> {
@@ -143,6 +189,29 @@ mod tests {
             ["18446744073709551617", "-9223372036854775809", "1234567890123456.789", "0.10000000000000002000001"];
         for text in long.into_iter().chain(["9007199254740993.0", "1e400", "1e-400", "1e-99999999999999999999"]) {
             assert!(!is_exact(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn values_are_the_same_if_only_the_spelling_of_numbers_differs() {
+        for (one, other, expected) in [
+            ("20", "20.0", true),
+            ("0", "-0.0", true),
+            ("10000000000000000000", "1e19", true),
+            (r#"[1,{"a":[2.0]},true]"#, r#"[1.0,{"a":[2]},true]"#, true),
+            ("20", "20.5", false),
+            ("20", "200", false),
+            ("9007199254740993", "9007199254740992.0", false),
+            ("9007199254740993", "9007199254740992", false),
+            (r#""20""#, r#""20.0""#, false),
+            ("[1]", "[1.0,2]", false),
+            (r#"[{"a":1}]"#, r#"[{"b":1.0}]"#, false),
+        ] {
+            for (one, other) in [(one, other), (other, one)] {
+                assert_eq!(is_same_text(one.as_bytes(), other.as_bytes()), expected, "{one} and {other}");
+                let [one, other] = [one, other].map(|text| text.parse::<Value>().unwrap());
+                assert_eq!(is_same_value(&one, &other), expected, "{one} and {other}");
+            }
         }
     }
 

@@ -55,6 +55,11 @@ impl Problem {
         Self { status, code: code.to_owned(), detail, retry_seconds, header: None, context: None }
     }
 
+    /// The detail, if the problem has this code.
+    pub(crate) fn detail_of(&self, code: &str) -> Option<&str> {
+        (self.code == code).then_some(&self.detail)
+    }
+
     pub(crate) fn malformed(detail: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "malformed", detail)
     }

@@ -65,6 +65,10 @@ impl Meter {
         self.stop.set(None);
     }
 
+    pub(crate) fn steps_left(&self) -> usize {
+        self.steps_left.get().unwrap_or(0)
+    }
+
     pub(crate) fn elapsed(&self) -> Duration {
         self.stopwatch.get().map_or(Duration::ZERO, Stopwatch::elapsed)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, seeded_bug};
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Hlc, Origin, Outcome, Sibling, document, seeded_bug};
 use polyarch_redis as redis;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -84,7 +84,10 @@ impl ContestedField {
     /// of a counter.
     fn of(key: &RecordKey, change: &Change, siblings: &[Sibling]) -> Option<Self> {
         let value = change.effect.value().filter(|_| can_differ(change))?;
-        let others = siblings.iter().filter(|sibling| sibling.value != *value);
+        // Only a document has fields with names. The kind of the keyspace is not known here.
+        let is_json = !change.field.as_str().is_empty();
+        let is_same = |other: &[u8]| if is_json { document::is_same_text(other, value) } else { other == &value[..] };
+        let others = siblings.iter().filter(|sibling| !is_same(&sibling.value));
         let others: Vec<(Hlc, Dot)> = others.map(|sibling| (sibling.hlc, sibling.dot)).collect();
         (!others.is_empty() || !is_element(key, value)).then(|| Self {
             key: key.clone(),

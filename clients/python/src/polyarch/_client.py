@@ -140,7 +140,7 @@ class Client(Bound[F]):
 
     @operation
     def define_rule(self, name: str, source: str, samples: Iterable[object] = ()) -> Steps[None]:
-        """Stores a merge rule in Lua. The convergence check needs `samples` of values that the rule merges."""
+        """Stores a merge rule in Lua. `samples` are values that it merges, for `polyarch merge check`."""
         body = {"source": source, "samples": json.loads(dump(list(samples)))}
         return self._administer("PUT", f"/v1/merge-rules/{wire.segment(name)}", body)
 

@@ -1,20 +1,22 @@
-//! The convergence check: whether a merge rule gives the same result on every node.
+//! The rule check: whether the result of a merge rule depends on more than the set of its writes.
 //!
-//! Nodes receive writes in different orders and groups, and a client can write back one node's merged value before
-//! another node has received all of its inputs. For siblings `S` and `T`, a rule `m` must therefore satisfy:
+//! Every deterministic rule converges, because it runs on reads. But a client can write back a merged value before its
+//! node has received all concurrent writes. That changes nothing if a rule `m` satisfies, for siblings `S` and `T`:
 //!
 //! - `m(S)` is the same each time, and for every order of `S`;
 //! - `m(S with copies) = m(S)`;
-//! - `m({m(S), with the latest timestamp of S} ∪ T) = m(S ∪ T)`.
+//! - `m({m(S)} ∪ T) = m(S ∪ T)`, where `m(S)` is the selected write, or else has the server and time of the latest in `S`.
 //!
 //! [`check`] searches for values that violate one of these. It tries simple values first, so that a counterexample is
 //! easy to understand.
 
+use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde_json::{Value, json};
 
-use super::{Candidate, FieldMerge, is_leaf};
+use super::{Candidate, FieldMerge, is_valid_result};
+use crate::document::normalized;
 use crate::{Dot, Hlc, Origin};
 
 /// The number of random sets that are tried in addition to all small ones.
@@ -24,7 +26,7 @@ pub const SAMPLES_MAX: usize = 24;
 /// The seed of the random sets.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A counterexample to the convergence of a rule.
+/// A property that a rule does not have.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Breach {
@@ -43,8 +45,8 @@ pub enum Breach {
     },
     /// The result depends on the order of the values.
     #[error(
-        "it is not commutative: for {} it returns {}, but for the order {} it returns {}. Nodes receive writes in \
-         different orders",
+        "it is not commutative: for {} it returns {}, but for the order {} it returns {}. The result depends on \
+         the order of the GTIDs",
         listed(.of), shown(.gives), listed(.reordered), shown(.then)
     )]
     Order {
@@ -59,8 +61,8 @@ pub enum Breach {
     },
     /// The result depends on how often a value occurs.
     #[error(
-        "it is not idempotent: for {} it returns {}, but with {} repeated it returns {}. A repeated write must \
-         change nothing",
+        "it is not idempotent: for {} it returns {}, but with {} repeated it returns {}. The result depends on \
+         how often a value was written",
         listed(.of), shown(.gives), .twice, shown(.then)
     )]
     Copies {
@@ -76,7 +78,7 @@ pub enum Breach {
     /// The result depends on the groups in which the values arrive.
     #[error(
         "it is not associative: for {} it returns {}, and for that result with {} it returns {}, but for all values \
-         together it returns {}. Nodes receive writes in different groups",
+         together it returns {}. The result can depend on who wrote a merged value back in between",
         listed(.of), .gives, listed(.with), shown(.then), shown(.at_once)
     )]
     Groups {
@@ -110,12 +112,40 @@ pub enum Breach {
     },
 }
 
+/// A breach, with the writes that show it.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Counterexample {
+    /// The property that the rule does not have.
+    pub breach: Box<Breach>,
+    /// The concurrent writes, in order of time.
+    pub writes: Vec<Candidate>,
+}
+
+impl fmt::Display for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let write = |one: &Candidate| {
+            format!("server {} wrote {} at time {}", one.server_id(), short(&one.value), one.hlc.millis())
+        };
+        let writes: Vec<String> = self.writes.iter().map(write).collect();
+        write!(f, "{}. In this case, {}", self.breach, writes.join(", "))
+    }
+}
+
 /// Searches for a counterexample, with values of all types and with `samples` of the data that the rule is for. The
 /// same rule and samples give the same result.
 ///
 /// # Errors
 /// The simplest case that was found.
 pub fn check(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(), Box<Breach>> {
+    search(rule, path, samples).map_err(|counterexample| counterexample.breach)
+}
+
+/// Like [`check`], but the error also has the servers and timestamps of the writes.
+///
+/// # Errors
+/// The simplest case that was found.
+pub fn search(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(), Counterexample> {
     let pool = joined(&simple_values(), &samples_beyond(&simple_values(), samples));
     let checked = Checked { rule, path };
     checked.pairs(&pool)?;
@@ -123,11 +153,11 @@ pub fn check(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(),
     checked.random_sets(&pool, RANDOM_SETS)
 }
 
-/// Like [`check`], for a rule that is slower and may merge nothing but `samples`. It tries those first and most often.
+/// Like [`search`], for a rule that is slower and may merge nothing but `samples`. It tries those first and most often.
 ///
 /// # Errors
 /// The first case that was found.
-pub fn check_samples_first(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(), Box<Breach>> {
+pub fn search_samples_first(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<(), Counterexample> {
     let samples = samples_beyond(&[], samples);
     let pool = joined(&samples, &simple_values());
     let checked = Checked { rule, path };
@@ -142,7 +172,9 @@ pub fn check_samples_first(rule: &dyn FieldMerge, path: &str, samples: &[Value])
 
 /// The first distinct samples that are not `known`.
 fn samples_beyond(known: &[Value], samples: &[Value]) -> Vec<Value> {
-    joined(known, samples).into_iter().skip(known.len()).take(SAMPLES_MAX).collect()
+    // A rule never has to distinguish `20` from `20.0`.
+    let samples: Vec<Value> = samples.iter().cloned().map(normalized).collect();
+    joined(known, &samples).into_iter().skip(known.len()).take(SAMPLES_MAX).collect()
 }
 
 /// The distinct values of both lists, in order.
@@ -199,34 +231,32 @@ struct Checked<'a> {
 }
 
 impl Checked<'_> {
-    fn pairs(&self, pool: &[Value]) -> Result<(), Box<Breach>> {
+    fn pairs(&self, pool: &[Value]) -> Result<(), Counterexample> {
         for (second, two) in pool.iter().enumerate() {
             for one in &pool[..second] {
-                self.alone(&candidates([one, two]))?;
+                case([one, two], |writes| self.alone(writes))?;
             }
         }
         Ok(())
     }
 
-    fn triples(&self, pool: &[Value]) -> Result<(), Box<Breach>> {
+    fn triples(&self, pool: &[Value]) -> Result<(), Counterexample> {
         for (third, three) in pool.iter().enumerate() {
             for (second, two) in pool[..third].iter().enumerate() {
                 for one in &pool[..second] {
-                    self.in_groups(&candidates([one, two, three]))?;
+                    case([one, two, three], |writes| self.in_groups(writes))?;
                 }
             }
         }
         Ok(())
     }
 
-    fn random_sets(&self, pool: &[Value], count: usize) -> Result<(), Box<Breach>> {
+    fn random_sets(&self, pool: &[Value], count: usize) -> Result<(), Counterexample> {
         let mut random = SEED;
         for _ in 0..count {
             let len = 3 + sample(&mut random, 3);
             let sampled: Vec<&Value> = (0..len).map(|_| &pool[sample(&mut random, pool.len())]).collect();
-            let sampled = candidates(sampled);
-            self.alone(&sampled)?;
-            self.in_groups(&sampled)?;
+            case(sampled, |writes| self.alone(writes).and_then(|()| self.in_groups(writes)))?;
         }
         Ok(())
     }
@@ -239,7 +269,7 @@ impl Checked<'_> {
         let merged = catch_unwind(AssertUnwindSafe(|| self.rule.merge(self.path, of)))
             .map_err(|_| Box::new(Breach::Panics { of: values(of) }))?;
         match merged {
-            Some(gives) if !is_leaf(&gives) => Err(Box::new(Breach::Object { of: values(of), gives })),
+            Some(gives) if !is_valid_result(&gives, of) => Err(Box::new(Breach::Object { of: values(of), gives })),
             merged => Ok(merged),
         }
     }
@@ -282,11 +312,7 @@ impl Checked<'_> {
                 let (of, with) = all.split_at(first);
                 // Unmerged siblings are still present when the others arrive.
                 let Some(gives) = self.merge(of)? else { continue };
-                let latest = of.iter().max_by_key(|one| (one.hlc, one.dot)).expect("there are two");
-                let merged = Candidate { value: gives.clone(), ..latest.clone() };
-                let mut both: Vec<Candidate> = with.iter().cloned().chain([merged]).collect();
-                both.sort_by_key(|one| one.dot);
-                let then = self.merge(&both)?;
+                let then = self.merge_again(&gives, of, with, at_once.as_ref())?;
                 if then != at_once {
                     let (of, with) = (values(of), values(with));
                     return Err(Box::new(Breach::Groups { of, gives, with, then, at_once }));
@@ -295,6 +321,40 @@ impl Checked<'_> {
         }
         Ok(())
     }
+
+    /// Merges `gives`, the result for `of`, with further siblings. A rule returns a value and not its write, so each
+    /// write that it can stand for is tried. Returns `expected` if any gives that, and otherwise the first result.
+    fn merge_again(
+        &self,
+        gives: &Value,
+        of: &[Candidate],
+        with: &[Candidate],
+        expected: Option<&Value>,
+    ) -> Result<Option<Value>, Box<Breach>> {
+        let selected = of.iter().filter(|one| one.value == *gives);
+        let latest = of.iter().max_by_key(|one| (one.hlc, one.dot));
+        let mut first = None;
+        for write in selected.chain(latest) {
+            let merged = Candidate { value: gives.clone(), ..*write };
+            let mut both: Vec<Candidate> = with.iter().cloned().chain([merged]).collect();
+            both.sort_by_key(|one| one.dot);
+            let then = self.merge(&both)?;
+            if then.as_ref() == expected {
+                return Ok(then);
+            }
+            first.get_or_insert(then);
+        }
+        Ok(first.flatten())
+    }
+}
+
+/// Runs a test on writes of these values.
+fn case<'a>(
+    values: impl IntoIterator<Item = &'a Value>,
+    test: impl FnOnce(&[Candidate]) -> Result<(), Box<Breach>>,
+) -> Result<(), Counterexample> {
+    let writes = candidates(values);
+    test(&writes).map_err(|breach| Counterexample { breach, writes })
 }
 
 /// The next number below `end` (Marsaglia's xorshift, 2003).

@@ -1,12 +1,12 @@
 //! Merge rules, which determine the value of a document's field that was written concurrently. Each field has one rule.
 //!
-//! Nodes merge at read time and write nothing back, so two nodes cannot react to each other's merges endlessly. Only
-//! the properties that [`law`] checks ensure that nodes with the same writes return the same value, in whatever groups
-//! the writes arrived.
+//! Nodes merge at read time and write nothing back, so two nodes cannot react to each other's merges endlessly. Nodes
+//! with the same writes pass the same siblings in the same order to a rule, so every deterministic rule converges.
 
 pub mod law;
 mod order;
 mod pattern;
+mod prefer;
 mod rules;
 
 use std::collections::BTreeMap;
@@ -16,9 +16,11 @@ use std::sync::Arc;
 use serde_json::Value;
 
 pub use pattern::{PathPattern, PatternError};
+pub use prefer::PREFER_PREFIX;
+use prefer::PreferredServers;
 pub use rules::RULES;
 
-use crate::document::value_of;
+use crate::document::{is_same_value, value_of};
 use crate::{Dot, FieldPath, Hlc, Sibling};
 
 /// One of the values that were written to a field concurrently.
@@ -41,12 +43,12 @@ impl Candidate {
 
 /// A rule that merges the concurrent values of a field into one value.
 ///
-/// A rule must be **total** (it accepts any JSON, including types that the application never writes), **pure** (the
-/// same candidates give the same value on every node, also after an upgrade) and **convergent** (as [`law::check`]
-/// defines and tests).
+/// A rule must be **total** (it accepts any JSON, including types that the application never writes) and **pure** (the
+/// same candidates give the same value on every node, also after an upgrade). [`law::check`] tests that, and whether a
+/// result depends on the order and grouping of the writes.
 pub trait FieldMerge: Send + Sync {
     /// Returns the value that reads return for the field at `path`, a JSON Pointer. `None` leaves the siblings
-    /// unmerged. So does a non-empty object, because its members would be separate fields.
+    /// unmerged. So does a new non-empty object, because its members would be separate fields.
     ///
     /// `candidates` has two or more entries, ordered by dot, and their values are not all equal.
     fn merge(&self, path: &str, candidates: &[Candidate]) -> Option<Value>;
@@ -95,7 +97,7 @@ pub enum RegisterError {
         "`{0}` is not a valid merge rule name: use 1 to 64 lowercase letters, digits and `-`, starting with a letter"
     )]
     Name(String),
-    /// The rule fails the convergence check.
+    /// The rule fails the rule check.
     #[error("merge rule `{name}` is rejected: {breach}")]
     Unlawful {
         /// Its name.
@@ -106,7 +108,7 @@ pub enum RegisterError {
 }
 
 impl MergeRules {
-    /// Registers an application's rule, if it passes the convergence check.
+    /// Registers an application's rule, if it passes the rule check.
     ///
     /// # Errors
     /// If the name is invalid or taken, or [`law::check`] finds a violation.
@@ -115,7 +117,7 @@ impl MergeRules {
         self.register_unchecked(name, rule)
     }
 
-    /// Registers a rule without the convergence check. Nodes may then return different documents permanently.
+    /// Registers a rule without the rule check. If it is not deterministic, nodes return different documents.
     ///
     /// # Errors
     /// If the name is invalid or taken.
@@ -133,6 +135,14 @@ impl MergeRules {
     /// The rule with this name.
     pub fn rule(&self, name: &str) -> Option<&Arc<dyn FieldMerge>> {
         self.rules.get(name)
+    }
+
+    /// As [`MergeRules::rule`], and also for a built-in rule with parameters, such as `prefer:3,1`.
+    pub fn find(&self, name: &str) -> Option<Arc<dyn FieldMerge>> {
+        match PreferredServers::parse(name) {
+            Some(rule) => Some(Arc::new(rule)),
+            None => self.rule(name).cloned(),
+        }
     }
 
     /// The names of all rules, in order.
@@ -160,13 +170,13 @@ pub fn check_name(name: &str) -> Result<(), RegisterError> {
 
 /// Whether every node has a rule of this name.
 pub fn is_built_in(name: &str) -> bool {
-    RULES.iter().any(|rule| rule.name == name)
+    RULES.iter().any(|rule| rule.name == name) || PreferredServers::parse(name).is_some()
 }
 
 /// The value that a read returns for a field.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Merged {
-    /// All siblings have this value, so no write was lost.
+    /// All siblings have this value, so no write was lost. Numbers have the spelling of the latest sibling.
     Agreed(Value),
     /// The rule's result.
     Merged(Value),
@@ -188,10 +198,10 @@ impl Merged {
     pub fn of_candidates(path: &str, candidates: &[Candidate], rule: Option<&dyn FieldMerge>) -> Self {
         let latest = candidates.iter().max_by_key(|candidate| (candidate.hlc, candidate.dot));
         let latest = || latest.map_or(Value::Null, |candidate| candidate.value.clone());
-        if candidates.windows(2).all(|pair| pair[0].value == pair[1].value) {
+        if candidates.windows(2).all(|pair| is_same_value(&pair[0].value, &pair[1].value)) {
             return Self::Agreed(latest());
         }
-        match rule.and_then(|rule| rule.merge(path, candidates)).filter(is_leaf) {
+        match rule.and_then(|rule| rule.merge(path, candidates)).filter(|value| is_valid_result(value, candidates)) {
             Some(value) => Self::Merged(value),
             None => Self::Kept(latest()),
         }
@@ -208,6 +218,11 @@ impl Merged {
 /// Whether a value can be that of one field.
 pub fn is_leaf(value: &Value) -> bool {
     value.as_object().is_none_or(serde_json::Map::is_empty)
+}
+
+/// Whether a rule may return a value. An object with members must be one of the candidates.
+pub fn is_valid_result(value: &Value, candidates: &[Candidate]) -> bool {
+    is_leaf(value) || candidates.iter().any(|candidate| candidate.value == *value)
 }
 
 /// Converts siblings into the input of a rule.

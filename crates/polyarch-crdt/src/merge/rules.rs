@@ -1,4 +1,4 @@
-//! The built-in merge rules. All except `union` select the greatest value by some total order, and therefore converge.
+//! The built-in merge rules. All except `union` select the greatest candidate by some total order.
 
 use std::cmp::Ordering;
 
@@ -17,8 +17,8 @@ pub struct Rule {
     pub(super) merge: fn(&str, &[Candidate]) -> Option<Value>,
 }
 
-/// All built-in rules.
-pub const RULES: [Rule; 9] = [
+/// The built-in rules that have no parameters.
+pub const RULES: [Rule; 10] = [
     Rule { name: "all-true", what: "false if any value is false", merge: |_, all| greatest(all, |v| *v == false) },
     Rule { name: "any-true", what: "true if any value is true", merge: |_, all| greatest(all, |v| *v == true) },
     Rule { name: "keep", what: "keeps all values; reads return the latest", merge: |_, _| None },
@@ -26,6 +26,7 @@ pub const RULES: [Rule; 9] = [
     Rule { name: "lww", what: "the last write, by HLC timestamp", merge: |_, all| latest(all) },
     Rule { name: "max", what: "the largest number", merge: |_, all| greatest(all, |v| v.is_number()) },
     Rule { name: "min", what: "the smallest number", merge: |_, all| smallest(all) },
+    Rule { name: "prefer:first", what: "the first write, by HLC timestamp", merge: |_, all| earliest(all) },
     Rule { name: "review", what: "keeps all values until a reviewer resolves them", merge: |_, _| None },
     Rule { name: "union", what: "the distinct elements of all arrays, sorted", merge: |_, all| Some(union(all)) },
 ];
@@ -48,6 +49,10 @@ fn smallest(candidates: &[Candidate]) -> Option<Value> {
 
 fn latest(candidates: &[Candidate]) -> Option<Value> {
     candidates.iter().max_by_key(|candidate| (candidate.hlc, candidate.dot)).map(|candidate| candidate.value.clone())
+}
+
+fn earliest(candidates: &[Candidate]) -> Option<Value> {
+    candidates.iter().min_by_key(|candidate| (candidate.hlc, candidate.dot)).map(|candidate| candidate.value.clone())
 }
 
 /// The length in characters. A value that is not a string is measured as JSON.

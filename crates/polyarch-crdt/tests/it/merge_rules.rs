@@ -1,4 +1,4 @@
-//! The built-in rules pass the convergence check, and common naive rules fail it.
+//! The built-in rules pass the rule check, and common naive rules fail it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -30,6 +30,7 @@ fn each_rule_returns_the_value_that_its_name_describes() {
         ("any-true", vec![json!(true), json!(false)], Some(json!(true))),
         ("all-true", vec![json!(true), json!(false)], Some(json!(false))),
         ("union", vec![json!(["b", "a"]), json!(["c", "b"])], Some(json!(["a", "b", "c"]))),
+        ("prefer:first", vec![json!(3), json!(1)], Some(json!(3))),
         ("keep", vec![json!(3), json!(1)], None),
         ("review", vec![json!(3), json!(1)], None),
     ] {
@@ -49,8 +50,8 @@ fn a_rule_that_does_not_converge_is_rejected_with_a_simple_counterexample() {
         (
             "average-of-two",
             Arc::new(|_: &str, all: &[Candidate]| Some(json!((all[0].value.as_f64()? + all[1].value.as_f64()?) / 2.0))),
-            "it is not idempotent: for 1 and 2 it returns 1.5, but with 1 repeated it returns 1.0. A repeated write \
-             must change nothing",
+            "it is not idempotent: for 1 and 2 it returns 1.5, but with 1 repeated it returns 1.0. The result \
+             depends on how often a value was written",
         ),
         (
             "concatenate",
@@ -58,7 +59,7 @@ fn a_rule_that_does_not_converge_is_rejected_with_a_simple_counterexample() {
                 all.iter().map(|one| one.value.as_str()).collect::<Option<String>>().map(Value::from)
             }),
             "it is not commutative: for \"a\" and \"b\" it returns \"ab\", but for the order \"b\" and \"a\" it \
-             returns \"ba\". Nodes receive writes in different orders",
+             returns \"ba\". The result depends on the order of the GTIDs",
         ),
         (
             "random",
@@ -71,8 +72,8 @@ fn a_rule_that_does_not_converge_is_rejected_with_a_simple_counterexample() {
                 let numbers = all.iter().map(|one| one.value.as_i64()).collect::<Option<Vec<i64>>>()?;
                 Some(json!(numbers.iter().fold(0, |sum: i64, number| sum.wrapping_add(*number))))
             }),
-            "it is not idempotent: for 1 and 2 it returns 3, but with 1 repeated it returns 4. A repeated write \
-             must change nothing",
+            "it is not idempotent: for 1 and 2 it returns 3, but with 1 repeated it returns 4. The result \
+             depends on how often a value was written",
         ),
         (
             "the-one-in-the-middle",
@@ -83,7 +84,7 @@ fn a_rule_that_does_not_converge_is_rejected_with_a_simple_counterexample() {
                 Some(json!(numbers[numbers.len() / 2]))
             }),
             "it is not associative: for 1 and 2 it returns 2, and for that result with 4 it returns 4, but for all \
-             values together it returns 2. Nodes receive writes in different groups",
+             values together it returns 2. The result can depend on who wrote a merged value back in between",
         ),
         (
             "numbers-only",
@@ -97,6 +98,21 @@ fn a_rule_that_does_not_converge_is_rejected_with_a_simple_counterexample() {
         let refused = MergeRules::default().register(name, rule);
         let Err(RegisterError::Unlawful { breach, .. }) = refused else { panic!("{name}: {refused:?}") };
         assert_eq!(breach.to_string(), expected, "{name}");
+    }
+}
+
+#[test]
+fn a_prefer_rule_selects_a_candidate_of_any_type_and_passes_the_check() {
+    let values = [json!({"city": "Paris"}), json!(null), json!([3]), json!({"city": "Rome"})];
+    let rules = MergeRules::default();
+    for (name, position) in [("prefer:first", 0), ("prefer:3,1", 2), ("prefer:9,2,4", 1), ("prefer:9", 3)] {
+        let rule = rules.find(name).expect(name);
+        let merged = Merged::of_candidates("/x", &law::candidates(&values), Some(&*rule));
+        assert_eq!(merged, Merged::Merged(values[position].clone()), "{name}");
+        assert_eq!(law::check(&*rule, "/x", &values), Ok(()), "{name}");
+    }
+    for name in ["prefer", "prefer:", "prefer:0", "prefer:1,1", "prefer:1,", "prefer:+1", "prefer:01", "prefer:a"] {
+        assert!(rules.find(name).is_none(), "{name}");
     }
 }
 

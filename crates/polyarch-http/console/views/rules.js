@@ -10,6 +10,7 @@ import { badge, card, hint, pageHeader, reportIn, restricted } from '../widgets/
 import { ruleEditor } from './rules/editor.js';
 
 const POLL_MS = 5000;
+const PREFER = 'prefer:';
 
 /** @type {OpenView} */
 export async function rulesView(session, params, signal) {
@@ -86,19 +87,24 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
     }
     function assign() {
         const fields = input({ required: true, placeholder: '/address/city' });
-        const rule = select(known.map((name) => [name, visible(name)]), 'lww');
+        const rule = select([...known.map((name) => [name, visible(name)]), [PREFER, 'prefer servers']], 'lww');
+        const servers = input({ required: true, placeholder: '3,1' });
+        const parameters = h('div');
+        rule.onchange = () => show(parameters, rule.value === PREFER && labelled('Server ids, best first', servers));
         async function add() {
-            await send('POST', path, { fields: fields.value, rule: rule.value });
+            const name = rule.value === PREFER ? PREFER + servers.value.replaceAll(' ', '') : rule.value;
+            await send('POST', path, { fields: fields.value, rule: name });
             await changed('The rule is assigned.');
         }
         dialog('Assign a rule', 'Assign', add, labelled('Fields', fields),
             hint('A JSON Pointer. * matches one name, and a final ** matches everything below.'),
-            labelled('Rule', rule), hint('It also applies to existing conflicts, and replaces an equal pattern.'));
+            labelled('Rule', rule), parameters,
+            hint('It also applies to existing conflicts, and replaces an equal pattern.'));
     }
     const items = rules.map(({ fields, rule, unlawful }) => h('li', { class: 'row', 'data-key': fields },
         h('code', { class: 'wide' }, visible(fields) || '(the document)'),
         badge(visible(rule), 'info'),
-        unlawful && badge('not convergent', 'bad'),
+        unlawful && badge('fails the check', 'warn'),
         not_applied.some((missing) => missing.rule === rule) && badge('not applied', 'warn'),
         button('Remove', () => unassign(fields), { 'aria-label': `Remove the assignment of ${visible(fields)}` })));
     return [

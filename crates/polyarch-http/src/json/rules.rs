@@ -18,7 +18,7 @@ pub struct StoredRuleObject {
     keyspaces: Vec<String>,
 }
 
-/// What a rule did in a convergence check that it passed.
+/// What a rule did in a rule check that it passed.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct RuleCheckObject {
     /// The calls of the rule.

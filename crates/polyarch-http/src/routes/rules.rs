@@ -4,7 +4,7 @@ use bytes::Bytes;
 use polyarch_model::admin::Command;
 use polyarch_model::catalog::{FieldRule, FieldRules, RuleDefinition};
 use polyarch_model::client::{Request, RequestV3, Response, ResponseV3};
-use polyarch_model::rules::{RuleQuery, RuleReport, StoredRuleView};
+use polyarch_model::rules::{RuleCheck, RuleQuery, RuleReport, StoredRuleView};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -46,9 +46,10 @@ struct RuleInput {
     /// A JSON Pointer, which can have wildcards.
     #[schema(example = "/score")]
     fields: String,
+    /// A stored, custom or built-in rule, such as `max`, `prefer:first` or `prefer:3,1`.
     #[schema(example = "max")]
     rule: String,
-    /// Accepts a rule that fails the convergence check.
+    /// Accepts a custom rule in Rust that fails the rule check.
     #[serde(default)]
     unlawful: bool,
 }
@@ -112,7 +113,7 @@ struct DefinitionInput {
     /// Lua source that reads `candidates`, and returns one of them, a new value or nothing.
     #[schema(example = "for _, one in ipairs(candidates) do if one.value == true then return one end end")]
     source: String,
-    /// Values that the rule merges, for the convergence check. Without any, a replacement keeps the earlier ones.
+    /// Values that the rule merges, for the rule check. Without any, a replacement keeps the earlier ones.
     #[serde(default)]
     #[schema(value_type = Vec<serde_json::Value>, max_items = 24)]
     samples: Vec<Box<RawValue>>,
@@ -122,12 +123,15 @@ struct DefinitionInput {
 struct RuleDefined {
     gtid: Option<String>,
     hlc: Option<String>,
+    /// Its counts are 0 if there is a warning.
     check: RuleCheckObject,
+    /// The finding of the rule check, if the rule has failed it.
+    warning: Option<String>,
 }
 
 /// Store or replace a merge rule in Lua
 ///
-/// A rule that fails the convergence check is rejected with the code `unlawful` and a counterexample.
+/// Any valid source is stored. If the rule fails the rule check, the response has a `warning`.
 #[utoipa::path(
     put, path = "/v1/merge-rules/{rule}", tag = "rules", request_body = DefinitionInput,
     responses((status = 200, body = RuleDefined)),
@@ -135,14 +139,20 @@ struct RuleDefined {
 async fn define_rule(call: Call) -> Reply {
     let DefinitionInput { source, samples } = call.json()?;
     let definition = RuleDefinition::new(source, texts(&samples));
-    let check = checked(&call, CheckInput { source: Some(definition.source.clone()), samples, keyspace: None }).await?;
+    let draft = CheckInput { source: Some(definition.source.clone()), samples, keyspace: None };
+    let (check, warning) = match checked(&call, draft).await {
+        Err(ref problem) if let Some(finding) = problem.detail_of("unlawful") => {
+            (RuleCheck::default().into(), Some(finding.to_owned()))
+        }
+        result => (result?, None),
+    };
     let command = Command::DefineRule { rule: call.path("rule")?, definition };
     let Response::Written(written) = call.send(Request::Administer { command, timeout_ms: call.timeout_ms }).await?
     else {
         return Err(Problem::unexpected());
     };
     let gtid = written.dot.map(|dot| dot.to_string());
-    json(&RuleDefined { gtid, hlc: written.hlc.map(|hlc| hlc.to_string()), check })
+    json(&RuleDefined { gtid, hlc: written.hlc.map(|hlc| hlc.to_string()), check, warning })
 }
 
 /// Remove a stored merge rule that no keyspace uses
@@ -165,7 +175,7 @@ struct CheckInput {
     keyspace: Option<String>,
 }
 
-/// Run the convergence check on any merge rule
+/// Run the rule check on any merge rule
 ///
 /// A rule that fails is reported with the code `unlawful` and a counterexample. Nothing is written.
 #[utoipa::path(

@@ -1,5 +1,6 @@
 //! One Lua state for merge rules, with the rules that it has compiled.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::c_int;
 use std::rc::Rc;
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use super::numbers::Numbers;
 use super::values::Converter;
-use super::{RuleFailure, RuleResult, keys};
+use super::{Accounting, RuleFailure, RuleResult, keys};
 use crate::libraries;
 use crate::meter::Meter;
 
@@ -20,6 +21,8 @@ use crate::meter::Meter;
 pub(super) const SAMPLE_INSTRUCTIONS: usize = 100;
 /// The bytes of a string that count as one step.
 pub(super) const STEP_BYTES: usize = 8;
+/// The work of `string_work.h` that counts as one step. It takes about as long as a call of a native function.
+const STEP_WORK_BYTES: usize = 800;
 /// The garbage at which a state is collected.
 const GARBAGE_BYTES_MAX: usize = 256 << 10;
 /// A state is replaced when it retains this much, or has compiled this many rules.
@@ -36,6 +39,13 @@ const CALL_REFERENCES_MAX: usize = 64;
 thread_local! {
     /// The hook has no argument through which it could reach the meter of its state.
     static METER: Rc<Meter> = Rc::default();
+    /// That of the running rule.
+    static ACCOUNTING: Cell<Accounting> = const { Cell::new(Accounting::StringWork) };
+}
+
+#[expect(unsafe_code, reason = "the function is in `string_work.h`")]
+unsafe extern "C" {
+    safe fn polyarch_take_string_work() -> usize;
 }
 
 /// The limits of one call.
@@ -44,6 +54,7 @@ pub(super) struct Limits {
     pub(super) steps: usize,
     /// Garbage counts too: its collection could change the layout of a table, so none is collected during a call.
     pub(super) bytes: usize,
+    pub(super) accounting: Accounting,
 }
 
 pub(super) struct Machine {
@@ -85,6 +96,7 @@ impl Machine {
 
     pub(super) fn run(&mut self, source: &str, path: &str, candidates: &[Candidate], limits: Limits) -> RuleResult {
         self.meter.start_counting(limits.steps);
+        ACCOUNTING.set(limits.accounting);
         let result = self.compile(source).and_then(|rule| self.call(&rule, path, candidates, limits));
         result.map_err(|error| {
             let reason = self.reason(&error);
@@ -95,6 +107,11 @@ impl Machine {
             });
             RuleFailure { is_limit: limit.is_some(), reason: limit.unwrap_or(reason) }
         })
+    }
+
+    /// The steps that the last call did not use.
+    pub(super) fn steps_left(&self) -> usize {
+        self.meter.steps_left()
     }
 
     /// Collects garbage if there is much. Returns `false` if the state must be dropped.
@@ -130,6 +147,8 @@ impl Machine {
         let list = converter.candidates(candidates)?;
         let limit_bytes = self.lua.used_memory() + limits.bytes;
         self.lua.set_memory_limit(limit_bytes)?;
+        // Earlier work on this thread does not count.
+        polyarch_take_string_work();
         let returned = self.call.call::<(LuaValue, Option<usize>)>((rule, list));
         self.lua.set_memory_limit(0)?;
         match returned {
@@ -160,20 +179,21 @@ impl Machine {
     }
 }
 
-/// Makes the state count its instructions. One instruction can copy or compare a long string, so the longest string of
-/// the running function counts too.
+/// Makes the state count its instructions. One instruction can copy or compare a long string, so strings count too.
 #[expect(unsafe_code, reason = "a hook of the safe interface cannot see the values of the running function")]
 fn install_hook(lua: &Lua) -> Result<()> {
     unsafe extern "C-unwind" fn hook(state: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
         // SAFETY: a hook has the stack of the running function, and can push 20 values. The error unwinds no destructor.
         unsafe {
-            let mut longest = 0;
-            for index in 1..=ffi::lua_gettop(state) {
-                if ffi::lua_type(state, index) == ffi::LUA_TSTRING {
-                    longest = ffi::lua_objlen(state, index).max(longest);
+            let string_steps = match ACCOUNTING.get() {
+                Accounting::StringWork => polyarch_take_string_work() / STEP_WORK_BYTES,
+                Accounting::LongestString => {
+                    let is_string = |index: &c_int| ffi::lua_type(state, *index) == ffi::LUA_TSTRING;
+                    let strings = (1..=ffi::lua_gettop(state)).filter(is_string);
+                    strings.map(|index| ffi::lua_objlen(state, index)).max().unwrap_or(0) / STEP_BYTES
                 }
-            }
-            if METER.with(|meter| meter.count(SAMPLE_INSTRUCTIONS + longest / STEP_BYTES).is_err()) {
+            };
+            if METER.with(|meter| meter.count(SAMPLE_INSTRUCTIONS + string_steps).is_err()) {
                 ffi::lua_pushnil(state);
                 ffi::lua_error(state);
             }

@@ -22,8 +22,8 @@ use machine::{Limits, Machine, SAMPLE_INSTRUCTIONS, STEP_BYTES};
 use polyarch_crdt::merge::Candidate;
 use serde_json::Value;
 
-const SHORT: Limits = Limits { steps: 20_000, bytes: 128 << 10 };
-const LONG: Limits = Limits { steps: 5_000_000, bytes: 32 << 20 };
+const SHORT: Limits = Limits { steps: 20_000, bytes: 128 << 10, accounting: Accounting::StringWork };
+const LONG: Limits = Limits { steps: 5_000_000, bytes: 32 << 20, ..SHORT };
 
 // No string of a short run costs more than its steps, however often a long run samples that string.
 const _: () = assert!(SHORT.bytes / STEP_BYTES <= SHORT.steps);
@@ -31,6 +31,16 @@ const _: () = assert!((SHORT.steps / SAMPLE_INSTRUCTIONS + 3) * SHORT.steps < LO
 
 thread_local! {
     static MACHINE: Cell<Option<Machine>> = const { Cell::new(None) };
+}
+
+/// How strings count towards the step limit. All members must use the same method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Accounting {
+    /// That of release 0.5: the longest string of the running function counts again every 100 instructions.
+    LongestString,
+    /// The bytes that the rule copies, compares and converts to numbers.
+    StringWork,
 }
 
 /// The merged value, or `None` if the rule returned nothing.
@@ -61,25 +71,44 @@ pub fn check_syntax(source: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// If the rule raises an error, reaches a limit, or returns something that is not JSON.
-pub fn run(source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
-    run_short(source, path, candidates).unwrap_or_else(|| run_long(source, path, candidates))
+pub fn run(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
+    run_counting(source, path, candidates, accounting).0
+}
+
+/// The result of [`run`], and about how many steps it took.
+pub fn run_counting(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> (RuleResult, usize) {
+    short(source, path, candidates).unwrap_or_else(|| {
+        let (result, steps) = long(source, path, candidates, accounting);
+        (result, SHORT.steps + steps)
+    })
 }
 
 /// The result of [`run`], if it takes so little time that the caller need not leave its thread.
 pub fn run_short(source: &str, path: &str, candidates: &[Candidate]) -> Option<RuleResult> {
-    let mut machine = MACHINE.take().unwrap_or_else(Machine::new);
-    let result = machine.run(source, path, candidates, SHORT);
-    let has_ended = !result.as_ref().is_err_and(|failure| failure.is_limit);
-    if machine.prepare_for_reuse() {
-        MACHINE.set(Some(machine));
-    }
-    has_ended.then_some(result)
+    short(source, path, candidates).map(|(result, _)| result)
 }
 
 /// The result of [`run`], without the attempt of a short run. It takes from a millisecond to a few seconds.
 ///
 /// # Errors
 /// As for [`run`].
-pub fn run_long(source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
-    Machine::new().run(source, path, candidates, LONG)
+pub fn run_long(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
+    long(source, path, candidates, accounting).0
+}
+
+fn short(source: &str, path: &str, candidates: &[Candidate]) -> Option<(RuleResult, usize)> {
+    let mut machine = MACHINE.take().unwrap_or_else(Machine::new);
+    let result = machine.run(source, path, candidates, SHORT);
+    let steps = SHORT.steps - machine.steps_left();
+    let has_ended = !result.as_ref().is_err_and(|failure| failure.is_limit);
+    if machine.prepare_for_reuse() {
+        MACHINE.set(Some(machine));
+    }
+    has_ended.then_some((result, steps))
+}
+
+fn long(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> (RuleResult, usize) {
+    let mut machine = Machine::new();
+    let result = machine.run(source, path, candidates, Limits { accounting, ..LONG });
+    (result, LONG.steps - machine.steps_left())
 }

@@ -171,7 +171,7 @@ pub enum Command {
         /// The node's status in the placement, or `None` to delete the record.
         status: Option<MemberStatus>,
     },
-    /// Stores a merge rule in Lua, or replaces it, if it passes the convergence check.
+    /// Stores a merge rule in Lua, or replaces it.
     DefineRule {
         /// The name.
         rule: String,

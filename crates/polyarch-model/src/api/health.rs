@@ -21,7 +21,7 @@ pub struct ConditionView {
     pub different: Vec<DifferentView>,
     /// Write sets recovered by a repair that are not yet applied.
     pub salvage: Option<SalvageView>,
-    /// Merge rules that are disabled, or that were set although they fail the convergence check.
+    /// Merge rules that are disabled, or that were set although they fail the rule check.
     #[serde(deserialize_with = "crate::codec::large_items")]
     pub merge_rules: Vec<MergeRuleView>,
 }
@@ -33,7 +33,7 @@ pub struct MergeRuleView {
     pub keyspace: String,
     /// The rule's name.
     pub rule: String,
-    /// Whether the rule fails the convergence check.
+    /// Whether the rule fails the rule check.
     pub is_unlawful: bool,
     /// The members on which the rule is missing or has a different version, in order. The rule is disabled while there
     /// are any.

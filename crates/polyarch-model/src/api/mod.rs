@@ -157,7 +157,7 @@ pub enum Request {
         /// The rules, in order.
         rules: FieldRules,
     },
-    /// Searches for a case in which a merge rule does not converge.
+    /// Runs the rule check on a merge rule.
     CheckMergeRule {
         /// The rule's name.
         rule: String,

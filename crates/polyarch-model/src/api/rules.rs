@@ -15,7 +15,7 @@ use crate::codec;
 pub enum RuleQuery {
     /// Lists the stored rules.
     List,
-    /// Runs the convergence check.
+    /// Runs the rule check.
     Check {
         /// The rule's name.
         rule: String,
@@ -66,7 +66,7 @@ pub struct StoredRuleView {
     pub keyspaces: Vec<String>,
 }
 
-/// What a rule did in a convergence check that it passed.
+/// What a rule did in a rule check that it passed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RuleCheck {

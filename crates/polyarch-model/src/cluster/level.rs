@@ -119,6 +119,12 @@ pub enum Feature {
     FlushReports,
     /// Forwarded scripts that have a hash instead of their text, which an older member could not decode.
     ScriptHashes,
+    /// The merge rules `prefer:first` and `prefer:3,1`, which an older member would not apply.
+    PreferRules,
+    /// Rules in Lua that are charged only for the strings that they process. An older member would stop them earlier.
+    RuleStringWork,
+    /// No call of a merge rule for `20` and `20.0`. An older member would return the rule's result.
+    AgreeingNumbers,
 }
 
 impl Feature {
@@ -166,6 +172,9 @@ impl Feature {
             Self::StoredRules => (Level::V5, "a stored merge rule"),
             Self::FlushReports => (Level::V5, "the report of a flush in a script"),
             Self::ScriptHashes => (Level::V5, "forwarding a script by its hash"),
+            Self::PreferRules => (Level::V6, "a `prefer` merge rule"),
+            Self::RuleStringWork => (Level::V6, "charging a merge rule only for the strings that it processes"),
+            Self::AgreeingNumbers => (Level::V6, "merging equal numbers without their rule"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

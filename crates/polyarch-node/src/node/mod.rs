@@ -39,13 +39,13 @@ impl NodeBuilder {
     /// return all values of its fields.
     ///
     /// # Errors
-    /// If the name is invalid, or the rule fails the convergence check ([`polyarch_crdt::merge::law`]).
+    /// If the name is invalid, or the rule fails the rule check ([`polyarch_crdt::merge::law`]).
     pub fn merge_rule(mut self, name: &str, rule: impl FieldMerge + 'static) -> Result<Self, RegisterError> {
         self.rules.register(name, Arc::new(rule))?;
         Ok(self)
     }
 
-    /// Adds a custom merge rule without the convergence check, so members may permanently return different documents. A
+    /// Adds a custom merge rule without the rule check, so members can differ if it is not deterministic. A
     /// keyspace accepts the rule only with `polyarch merge set --accept-unlawful`, which `polyarch status` then
     /// reports.
     ///

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::Candidate;
-use polyarch_lua::rule::{self, RuleFailure, RuleResult};
+use polyarch_lua::rule::{self, Accounting, RuleFailure, RuleResult};
+use polyarch_protocol::Feature;
+use polyarch_protocol::catalog::Catalog;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::long_work::wait_in_place;
@@ -55,17 +57,17 @@ pub(super) struct LuaRules {
 }
 
 impl LuaRules {
-    pub(super) fn run(&self, source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
+    pub(super) fn run(&self, source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
         let started = Instant::now();
         rule::run_short(source, path, candidates).unwrap_or_else(|| {
-            let result = wait_in_place(|| self.run_long(source, path, candidates));
+            let result = wait_in_place(|| self.run_long(source, path, candidates, accounting));
             SLOW_TIME.set(SLOW_TIME.get() + started.elapsed());
             result
         })
     }
 
-    fn run_long(&self, source: &str, path: &str, candidates: &[Candidate]) -> RuleResult {
-        let input = hash_of(source, path, candidates);
+    fn run_long(&self, source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> RuleResult {
+        let input = hash_of(source, path, candidates, accounting);
         let recall = || self.failures.lock().get(&input).cloned().map_or(Ok(()), Err);
         recall()?;
         SCAN_PERMIT.set(None);
@@ -73,7 +75,7 @@ impl LuaRules {
         let _turn = turn.lock();
         // The run before may have had the same input.
         recall()?;
-        rule::run_long(source, path, candidates).inspect_err(|failure| {
+        rule::run_long(source, path, candidates, accounting).inspect_err(|failure| {
             let mut failures = self.failures.lock();
             if failures.len() >= FAILURES_MAX {
                 failures.clear();
@@ -107,9 +109,15 @@ impl RuleBudget {
     }
 }
 
-fn hash_of(source: &str, path: &str, candidates: &[Candidate]) -> blake3::Hash {
+/// The accounting that all members of a cluster have.
+pub(super) fn accounting(catalog: &Catalog) -> Accounting {
+    if catalog.schema().supports(Feature::RuleStringWork) { Accounting::StringWork } else { Accounting::LongestString }
+}
+
+fn hash_of(source: &str, path: &str, candidates: &[Candidate], accounting: Accounting) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     let mut add = |part: &[u8]| _ = hasher.update(&part.len().to_le_bytes()).update(part);
+    add(&[accounting as u8]);
     add(source.as_bytes());
     add(path.as_bytes());
     for Candidate { value, dot, hlc } in candidates {
@@ -132,7 +140,9 @@ mod tests {
     #[test]
     fn a_long_run_delays_no_short_run_no_other_rule_and_no_known_failure() {
         let rules = LuaRules::default();
-        let run = |source: &str, loops: u64| rules.run(source, "/a", &candidates([&json!(0), &json!(loops)]));
+        let run = |source: &str, loops: u64| {
+            rules.run(source, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork)
+        };
         let failure = run(COUNTING, 1 << 40).unwrap_err();
         assert!(failure.is_limit, "{failure:?}");
 
@@ -146,7 +156,8 @@ mod tests {
     #[test]
     fn a_scan_releases_its_permit_for_a_long_run() {
         let rules = LuaRules::default();
-        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
+        let run =
+            |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork);
         let permits = Arc::new(tokio::sync::Semaphore::new(1));
         let hold = || ScanPermit::hold(permits.clone().try_acquire_owned().unwrap());
         drop(hold());
@@ -158,7 +169,8 @@ mod tests {
     #[test]
     fn a_failure_is_remembered_only_for_its_own_input() {
         let rules = LuaRules::default();
-        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
+        let run =
+            |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork);
         assert!(run(1 << 40).is_err());
         assert_eq!(run(100_000), Ok(Some(json!(100_000))));
     }
@@ -166,7 +178,8 @@ mod tests {
     #[test]
     fn only_long_runs_spend_the_budget_of_a_page() {
         let rules = LuaRules::default();
-        let run = |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]));
+        let run =
+            |loops: u64| rules.run(COUNTING, "/a", &candidates([&json!(0), &json!(loops)]), Accounting::StringWork);
         let budget = RuleBudget::start();
         assert!((0..1_000).all(|loops| run(loops + 1).is_ok() && !budget.is_spent()));
         assert!((0..1_000).any(|more| run((1 << 40) + more).is_err() && budget.is_spent()));

@@ -13,23 +13,25 @@ use std::sync::mpsc::{self, SyncSender};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use polyarch_crdt::merge::law::{self, Breach};
-use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, Merged, candidates, is_built_in, is_leaf};
+use polyarch_crdt::merge::law::{self, Counterexample};
+use polyarch_crdt::merge::{
+    Candidate, FieldMerge, MergeRules, Merged, PREFER_PREFIX, candidates, is_built_in, is_leaf,
+};
 use polyarch_crdt::{Dot, FieldPath, Sibling};
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::rules::RuleCheck;
-use polyarch_protocol::{Event, Input, KeyspaceId};
+use polyarch_protocol::{Event, Feature, Input, KeyspaceId};
 use serde_json::Value;
 
-use super::lua_rules::LuaRules;
+use super::lua_rules::{LuaRules, accounting};
 use crate::channels::{ToDriver, ToDriverSender};
 use crate::long_work::wait_in_place;
 use crate::view::scans_max;
 
 /// How long a custom rule may take for one field.
 const MERGE_MAX: Duration = Duration::from_millis(250);
-/// The time limit of a convergence check.
-pub(super) const CHECK_MAX: Duration = Duration::from_secs(20);
+/// The time limit of the check of a custom rule.
+const CHECK_MAX: Duration = Duration::from_secs(20);
 
 /// A node's merge rules, and their worker threads.
 pub(crate) struct Merging {
@@ -82,7 +84,7 @@ impl Merging {
     ) -> FieldMerged {
         let unmerged = Merged::of(path, siblings, None);
         // Most fields have one value, and need no rule.
-        let is_contested = matches!(unmerged, Merged::Kept(_));
+        let is_contested = matches!(unmerged, Merged::Kept(_)) || older_member_runs_rule(catalog, siblings);
         let Some(rule) = is_contested.then(|| catalog.field_rule(keyspace, path)).flatten() else {
             return FieldMerged { merged: unmerged, obstacle: None };
         };
@@ -98,7 +100,7 @@ impl Merging {
 
     fn apply(&self, catalog: &Catalog, name: &str, path: &FieldPath, candidates: Vec<Candidate>) -> Applied {
         if let Some(stored) = catalog.stored_rule(name) {
-            let result = self.lua.run(&stored.definition.source, path.as_str(), &candidates);
+            let result = self.lua.run(&stored.definition.source, path.as_str(), &candidates, accounting(catalog));
             return result.map_err(|failure| self.report(name, Some(stored.version), failure.reason));
         }
         let rule = self.rule(catalog, name)?;
@@ -130,9 +132,17 @@ impl Merging {
     }
 
     fn rule(&self, catalog: &Catalog, name: &str) -> Result<Arc<dyn FieldMerge>, String> {
-        self.rules.rule(name).cloned().ok_or_else(|| {
+        self.rules.find(name).ok_or_else(|| {
+            if name == "prefer" || name.starts_with(PREFER_PREFIX) {
+                return format!(
+                    "`{name}` is not a merge rule; write `prefer:first`, or up to 64 different server ids as in \
+                     `prefer:3,1`"
+                );
+            }
             let known = self.known(catalog).join(", ");
-            format!("this node has no merge rule `{name}`; the available rules are {known}")
+            format!(
+                "this node has no merge rule `{name}`; the available rules are {known}, and `prefer:` with server ids"
+            )
         })
     }
 
@@ -153,7 +163,7 @@ impl Merging {
         Ok(self.run_custom(rule, String::new(), candidates).unwrap_or_else(|| Err(timed_out())))
     }
 
-    /// Searches for a case in which a built-in or custom rule does not converge. Takes up to a second, or longer for a
+    /// Searches for a case in which a built-in or custom rule fails the check. Takes up to a second, or longer for a
     /// slow rule.
     ///
     /// # Errors
@@ -164,7 +174,7 @@ impl Merging {
         name: &str,
         path: String,
         samples: Vec<Value>,
-    ) -> Result<Result<RuleCheck, Box<Breach>>, String> {
+    ) -> Result<Result<RuleCheck, Counterexample>, String> {
         let rule = self.rule(catalog, name)?;
         let (sender, receiver) = mpsc::sync_channel(1);
         // A separate thread keeps reads from waiting. The caller may have timed out.
@@ -195,11 +205,19 @@ impl Merging {
     }
 }
 
+/// Whether the cluster can have a member of release 0.5, and that member passes these siblings to their rule. It does
+/// for `20` and `20.0`, and all members must return the same value.
+fn older_member_runs_rule(catalog: &Catalog, siblings: &[Sibling]) -> bool {
+    siblings.len() > 1
+        && !catalog.schema().supports(Feature::AgreeingNumbers)
+        && candidates(siblings).windows(2).any(|pair| pair[0].value != pair[1].value)
+}
+
 fn timed_out() -> String {
     format!("it did not finish within {MERGE_MAX:?}")
 }
 
-fn check_counting(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<RuleCheck, Box<Breach>> {
+fn check_counting(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Result<RuleCheck, Counterexample> {
     let report = Mutex::new(RuleCheck::default());
     let counting = |path: &str, candidates: &[Candidate]| {
         let merged = rule.merge(path, candidates);
@@ -208,7 +226,7 @@ fn check_counting(rule: &dyn FieldMerge, path: &str, samples: &[Value]) -> Resul
         report.merged += u64::from(merged.is_some());
         merged
     };
-    law::check(&counting, path, samples)?;
+    law::search(&counting, path, samples)?;
     Ok(report.into_inner())
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use polyarch_crdt::{Field, Record, expiry};
+use polyarch_crdt::{Field, Record, document, expiry};
 use polyarch_protocol::catalog::{Catalog, FieldRules, KeyspaceKind};
 use polyarch_protocol::client::{
     BucketScan, FieldRulesView, KeyspaceView, PageRead, RecordRead, Refusal, Request, RequestV3, Response, ResponseV3,
@@ -143,7 +143,8 @@ impl Service {
         // Read after the record, so that the token includes the record and matches the rules.
         let Published { token, catalog, .. } = self.view.published();
         check_fits(bytes_of(&record))?;
-        if record.fields().iter().any(Field::is_in_conflict) {
+        let agrees = |field: &Field| found.kind == KeyspaceKind::Doc && document::have_one_value(field.siblings());
+        if record.fields().iter().any(|field| field.is_in_conflict() && !agrees(field)) {
             self.contested_reads.fetch_add(1, Ordering::Relaxed);
         }
         let found = Found { catalog, ..*found };

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use polyarch_crdt::document;
-use polyarch_crdt::merge::{is_leaf, law};
+use polyarch_crdt::merge::{is_valid_result, law};
 use polyarch_protocol::catalog::{Catalog, RuleDefinition};
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial, StoredRuleView};
 
 use crate::service::Service;
+use crate::service::lua_rules::accounting;
 use crate::service::rule_check::{check_source, field_values};
 
 impl Service {
@@ -16,10 +17,9 @@ impl Service {
         let catalog = self.view.published().catalog;
         match query {
             RuleQuery::List => Ok(RuleReport::List(StoredRuleView::all_of(&catalog))),
-            RuleQuery::Check { rule, source: Some(source), samples, keyspace } => {
-                let mut definition = RuleDefinition::new(source, samples);
-                self.check_definition(&rule, &mut definition, keyspace.as_deref()).map(RuleReport::Check)
-            }
+            RuleQuery::Check { rule, source: Some(source), samples, keyspace } => self
+                .check_definition(&rule, RuleDefinition::new(source, samples), keyspace.as_deref())
+                .map(RuleReport::Check),
             RuleQuery::Check { rule, source: None, samples, keyspace } => {
                 self.check_merge_rule(&rule, &samples, keyspace.as_deref()).map(RuleReport::Check)
             }
@@ -39,18 +39,22 @@ impl Service {
         texts: &[Bytes],
     ) -> Result<RuleTrial, Refusal> {
         let values = field_values(texts)?;
-        if values.windows(2).all(|pair| pair[0] == pair[1]) {
+        if values.windows(2).all(|pair| document::is_same_value(&pair[0], &pair[1])) {
             return Err(Refusal::FieldRules("a rule runs only for two or more different values".to_owned()));
         }
         source.map_or(Ok(()), |source| check_source(rule, &RuleDefinition::new(source, Vec::new())))?;
         let candidates = law::candidates(&values);
         let result = match source.or(catalog.stored_rule(rule).map(|stored| stored.definition.source.as_str())) {
-            Some(source) => polyarch_lua::rule::run(source, "", &candidates).map_err(|failure| failure.reason),
-            None => self.merging.try_rule(catalog, rule, candidates).map_err(Refusal::FieldRules)?,
+            Some(source) => {
+                polyarch_lua::rule::run(source, "", &candidates, accounting(catalog)).map_err(|failure| failure.reason)
+            }
+            None => self.merging.try_rule(catalog, rule, candidates.clone()).map_err(Refusal::FieldRules)?,
         };
         Ok(match result {
-            Ok(Some(value)) if is_leaf(&value) => RuleTrial::Merged(document::text(&value)),
-            Ok(Some(_)) => RuleTrial::Failed("its result is an object, whose members are separate fields".to_owned()),
+            Ok(Some(value)) if is_valid_result(&value, &candidates) => RuleTrial::Merged(document::text(&value)),
+            Ok(Some(_)) => {
+                RuleTrial::Failed("its result is a new object, whose members are separate fields".to_owned())
+            }
             Ok(None) => RuleTrial::Open,
             Err(reason) => RuleTrial::Failed(reason),
         })

@@ -57,7 +57,10 @@ fn of_record(key: &[u8], record: &Record, kind: KeyspaceKind, now_ms: u64) -> Ke
         None => stats.expired_keys = u64::from(record.has_expiry()),
         Some(value_bytes) => {
             (stats.keys, stats.bytes) = (1, (key.len() + value_bytes) as u64);
-            stats.conflicting_keys = u64::from(document::conflicting(&visible).next().is_some());
+            stats.conflicting_keys = u64::from(match kind {
+                KeyspaceKind::Doc => document::conflicting(&visible).next().is_some(),
+                _ => visible.contested().next().is_some(),
+            });
             stats.expiring_keys = u64::from(expiry::deadline(record, now_ms).is_some_and(|at| at != expiry::NEVER));
         }
     }

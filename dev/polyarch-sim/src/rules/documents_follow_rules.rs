@@ -7,6 +7,7 @@
 use polyarch_crdt::Dot;
 use polyarch_crdt::document;
 use polyarch_crdt::merge::Candidate;
+use polyarch_lua::rule::Accounting;
 use polyarch_protocol::catalog::{Catalog, SystemRecord, field_rules_key, stored_rule_key};
 use polyarch_protocol::{Event, KeyspaceId, RecordKey};
 use serde_json::Value;
@@ -38,7 +39,8 @@ pub(crate) fn check(
             continue;
         }
         let stored = catalog.field_rule(keyspace, &place.field).and_then(|one| catalog.stored_rule(&one.rule));
-        let result = stored.map(|rule| polyarch_lua::rule::run(&rule.definition.source, field, &candidates));
+        let result = stored
+            .map(|rule| polyarch_lua::rule::run(&rule.definition.source, field, &candidates, Accounting::StringWork));
         outcomes.extend(stored.filter(|rule| !rule.losers.is_empty()).map(|_| Outcome::DefinedTwice));
         outcomes.extend(result.as_ref().map(|result| match result {
             Ok(_) => Outcome::Merged,

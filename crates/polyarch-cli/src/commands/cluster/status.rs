@@ -397,10 +397,10 @@ fn print_condition(condition: &ConditionView, output: &mut Output) -> Result<(),
     }
     for MergeRuleView { keyspace, rule, is_unlawful, members } in &condition.merge_rules {
         let why = match members.is_empty() {
-            true => "fails the convergence check: nodes may return different documents".to_owned(),
+            true => "fails the rule check; `polyarch merge check` shows why".to_owned(),
             false => format!("is disabled: it is missing or has a different version on members {members:?}"),
         };
-        let unlawful = if *is_unlawful && !members.is_empty() { ", and it fails the convergence check" } else { "" };
+        let unlawful = if *is_unlawful && !members.is_empty() { ", and it fails the rule check" } else { "" };
         output.line(format_args!("  MERGING   rule `{rule}` of keyspace {keyspace} {why}{unlawful}"))?;
     }
     for different in &condition.different {

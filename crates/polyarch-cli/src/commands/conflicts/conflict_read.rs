@@ -49,7 +49,10 @@ impl<'a> ConflictRead<'a> {
     pub(crate) fn contested(&self, only: Option<&FieldPath>) -> Vec<&ExplainedField> {
         // The values of a set or a counter are combined, and are no conflict.
         let adds_up = matches!(self.kind, KeyspaceKind::Set | KeyspaceKind::Counter);
-        let differs = |field: &ExplainedField| field.siblings.windows(2).any(|pair| pair[0].value != pair[1].value);
+        let is_doc = self.kind == KeyspaceKind::Doc;
+        let is_same = |one: &[u8], other: &[u8]| if is_doc { document::is_same_text(one, other) } else { one == other };
+        let differs =
+            |field: &ExplainedField| field.siblings.windows(2).any(|pair| !is_same(&pair[0].value, &pair[1].value));
         let has_another_shape = |field: &ExplainedField| {
             let mut others = self.fields.iter().map(|other| &other.path);
             others.any(|other| other.is_below(&field.path) || field.path.is_below(other))

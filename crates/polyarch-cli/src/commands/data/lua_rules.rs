@@ -3,7 +3,8 @@
 use std::ffi::OsStr;
 
 use clap::Args;
-use polyarch_client::{Client, Error, Refusal, RuleDefinition, RuleRef, RuleTrial};
+use polyarch_client::{Client, Error, Refusal, RuleCheck, RuleDefinition, RuleRef, RuleTrial};
+use polyarch_crdt::merge::PREFER_PREFIX;
 use polyarch_http::json::{RuleCheckObject, RuleTrialObject, StoredRuleObject};
 use serde::Serialize;
 use serde_json::Value;
@@ -12,7 +13,7 @@ use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::WrittenObject;
-use crate::terminal::{Output, PathOrStdio, read_bounded};
+use crate::terminal::{Output, PathOrStdio, read_bounded, warn};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -20,10 +21,11 @@ The source is Lua 5.1. It reads the list `candidates`, whose items have `value`,
 a candidate, a new value, or nothing to leave the conflict open. A new definition applies to all keyspaces that use the \
 name.
 
-The rule must pass the convergence check, and merge at least one case in it. The check generates only a few simple values, \
-so give the values that the rule is for as samples. Without --sample, a replacement keeps the earlier samples.
+Any valid source is stored. The command also runs `merge check`, and prints its finding as a warning. The check generates \
+only a few simple values, so give the values that the rule is for as samples. Without --sample, a replacement keeps the earlier samples.
 
-With --json: {\"gtid\", \"hlc\", \"token\", \"check\": {\"cases\", \"merged\", \"failed\", \"first_failure\"}}
+With --json: {\"gtid\", \"hlc\", \"token\", \"check\": {\"cases\", \"merged\", \"failed\", \"first_failure\"}, \"warning\"}. \
+With a warning, the counts are 0.
 
 Example:
   polyarch merge define stage stage.lua --sample '\"new\"' --sample '\"repaired\"'")]
@@ -45,6 +47,7 @@ struct DefinedObject {
     #[serde(flatten)]
     written: WrittenObject,
     check: RuleCheckObject,
+    warning: Option<String>,
 }
 
 impl DefineRule {
@@ -53,13 +56,19 @@ impl DefineRule {
         let source = read_source(&file)?;
         connection.run(async |connection| {
             let draft = RuleRef::Draft { name: &rule, source: &source };
-            let check = connection.client.check_rule(draft, &samples, None).await?;
+            let (check, warning) = match connection.client.check_rule(draft, &samples, None).await {
+                Err(Error::Refused(Refusal::Unlawful(finding))) => (RuleCheck::default(), Some(finding)),
+                result => (result?, None),
+            };
             let written = connection.client.define_merge_rule(&rule, &source, &samples).await?;
             let mut output = Output::stdout();
             let printed = if json {
-                output.json(&DefinedObject { written: WrittenObject::from(&written), check: check.into() })
+                output.json(&DefinedObject { written: WrittenObject::from(&written), check: check.into(), warning })
+            } else if let Some(warning) = warning {
+                warn(&warning);
+                output.line(format_args!("`{rule}` is defined"))
             } else {
-                output.line(format_args!("`{rule}` is defined. In the convergence check, {check}"))
+                output.line(format_args!("`{rule}` is defined. In the rule check, {check}"))
             };
             printed.and_then(|()| output.flush()).map_err(|failure| failure.after("the write succeeded"))
         })
@@ -124,7 +133,7 @@ Examples:
   polyarch merge try stage '\"new\"' '\"repaired\"'
   polyarch merge try stage.lua '\"new\"' '\"repaired\"'")]
 pub(crate) struct TryRule {
-    /// The rule's name, or a file whose name ends with .lua
+    /// The rule's name, or a file whose path has a dot or a slash
     rule: String,
     /// Two or more JSON values
     #[arg(value_name = "JSON", num_args = 2.., required = true, value_parser = parse_value, allow_negative_numbers = true)]
@@ -157,9 +166,9 @@ impl TryRule {
 #[command(after_help = "With --json: {\"cases\", \"merged\", \"failed\", \"first_failure\"}\n\n\
     Example:\n  polyarch merge check stock --keyspace products")]
 pub(crate) struct CheckRule {
-    /// The rule's name, or a file whose name ends with .lua
+    /// The rule's name, or a file whose path has a dot or a slash
     rule: String,
-    /// Also test with values from this keyspace
+    /// Also test with values of this keyspace's fields that have the rule, or of all if none has it
     #[arg(long)]
     keyspace: Option<String>,
     /// Also test with this JSON value; can be repeated
@@ -188,7 +197,7 @@ impl CheckRule {
             match check {
                 Some(check) if json => output.json(&RuleCheckObject::from(check))?,
                 check => {
-                    output.line(format_args!("`{rule}` passed the convergence check: no counterexample was found"))?;
+                    output.line(format_args!("`{rule}` passed the rule check: no counterexample was found"))?;
                     check.map_or(Ok(()), |check| output.line(check))?;
                 }
             }
@@ -214,9 +223,10 @@ fn rule_ref<'a>(name: &'a str, source: Option<&'a str>) -> RuleRef<'a> {
     source.map_or(RuleRef::Named(name), |source| RuleRef::Draft { name, source })
 }
 
-/// The source, if the argument is a file. The name of a rule has no dot.
+/// The source, if the argument is a file. The name of a rule has no dot or slash.
 fn source_of_file(argument: &str) -> Result<Option<String>, Failure> {
-    argument.ends_with(".lua").then(|| read_source(&OsStr::new(argument).into())).transpose()
+    let is_file = argument.contains(['.', '/']) && !argument.starts_with(PREFER_PREFIX);
+    is_file.then(|| read_source(&OsStr::new(argument).into())).transpose()
 }
 
 fn read_source(file: &PathOrStdio) -> Result<String, Failure> {

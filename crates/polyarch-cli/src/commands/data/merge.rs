@@ -1,14 +1,17 @@
 //! `polyarch merge`, and the assignment of merge rules to the fields of a keyspace.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
-use polyarch_client::{Client, Error, FieldRule, FieldRules, Written};
+use polyarch_client::{Client, Error, FieldRule, FieldRules, Refusal, Written};
+use polyarch_crdt::merge::is_built_in;
 
 use super::lua_rules::{self, CheckRule, DefineRule, ShowRule, TryRule, UndefineRule};
 use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::FieldRulesObject;
-use crate::terminal::{Output, escaped, note};
+use crate::terminal::{Output, escaped, note, warn};
 
 /// Define, assign and check the merge rules of document fields
 #[derive(Debug, Subcommand)]
@@ -17,7 +20,7 @@ pub(crate) enum Merge {
     Define(DefineRule),
     /// Print the result of a rule for some values
     Try(TryRule),
-    /// Run the convergence check on a rule; the exit status is 3 if it finds a counterexample
+    /// Run the rule check on a rule; the exit status is 3 if it finds a counterexample
     Check(CheckRule),
     /// Print the source of a stored rule
     Show(ShowRule),
@@ -27,7 +30,8 @@ pub(crate) enum Merge {
     #[command(after_help = "\
 FIELDS is a JSON Pointer in which `*` matches any name and a final `**` matches all nested fields. The assignment replaces \
 one with the same FIELDS, and takes precedence over more general ones. `polyarch merge list KEYSPACE` shows the available \
-rules.
+rules. With `prefer:first` the earliest concurrent write wins, and with `prefer:3,1` that of server 3, then that of \
+server 1, and otherwise the latest.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -39,7 +43,7 @@ Example:
         /// The assignment
         #[arg(value_name = "FIELDS=RULE", value_parser = parse_rule)]
         rule: FieldRule,
-        /// Accept a rule that fails the convergence check; nodes may then return different documents permanently
+        /// Accept a custom rule in Rust that fails the rule check, and skip the warning for a rule in Lua
         #[arg(long)]
         accept_unlawful: bool,
         /// Print one JSON object
@@ -66,8 +70,7 @@ latest. `polyarch merge list KEYSPACE` shows the available rules.
 
 The command names the assignments that it removes. `polyarch merge add` keeps them.
 
-Each rule must pass a convergence check. A rule that could leave nodes with different documents is rejected with a \
-counterexample.
+A custom rule in Rust must pass `polyarch merge check`. For a rule in Lua, a finding is only a warning.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
@@ -79,7 +82,7 @@ Example:
         /// The rules in order of precedence; omit them to remove all rules
         #[arg(value_name = "FIELDS=RULE", value_parser = parse_rule)]
         rules: Vec<FieldRule>,
-        /// Accept rules that fail the convergence check; nodes may then return different documents permanently
+        /// Accept custom rules in Rust that fail the rule check, and skip the warnings for rules in Lua
         #[arg(long)]
         accept_unlawful: bool,
         /// Print one JSON object
@@ -122,7 +125,11 @@ impl Merge {
             Self::Undefine(undefine) => undefine.run(connection),
             Self::Add { keyspace, rule, accept_unlawful, json } => connection.run(async |connection| {
                 let rule = FieldRule { is_unlawful: accept_unlawful, ..rule };
-                let add = async |client: &Client| client.add_field_rule(&keyspace, rule).await;
+                let add = async |client: &Client| {
+                    let written = client.add_field_rule(&keyspace, rule.clone()).await?;
+                    print_warnings(client, &keyspace, &[rule]).await;
+                    Ok(written)
+                };
                 let (written, removed) = removed_by(&connection.client, &keyspace, add).await?;
                 if let Some(removed) = removed {
                     note(&format!("the assignment replaces {removed}"));
@@ -135,7 +142,11 @@ impl Merge {
             Self::Set { keyspace, mut rules, accept_unlawful, json } => connection.run(async |connection| {
                 // The node clears the flag of rules that pass the check.
                 rules.iter_mut().for_each(|rule| rule.is_unlawful = accept_unlawful);
-                let set = async |client: &Client| client.set_field_rules(&keyspace, FieldRules { rules }).await;
+                let set = async |client: &Client| {
+                    let written = client.set_field_rules(&keyspace, FieldRules { rules: rules.clone() }).await?;
+                    print_warnings(client, &keyspace, &rules).await;
+                    Ok(written)
+                };
                 let (written, removed) = removed_by(&connection.client, &keyspace, set).await?;
                 if let Some(removed) = removed {
                     note(&format!("removed {removed}; `merge set` replaces all assignments, and `merge add` only one"));
@@ -146,6 +157,17 @@ impl Merge {
                 Some(keyspace) => list(&connection.client, &keyspace, json).await,
                 None => lua_rules::list_stored(&connection.client, json).await,
             }),
+        }
+    }
+}
+
+/// Checks newly assigned rules with the values of their fields.
+async fn print_warnings(client: &Client, keyspace: &str, assignments: &[FieldRule]) {
+    let checked = assignments.iter().filter(|one| !one.is_unlawful && !is_built_in(&one.rule));
+    for rule in checked.map(|one| &one.rule).collect::<BTreeSet<_>>() {
+        // The assignment has succeeded, so another error does not fail the command.
+        if let Err(Error::Refused(Refusal::Unlawful(finding))) = client.check_merge_rule(rule, Some(keyspace)).await {
+            warn(&finding);
         }
     }
 }
@@ -174,7 +196,7 @@ async fn list(client: &Client, keyspace: &str, json: bool) -> Result<(), Failure
         return output.flush();
     }
     for rule in &view.rules.rules {
-        let mark = if rule.is_unlawful { "\t(accepted although it fails the convergence check)" } else { "" };
+        let mark = if rule.is_unlawful { "\t(accepted although it fails the rule check)" } else { "" };
         let (pattern, name) = (output.cell(&rule.pattern), output.cell(&rule.rule));
         output.line(format_args!("{pattern}\t{name}{mark}"))?;
     }

@@ -1,4 +1,4 @@
-// The editor of a rule in Lua, with its convergence check and a trial on the values of a conflict.
+// The editor of a rule in Lua, with its rule check and a trial on the values of a conflict.
 
 /** @import { Conflict, RuleCheck, StoredRule } from '../../types.js' */
 /** @import { Session } from '../../lib/session.js' */
@@ -37,25 +37,18 @@ export function ruleEditor(session, rule, options) {
     const samples = lines(storedSamples);
     const outcome = h('div', { 'aria-live': 'polite' });
     const path = () => `/merge-rules/${encodeURIComponent(name.value || 'draft')}`;
-    let version = rule?.version;
+    let saved = { name: rule?.name, version: rule?.version };
 
-    /** @type {(request: () => Promise<RuleCheck>) => Promise<boolean>} */
-    async function passes(request) {
+    async function check() {
         show(outcome);
-        try {
-            show(outcome, checkResult(await request()));
-            return true;
-        } catch (error) {
-            if (!(error instanceof ApiError && error.code === 'unlawful')) throw error;
-            show(outcome, h('div', { class: 'notice bad counterexample', role: 'alert' },
-                h('strong', {}, 'Counterexample'), message(error.message)));
-            return false;
-        }
-    }
-    function check() {
         const members = { source: source.read().value, keyspace: options.keyspace.value || null };
-        return passes(() => send('POST', `${path()}/check`, withValues(members, 'samples', samples.value)))
-            .catch((error) => show(outcome, failure(error)));
+        try {
+            const body = withValues(members, 'samples', samples.value);
+            show(outcome, checkResult(await send('POST', `${path()}/check`, body)));
+        } catch (error) {
+            const isFinding = error instanceof ApiError && error.code === 'unlawful';
+            show(outcome, isFinding ? checkWarning(error.message) : failure(error));
+        }
     }
     async function storedVersion() {
         const { items } = /** @type {{ items: StoredRule[] }} */ (await get('/merge-rules'));
@@ -64,19 +57,23 @@ export function ruleEditor(session, rule, options) {
     async function define() {
         // Without samples, the node keeps the stored ones, whose large integers this page may have rounded.
         const text = samples.value === storedSamples ? '' : samples.value;
-        /** @type {{ check: RuleCheck }} */
-        const { check } = await send('PUT', path(), withValues({ source: source.read().value }, 'samples', text));
-        return check;
+        const body = withValues({ source: source.read().value }, 'samples', text);
+        /** @type {{ check: RuleCheck, warning: string | null }} */
+        const { check, warning } = await send('PUT', path(), body);
+        show(outcome, warning ? checkWarning(warning) : checkResult(check));
+        return warning;
     }
     async function save() {
-        if (await storedVersion() !== version) {
+        if (await storedVersion() !== (name.value === saved.name ? saved.version : undefined)) {
             const cause = rule ? 'The rule has changed since it was opened' : 'A rule with this name exists already';
             throw new Error(`${cause}, so nothing was saved.`);
         }
-        if (!await passes(define)) return;
-        version = await storedVersion();
+        show(outcome);
+        const warning = await define();
+        saved = { name: name.value, version: await storedVersion() };
         await options.changed('The rule is saved.');
-        if (!rule) location.assign(withQuery('#/rules', { rule: name.value }));
+        // The editor of the stored rule would not show the warning.
+        if (!rule && !warning) location.assign(withQuery('#/rules', { rule: name.value }));
     }
     async function remove() {
         await send('DELETE', path());
@@ -96,6 +93,12 @@ export function ruleEditor(session, rule, options) {
             outcome,
             h('div', { class: 'row end' }, button('Check', check), submit('Save'))));
     return { element: h('div', { class: 'stack' }, editor, trial.element), loadConflicts: trial.load };
+}
+
+/** @param {string} finding */
+function checkWarning(finding) {
+    return h('div', { class: 'notice warn counterexample', role: 'alert' },
+        h('strong', {}, 'Warning'), message(finding));
 }
 
 /** @param {RuleCheck} check */

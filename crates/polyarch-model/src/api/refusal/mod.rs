@@ -229,7 +229,7 @@ pub enum Refusal {
     /// The value is not valid for a counter.
     #[error("`{0}` is not an integer, or its magnitude exceeds 2^126")]
     NotANumber(String),
-    /// A merge rule fails the convergence check.
+    /// A merge rule fails the rule check.
     #[error("{0}")]
     Unlawful(String),
     /// The keyspace's merge rules are invalid.

@@ -52,13 +52,13 @@ pub struct FieldRule {
     pub pattern: String,
     /// The rule's name.
     pub rule: String,
-    /// Whether an operator set the rule although it fails the convergence check, so that nodes may return different
-    /// documents. In a request, `true` accepts such a rule. The node clears the flag if the check passes.
+    /// Whether an operator set a custom rule although it fails the rule check, so that it may not be
+    /// deterministic. In a request, `true` accepts such a rule. The node clears the flag if the check passes.
     pub is_unlawful: bool,
 }
 
 impl FieldRule {
-    /// The assignment of the rule `rule` to the fields that match `pattern`. The rule must pass the convergence check.
+    /// The assignment of the rule `rule` to the fields that match `pattern`. A custom rule must pass the rule check.
     pub fn new(pattern: impl Into<String>, rule: impl Into<String>) -> Self {
         Self { pattern: pattern.into(), rule: rule.into(), is_unlawful: false }
     }
@@ -75,7 +75,7 @@ impl FieldRule {
 pub struct RuleDefinition {
     /// The Lua source.
     pub source: String,
-    /// The JSON texts of values that the rule is for. Every convergence check of the rule uses them.
+    /// The JSON texts of values that the rule is for. Every rule check of the rule uses them.
     #[serde(deserialize_with = "codec::changes")]
     pub samples: Vec<Bytes>,
 }

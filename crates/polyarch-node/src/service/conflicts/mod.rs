@@ -112,7 +112,9 @@ impl Service {
         let mut lookups = 0;
         let mut bytes = 0;
         for conflict in conflicts.iter_mut().filter(|conflict| conflict.lacks_values()) {
+            let mut is_document = false;
             for place in self.places(&conflict.keyspace, &conflict.key, &conflict.field)? {
+                is_document = is_of_a_document(&self.view.published().catalog, &place.key);
                 for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
                     if bytes >= RESPONSE_BYTES {
                         return Ok(());
@@ -127,7 +129,7 @@ impl Service {
                     bytes += len(value);
                 }
             }
-            conflict.state = ConflictState::of_settled(&conflict.values);
+            conflict.state = settled_state(&conflict.values, is_document);
         }
         Ok(())
     }
@@ -357,11 +359,11 @@ impl ConflictReader<'_> {
         let reviews = self.service.view.records.get(&review_key).map_err(unreadable)?;
         let claims = Review::claims(&reviews, now().wall_ms);
         let record = redis::with_hidden_increments(&record);
-        // The index also has documents whose only other shape is `{}`. In a Redis key, that is a string like any other.
-        let fields: Vec<&Field> = if key.keyspace().is_redis() {
-            record.contested().collect()
-        } else {
+        // The index also has documents whose only other shape is `{}`, or that differ only as `20` and `20.0` do.
+        let fields: Vec<&Field> = if is_of_a_document(&self.catalog, &key) {
             document::conflicting(&record).collect()
+        } else {
+            record.contested().collect()
         };
         for field in fields {
             let Some((state, rule)) = self.state_of(key.keyspace(), field) else { continue };
@@ -419,7 +421,7 @@ impl ConflictReader<'_> {
             if kind == Some(KeyspaceKind::Doc) { document_fields(&settled) } else { settled.fields().collect() };
         for (path, values) in fields {
             let values: Vec<ConflictValue> = values.into_iter().map(|sibling| value(&settled.key, sibling)).collect();
-            let state = ConflictState::of_settled(&values);
+            let state = settled_state(&values, is_of_a_document(&self.catalog, &settled.key));
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
             self.collect_conflict(ConflictView { values, settled_by, ..self.view(&settled.key, path, state) });
         }
@@ -454,6 +456,23 @@ impl ConflictReader<'_> {
             self.collected.add(place, conflict);
         }
     }
+}
+
+fn is_of_a_document(catalog: &Catalog, key: &RecordKey) -> bool {
+    let keyspace = catalog.called(key.keyspace()).filter(|_| !key.keyspace().is_redis());
+    keyspace.is_some_and(|(_, definition)| definition.kind == KeyspaceKind::Doc)
+}
+
+/// As [`ConflictState::of_settled`], but the numbers of a document compare by value.
+fn settled_state(values: &[ConflictValue], is_document: bool) -> ConflictState {
+    let is_same = |pair: &[ConflictValue]| match (&pair[0].known, &pair[1].known) {
+        (Some((_, one)), Some((_, other))) => document::is_same_text(one, other),
+        _ => false,
+    };
+    if is_document && values.len() > 1 && values.windows(2).all(is_same) {
+        return ConflictState::Benign;
+    }
+    ConflictState::of_settled(values)
 }
 
 /// The resolved fields of a document, except where `{}` is the only other shape.

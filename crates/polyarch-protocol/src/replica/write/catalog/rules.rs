@@ -1,7 +1,7 @@
 //! Merge rules: those that keyspaces use, and those that this member's binary provides.
 
 use polyarch_crdt::Dot;
-use polyarch_crdt::merge::PathPattern;
+use polyarch_crdt::merge::{PREFER_PREFIX, PathPattern};
 
 use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
 use super::{CatalogEditor, Decision};
@@ -9,6 +9,7 @@ use crate::api::Refusal;
 use crate::api::event::Event;
 use crate::api::health::MergeRuleView;
 use crate::cluster::catalog::{self, Catalog, FieldRule, FieldRules, KeyspaceKind, MemberRules, SystemRecord};
+use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::replica::ReplicaConfig;
 use crate::replica::write::admission::Admission;
@@ -35,6 +36,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         for rule in &rules.rules {
             parse_pattern(&rule.pattern)?;
+            if rule.rule.starts_with(PREFER_PREFIX) {
+                self.view.check_feature(Feature::PreferRules)?;
+            }
         }
         self.put(catalog::field_rules_key(id), &SystemRecord::FieldRules(rules))
     }
@@ -83,7 +87,7 @@ pub(in crate::replica::write) fn announcement(
     is_due.then(|| SystemRecord::MemberRules(MemberRules { server_id, rules: config.merge_rules.clone() }))
 }
 
-/// The rules that are disabled or do not converge, with the keyspaces that use them.
+/// The rules that are disabled or fail the rule check, with the keyspaces that use them.
 pub(in crate::replica) fn doubtful_rules(catalog: &Catalog) -> Vec<MergeRuleView> {
     let of_keyspace = |(id, definition, _): (_, &catalog::KeyspaceDefinition, _)| {
         let view = |rule: &FieldRule| MergeRuleView {
