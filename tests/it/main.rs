@@ -35,6 +35,7 @@ mod ownership;
 mod packaging;
 mod pipeline;
 mod placements;
+mod popular_rules;
 mod redis;
 mod reverse_scans;
 mod rules;

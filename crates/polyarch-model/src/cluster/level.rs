@@ -125,6 +125,12 @@ pub enum Feature {
     RequiredMembers,
     /// The error for a write inside an object that has changed, which an older member could not decode.
     OutdatedErrors,
+    /// The merge rules `prefer:first` and `prefer:3,1`, which an older member would not apply.
+    PreferRules,
+    /// Rules in Lua that are charged only for the strings that they process. An older member would stop them earlier.
+    RuleStringWork,
+    /// No call of a merge rule for `20` and `20.0`. An older member would return the rule's result.
+    AgreeingNumbers,
 }
 
 impl Feature {
@@ -175,6 +181,9 @@ impl Feature {
             Self::Declarations => (Level::V6, "a declaration such as `@whole`"),
             Self::RequiredMembers => (Level::V6, "a required member"),
             Self::OutdatedErrors => (Level::V6, "the path in the error of an outdated write"),
+            Self::PreferRules => (Level::V6, "a `prefer` merge rule"),
+            Self::RuleStringWork => (Level::V6, "charging a merge rule only for the strings that it processes"),
+            Self::AgreeingNumbers => (Level::V6, "merging equal numbers without their rule"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

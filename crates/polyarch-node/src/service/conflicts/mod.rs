@@ -115,7 +115,9 @@ impl Service {
         let mut lookups = 0;
         let mut bytes = 0;
         for conflict in conflicts.iter_mut().filter(|conflict| conflict.lacks_values()) {
+            let mut is_document = false;
             for place in self.places(&conflict.keyspace, &conflict.key, &conflict.field)? {
+                is_document = is_of_a_document(&self.view.published().catalog, &place.key);
                 for value in conflict.values.iter_mut().filter(|value| value.known.is_none()) {
                     if bytes >= RESPONSE_BYTES {
                         return Ok(());
@@ -130,7 +132,7 @@ impl Service {
                     bytes += len(value);
                 }
             }
-            conflict.state = conflict.settled_state();
+            conflict.state = settled_state(conflict, is_document);
         }
         Ok(())
     }
@@ -397,11 +399,11 @@ impl ConflictReader<'_> {
     fn take_record(&mut self, key: &RecordKey, record: &Record) -> Result<(), Refusal> {
         let record = redis::with_hidden_increments(record);
         let split = self.catalog.declarations(key.keyspace()).required.split(&record);
-        // The index also has documents whose only other shape is `{}`. In a Redis key, that is a string like any other.
-        let fields: Vec<&Field> = if key.keyspace().is_redis() {
-            record.contested().collect()
-        } else {
+        // The index also has documents whose only other shape is `{}`, or that differ only as `20` and `20.0` do.
+        let fields: Vec<&Field> = if is_of_a_document(&self.catalog, key) {
             document::conflicting(&split.kept).collect()
+        } else {
+            record.contested().collect()
         };
         let mut open: Vec<_> =
             fields.into_iter().filter_map(|field| Some((field, self.state_of(key.keyspace(), field)?))).collect();
@@ -472,7 +474,10 @@ impl ConflictReader<'_> {
             let settled_by = Some(Settler { hlc: settled.hlc, dot: settled.dot, reviewer: reviewer.clone() });
             let conflict =
                 ConflictView { rule, values, settled_by, ..self.view(&settled.key, path, ConflictState::Settled) };
-            self.collect_conflict(ConflictView { state: conflict.settled_state(), ..conflict });
+            self.collect_conflict(ConflictView {
+                state: settled_state(&conflict, is_of_a_document(&self.catalog, &settled.key)),
+                ..conflict
+            });
         }
         if self.examined_bytes <= PASSED_BYTES_MAX {
             self.passed.push(settled);
@@ -505,6 +510,24 @@ impl ConflictReader<'_> {
             self.collected.add(place, conflict);
         }
     }
+}
+
+fn is_of_a_document(catalog: &Catalog, key: &RecordKey) -> bool {
+    let keyspace = catalog.called(key.keyspace()).filter(|_| !key.keyspace().is_redis());
+    keyspace.is_some_and(|(_, definition)| definition.kind == KeyspaceKind::Doc)
+}
+
+/// As [`ConflictView::settled_state`], but the numbers of a document compare by value.
+fn settled_state(conflict: &ConflictView, is_document: bool) -> ConflictState {
+    let values = &conflict.values;
+    let is_same = |pair: &[ConflictValue]| match (&pair[0].known, &pair[1].known) {
+        (Some((_, one)), Some((_, other))) => document::is_same_text(one, other),
+        _ => false,
+    };
+    if is_document && !conflict.is_remnant() && values.len() > 1 && values.windows(2).all(is_same) {
+        return ConflictState::Benign;
+    }
+    conflict.settled_state()
 }
 
 /// The resolved fields of a document, except where `{}` is the only other shape.

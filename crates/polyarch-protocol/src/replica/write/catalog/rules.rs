@@ -2,7 +2,7 @@
 
 use polyarch_crdt::Dot;
 use polyarch_crdt::document::Form;
-use polyarch_crdt::merge::PathPattern;
+use polyarch_crdt::merge::{PREFER_PREFIX, PathPattern};
 
 use super::stored_rules::{is_in_a_binary, lost_definition_alarms};
 use super::{CatalogEditor, Decision};
@@ -40,6 +40,9 @@ impl<S: Storage> CatalogEditor<'_, S> {
             if rule.is_declaration() {
                 rule.rule.parse::<Form>().map_err(|error| Refusal::FieldRules(error.to_string()))?;
                 self.view.check_feature(Feature::Declarations)?;
+            }
+            if rule.rule.starts_with(PREFER_PREFIX) {
+                self.view.check_feature(Feature::PreferRules)?;
             }
         }
         self.put(catalog::field_rules_key(id), &SystemRecord::FieldRules(rules))
@@ -90,7 +93,7 @@ pub(in crate::replica::write) fn announcement(
     is_due.then(|| SystemRecord::MemberRules(MemberRules { server_id, rules: config.merge_rules.clone() }))
 }
 
-/// The rules that are disabled or do not converge, with the keyspaces that use them.
+/// The rules that are disabled or fail the rule check, with the keyspaces that use them.
 pub(in crate::replica) fn doubtful_rules(catalog: &Catalog) -> Vec<MergeRuleView> {
     let of_keyspace = |(id, definition, _): (_, &catalog::KeyspaceDefinition, _)| {
         let view = |rule: &FieldRule| MergeRuleView {
