@@ -60,12 +60,14 @@ groups:
           summary: "{{ $labels.instance }}{{ with $labels.placement }} in placement {{ . }}{{ end }} has a p99 fsync latency above 500 ms"
 
       - alert: PolyarchDiskFillsUp
-        expr: polyarch_disk_free_bytes{placement=""} < polyarch_disk_used_bytes / 4
+        expr: >-
+          polyarch_disk_free_bytes{placement=""} < polyarch_disk_used_bytes / 4
+          or polyarch_disk_free_bytes{placement=""} < 1.5 * sum without (placement) (polyarch_disk_state_bytes)
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has less free disk space than a quarter of its data"
+          summary: "{{ $labels.instance }} is running out of free disk space, and needs enough for a copy of its data"
 
       - alert: PolyarchNoQuorum
         expr: polyarch_has_leader == 0 and polyarch_voters > 0

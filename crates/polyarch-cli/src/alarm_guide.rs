@@ -135,9 +135,10 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "disk-full",
         meaning: "The node's disk is full. The node serves reads and accepts deletes, but no other writes of clients.",
-        risk: "No acknowledged write. The node falls behind once half of its reserve is used.",
-        action: "Delete keys or enlarge the file system, but delete no files in the data directory. The node \
-            resumes by itself, unless state-failed is also active.",
+        risk: "No acknowledged write. The node falls behind once replication has used its part of the reserve.",
+        action: "Delete keys or enlarge the file system, but delete no files in the data directory. If something \
+            keeps the node from freeing space, the alarm's text names it and the action. The node resumes by itself, \
+            unless state-failed is also active.",
     },
     AlarmGuide {
         name: "epoch-closed",
@@ -353,7 +354,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "salvage-stuck",
         meaning: "A repair recovered write sets from this node's damaged log, but no reachable member has their \
             dependencies.",
-        risk: "The recovered write sets. They are kept but not visible.",
+        risk: "The recovered write sets. They are kept but not visible. After a rebuild, the node serves no data.",
         action: "Start any offline member, which may have the dependencies. Otherwise stop the node, save the write \
             sets with `polyarch repair --config FILE --abandon discarded.jsonl`, and start it.",
     },

@@ -35,6 +35,7 @@ use crate::markers::{CHECKPOINT, write_mark};
 use crate::memtable::published::Published;
 use crate::memtable::{Generation, newest_first};
 use crate::pins::Pins;
+use crate::space::{Budget, Shortage};
 use crate::state::{BatchEntry, BatchRecord, Checkpoint, Provenance, StateError, StateStore, panic_message};
 
 /// When a checkpoint is due.
@@ -97,9 +98,18 @@ pub enum CheckpointError {
         /// The free space.
         free_bytes: u64,
     },
+    /// It is unknown whether the copy of a [rewrite](crate::RewriteJob) was installed. The store accepts no more writes.
+    #[error("the rewritten state store may not have been installed: {0}; check the disk and restart the node")]
+    Install(StateError),
     /// The job panicked, or there was no thread to run it.
     #[error("checkpoint was abandoned ({0}); its records remain in the log and in memory")]
     Abandoned(String),
+}
+
+impl From<Shortage> for CheckpointError {
+    fn from(Shortage { needed_bytes, free_bytes }: Shortage) -> Self {
+        Self::Full { needed_bytes, free_bytes }
+    }
 }
 
 impl CheckpointError {
@@ -109,7 +119,7 @@ impl CheckpointError {
             Self::Full { .. } => true,
             Self::State(error) => error.is_full(),
             Self::Mark(error) => is_full(error),
-            Self::Abandoned(_) => false,
+            Self::Install(_) | Self::Abandoned(_) => false,
         }
     }
 }
@@ -135,7 +145,7 @@ pub(crate) struct Checkpointer<S> {
 /// Which state store a checkpoint is written to.
 pub(crate) enum Purpose<F> {
     /// The current state store. `checkpoint.toml` in this directory records its position, and pinned entries stay.
-    Current(F, Pins),
+    Current(F, Pins, Option<Budget>),
     /// The target of a snapshot merge. Recovery never returns to its checkpoints, so no marker records them. Its write
     /// sets are never applied again, so pins do not apply.
     Join(Provenance),
@@ -211,7 +221,7 @@ impl<S: StateStore> Checkpointer<S> {
         self.published.memtable.bytes() >= self.memtable_limit()
     }
 
-    fn memtable_limit(&self) -> usize {
+    pub(crate) fn memtable_limit(&self) -> usize {
         self.config.memtable_bytes_max.saturating_mul(self.config.memtable_times_max)
     }
 
@@ -242,6 +252,13 @@ impl<S: StateStore> Checkpointer<S> {
         self.job(purpose)
     }
 
+    /// Gives up the retry of a failed checkpoint, so that the next one has its records together with the later ones.
+    pub(crate) fn thaw(&mut self) {
+        assert!(!self.is_running(), "a generation is thawed while no job writes it");
+        self.frozen = None;
+        self.published.memtable.thaw();
+    }
+
     /// Begins a spill if one is due. `frontier` must match the published records.
     pub(crate) fn begin_spill<F: Files>(
         &mut self,
@@ -266,7 +283,7 @@ impl<S: StateStore> Checkpointer<S> {
         let previous = Arc::clone(&self.last);
         let checkpointed = previous.frontier.heads.applied();
         let (void, pruning) = match &purpose {
-            Purpose::Current(_, pins) => {
+            Purpose::Current(_, pins, _) => {
                 let settled = frozen.generation.settled().extent();
                 (pins.void(checkpointed), self.ledger.as_ref().and_then(|ledger| ledger.pruning(settled)))
             }
@@ -274,7 +291,7 @@ impl<S: StateStore> Checkpointer<S> {
         };
         Some(CheckpointJob {
             purpose,
-            state: self.published.memtable.state(),
+            published: Arc::clone(&self.published),
             generation: Arc::clone(&frozen.generation),
             is_spill: frozen.is_spill,
             position: frozen.position,
@@ -324,7 +341,7 @@ impl<S: StateStore> Checkpointer<S> {
 #[must_use]
 pub struct CheckpointJob<F, S> {
     purpose: Purpose<F>,
-    state: Arc<S>,
+    published: Arc<Published<S>>,
     generation: Arc<Generation>,
     is_spill: bool,
     position: LogPosition,
@@ -342,6 +359,10 @@ pub struct CheckpointJob<F, S> {
 pub struct CheckpointDone {
     checkpoint: Checkpoint,
     summary: CheckpointSummary,
+    /// The bytes of the records that it wrote into the current state store.
+    pub(crate) record_bytes: u64,
+    /// The disk space that a copy of the state store takes now, if it is known.
+    pub(crate) copy_bytes: Option<u64>,
     /// The entries that the checkpoint added to the ledger.
     settled: Extent,
     pruned: Option<Pruned>,
@@ -373,36 +394,68 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
     /// result.
     pub fn run(self) -> Result<CheckpointDone, CheckpointError> {
         // The frozen generation is immutable, so a panic leaves nothing half changed.
-        catch_unwind(AssertUnwindSafe(|| self.write()))
+        catch_unwind(AssertUnwindSafe(|| self.write_in_place()))
             .unwrap_or_else(|panic| Err(CheckpointError::Abandoned(panic_message(&*panic))))
     }
 
-    fn write(mut self) -> Result<CheckpointDone, CheckpointError> {
+    /// A state store that runs out of space can be unusable, even for reads, until the node restarts. The space is therefore
+    /// checked first. The records' size in memory is roughly an upper bound of their size on disk.
+    fn write_in_place(self) -> Result<CheckpointDone, CheckpointError> {
+        let state = self.published.memtable.state();
+        let record_bytes = self.generation.bytes() as u64;
+        let budget = match &self.purpose {
+            Purpose::Current(_, _, budget) => budget.clone(),
+            Purpose::Join(_) => None,
+        };
+        let needed_bytes = state.flush_bytes().saturating_add(record_bytes);
+        let free_bytes = self.free_bytes();
+        if free_bytes < needed_bytes {
+            return Err(CheckpointError::Full { needed_bytes, free_bytes });
+        }
+        let done = self.write(|batch, checkpoint| {
+            let claim =
+                budget.as_ref().map(|budget| budget.claim_in_place(&*state, &batch, record_bytes)).transpose()?;
+            state.apply_sorted(batch, checkpoint)?;
+            if !seeded_bug("mark-without-flush") {
+                state.flush()?;
+            }
+            drop(claim);
+            Ok(budget.and_then(|budget| budget.copy_bytes(&*state)))
+        })?;
+        Ok(CheckpointDone { record_bytes, ..done })
+    }
+
+    /// Builds the batch and the metadata. `store` makes them durable, and returns the space that a copy of the result takes.
+    pub(crate) fn write(
+        mut self,
+        store: impl FnOnce(Vec<BatchEntry>, &Checkpoint) -> Result<Option<u64>, CheckpointError>,
+    ) -> Result<CheckpointDone, CheckpointError> {
+        let state = self.published.memtable.state();
+        let needed_bytes = state.flush_bytes().saturating_add(self.generation.bytes() as u64);
         // The log needs space too, because it is written concurrently.
-        let spare_bytes = self.check_disk_space()? / 2;
+        let spare_bytes = self.free_bytes().saturating_sub(needed_bytes) / 2;
         let mut runs = SortedRuns::of(self.generation.settled(), mem::take(&mut self.runs_memory));
-        let prune = |pruning: &Pruning| pruning.run(&*self.state, &runs, spare_bytes);
+        let prune = |pruning: &Pruning| pruning.run(&*state, &runs, spare_bytes);
         let pruned = self.pruning.as_ref().map(prune).transpose()?;
         runs.keep_since(pruned.as_ref().map_or(0, Pruned::kept_since_ms));
         let settled = self.generation.settled().extent().with_bytes(runs.weights().map(|(_, bytes)| bytes).sum());
         let batch = match self.is_spill {
             true => Batch::after(&self.previous),
-            false => Batch::of(&self.generation, &self.previous, &*self.state, &self.void)?,
+            false => Batch::of(&self.generation, &self.previous, &*state, &self.void)?,
         };
         let Batch { entries, absorbing, cleaned } = batch.with_settled(&runs, pruned.as_ref());
         let (checkpoint, is_spill) = (self.metadata(absorbing), self.is_spill);
         let (position, absorbing) = (checkpoint.position, checkpoint.absorbing.len());
         let summary = CheckpointSummary { position, records: entries.len(), cleaned, absorbing, is_spill };
-        self.state.apply_sorted(entries, &checkpoint)?;
-        if !seeded_bug("mark-without-flush") {
-            self.state.flush()?;
-        }
-        if let (Purpose::Current(data, _), false) = (&self.purpose, is_spill) {
+        let copy_bytes = store(entries, &checkpoint)?;
+        if let (Purpose::Current(data, ..), false) = (&self.purpose, is_spill) {
             write_mark(data, position).map_err(CheckpointError::Mark)?;
         }
         Ok(CheckpointDone {
             checkpoint,
             summary,
+            record_bytes: 0,
+            copy_bytes,
             settled,
             pruned,
             runs_memory: runs.into_memory(),
@@ -426,15 +479,13 @@ impl<F: Files, S: StateStore> CheckpointJob<F, S> {
         Checkpoint { position: self.position, frontier: self.frontier.clone(), absorbing, provenance, spilled }
     }
 
-    /// Checks the free disk space, and returns the bytes that the checkpoint does not need. A state store that runs out
-    /// of space can be unusable, even for reads, until the node restarts. The records' size in memory is roughly an
-    /// upper bound of their size on disk, although records that share a page with many others can need more.
-    fn check_disk_space(&self) -> Result<u64, CheckpointError> {
-        // A snapshot merge that runs out of space is restarted.
-        let Purpose::Current(data, _) = &self.purpose else { return Ok(u64::MAX) };
-        let needed_bytes = self.state.flush_bytes().saturating_add(self.generation.bytes() as u64);
-        let free_bytes = data.free_bytes().unwrap_or(u64::MAX);
-        free_bytes.checked_sub(needed_bytes).ok_or(CheckpointError::Full { needed_bytes, free_bytes })
+    fn free_bytes(&self) -> u64 {
+        match &self.purpose {
+            Purpose::Current(_, _, Some(budget)) => budget.disk.available_bytes(),
+            Purpose::Current(data, _, None) => data.free_bytes().unwrap_or(u64::MAX),
+            // A snapshot merge that runs out of space is restarted.
+            Purpose::Join(_) => u64::MAX,
+        }
     }
 }
 

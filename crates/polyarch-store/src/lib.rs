@@ -24,6 +24,8 @@ mod pins;
 #[cfg(feature = "seeded-bugs")]
 mod seeded;
 mod snapshot;
+mod sorted;
+mod space;
 mod store;
 
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
@@ -56,6 +58,7 @@ pub use pins::Pin;
 pub use seeded::SeededBugs;
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
+pub use space::unclaimed_bytes;
 pub use store::{
-    AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, Store, StoreFiles,
+    AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, RewriteJob, Store, StoreFiles,
 };

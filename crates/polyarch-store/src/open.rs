@@ -37,6 +37,7 @@ use crate::log::{Log, LogBoundary, LogError, Recovery, Survey};
 use crate::markers::{MarkError, is_unfinished};
 use crate::memtable::staged::StagedRecords;
 use crate::pins::Pins;
+use crate::space::Budget;
 use crate::state::{Checkpoint, Provenance, StateError, StateOpener, StateStore, count_digest, for_each_record};
 
 /// How many write sets are replayed between two publications.
@@ -446,6 +447,11 @@ pub(crate) struct Replay<'a, F, S> {
     pub(crate) replayed: u64,
     pub(crate) data: &'a F,
     pub(crate) pins: &'a Pins,
+    pub(crate) budget: Option<Budget>,
+    /// Whether checkpoints that do not fit are left to the running node, which can make space for them.
+    pub(crate) may_defer: bool,
+    /// No checkpoint begins before the memtable has this many unwritten bytes.
+    pub(crate) deferred_bytes: u64,
     #[cfg(feature = "seeded-bugs")]
     pub(crate) bugs: crate::seeded::SeededBugs,
 }
@@ -474,17 +480,30 @@ impl<F: Files, S: StateStore> Replay<'_, F, S> {
     }
 
     /// Checkpoints during replay, so that a log larger than memory is applied in parts. If the disk is full, replay
-    /// continues until the memtable's hard limit.
+    /// continues until the memtable's hard limit, or to the end if checkpoints may be deferred.
     fn checkpoint_when_due(&mut self, end: LogPosition) -> Result<(), OpenError> {
         if !self.checkpointer.is_due() {
             return Ok(());
         }
-        let purpose = Purpose::Current(self.data.clone(), self.pins.clone());
+        let unwritten_bytes = self.staged_records.published().memtable.unwritten_bytes();
+        if unwritten_bytes < self.deferred_bytes {
+            return Ok(());
+        }
+        let purpose = Purpose::Current(self.data.clone(), self.pins.clone(), self.budget.clone());
         let Some(job) = self.checkpointer.begin(purpose, &self.frontier, end) else { return Ok(()) };
         match job.run() {
             Ok(done) => {
+                self.deferred_bytes = 0;
                 let summary = self.checkpointer.finish(done);
                 tracing::info!(position = %summary.position, records = summary.records, "checkpoint during replay");
+                Ok(())
+            }
+            Err(error) if error.is_full() && self.may_defer => {
+                // A log with more than a running node keeps in memory remains from an interrupted rebuild. Its
+                // checkpoints cannot wait, so they may use the reserve.
+                let reserve_bytes = self.budget.as_mut().map_or(0, |budget| std::mem::take(&mut budget.reserve_bytes));
+                let held_bytes_max = self.checkpointer.memtable_limit() as u64 + 2 * reserve_bytes;
+                self.deferred_bytes = (2 * held_bytes_max).max(2 * unwritten_bytes);
                 Ok(())
             }
             Err(error) if error.is_full() && !self.checkpointer.is_full() => Ok(()),

@@ -12,6 +12,7 @@
 //! both modes a checkpoint receives only data that is durable in the log, so the state store is never ahead of the log.
 
 mod compaction;
+mod rewrite;
 mod snapshots;
 
 use std::io;
@@ -36,16 +37,19 @@ use crate::markers::{LOG_BEGINS, read_log_begins, read_mark, write_log_begins};
 use crate::memtable::published::{Published, StateReader};
 use crate::memtable::staged::{StagedRecords, storage_error};
 use crate::open::{
-    OpenError, OpenReport, Opened, Replay, begin_missing_boundary, check_no_repair, missing_open_entries, open_state,
+    OpenError, OpenReport, Opened, Replay, StateReport, begin_missing_boundary, check_no_repair, missing_open_entries,
+    open_state,
 };
 use crate::pins::{Pin, Pins};
 #[cfg(feature = "seeded-bugs")]
 use crate::seeded::SeededBugs;
 use crate::snapshot::merge::{JoinConfig, RetiredState};
+use crate::space::{Budget, Disk, Space};
 use crate::state::{
-    DiskState, ScanBudget, ScanPage, ScanRange, StateDirectory, StateError, StateOpener, StateStore, Succession,
+    DiskState, STATE, ScanBudget, ScanPage, ScanRange, StateDirectory, StateError, StateOpener, StateStore, Succession,
 };
 pub use compaction::{Compacted, CompactionError, CompactionJob, CompactionLimits};
+pub use rewrite::RewriteJob;
 pub use snapshots::AdoptError;
 
 /// The log's directory within the data directory.
@@ -93,8 +97,7 @@ pub struct Store<F: Files, S: StateStore> {
     log_check: Option<LogCheckThread>,
     /// Why writes are rejected until a checkpoint succeeds.
     held: Option<String>,
-    /// The configured reserve of the disk.
-    reserve_bytes: u64,
+    space: Space,
     // Dropped last.
     _lock: Option<DirectoryLock>,
     #[cfg(feature = "seeded-bugs")]
@@ -114,11 +117,12 @@ impl DiskStore {
         };
         let data = opened(directory)?;
         let lock = DirectoryLock::acquire(directory)?;
+        let disk = Disk::open(&data, &[LOG, STATE]);
         check_no_repair(directory)?;
         let log = opened(&directory.join(LOG))?;
         let snapshot = opened(&directory.join(SNAPSHOT))?;
         let state = StateDirectory::on_disk(directory, config.state.clone());
-        let (mut store, frontier, report) = Self::open(StoreFiles { data, log, snapshot }, state, config)?;
+        let (mut store, frontier, report) = Self::open_on(disk, StoreFiles { data, log, snapshot }, state, config)?;
         store._lock = Some(lock);
         Ok((store, frontier, report))
     }
@@ -145,10 +149,18 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// When a part cannot be opened, is damaged, or does not match the others: see [`OpenError`].
     pub fn open<O: StateOpener<State = S>>(
         files: impl Into<StoreFiles<F>>,
+        state: O,
+        config: &StoreConfig,
+    ) -> Result<(Self, Frontier, OpenReport), OpenError> {
+        Self::open_on(None, files.into(), state, config)
+    }
+
+    fn open_on<O: StateOpener<State = S>>(
+        disk: Option<Disk>,
+        files: StoreFiles<F>,
         mut state: O,
         config: &StoreConfig,
     ) -> Result<(Self, Frontier, OpenReport), OpenError> {
-        let files = files.into();
         let mark = read_mark(&files.data)?;
         // Check all evidence before changing anything. A log that lost synced data must not continue, and above all
         // must not replace a state store that still has the data.
@@ -165,6 +177,12 @@ impl<F: Files, S: StateStore> Store<F, S> {
         #[cfg(not(feature = "seeded-bugs"))]
         let pins = Pins::default();
         let owed = missing_open_entries(&state, &base);
+        let mut space = Space::new(disk, config.log.reserve_bytes);
+        space.measure(&*base.state);
+        // Only a running store can rewrite, so a replay that cannot wait for that keeps no space for it.
+        let may_defer = space.budget().is_some() && matches!(base.report, StateReport::Intact | StateReport::New);
+        let reserve_bytes = if may_defer { config.log.reserve_bytes } else { 0 };
+        let budget = space.budget().map(|budget| Budget { disk: budget.disk.clone(), reserve_bytes });
         let published = Arc::new(Published::new(base.state));
         let mut staged_records = StagedRecords::new(Arc::clone(&published));
         owed.into_iter()
@@ -178,6 +196,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
             replayed: 0,
             data: &files.data,
             pins: &pins,
+            budget,
+            may_defer,
+            deferred_bytes: 0,
             #[cfg(feature = "seeded-bugs")]
             bugs: config.bugs,
         };
@@ -187,6 +208,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         let report =
             OpenReport { log: recovery, state: base.report, replayed_from: base.from, replayed: replay.replayed };
         let Replay { staged_records, checkpointer, frontier, .. } = replay;
+        let memtable = &staged_records.published().memtable;
+        if report.replayed > 0 {
+            space.measure(&*memtable.state());
+        }
+        space.set_unwritten_bytes(memtable.unwritten_bytes());
         let store = Self {
             data: files.data,
             snapshot: files.snapshot,
@@ -200,7 +226,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
             retired: None,
             log_check: None,
             held: None,
-            reserve_bytes: config.log.reserve_bytes,
+            space,
             _lock: None,
             #[cfg(feature = "seeded-bugs")]
             bugs: config.bugs,
@@ -243,7 +269,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
     ///
     /// After [`Store::adopt`] it publishes the installed state store.
     pub fn publish_staged(&mut self) {
-        if let Some(state) = self.staged_records.publish() {
+        let retired = self.staged_records.publish();
+        let memtable = &self.staged_records.published().memtable;
+        self.space.set_unwritten_bytes(memtable.unwritten_bytes());
+        if let Some(state) = retired {
+            self.space.measure(&*memtable.state());
             self.retired = Some(RetiredState { state, succession: Arc::clone(&self.succession) });
         }
     }
@@ -344,7 +374,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
         match self.checkpointer.is_due() {
             true => self.begin_checkpoint_now(frontier),
             false if self.is_all_durable() => {
-                self.checkpointer.begin_spill(|| Purpose::Current(self.data.clone(), self.pins.clone()), frontier)
+                let purpose = || Purpose::Current(self.data.clone(), self.pins.clone(), self.space.budget().cloned());
+                self.checkpointer.begin_spill(purpose, frontier)
             }
             false => None,
         }
@@ -353,7 +384,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Begins a checkpoint even if none is due, for example before a shutdown, to shorten the next start. Otherwise as
     /// [`Store::begin_checkpoint`].
     pub fn begin_checkpoint_now(&mut self, frontier: &Frontier) -> Option<CheckpointJob<F, S>> {
-        let purpose = Purpose::Current(self.data.clone(), self.pins.clone());
+        let purpose = Purpose::Current(self.data.clone(), self.pins.clone(), self.space.budget().cloned());
         match self.is_all_durable() {
             true => self.checkpointer.begin(purpose, frontier, self.log.durable_end()),
             false => None,
@@ -384,11 +415,20 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// When the checkpoint does not belong to this store.
     pub fn finish_checkpoint(&mut self, done: CheckpointDone) -> CheckpointSummary {
         self.held = None;
-        self.checkpointer.finish(done)
+        let memtable = &self.staged_records.published().memtable;
+        if let Some(copy_bytes) = done.copy_bytes {
+            self.space.set_copy_bytes(&*memtable.state(), copy_bytes);
+        }
+        self.space.note_checkpoint(done.record_bytes);
+        let staged_bytes = self.space.unwritten_bytes().saturating_sub(memtable.unwritten_bytes());
+        let summary = self.checkpointer.finish(done);
+        self.space.set_unwritten_bytes(memtable.unwritten_bytes() + staged_bytes);
+        summary
     }
 
     /// Rejects appends with [`StorageError::Full`] until a checkpoint succeeds. Call this if the last checkpoint failed
-    /// because the disk is full and the memtable is at its limit ([`Store::is_memtable_full`]).
+    /// because the disk is full and the memtable is at its limit ([`Store::is_memtable_full`]). Deletes, which
+    /// may be the only way to make space, can exceed that limit by twice the reserve.
     pub fn hold_until_checkpoint(&mut self, reason: String) {
         self.held = Some(reason);
     }
@@ -445,6 +485,19 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.is_all_durable().then(|| self.pins.pin(frontier, self.log.durable_end()))
     }
 
+    /// Why an append is rejected until a checkpoint succeeds, if it is.
+    fn hold_reason(&self) -> Option<&String> {
+        let reason = self.held.as_ref()?;
+        let bytes_max = self.checkpointer.memtable_limit() as u64 + 2 * self.space.reserve_bytes();
+        let is_exempt = self.space.purpose == ReserveUse::Deletes && self.space.unwritten_bytes() < bytes_max;
+        (!is_exempt).then_some(reason)
+    }
+
+    /// Removes the ballast file if it stands in the way of a delete. Returns whether it did.
+    fn release_ballast_for_deletes(&self) -> bool {
+        self.space.purpose == ReserveUse::Deletes && self.release_ballast()
+    }
+
     fn staged_record(&mut self, key: &RecordKey) -> Result<Arc<Record>, StorageError> {
         #[cfg(feature = "seeded-bugs")]
         if self.bugs.reads_durable_instead_of_staged {
@@ -486,32 +539,41 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
         if self.bugs.absorb_removed_at_once {
             self.staged_records.drop_void_absorb(before.applied());
         }
-        if let Some(reason) = &self.held {
+        if let Some(reason) = self.hold_reason() {
             return Err(StorageError::Full(reason.clone()));
         }
-        let end = self.log.append(write_set, before).map_err(|error| match error {
+        self.log.set_reserve_bytes(self.space.log_reserve_bytes(write_set.len()));
+        let mut appended = self.log.append(write_set, before);
+        if matches!(appended, Err(LogError::Full { .. })) && self.release_ballast_for_deletes() {
+            appended = self.log.append(write_set, before);
+        }
+        let end = appended.map_err(|error| match error {
             LogError::Full { .. } => StorageError::Full(error.to_string()),
             failed => storage_error(failed),
         })?;
         self.checkpointer.note_logged(write_set.len());
+        self.space.set_unwritten_bytes(self.space.unwritten_bytes() + write_set.len() as u64);
         Ok(end)
     }
 
     fn has_room(&mut self, write_set_bytes: usize, before: &ChainHeads) -> Result<bool, StorageError> {
-        Ok(self.held.is_none() && self.log.has_room(write_set_bytes, before).map_err(storage_error)?)
+        if self.hold_reason().is_some() {
+            return Ok(false);
+        }
+        self.log.set_reserve_bytes(self.space.log_reserve_bytes(write_set_bytes));
+        let has_room = self.log.has_room(write_set_bytes, before).map_err(storage_error)?;
+        if !has_room && self.release_ballast_for_deletes() {
+            return self.log.has_room(write_set_bytes, before).map_err(storage_error);
+        }
+        Ok(has_room)
     }
 
     fn has_reserve(&self) -> bool {
-        self.reserve_bytes > 0
+        self.space.reserve_bytes() > 0
     }
 
     fn use_reserve(&mut self, purpose: ReserveUse) {
-        // What stays free is for the checkpoints that bring the deletes into the state store.
-        self.log.set_reserve_bytes(match purpose {
-            ReserveUse::Nothing => self.reserve_bytes,
-            ReserveUse::Replication => self.reserve_bytes / 2,
-            ReserveUse::Deletes => self.reserve_bytes / 8,
-        });
+        self.space.purpose = purpose;
     }
 
     fn staged_end(&self) -> LogPosition {

@@ -52,8 +52,11 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
         await_reply(&mut certified, "MSET a 1 b 2", "OK");
         let mut redis = cluster.redis(1);
         assert!(fill(&mut redis, &mut rng) > 2);
-        // Less than half of the reserve is free, as after a large checkpoint.
-        disk.take(36);
+        while !super::stays_full(&cluster) {
+            fill(&mut redis, &mut rng);
+        }
+        // Little more than the node's ballast is left, which is too little for replication.
+        disk.fill_leaving(1 << 20);
 
         redis.rejects("SET new value", "OOM");
         certified.rejects("SET new value", "OOM");

@@ -3,9 +3,11 @@
 //! Each test mounts a tmpfs in its own namespace, so it needs no root if the kernel allows unprivileged namespaces
 //! (`unshare -rm`). `POLYARCH_FULL_ROUNDS` sets how often a disk is filled to its last byte (default 1).
 
+mod data;
 mod deletes;
-mod disk;
+pub(crate) mod disk;
 pub(crate) mod namespace;
+mod recovery;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,8 +42,24 @@ const SPREAD_BYTES: usize = 4 << 10;
 const SPREAD_STEP: usize = 64;
 /// The number of concurrent writes during the initial load.
 const SPREAD_BATCH: usize = 50;
-/// The free space after the initial load, which is more than a checkpoint's estimate.
+/// The free space after the initial load, which is more than the records of a checkpoint need.
 const SPREAD_LEFT: u64 = 13 << 20;
+
+/// Whether node 1 keeps rejecting writes. The checkpoint or rewrite that follows a first rejection can free space, and a
+/// rewrite holds space while it runs.
+fn stays_full(cluster: &Cluster) -> bool {
+    let state = cluster.directory().join("data/node-1/state");
+    let mut quiet_since = Instant::now();
+    eventually("the node to settle", WITHIN, || {
+        if cluster.status(1)?["writes_refused"].is_null() {
+            return Some(false);
+        }
+        if std::fs::read_dir(&state).unwrap().flatten().filter(|entry| entry.path().is_dir()).count() > 1 {
+            quiet_since = Instant::now();
+        }
+        (quiet_since.elapsed() >= Duration::from_secs(3)).then_some(true)
+    })
+}
 
 /// Runs a test with each backend. The two runs are concurrent, because they mostly wait.
 fn run_isolated_on_each_backend(test: &str, body: impl AsyncFnOnce()) {
@@ -72,10 +90,16 @@ impl SmallDiskCluster {
         Self { disk, disk_mib, cluster }
     }
 
-    /// Writes to one key of node 1 until a write is rejected, and records all acknowledged writes.
+    /// Writes to one key of node 1 until writes stay rejected, and records all acknowledged writes.
     async fn fill(&self, rng: &mut Rng, history: &mut WriteHistory) -> Refusal {
         let writes = 2 * (self.disk_mib << 20) / FILLER_BYTES as u64;
-        self.fill_up_to(writes, rng, history).await.expect("node 1 accepts twice the size of its disk")
+        loop {
+            let refusal =
+                self.fill_up_to(writes, rng, history).await.expect("node 1 accepts twice the size of its disk");
+            if stays_full(&self.cluster) {
+                return refusal;
+            }
+        }
     }
 
     /// Like `fill`, but stops after `writes` writes. Returns the first rejection, if any.
@@ -142,6 +166,10 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         let alarms = fixture.cluster.polyarch(["alarms", "--node", &node]).exits(1).text();
         assert!(alarms.contains("ALARM disk-full  node 1 since 2"), "{alarms}");
 
+        let alarms_raised =
+            |cluster: &Cluster| cluster.at(1, "events --alarms").ok().text().matches("the disk is full").count();
+        let raised = alarms_raised(&fixture.cluster);
+
         // Node 2 accepts writes, which node 1 stores only until they have used half of its reserve.
         for _ in 0..(10 << 20) / FILLER_BYTES {
             replace(&clients[1], "other", noise(&mut rng), &mut history).await.expect("node 2 takes writes");
@@ -158,8 +186,7 @@ fn a_full_disk_stops_writes_and_nothing_else() {
         fixture.wait_until_writable(&mut history).await;
         fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
         assert_eq!((fixture.cluster.node(1).is_running(), fixture.cluster.node(1).pid()), (true, pid));
-        let alarms = fixture.cluster.polyarch(["events", "--alarms", "--node", &node]).ok().text();
-        assert_eq!(alarms.matches("the disk is full").count(), 1, "{alarms}");
+        assert_eq!(alarms_raised(&fixture.cluster), raised, "the alarm is not raised again while the disk stays full");
         println!("{} writes acknowledged, seed {seed}", history.acked_len());
         fixture.check(&history).await;
     });
@@ -283,15 +310,15 @@ fn a_disk_full_to_the_last_byte_loses_nothing_whenever_the_node_dies() {
     );
 }
 
-/// sled rewrites a leaf of many records when one of them changes, which uses more space than a checkpoint estimates.
+/// sled rewrites a leaf of many records when one of them changes, which uses far more space than the records.
 #[test]
 #[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
-fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
-    run_isolated("disk_full::a_state_store_that_runs_out_of_space_recovers_after_a_restart", async || {
+fn a_checkpoint_waits_until_the_leaves_that_it_moves_fit() {
+    run_isolated("disk_full::a_checkpoint_waits_until_the_leaves_that_it_moves_fit", async || {
         let (seed, mut rng) = Rng::from_environment();
         let mut history = WriteHistory::default();
-        // Without the ballast, the disk must hold the log and two copies of all leaves, which have 48 MiB each.
-        let mut fixture = SmallDiskCluster::start(3 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
+        // Without the ballast, the disk must hold the log, two copies of all 48 MiB of leaves, and the claim for a third.
+        let mut fixture = SmallDiskCluster::start(5 * DISK_MIB, "disk_reserve_mib = 0\nlog_hours_min = 0\n").await;
         let client = fixture.cluster.client_of(1);
         for first in (0..SPREAD_KEYS).step_by(SPREAD_BATCH) {
             spread(&client, first..first + SPREAD_BATCH, &mut rng, &mut history).await;
@@ -307,25 +334,18 @@ fn a_state_store_that_runs_out_of_space_recovers_after_a_restart() {
         let log = fixture.cluster.node(1).data_dir().join("log");
         eventually("the log to be cut", WITHIN, || (bytes_of(&log) < 4 << 20).then_some(()));
         fixture.disk.fill_leaving(SPREAD_LEFT);
-        let has_stopped = |fixture: &mut SmallDiskCluster| fixture.node_log().contains("accepts no checkpoints");
         for key in (0..SPREAD_KEYS).step_by(SPREAD_STEP).chain((1..SPREAD_KEYS).step_by(SPREAD_STEP)) {
-            let written =
-                replace(&client, &spread_key(key), noise(&mut rng)[..SPREAD_BYTES].to_owned(), &mut history).await;
-            match written {
-                // After that failure, the node cannot read its state store. The error can precede the log line.
-                Err(error) if error.to_string().contains("No space left") || has_stopped(&mut fixture) => {
-                    println!("{error}");
-                    break;
-                }
-                written => written.expect("node 1 takes writes"),
-            }
+            let value = noise(&mut rng)[..SPREAD_BYTES].to_owned();
+            replace(&client, &spread_key(key), value, &mut history).await.expect("node 1 takes writes");
         }
-        eventually("the state to find the disk full", WITHIN, || has_stopped(&mut fixture).then_some(()));
-        assert!(fixture.cluster.status(1).is_some(), "it goes on");
+        let refusal = "not enough disk space for a checkpoint";
+        eventually("a refused checkpoint", WITHIN, || fixture.node_log().contains(refusal).then_some(()));
+        assert!(!fixture.node_log().contains("accepts no checkpoints"));
         println!("{} writes acknowledged, seed {seed}", history.acked_len());
+        let checkpoints = fixture.checkpoints();
         fixture.disk.remove_ballast();
-        fixture.cluster.node(1).kill();
-        fixture.cluster.node(1).serve();
+        assert_eq!(fixture.fill_up_to(FILLED_MAX * 3, &mut rng, &mut history).await, None);
+        eventually("a checkpoint", WITHIN, || (fixture.checkpoints() > checkpoints).then_some(()));
         fixture.wait_until_writable(&mut history).await;
         fixture.check(&history).await;
     });

@@ -13,12 +13,13 @@ use crate::support::writers::Rng;
 use crate::support::{Cluster, eventually, redis};
 
 /// The check pauses 64 times as long as it works, which is long in an unoptimized build.
-const WITHIN: Duration = Duration::from_secs(240);
-const SMALL: &str = "[storage]\nlog_hours_min = 0\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
-const MIB: u64 = 6;
+pub(super) const WITHIN: Duration = Duration::from_secs(240);
+pub(super) const SMALL: &str =
+    "[storage]\nlog_hours_min = 0\nsegment_mib = 1\nmemtable_mib = 1\ncheckpoint_log_mib = 1\n";
+pub(super) const MIB: u64 = 6;
 
 /// Fills the keyspace `k`, and waits until the log in each directory can no longer rebuild it.
-async fn fill_beyond_the_log(client: &Client, directories: &[PathBuf]) {
+pub(super) async fn fill_beyond_the_log(client: &Client, directories: &[PathBuf]) {
     fill(client, "k", MIB).await;
     let mut rng = Rng(1);
     let deadline = std::time::Instant::now() + WITHIN;
@@ -30,7 +31,7 @@ async fn fill_beyond_the_log(client: &Client, directories: &[PathBuf]) {
 }
 
 /// Flips one bit in every 64 KiB of the files with records, because some slots and tables are no longer in use.
-fn flip_bits(data: &Path) {
+pub(super) fn flip_bits(data: &Path) {
     let state = data.join("state").join(names(&data.join("state")).remove(0));
     let directories = ["slabs", "keyspaces/1/tables"].map(|name| fs::read_dir(state.join(name)));
     for entry in directories.into_iter().flatten().flatten().flatten() {
@@ -52,7 +53,7 @@ fn alarm(cluster: &Cluster, server_id: u32, options: &str) -> Option<String> {
 }
 
 #[track_caller]
-fn wait_for_alarm(cluster: &Cluster, server_id: u32, words: &str) {
+pub(super) fn wait_for_alarm(cluster: &Cluster, server_id: u32, words: &str) {
     eventually(words, WITHIN, || alarm(cluster, server_id, "").filter(|text| text.contains(words)));
 }
 
@@ -64,13 +65,13 @@ fn wait_until_rebuilt(cluster: &Cluster, server_id: u32, data: &Path, options: &
 }
 
 #[track_caller]
-fn assert_has_the_filling(cluster: &Cluster, server_id: u32, options: &str) {
+pub(super) fn assert_has_the_filling(cluster: &Cluster, server_id: u32, options: &str) {
     let keys = cluster.at(server_id, &format!("scan k --prefix fill- --keys-only{options}")).ok().text();
     assert_eq!(keys.lines().count() as u64, MIB * KEYS_PER_MIB);
 }
 
 /// Leaves the request of a node that has found damage.
-fn request_rebuild(data: &Path) {
+pub(super) fn request_rebuild(data: &Path) {
     let applied = verify(data, &VerifyConfig::default()).unwrap().frontier.unwrap().heads.applied().clone();
     Rebuild::new("it is a test".to_owned(), true, applied).request(data).unwrap();
 }

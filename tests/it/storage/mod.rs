@@ -5,6 +5,7 @@ mod convert;
 mod damage;
 mod host;
 mod purge;
+mod rebuilds;
 mod space;
 
 use std::fs;

@@ -26,8 +26,8 @@ pub struct StorageConfig {
     pub memtable_mib: u64,
     /// The log growth since the last checkpoint that triggers a checkpoint, in MiB. Default 256.
     pub checkpoint_log_mib: u64,
-    /// The disk space reserved for checkpoints, in MiB. Writes are rejected when less is free. 0 disables the reserve.
-    /// Default 128, twice the default of `memtable_mib`.
+    /// The disk space reserved for replication, deletes and restarts, in MiB. Writes are rejected when less is free, or
+    /// less than half of it in addition to the space for a copy of the state store. 0 disables both limits. Default 128.
     pub disk_reserve_mib: u64,
     /// Which log segments are deleted once two checkpoints cover them. Default `"members"`.
     ///

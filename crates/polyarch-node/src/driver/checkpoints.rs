@@ -1,6 +1,8 @@
 //! Checkpoints: when one begins, its thread, and what follows from its result.
+//!
+//! If disk space is short, a checkpoint is a [rewrite](polyarch_store::RewriteJob) of the state store.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -9,18 +11,31 @@ use polyarch_store::{CheckpointDone, CheckpointError};
 use tracing::{debug, error, info, warn};
 
 use super::committer::Committer;
+use super::full_disk::Obstacles;
 use crate::channels::ToDriver;
 
 /// The delay after a checkpoint that failed on a full disk, and between checkpoints that may free log on a full disk.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
+/// The time between two looks at the free space, and the delay after a rewrite that failed for another reason than space.
+const REWRITE_REVIEW_EVERY: Duration = Duration::from_millis(500);
+const REWRITE_RETRY: Duration = Duration::from_secs(60);
+/// On a full disk, a rewrite blocks the driver only within this time of its start. That of a large state store takes much longer.
+const REWRITE_WAIT_MAX: Duration = Duration::from_secs(10);
+
+type Outcome = Result<CheckpointDone, CheckpointError>;
 
 /// The driver's checkpoints. One runs at a time.
 pub(super) struct Checkpoints {
     /// Whether the retention policy lets a checkpoint free log segments.
     may_free_log: bool,
     running: Option<Checkpointing>,
-    /// No checkpoint begins before this time, because the disk was too full for the last checkpoint or for the log.
-    not_before: Option<Instant>,
+    /// Why the disk was too full for the last checkpoint, if it was.
+    refusal: Option<String>,
+    /// Before this time, no checkpoint is retried on a full disk, and none begins only to free log.
+    not_before: Instant,
+    next_rewrite_review: Instant,
+    /// Why the last rewrite failed, and the remedy.
+    rewrite_failure: Option<String>,
     count: u64,
     /// The alarm that the state store has failed, as of the last tick.
     state_alarm: Option<Event>,
@@ -29,16 +44,47 @@ pub(super) struct Checkpoints {
 /// A running checkpoint.
 struct Checkpointing {
     thread: JoinHandle<()>,
-    result: mpsc::Receiver<Result<CheckpointDone, CheckpointError>>,
+    result: mpsc::Receiver<Outcome>,
+    rewrite: Option<Rewrite>,
+}
+
+/// A running rewrite, which stops when this is dropped.
+struct Rewrite {
+    began: Instant,
+    _wanted: Arc<()>,
 }
 
 impl Checkpoints {
     pub(super) fn new(may_free_log: bool) -> Self {
-        Self { may_free_log, running: None, not_before: None, count: 0, state_alarm: None }
+        let now = Instant::now();
+        Self {
+            may_free_log,
+            running: None,
+            refusal: None,
+            not_before: now,
+            next_rewrite_review: now,
+            rewrite_failure: None,
+            count: 0,
+            state_alarm: None,
+        }
     }
 
     pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
+    }
+
+    pub(super) fn is_rewriting(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.rewrite.is_some())
+    }
+
+    /// A snapshot would take the space of a running rewrite, and would leave a gap in a log that is to be kept completely.
+    pub(super) fn allows_snapshot_when_full(&self) -> bool {
+        self.may_free_log && !self.is_rewriting()
+    }
+
+    /// What keeps a full disk full.
+    pub(super) fn obstacles(&self, committer: &Committer) -> Obstacles {
+        Obstacles::find(committer, self.may_free_log, self.rewrite_failure.clone())
     }
 
     /// The number of completed checkpoints, without spills of the ledger.
@@ -53,15 +99,15 @@ impl Checkpoints {
     /// Handles the result of the running checkpoint, if it is ready.
     pub(super) fn poll(&mut self, committer: &mut Committer) {
         if let Some(result) = self.running.as_ref().and_then(|running| running.result.try_recv().ok()) {
-            // Its thread ends by itself.
-            self.running = None;
             self.finish_checkpoint(committer, result);
         }
     }
 
     /// Waits for the running checkpoint, whose thread must not outlive the store's lock on the directory.
     pub(super) fn stop(self) {
-        if self.running.is_some_and(|running| running.thread.join().is_err()) {
+        let Some(Checkpointing { thread, rewrite, .. }) = self.running else { return };
+        drop(rewrite);
+        if thread.join().is_err() {
             error!("the checkpoint thread panicked; its records are still in the log");
         }
     }
@@ -69,77 +115,161 @@ impl Checkpoints {
     /// Begins a checkpoint if one is due. A merged snapshot that `awaits_adoption` has to be installed first.
     pub(super) fn begin_checkpoint(&mut self, committer: &mut Committer, awaits_adoption: bool) {
         let is_full = !committer.failed && committer.replica.storage().is_memtable_full();
-        if is_full && let Some(running) = self.running.take() {
-            warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
-            // The thread always sends a result, because it never panics.
-            if let Ok(result) = committer.view.stalls.await_work(|| running.result.recv()) {
-                self.finish_checkpoint(committer, result);
-            }
+        if is_full {
+            self.await_running(committer);
         }
         if is_full && committer.is_staged() {
             committer.sync();
         }
-        let too_soon = self.not_before.is_some_and(|after| Instant::now() < after);
-        if self.running.is_some() || committer.failed || too_soon || committer.is_staged() || awaits_adoption {
+        if self.running.is_some() || committer.failed || committer.is_staged() || awaits_adoption {
             return;
         }
+        if !self.begin_rewrite(committer) {
+            self.begin_in_place(committer);
+        }
+        if let (None, Some(refusal)) = (&self.running, &self.refusal)
+            && committer.replica.storage().is_memtable_full()
+        {
+            let reason = format!("the memtable is full and checkpoints are failing: {refusal}");
+            committer.replica.storage_mut().hold_until_checkpoint(reason);
+        }
+    }
+
+    /// Blocks writers until the running checkpoint finishes. During a long rewrite of a full disk, they are rejected instead.
+    fn await_running(&mut self, committer: &mut Committer) {
+        let Some(running) = &self.running else { return };
+        let remaining = |rewrite: &Rewrite| REWRITE_WAIT_MAX.saturating_sub(rewrite.began.elapsed());
+        let timeout = running.rewrite.as_ref().filter(|_| committer.replica.is_full()).map_or(Duration::MAX, remaining);
+        if !timeout.is_zero() {
+            warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
+        }
+        // The thread always sends a result, because it never panics.
+        match committer.view.stalls.await_work(|| running.result.recv_timeout(timeout)) {
+            Ok(result) => self.finish_checkpoint(committer, result),
+            Err(_) => {
+                let reason = "the memtable is full while the state store is rewritten for lack of space".to_owned();
+                committer.replica.storage_mut().hold_until_checkpoint(reason);
+            }
+        }
+    }
+
+    /// Returns whether a rewrite was due.
+    fn begin_rewrite(&mut self, committer: &mut Committer) -> bool {
+        let began = Instant::now();
+        if began < self.next_rewrite_review {
+            return false;
+        }
+        self.next_rewrite_review = began + REWRITE_REVIEW_EVERY;
         let is_disk_full = committer.replica.is_full();
         let (store, frontier) = committer.replica.storage_and_frontier();
+        if !store.is_rewrite_due(is_disk_full, self.refusal.is_some()) {
+            return false;
+        }
+        let Some(job) = store.begin_rewrite(frontier) else { return false };
+        let wanted = Arc::new(());
+        let is_wanted = Arc::downgrade(&wanted);
+        let run = move || job.run(&|| is_wanted.strong_count() > 0);
+        self.spawn(committer, Some(Rewrite { began, _wanted: wanted }), run);
+        true
+    }
+
+    fn begin_in_place(&mut self, committer: &mut Committer) {
+        let now = Instant::now();
+        if self.refusal.is_some() && now < self.not_before {
+            return;
+        }
         // The log before the second-last checkpoint can be deleted. On a full disk, a checkpoint therefore does not
         // wait for more writes.
-        let job = match is_disk_full && self.may_free_log && store.checkpoint_may_free_log() {
-            true => store.begin_checkpoint_now(frontier),
-            false => store.begin_checkpoint(frontier),
+        let is_hurried = committer.replica.is_full() && self.may_free_log && now >= self.not_before;
+        let (store, frontier) = committer.replica.storage_and_frontier();
+        let job = if is_hurried && store.checkpoint_may_free_log() {
+            store.begin_checkpoint_now(frontier)
+        } else {
+            store.begin_checkpoint(frontier)
         };
-        let Some(job) = job else { return };
-        if is_disk_full {
-            self.not_before = Some(Instant::now() + DISK_FULL_RETRY);
+        if let Some(job) = job {
+            self.not_before = now + DISK_FULL_RETRY;
+            self.spawn(committer, None, move || job.run());
         }
+    }
+
+    fn spawn(
+        &mut self,
+        committer: &mut Committer,
+        rewrite: Option<Rewrite>,
+        job: impl FnOnce() -> Outcome + Send + 'static,
+    ) {
         let inbox = committer.inbox.clone();
         let (sender, result) = mpsc::channel();
         let run = move || {
             // The driver may have stopped; the log has all that the checkpoint held.
-            let _ = sender.send(job.run());
+            let _ = sender.send(job());
             let _ = inbox.send(ToDriver::Checkpointed);
         };
         match std::thread::Builder::new().name("checkpoint".to_owned()).spawn(run) {
-            Ok(thread) => self.running = Some(Checkpointing { thread, result }),
+            Ok(thread) => self.running = Some(Checkpointing { thread, result, rewrite }),
             Err(cause) => self.finish_checkpoint(committer, Err(CheckpointError::Abandoned(cause.to_string()))),
         }
     }
 
-    fn finish_checkpoint(&mut self, committer: &mut Committer, result: Result<CheckpointDone, CheckpointError>) {
-        match result {
-            Ok(done) => {
-                let summary = committer.replica.storage_mut().finish_checkpoint(done);
-                self.not_before = None;
-                if summary.is_spill {
-                    return debug!(records = summary.records, "spilled the conflict ledger to disk");
-                }
-                self.count += 1;
-                info!(position = %summary.position, records = summary.records, "checkpoint");
+    fn finish_checkpoint(&mut self, committer: &mut Committer, result: Outcome) {
+        // Its thread ends by itself.
+        let is_rewrite = self.running.take().is_some_and(|running| running.rewrite.is_some());
+        let done = match result {
+            Ok(done) => done,
+            Err(error) if is_rewrite => return self.follow_failed_rewrite(committer, &error),
+            Err(error) => return self.follow_failed_checkpoint(committer, &error),
+        };
+        let summary = committer.replica.storage_mut().finish_checkpoint(done);
+        self.refusal = None;
+        if is_rewrite {
+            self.rewrite_failure = None;
+            info!("rewrote the state store, because disk space is short");
+        }
+        if summary.is_spill {
+            return debug!(records = summary.records, "spilled the conflict ledger to disk");
+        }
+        self.count += 1;
+        info!(position = %summary.position, records = summary.records, "checkpoint");
+    }
+
+    fn follow_failed_checkpoint(&mut self, committer: &mut Committer, error: &CheckpointError) {
+        if !error.is_full() {
+            self.refusal = None;
+            error!(%error, "a checkpoint failed and will be retried; its records are still in the log");
+            if committer.replica.storage().is_memtable_full() {
+                let reason = format!("the memtable is full and checkpoints are failing: {error}");
+                committer.handle(Input::StorageFailed(reason));
             }
-            Err(error) => {
-                // Logged once, not every second.
-                if !error.is_full() || self.not_before.is_none() {
-                    error!(%error, "a checkpoint failed and will be retried; its records are still in the log");
-                }
-                self.follow_failed_checkpoint(committer, &error);
+            return;
+        }
+        let now = Instant::now();
+        self.not_before = now + DISK_FULL_RETRY;
+        // Logged once, not every second.
+        if self.refusal.replace(error.to_string()).is_none() {
+            warn!(%error, "a checkpoint will be retried, as a rewrite of the state store if that fits");
+            if self.next_rewrite_review <= now + REWRITE_REVIEW_EVERY {
+                self.next_rewrite_review = now;
             }
         }
     }
 
-    fn follow_failed_checkpoint(&mut self, committer: &mut Committer, error: &CheckpointError) {
-        let reason = format!("the memtable is full and checkpoints are failing: {error}");
-        let is_memory_full = committer.replica.storage().is_memtable_full();
-        if error.is_full() {
-            self.not_before = Some(Instant::now() + DISK_FULL_RETRY);
-            if is_memory_full {
-                committer.replica.storage_mut().hold_until_checkpoint(reason);
+    fn follow_failed_rewrite(&mut self, committer: &mut Committer, error: &CheckpointError) {
+        committer.replica.storage_mut().note_failed_rewrite(error);
+        let failure = match error {
+            CheckpointError::Install(_) => return committer.fail(error.to_string()),
+            CheckpointError::Full { needed_bytes, .. } => format!(
+                "a copy of the remaining ones needs more than {} MiB; delete more data, or free disk space",
+                needed_bytes >> 20
+            ),
+            _ if error.is_full() => format!("the disk became full during a rewrite ({error}); free disk space"),
+            _ => {
+                self.next_rewrite_review = Instant::now() + REWRITE_RETRY;
+                format!("the state store cannot be rewritten ({error}); check the disk")
             }
-        } else if is_memory_full {
-            committer.handle(Input::StorageFailed(reason));
-        }
+        };
+        warn!("deleted records keep their space, because {failure}");
+        self.rewrite_failure = Some(failure);
     }
 
     /// Logs once that the state store has failed. Either a reader or a checkpoint may have found the failure.

@@ -54,10 +54,14 @@ impl LogHistory {
 
     /// The position before which the history needs no log, or `None` if it needs none at all.
     ///
-    /// It takes at most half of the space that would otherwise be free, because a compaction and a snapshot need space too.
-    pub(super) fn floor(&self, free_bytes: Option<u64>) -> Option<LogPosition> {
+    /// It takes at most half of the space that would otherwise be free, because a rebuild copies the log.
+    /// `wanted_bytes` is the space that the state store may need, which does not count as free.
+    pub(super) fn floor(&self, free_bytes: Option<u64>, wanted_bytes: u64) -> Option<LogPosition> {
         let total_bytes: u64 = self.ages.keys().map(|end| end.offset).sum();
-        let available = free_bytes.unwrap_or(u64::MAX).saturating_add(total_bytes).saturating_sub(self.free_bytes_min);
+        let available = free_bytes
+            .unwrap_or(u64::MAX)
+            .saturating_add(total_bytes)
+            .saturating_sub(self.free_bytes_min + wanted_bytes);
         let mut kept_bytes = total_bytes;
         let mut floor = LogPosition::default();
         for (end, age) in &self.ages {
@@ -68,6 +72,12 @@ impl LogHistory {
             floor = *end;
         }
         None
+    }
+
+    /// Whether the closed segments take more space than [`LogHistory::floor`] allows.
+    pub(super) fn exceeds_its_space(&self, free_bytes: Option<u64>, wanted_bytes: u64) -> bool {
+        let total_bytes: u64 = self.ages.keys().map(|end| end.offset).sum();
+        free_bytes.is_some_and(|free_bytes| free_bytes < total_bytes + self.free_bytes_min + wanted_bytes)
     }
 
     /// Stores the ages. The file is not synced, because its loss only keeps the log for longer.
@@ -116,7 +126,7 @@ mod tests {
         let mut history = open(directory.path(), restart);
         for (hours, floor) in [(3, ALL), (4, Some(end(1))), (23, Some(end(1))), (24, None)] {
             history.advance(&[end(1), end(2)], restart + hours * HOUR);
-            assert_eq!(history.floor(None), floor, "{hours}");
+            assert_eq!(history.floor(None, 0), floor, "{hours}");
         }
     }
 
@@ -127,7 +137,7 @@ mod tests {
             fs::write(directory.path().join(FILE), stored).unwrap();
             let mut history = open(directory.path(), Instant::now());
             history.advance(&[end(1)], Instant::now());
-            assert_eq!(history.floor(None), ALL, "{stored}");
+            assert_eq!(history.floor(None, 0), ALL, "{stored}");
         }
     }
 
@@ -137,7 +147,9 @@ mod tests {
         let mut history = open(directory.path(), Instant::now());
         history.advance(&[end(1), end(2), end(3)], Instant::now());
         for (free_bytes, floor) in [(1_300, ALL), (1_299, Some(end(1))), (900, Some(end(2))), (899, None), (0, None)] {
-            assert_eq!(history.floor(Some(free_bytes)), floor, "{free_bytes}");
+            assert_eq!(history.floor(Some(free_bytes), 0), floor, "{free_bytes}");
+            assert_eq!(history.floor(Some(free_bytes + 700), 700), floor, "{free_bytes}");
+            assert_eq!(history.exceeds_its_space(Some(free_bytes + 700), 700), floor != ALL, "{free_bytes}");
         }
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
 mod digest_scan;
+mod full_disk;
 mod last_backup;
 mod links;
 mod log_history;
@@ -83,6 +84,8 @@ pub(crate) struct Driver {
     last_backup: LastBackup,
     retention_clock: SteadyClock,
     reclamation: Reclamation,
+    /// Whether this is the root, whose ballast file also serves the placements.
+    keeps_ballast: bool,
     recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
     snapshots: Snapshots,
@@ -125,11 +128,8 @@ impl Driver {
         Self {
             salvage: SalvageReplay::new(&mut committer, repairs.salvage),
             voter: Voter::new(settings, &committer, links.router.clone()),
-            reclamation: Reclamation::new(
-                committer.replica.storage_mut(),
-                retention != Retention::All,
-                storage.disk_reserve_mib << 20,
-            ),
+            reclamation: Reclamation::new(committer.replica.storage_mut(), retention != Retention::All),
+            keeps_ballast: !cluster_id.is_of_placement(),
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
             retention_clock: SteadyClock::new(committer.replica.frontier().hlc.millis()),
             memory: Some(MemoryAlarm::new(storage.state_backend)),
@@ -195,6 +195,7 @@ impl Driver {
 
     fn tick(&mut self) {
         self.links.note_round_trips(&mut self.committer.replica);
+        self.committer.replica.allow_snapshots_when_full(self.checkpoints.allows_snapshot_when_full());
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.log_state_failure(&mut self.committer);
@@ -209,7 +210,10 @@ impl Driver {
         let reachable = self.committer.replica.reachable_servers().len();
         self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
-        self.recovery.tick(&mut self.committer, &self.links);
+        if self.keeps_ballast && self.committer.replica.fetches_snapshot_from().is_none() {
+            self.committer.replica.storage().keep_ballast();
+        }
+        self.recovery.tick(&mut self.committer, &self.links, self.checkpoints.is_rewriting());
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
@@ -287,7 +291,14 @@ impl Driver {
                     // The first heartbeat follows before the next tick.
                     self.links.note_round_trips(&mut self.committer.replica);
                 }
+                let is_heartbeat = matches!(
+                    message,
+                    PeerMessage::Heartbeat(_) | PeerMessage::BasedHeartbeat(_) | PeerMessage::HeartbeatDelta(_)
+                );
                 self.committer.handle(Input::Message(link, message));
+                if is_heartbeat {
+                    self.recovery.note_heartbeat(&self.committer, &self.links);
+                }
             }
             ToDriver::Events(tag, limit) => self.answer(tag, Ok(Response::Events(self.committer.events.last(limit)))),
             ToDriver::Alarms(tag, others) => {
@@ -426,10 +437,14 @@ impl Driver {
     /// The active alarms.
     fn alarms(&self) -> Vec<Event> {
         let mut alarms = self.committer.replica.alarms(self.committer.now());
+        if self.committer.replica.is_full() {
+            let obstacles = self.checkpoints.obstacles(&self.committer);
+            alarms.iter_mut().for_each(|alarm| obstacles.explain(alarm));
+        }
         alarms.extend(self.retention.alarms(&self.committer));
         alarms.extend(self.salvage.alarms());
         alarms.extend(self.checkpoints.alarm());
-        alarms.extend(self.recovery.alarm());
+        alarms.extend(self.recovery.alarm(&self.committer));
         alarms.extend(self.memory.as_ref().and_then(MemoryAlarm::alarm));
         alarms
     }

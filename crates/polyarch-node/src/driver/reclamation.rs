@@ -1,7 +1,8 @@
 //! Returning disk space after deletes, without further writes.
 //!
 //! When enough was deleted, two checkpoints bring the deletes into the state store and release the log. A compaction then
-//! rewrites the state store if most of it is unused.
+//! rewrites the state store if most of it is unused. On a disk without space for that, [checkpoints](super::checkpoints)
+//! return the space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,8 +37,6 @@ type Outcome = Result<Option<Compacted<DiskState>>, CompactionError>;
 
 /// Decides when space is reclaimed, and runs one compaction at a time.
 pub(super) struct Reclamation {
-    /// The disk space that a compaction leaves free.
-    free_bytes_min: u64,
     /// [`DiskStore::deleted_bytes`] at the last tick, and when it last grew.
     deleted: (u64, Instant),
     /// Its value at the last review, and the time of that review.
@@ -58,12 +57,11 @@ struct Running {
 
 impl Reclamation {
     /// `may_free_log`: whether the retention policy removes segments at all.
-    pub(super) fn new(store: &mut DiskStore, may_free_log: bool, free_bytes_min: u64) -> Self {
+    pub(super) fn new(store: &mut DiskStore, may_free_log: bool) -> Self {
         let old_segments = store.segments().iter().filter(|segment| segment.end < store.checkpointed()).count();
         store.request_checkpoints(u8::from(may_free_log && old_segments >= OLD_SEGMENTS_MIN));
         let now = Instant::now();
         Self {
-            free_bytes_min,
             deleted: (0, now),
             reviewed: (0, now),
             reclaimed_bytes: 0,
@@ -119,7 +117,7 @@ impl Reclamation {
 
     fn begin(&mut self, store: &mut DiskStore) {
         let Some((limits, _)) = self.due.filter(|(_, start)| *start <= Instant::now()) else { return };
-        let free_bytes_min = self.free_bytes_min;
+        let free_bytes_min = store.free_bytes_min();
         let Some(job) = store.begin_compaction(CompactionLimits { free_bytes_min, ..limits }) else { return };
         self.due = None;
         let stop = Arc::new(AtomicBool::new(false));

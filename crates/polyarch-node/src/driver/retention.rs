@@ -94,11 +94,16 @@ impl LogPruner {
         }
     }
 
-    /// An expired segment is removed only after two checkpoints, which a node with few writes does not reach.
-    fn request_checkpoints(&mut self, committer: &mut Committer, segments: &[Segment]) {
-        let Some((_, closed)) = segments.split_last() else { return };
-        let expired = closed.iter().take_while(|segment| self.policy.is_too_old(segment)).last();
-        if let Some(segment) = expired.filter(|segment| segment.end > self.checkpointed_for) {
+    /// A segment is removed only after two checkpoints. One that has expired does not wait for the writes that cause
+    /// them. Neither does one before `floor` that takes the space of a rebuild, because a damaged state store accepts no
+    /// checkpoints.
+    fn request_checkpoints(&mut self, committer: &mut Committer, segments: &[Segment], floor: LogPosition) {
+        let Some((_, closed)) = segments.split_last().filter(|(_, closed)| !closed.is_empty()) else { return };
+        let store = committer.replica.storage();
+        let is_short = self.history.exceeds_its_space(store.free_bytes(), store.rebuild_bytes());
+        let is_urgent = |segment: &&Segment| self.policy.is_too_old(segment) || (is_short && segment.end <= floor);
+        let urgent = closed.iter().take_while(is_urgent).last();
+        if let Some(segment) = urgent.filter(|segment| segment.end > self.checkpointed_for) {
             self.checkpointed_for = segment.end;
             committer.replica.storage_mut().request_checkpoints_beyond(segment.end);
         }
@@ -110,8 +115,8 @@ impl LogPruner {
             return;
         }
         let segments = self.segments(committer, now_ms);
-        self.request_checkpoints(committer, &segments);
         let Some(floor) = self.log_floor(committer, &segments) else { return };
+        self.request_checkpoints(committer, &segments, floor);
         match committer.replica.storage_mut().remove_log_before(floor) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => {
@@ -149,7 +154,8 @@ impl LogPruner {
         self.history.advance(&closed, Instant::now());
         // On a full disk, the log that only watchers and backups need can be what keeps writes from resuming.
         let is_full = committer.replica.is_full();
-        let history = self.history.floor(store.free_bytes()).filter(|_| !is_full);
+        let wanted_bytes = if closed.is_empty() { 0 } else { store.rebuild_bytes() };
+        let history = self.history.floor(store.free_bytes(), wanted_bytes).filter(|_| !is_full);
         let watch_bytes = if is_full { 0 } else { self.watch_bytes };
         let unneeded = members_have.min(before_newest(watch_bytes, segments));
         self.policy.floor(history.map_or(unneeded, |floor| floor.min(unneeded)), segments)

@@ -2,7 +2,8 @@
 //!
 //! Each pass reads the salvage from start to end. It applies the write sets that are due, and remembers each origin's
 //! first write set that is not. The next pass begins when one of those may be due. A pass reads everything, so the
-//! delay between passes is a multiple of the last pass's duration.
+//! delay between passes is a multiple of the last pass's duration. A node that is loading, or has nothing else to
+//! receive, skips that delay when missing dependencies arrive.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -76,7 +77,13 @@ impl SalvageReplay {
         }
         let Some(mut salvaging) = self.pending.take() else { return false };
         let mut is_handed_over = false;
-        match salvaging.next(committer.replica.frontier().heads.applied()) {
+        let replica = &committer.replica;
+        if salvaging.is_unblocked(replica.frontier().heads.applied())
+            && (replica.is_loading() || replica.has_all_that_is_known())
+        {
+            salvaging.pass = Some(PassState::begin());
+        }
+        match salvaging.next(replica.frontier().heads.applied()) {
             Pass::Nothing => {}
             Pass::WriteSets(write_sets) => {
                 committer.handle(Input::Salvaged(write_sets.clone()));
@@ -94,7 +101,7 @@ impl SalvageReplay {
                 return false;
             }
         }
-        if !salvaging.is_in_a_pass() {
+        if !salvaging.is_in_a_pass() && !salvaging.is_unblocked(committer.replica.frontier().heads.applied()) {
             salvaging.log_if_stuck(committer.replica.has_all_that_is_known(), &mut committer.events);
         }
         self.pending = Some(salvaging);
@@ -114,6 +121,8 @@ pub(crate) struct Salvaging {
     pass: Option<PassState>,
     /// The write sets that were waiting when the last pass ended.
     unapplied: Unapplied,
+    /// Whether all of them were missing dependencies then.
+    was_blocked: bool,
     next_pass: Instant,
     /// The delay before the next pass.
     pause: Duration,
@@ -155,6 +164,7 @@ impl Salvaging {
             salvage,
             pass: Some(PassState::begin()),
             unapplied: Unapplied::default(),
+            was_blocked: false,
             next_pass: Instant::now(),
             pause: PAUSE_MIN,
             caught_up_since: None,
@@ -164,6 +174,11 @@ impl Salvaging {
 
     pub(crate) fn is_in_a_pass(&self) -> bool {
         self.pass.is_some()
+    }
+
+    /// Whether dependencies that the last pass was missing have arrived.
+    fn is_unblocked(&self, applied: &AppliedSet) -> bool {
+        self.pass.is_none() && self.was_blocked && self.unapplied.may_be_due(applied)
     }
 
     /// The next step at this applied-set.
@@ -177,7 +192,7 @@ impl Salvaging {
         let Some(pass) = &mut self.pass else { return Pass::Nothing };
         match self.salvage.read(pass.at, BATCH_BYTES) {
             Err(error) => Pass::Unreadable(error.to_string()),
-            Ok((write_sets, _)) if write_sets.is_empty() => self.end_pass(),
+            Ok((write_sets, _)) if write_sets.is_empty() => self.end_pass(applied),
             Ok((write_sets, next)) => {
                 pass.at = next;
                 Pass::WriteSets(write_sets)
@@ -185,7 +200,7 @@ impl Salvaging {
         }
     }
 
-    fn end_pass(&mut self) -> Pass {
+    fn end_pass(&mut self, applied: &AppliedSet) -> Pass {
         let Some(pass) = self.pass.take() else { return Pass::Nothing };
         // A write set may be due and still not be applied, for example if its origin is quarantined. Its retries back
         // off.
@@ -193,6 +208,8 @@ impl Salvaging {
         self.pause = if is_unchanged { (self.pause * 2).min(PAUSE_MAX) } else { PAUSE_MIN };
         self.next_pass = Instant::now() + self.pause.max(pass.began.elapsed() * PAUSE_TIMES);
         self.unapplied = pass.unapplied;
+        // The dependencies may have arrived during the pass. Only a pass without progress shows that they do not help.
+        self.was_blocked = !is_unchanged || !self.unapplied.may_be_due(applied);
         match self.unapplied.write_sets {
             0 => Pass::Done,
             _ => Pass::Nothing,

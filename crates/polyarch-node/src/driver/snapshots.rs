@@ -3,13 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use polyarch_protocol::condition::SnapshotView;
 use polyarch_protocol::peer::ClusterId;
 use polyarch_protocol::{Durability, Input};
 use polyarch_store::JoinError;
-use polyarch_store::files::{Directory, Files};
+use polyarch_store::files::Directory;
 use polyarch_store::state::DiskState;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -20,9 +19,8 @@ use crate::channels::link::LinkHandle;
 use crate::channels::{FetchError, Incoming, Pinned, ToDriver};
 use crate::peers::snapshots::{Fetch, SnapshotProgress};
 
-/// The number and interval of attempts to remove a replaced state store that still has readers.
-const RETIRED_TRIES: u32 = 600;
-const RETIRED_RETRY: Duration = Duration::from_millis(100);
+/// The most disk space that a merge takes between two looks at the free space.
+const MERGE_STEP_BYTES_MAX: u64 = 36 << 20;
 
 type Joined = polyarch_store::Joined<Directory, DiskState>;
 
@@ -121,7 +119,7 @@ impl Snapshots {
             donor,
             cluster_id: self.cluster_id,
             files: committer.replica.storage().snapshot_files().clone(),
-            floor_bytes: self.floor_bytes,
+            floor_bytes: self.floor_bytes(committer, 0),
             progress: self.progress.clone(),
         };
         let driver = committer.inbox.clone();
@@ -129,6 +127,16 @@ impl Snapshots {
             // A driver that has stopped finds the file at the next start.
             let _ = driver.send(ToDriver::SnapshotFetched(fetch.run().await.map(Box::new)));
         });
+    }
+
+    /// The disk space that a fetch or merge leaves free. On a full disk, the snapshot may be the only way to receive
+    /// deletes, so it gets the same space as they do, apart from that for its next step.
+    fn floor_bytes(&self, committer: &Committer, step_bytes: u64) -> u64 {
+        if !committer.replica.is_full() {
+            return self.floor_bytes;
+        }
+        committer.replica.storage().release_ballast();
+        self.floor_bytes / 16 + step_bytes
     }
 
     pub(super) fn snapshot_view(&self, committer: &Committer) -> Option<SnapshotView> {
@@ -179,8 +187,10 @@ impl Snapshots {
         let (sender, result) = mpsc::channel();
         let (inbox, stop) = (committer.inbox.clone(), Arc::new(AtomicBool::new(false)));
         let stopped = stop.clone();
-        let (files, floor_bytes) = (committer.replica.storage().snapshot_files().clone(), self.floor_bytes);
-        let has_space = move || files.free_bytes().is_none_or(|free| free >= floor_bytes);
+        let files = committer.replica.storage().snapshot_files().clone();
+        let step_bytes = MERGE_STEP_BYTES_MAX.min(2 * self.progress.bytes.load(Ordering::Relaxed));
+        let floor_bytes = self.floor_bytes(committer, step_bytes);
+        let has_space = move || polyarch_store::unclaimed_bytes(&files).is_none_or(|free| free >= floor_bytes);
         let run = move || {
             // The driver may have stopped; the snapshot stays in its file.
             let _ = sender.send(job.run(|_| !stopped.load(Ordering::Relaxed) && has_space()));
@@ -206,7 +216,8 @@ impl Snapshots {
         // Another merge of this snapshot would fail again.
         let is_unusable =
             error.is_of_the_snapshot() || matches!(error, JoinError::Abandoned(_) | JoinError::Storage(_));
-        if is_unusable
+        // A full disk needs its space, and a later snapshot may be smaller.
+        if (is_unusable || committer.replica.is_full())
             && let Ok(Some(snapshot)) = Incoming::open(committer.replica.storage().snapshot_files().clone())
             && let Err(error) = snapshot.remove()
         {
@@ -245,22 +256,8 @@ impl Snapshots {
 
     /// Removes the previous state store once its last reader is gone.
     pub(super) fn remove_retired(committer: &mut Committer) {
-        let Some(mut retired) = committer.replica.storage_mut().take_retired() else { return };
-        let remove = move || {
-            for _ in 0..RETIRED_TRIES {
-                match retired.remove() {
-                    Ok(None) => return,
-                    Ok(Some(read)) => retired = read,
-                    Err(error) => {
-                        return warn!(
-                            %error,
-                            "cannot remove the previous state store; the next start removes it"
-                        );
-                    }
-                }
-                std::thread::sleep(RETIRED_RETRY);
-            }
-        };
+        let Some(retired) = committer.replica.storage_mut().take_retired() else { return };
+        let remove = move || retired.remove_when_unread(&|| true);
         // Without a thread the next start removes it.
         let _ = std::thread::Builder::new().name("retired-state".to_owned()).spawn(remove);
     }

@@ -41,17 +41,30 @@ impl AvailabilityFiles {
         if is_loading {
             info!("loading the cluster's data; the node serves no data until it has caught up with a member");
             replica.begin_loading();
-            let former = std::fs::read(directory.join(LOADING_FILE)).unwrap_or_default();
-            if let Ok(former) = serde_json::from_slice(&former) {
+            if let Some(former) = former_applied(directory) {
                 replica.finish_loading_at(former);
             }
         }
         Ok(Self { directory: directory.to_owned(), is_loading, is_removed: directory.join(REMOVED_FILE).exists() })
     }
 
-    /// Makes this and later starts serve no data until the node has caught up with a member, or has its `former`
-    /// applied-set again unless that is empty.
-    pub(crate) fn begin_loading(directory: &Path, former: &AppliedSet) -> Result<(), StartError> {
+    /// Makes this and later starts serve no data until the node has its `former` applied-set again, or has its own writes
+    /// and has caught up with a member. A rebuild that interrupts another keeps what that was waiting for.
+    pub(crate) fn begin_rebuilding(directory: &Path, former: &AppliedSet) -> Result<(), StartError> {
+        let mut awaited = former_applied(directory).unwrap_or_default();
+        awaited.join(former);
+        Self::begin_loading(directory, &awaited)
+    }
+
+    /// Makes a loading node wait only for a member's data, because an operator has given up the writes that it is missing.
+    pub(crate) fn forget_former_applied(directory: &Path) -> Result<(), StartError> {
+        match former_applied(directory) {
+            Some(_) => Self::begin_loading(directory, &AppliedSet::new()),
+            None => Ok(()),
+        }
+    }
+
+    fn begin_loading(directory: &Path, former: &AppliedSet) -> Result<(), StartError> {
         let text =
             if former.is_empty() { Vec::new() } else { serde_json::to_vec(former).expect("it is a list of dots") };
         let created = Directory::existing(directory).and_then(|files| files.write_atomically(LOADING_FILE, &text));
@@ -98,6 +111,10 @@ impl AvailabilityFiles {
 /// Whether a member accepts the node again. A node without other members can readmit itself.
 fn is_readmitted(replica: &Replica<DiskStore>) -> bool {
     replica.has_link() || replica.catalog().present().into_iter().eq([replica.server_id()])
+}
+
+fn former_applied(directory: &Path) -> Option<AppliedSet> {
+    serde_json::from_slice(&std::fs::read(directory.join(LOADING_FILE)).ok()?).ok()
 }
 
 fn create(directory: &Path, file: &str) -> io::Result<()> {

@@ -15,7 +15,7 @@ pub(crate) fn rebuild_if_requested(directory: &Path, config: &StoreConfig) -> Re
     warn!(reason = %rebuild.reason, "setting the damaged state store aside and rebuilding it");
     if rebuild.needs_members {
         discard_confirmation(directory)?;
-        AvailabilityFiles::begin_loading(directory, &rebuild.applied)?;
+        AvailabilityFiles::begin_rebuilding(directory, &rebuild.applied)?;
     }
     rebuild.run(directory, config).map_err(StartError::Rebuild)?;
     Ok(Some(rebuild.reason))

@@ -14,6 +14,7 @@ use crate::config::NodeConfig;
 use crate::config::derived::store_config;
 use crate::error::StartError;
 use crate::host::descriptors;
+use crate::lifecycle::availability_files::AvailabilityFiles;
 use crate::lifecycle::init::identified;
 
 /// Bytes of write sets that are read at a time.
@@ -129,6 +130,7 @@ pub fn abandon_salvage(config: &NodeConfig, left_out: &mut dyn LeftOut) -> Resul
         }
     }
     left_out.sync().map_err(RepairDataError::LeftOut)?;
+    AvailabilityFiles::forget_former_applied(&config.data_dir)?;
     salvage.remove().map_err(RepairDataError::Remove)?;
     Ok(Some(given))
 }

@@ -221,6 +221,7 @@ impl Measured<'_> {
         )
         .value(self.memtable_bytes);
         text.gauge("polyarch_disk_used_bytes", "Disk space that the data directory uses.").value(self.disk.used_bytes);
+        text.gauge("polyarch_disk_state_bytes", "Disk space that the state store uses.").value(self.disk.state_bytes);
         if let Some(free_bytes) = self.disk.free_bytes {
             text.gauge("polyarch_disk_free_bytes", "Disk space that is available to the data directory.")
                 .value(free_bytes);

@@ -4,8 +4,8 @@
 //! so do the feeds and the voter, which deliver the deletes of other members.
 
 use super::{Now, Output, Replica};
+use crate::api::Refusal;
 use crate::api::event::Event;
-use crate::cluster::certification::CERTIFIED_SERVER_ID;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::WriteSet;
 use crate::replication::LinkId;
@@ -18,6 +18,23 @@ pub(super) fn adds_no_data(write_set: &WriteSet) -> bool {
     })
 }
 
+/// A client's write set that does not fit stops other writes only until there is space for this many bytes.
+const AWAITED_BYTES_MAX: usize = 1 << 20;
+/// A write set with deletes still counts as one if it stores no more than this, such as the new length of a list.
+const BOOKKEEPING_BYTES_MAX: usize = 1 << 10;
+
+/// How much of the reserve another member's write set may use.
+fn replicated_use(write_set: &WriteSet) -> ReserveUse {
+    if adds_no_data(write_set) { ReserveUse::Deletes } else { ReserveUse::Replication }
+}
+
+/// Whether a write set deletes, and stores next to nothing.
+fn mostly_deletes(write_set: &WriteSet) -> bool {
+    let data = || write_set.changes.iter().filter(|change| change.keyspace != KeyspaceId::RECEIPTS);
+    let value_bytes: usize = data().filter_map(|change| change.effect.value()).map(|value| value.len()).sum();
+    value_bytes <= BOOKKEEPING_BYTES_MAX && data().any(|change| change.effect.value().is_none())
+}
+
 /// The disk is full.
 #[derive(Debug)]
 struct Full {
@@ -25,8 +42,8 @@ struct Full {
     reason: String,
     /// The length of the write set that did not fit.
     write_set_bytes: usize,
-    /// The length of the last replicated write set that did not fit into the reserve either.
-    replicated_bytes: usize,
+    /// The purpose and length of the last replicated write set that did not fit.
+    replicated: (ReserveUse, usize),
     /// Whether replication continues in the reserve.
     is_replicating: bool,
     /// The purpose and length of a committed certified write set that did not fit.
@@ -35,7 +52,7 @@ struct Full {
 
 impl Full {
     fn new(reason: String, write_set_bytes: usize, is_replicating: bool) -> Self {
-        Self { reason, write_set_bytes, replicated_bytes: 0, is_replicating, uncertified: None }
+        Self { reason, write_set_bytes, replicated: (ReserveUse::Deletes, 0), is_replicating, uncertified: None }
     }
 }
 
@@ -59,7 +76,7 @@ impl Faults {
 
     /// Records a full disk without stopping replication, so that a delete can use the reserve immediately.
     pub(super) fn open_reserve(&mut self, reason: String, write_set_bytes: usize) {
-        self.full = Some(Full::new(reason, write_set_bytes, true));
+        self.full = Some(Full::new(reason, write_set_bytes.min(AWAITED_BYTES_MAX), true));
     }
 
     pub(super) fn alarm(&self) -> Option<Event> {
@@ -84,7 +101,7 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Whether the disk is too full even for the write sets of other members.
-    pub(super) fn is_too_full_to_replicate(&self) -> bool {
+    pub fn is_too_full_to_replicate(&self) -> bool {
         self.faults.full.as_ref().is_some_and(|full| !full.is_replicating)
     }
 
@@ -98,10 +115,26 @@ impl<S: Storage> Replica<S> {
         if !self.is_full() {
             return ReserveUse::Nothing;
         }
-        let origin = write_set.dot.origin;
-        let is_own = [self.writes.open_origin(), self.leading_origin()].contains(&Some(origin));
-        let is_certified_delete = origin.server_id == CERTIFIED_SERVER_ID && adds_no_data(write_set);
-        if is_own || is_certified_delete { ReserveUse::Deletes } else { ReserveUse::Replication }
+        let is_own = [self.writes.open_origin(), self.leading_origin()].contains(&Some(write_set.dot.origin));
+        if is_own { ReserveUse::Deletes } else { replicated_use(write_set) }
+    }
+
+    /// Checks that a leader can store a write set before it proposes it. Once that is committed, it can no longer be
+    /// rejected, and later deletes would wait behind it.
+    pub(super) fn check_space_to_propose(&mut self, write_set: &WriteSet, len: usize) -> Result<(), Refusal> {
+        let is_at_risk = self.storage.has_reserve() && (self.is_full() || len > AWAITED_BYTES_MAX);
+        if !is_at_risk || adds_no_data(write_set) || mostly_deletes(write_set) {
+            return Ok(());
+        }
+        self.storage.use_reserve(ReserveUse::Replication);
+        // Raft's log stores it too.
+        match self.storage.has_room(len + len / 2, &self.frontier.heads) {
+            Ok(true) => Ok(()),
+            Ok(false) => {
+                Err(Refusal::DiskFull { reason: "the leader of the voters has no space for the write".to_owned() })
+            }
+            Err(error) => Err(Refusal::StorageFailed(error.into_reason())),
+        }
     }
 
     /// Stops certification on a full disk, until there is space for this write set.
@@ -114,10 +147,21 @@ impl<S: Storage> Replica<S> {
 
     /// Handles the result of committing a peer's write set of `len` bytes. A storage failure ends all writing, and a
     /// full disk stops all feeds until there is space. Returns whether the commit failed.
-    pub(super) fn is_stopped_by(&mut self, result: Result<(), StorageError>, len: usize, now: Now) -> bool {
+    pub(super) fn is_stopped_by(
+        &mut self,
+        result: Result<(), StorageError>,
+        write_set: &WriteSet,
+        len: usize,
+        now: Now,
+    ) -> bool {
         match result {
             Ok(()) => return false,
-            Err(StorageError::Full(reason)) => self.stop_for_full_disk(reason, len, now),
+            Err(StorageError::Full(reason)) => {
+                self.stop_writing(reason, len, now);
+                if let Some(full) = &mut self.faults.full {
+                    full.replicated = (replicated_use(write_set), len);
+                }
+            }
             Err(StorageError::Failed(reason)) => self.fail(reason),
         }
         true
@@ -138,11 +182,15 @@ impl<S: Storage> Replica<S> {
         }
     }
 
+    /// Stops writing after a write set of this node did not fit. Its client has the error, so nothing waits for it.
+    pub(super) fn stop_for_full_disk(&mut self, reason: String, write_set_bytes: usize, now: Now) {
+        self.stop_writing(reason, write_set_bytes.min(AWAITED_BYTES_MAX), now);
+    }
+
     /// Stops writing until there is disk space. Everything else continues, because the space for staged writes is
     /// reserved.
-    pub(super) fn stop_for_full_disk(&mut self, reason: String, write_set_bytes: usize, now: Now) {
+    fn stop_writing(&mut self, reason: String, write_set_bytes: usize, now: Now) {
         if let Some(full) = &mut self.faults.full {
-            full.replicated_bytes = write_set_bytes;
             full.is_replicating = false;
         } else {
             self.event(Event::DiskFull { reason: reason.clone() });
@@ -168,8 +216,9 @@ impl<S: Storage> Replica<S> {
             self.event(Event::DiskHasRoom);
         } else if self.storage.has_reserve() {
             if !full.is_replicating {
-                self.storage.use_reserve(ReserveUse::Replication);
-                full.is_replicating = self.storage.has_room(full.replicated_bytes, &self.frontier.heads)?;
+                let (purpose, len) = full.replicated;
+                self.storage.use_reserve(purpose);
+                full.is_replicating = self.storage.has_room(len, &self.frontier.heads)?;
             }
             if let Some((purpose, len)) = full.uncertified {
                 self.storage.use_reserve(purpose);

@@ -352,6 +352,7 @@ impl<S: Storage> Replica<S> {
     /// no other member may have them.
     pub fn set_salvage_waits(&mut self, waits: bool) {
         self.membership.salvage_waits = waits;
+        self.hold_loading_for_salvage(waits);
     }
 }
 

@@ -59,6 +59,13 @@ impl Journal {
         self.pieces.push(piece);
     }
 
+    /// Adds the parts of a later journal.
+    pub(crate) fn extend(&mut self, later: &Self) {
+        self.pieces.extend(later.pieces.iter().cloned());
+        self.bytes += later.bytes;
+        self.times = self.times.united(later.times);
+    }
+
     pub(crate) fn push_entry(&mut self, Settled { key, dot, hlc, values }: &Settled) {
         let mut parts = SettledFields::default();
         for field in values.fields() {

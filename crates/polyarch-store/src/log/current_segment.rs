@@ -34,8 +34,7 @@ impl<L: LogFile> CurrentSegment<L> {
         let step = end.next_multiple_of(config.allocate_bytes).min(config.segment_bytes).max(end);
         let longest = self.longest(files, config);
         if end > longest {
-            let what =
-                format!("at most {} MiB are free, which are reserved for checkpoints", config.reserve_bytes >> 20);
+            let what = format!("{} MiB must stay free for checkpoints and deletes", config.reserve_bytes >> 20);
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
         let len = if step > longest { end } else { step };

@@ -125,7 +125,7 @@ pub(super) fn replace(
     let total = count(source, &range, may_continue)?;
     let mut check = |progress| {
         let (phase, records) = match progress {
-            CopyProgress::Written(records) => (ConvertPhase::Copying, records),
+            CopyProgress::Writing { records, .. } => (ConvertPhase::Copying, records),
             CopyProgress::Verified(records) => (ConvertPhase::Verifying, records),
         };
         if phase == ConvertPhase::Copying && data.free_bytes().is_some_and(|free| free < BATCH_DISK_BYTES) {
@@ -133,7 +133,7 @@ pub(super) fn replace(
         }
         may_continue(ConvertProgress { phase, records, total: Some(total) }).then_some(()).ok_or(ConvertError::Stopped)
     };
-    check(CopyProgress::Written(0))?;
+    check(CopyProgress::Writing { records: 0, batch_bytes: 0 })?;
     let next = NextState::begin(succession)?;
     copy(source, &*next.state(), range, check)?;
     next.adopt()?;

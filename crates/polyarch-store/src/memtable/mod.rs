@@ -18,7 +18,6 @@ pub(crate) mod published;
 pub(crate) mod staged;
 mod table;
 
-use std::iter::Peekable;
 use std::sync::Arc;
 use std::{iter, mem};
 
@@ -28,6 +27,7 @@ use polyarch_model::{KeyspaceId, RecordKey, SettledFields};
 
 use crate::ledger::Journal;
 use crate::ledger::retention::Extent;
+pub(crate) use crate::sorted::newest_first;
 use crate::state::{BatchEntry, BatchRecord, ScanBudget, ScanRange};
 use arena::{Copies, Stored};
 use table::{Order, Table};
@@ -173,7 +173,7 @@ impl<S> Memtable<S> {
         state
     }
 
-    /// Replaces the state with one that has the same contents, and returns the old one.
+    /// Replaces the state with one that has the same contents, apart from frozen records, and returns the old one.
     pub(crate) fn replace_with_copy(&self, copy: Arc<S>) -> Arc<S> {
         mem::replace(&mut self.generations.write().state, copy)
     }
@@ -281,6 +281,11 @@ impl<S> Memtable<S> {
         generations.iter().chain(generations.cached.as_deref()).map(Generation::bytes).sum()
     }
 
+    /// The bytes of the generations that the state store has yet to receive.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.generations.read().iter().map(Generation::bytes).sum::<usize>() as u64
+    }
+
     /// The extent of the resolved entries in both generations.
     pub(crate) fn settled_extent(&self) -> Extent {
         self.generations
@@ -317,6 +322,22 @@ impl<S> Memtable<S> {
         drop(generations);
         drop(cached);
         frozen
+    }
+
+    /// Makes the frozen generation, which no checkpoint is writing, a part of the active one again. Only the thread that
+    /// publishes may call this.
+    pub(crate) fn thaw(&self) {
+        let generations = self.generations.read();
+        let Some(frozen) = &generations.frozen else { return };
+        let mut merged = Generation { records: frozen.records.clone(), settled: frozen.settled.clone() };
+        merged.records.extend(&generations.active.records);
+        merged.settled.extend(&generations.active.settled);
+        drop(generations);
+        let mut generations = self.generations.write();
+        let old = (mem::replace(&mut generations.active, merged), generations.frozen.take());
+        // Readers must not wait while they are freed.
+        drop(generations);
+        drop(old);
     }
 
     /// Keeps the frozen generation, whose records the state store now has, as a cache until the next freeze.
@@ -369,44 +390,12 @@ fn batch_bytes(key: &RecordKey) -> usize {
     key.memory_bytes() + size_of::<Option<BatchRecord>>()
 }
 
-/// Merges two sequences that are sorted by key. For a key in both, the value of `newer` wins.
-pub(crate) fn newest_first<K: Ord, V>(
-    newer: impl Iterator<Item = (K, V)>,
-    older: impl Iterator<Item = (K, V)>,
-) -> impl Iterator<Item = (K, V)> {
-    NewestFirst { newer: newer.peekable(), older: older.peekable() }
-}
-
 /// Merges at most two sequences of the same type, of which the first is newer.
 fn newest_of_two<K: Ord, V, I: Iterator<Item = (K, V)>>(
     mut sequences: impl Iterator<Item = I>,
 ) -> impl Iterator<Item = (K, V)> {
     let mut next = || sequences.next().into_iter().flatten();
     newest_first(next(), next())
-}
-
-struct NewestFirst<A: Iterator, B: Iterator> {
-    newer: Peekable<A>,
-    older: Peekable<B>,
-}
-
-impl<K: Ord, V, A, B> Iterator for NewestFirst<A, B>
-where
-    A: Iterator<Item = (K, V)>,
-    B: Iterator<Item = (K, V)>,
-{
-    type Item = (K, V);
-
-    fn next(&mut self) -> Option<(K, V)> {
-        let Some((newer, _)) = self.newer.peek() else {
-            return self.older.next();
-        };
-        if let Some(before) = self.older.next_if(|(older, _)| older < newer) {
-            return Some(before);
-        }
-        self.older.next_if(|(older, _)| older == newer);
-        self.newer.next()
-    }
 }
 
 #[cfg(test)]

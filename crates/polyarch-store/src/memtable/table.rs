@@ -89,6 +89,14 @@ impl Table {
         })
     }
 
+    /// Inserts the records of a later table.
+    pub(super) fn extend(&mut self, later: &Self) {
+        for &Slot { cell, is_contested, .. } in &later.slots {
+            let key = whole_key(later.arena.key(cell));
+            self.insert(Changed { key, record: later.arena.record(cell).to_record(), is_contested });
+        }
+    }
+
     /// An upper bound of the number of records.
     pub(super) fn len(&self) -> usize {
         self.slots.len() + self.contested.len()

@@ -175,6 +175,14 @@ impl StateStore for DiskState {
         self.backend.flush_bytes()
     }
 
+    fn moved_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
+        self.backend.moved_bytes(batch)
+    }
+
+    fn copy_bytes(&self) -> Result<u64, StateError> {
+        self.backend.copy_bytes()
+    }
+
     fn failure(&self) -> Option<StateError> {
         self.backend.failure()
     }

@@ -1,8 +1,8 @@
 //! The state store backend for fjall 3.
 //!
 //! Layout: one keyspace. The checkpoint's metadata is under the key `z`, so that it is written atomically with the
-//! records. It sorts after them, so that tables of records that arrive in order, as in a snapshot merge, overlap only
-//! at that key.
+//! records. It is written only if it has changed, so the tables of records that arrive in order, as in a copy or a
+//! snapshot merge, do not overlap and need no compaction.
 //!
 //! Relevant behaviour of this version, from its source:
 //!
@@ -63,8 +63,8 @@ const SMALL_TABLES_MAX: u64 = 32;
 const COMPACTIONS_MAX: usize = 4;
 /// The most tables of the next level that a compaction rewrites. A level has ten times as many as the one above it.
 const OVERLAPPING_TABLES: u64 = 16;
-/// The most tables that can wait for the disk space to compact them. A read looks into each, and a manifest can list at
-/// most 255.
+/// The most overlapping tables that can wait for the disk space to compact them. A read looks into each, and a manifest
+/// can list at most 255.
 const WAITING_TABLES_MAX: usize = 64;
 /// A key in fjall has at most 65,535 bytes, the prefix included.
 const LAYOUT: Layout = Layout { key_bytes_max: u16::MAX as usize - 1 };
@@ -209,7 +209,10 @@ impl Handles {
                 written.map_err(failed("written"))
             },
         )?;
-        tables.write(METADATA_KEY, checkpoint.encode()).map_err(failed("written"))?;
+        let metadata = checkpoint.encode();
+        if batch.is_empty() || self.value(METADATA_KEY)?.is_none_or(|stored| *stored != *metadata) {
+            tables.write(METADATA_KEY, metadata).map_err(failed("written"))?;
+        }
         tables.finish().map_err(failed("written"))
     }
 }
@@ -246,7 +249,7 @@ impl StateStore for FjallState {
         debug_assert!(batch.windows(2).all(|pair| pair[0].0 < pair[1].0), "a batch is sorted");
         self.health.check_write()?;
         let (has_room, waiting) =
-            self.read(|handles| Ok((handles.has_space_to_compact(), handles.records.l0_table_count())))?;
+            self.read(|handles| Ok((handles.has_space_to_compact(), handles.records.tree.l0_run_count())))?;
         if !has_room && waiting > WAITING_TABLES_MAX {
             // The state store has not failed, and continues once there is space.
             let why = format!("not enough disk space to compact {waiting} of its tables");

@@ -41,7 +41,7 @@ use crate::host::HostFault;
 
 pub use check::Pace;
 pub use checkpoint::{Checkpoint, Provenance};
-pub(crate) use copy::{BATCH_DISK_BYTES, CopyProgress, copy};
+pub(crate) use copy::{BATCH_DISK_BYTES, CopyProgress, copy, copy_with};
 pub(crate) use directory::{STATE, panic_message, set_aside_stores};
 pub use directory::{StateDirectory, watched};
 pub use disk::{DiskState, StateBackend, StateConfig};
@@ -156,6 +156,22 @@ pub trait StateStore: Send + Sync + 'static {
     /// The disk space that a batch and its flush can need in addition to the records. Default 0.
     fn flush_bytes(&self) -> u64 {
         0
+    }
+
+    /// The disk space of the stored records that a sorted batch makes the backend write again. Default 0.
+    ///
+    /// # Errors
+    /// When it cannot be determined.
+    fn moved_bytes(&self, _batch: &[BatchEntry]) -> Result<u64, StateError> {
+        Ok(0)
+    }
+
+    /// About the most disk space that a copy takes. Default: [`StateStore::size`].
+    ///
+    /// # Errors
+    /// When it cannot be determined.
+    fn copy_bytes(&self) -> Result<u64, StateError> {
+        self.size()
     }
 
     /// Why the state store rejects batches until it is reopened, if it does. Default: `None`.

@@ -25,7 +25,7 @@ pub struct CompactionLimits {
     pub slack_bytes: u64,
     /// The state store is not rewritten if its records are larger than this. It also bounds the scan that measures them.
     pub live_bytes_max: u64,
-    /// The disk space that must stay free. A small copy may use a part of it.
+    /// The disk space that must stay free.
     pub free_bytes_min: u64,
 }
 
@@ -99,6 +99,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
             return Ok(false);
         }
         let copy = compacted.next.adopt().inspect_err(|error| self.log.poison(error.to_string()))?;
+        self.space.measure(&*copy);
         let state = memtable.replace_with_copy(copy);
         self.retired = Some(RetiredState { state, succession: Arc::clone(&self.succession) });
         Ok(true)
@@ -125,7 +126,7 @@ impl<F: Files, S: StateStore> CompactionJob<F, S> {
     fn compact(&self, is_current: &impl Fn() -> bool) -> Result<Option<NextState<S>>, CompactionError> {
         let state = self.published.memtable.state();
         let Some(live_bytes) = self.live_bytes_if_wasteful(&state, is_current)? else { return Ok(None) };
-        let needed_bytes = free_bytes_needed(self.limits.free_bytes_min, state.flush_bytes() + 2 * live_bytes);
+        let needed_bytes = self.limits.free_bytes_min + BATCH_DISK_BYTES.min(state.flush_bytes() + 2 * live_bytes);
         let check = |needed_bytes| match (is_current(), self.data.free_bytes()) {
             (false, _) => Err(CompactionError::Interrupted),
             (true, Some(free_bytes)) if free_bytes < needed_bytes => Err(CompactionError::NoSpace),
@@ -152,23 +153,5 @@ impl<F: Files, S: StateStore> CompactionJob<F, S> {
             }
         })?;
         Ok((live_bytes <= live_bytes_max).then_some(live_bytes))
-    }
-}
-
-/// The free space that each step of a copy needs. A full disk has only its reserve left, so a small copy may use half of it.
-fn free_bytes_needed(reserve_bytes: u64, copy_bytes: u64) -> u64 {
-    let kept_bytes = if copy_bytes <= reserve_bytes / 2 { reserve_bytes / 4 } else { reserve_bytes };
-    kept_bytes + BATCH_DISK_BYTES.min(copy_bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_small_copy_runs_when_just_the_reserve_is_free() {
-        let reserve = 128 << 20;
-        assert!(free_bytes_needed(reserve, 64 << 20) + (64 << 20) < reserve);
-        assert!(free_bytes_needed(reserve, 65 << 20) > reserve);
     }
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use polyarch_crdt::seeded_bug;
-use polyarch_model::{ChainHeads, Frontier};
+use polyarch_model::{ChainHeads, Frontier, ReserveUse};
 
 use super::Store;
 use crate::checkpointer::Checkpointer;
@@ -117,6 +117,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Completes the merged state store, and allocates the disk space for its installation. After the step that
     /// installs it, a full disk could no longer be handled.
     fn complete(&mut self, joined: &mut Joined<F, S>, own: &ChainHeads) -> Result<(), AdoptError> {
+        // The merged state store has taken the space for a copy, and returns it once it is installed.
+        self.log.set_reserve_bytes(self.space.floor_bytes(ReserveUse::Deletes));
         let spare = self.log.begin_spare_segment(own);
         spare.map_err(|error| self.not_adopted(error))?;
         joined.complete(self.log.durable_end(), own)?;

@@ -63,6 +63,12 @@ impl StateCheck {
         }
     }
 
+    /// Ends the running pass, and delays the next.
+    pub(super) fn postpone(&mut self) {
+        self.stop();
+        self.next = Instant::now() + INTERVAL;
+    }
+
     /// Ends the running pass, whose thread must not outlive the store's lock on the directory.
     pub(super) fn stop(&mut self) {
         if let Some(Running { thread, stop }) = self.running.take() {

@@ -34,6 +34,11 @@ const EARLIER_STORES_MAX: usize = 3;
 /// The time between two reviews of the check and of a damaged node's options.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 
+/// The end of the alarm's text while a rebuilt node is missing writes of its own.
+const OWN_WRITES_MISSING: &str = "The node serves no data until a member supplies the writes that it had acknowledged. \
+    Start the offline members. If none has them, stop the node, delete the file `loading` in its data directory, and \
+    start it without those writes";
+
 /// The driver's part that finds damage of the state store and has it rebuilt.
 pub(super) struct StateRecovery {
     check: StateCheck,
@@ -69,6 +74,7 @@ struct Facts {
     has_source: bool,
     /// Whether the replica has stopped, and has closed its links.
     has_failed: bool,
+    has_other_members: bool,
 }
 
 /// The next step for a damaged state store.
@@ -104,6 +110,11 @@ impl Facts {
             if self.is_log_proved { Step::Restart } else { Step::ProveLog }
         } else if self.has_source {
             Step::Fetch
+        } else if self.has_failed && self.has_other_members {
+            Step::Wait(
+                "The node stopped before it learned of a member with the writes that its log is missing. If another \
+                 member is intact, stop the node, run `polyarch repair`, and start it",
+            )
         } else {
             Step::Wait(
                 "It cannot be rebuilt while no other member is known to have the writes that the log is missing. \
@@ -139,13 +150,26 @@ impl StateRecovery {
         }
     }
 
-    pub(super) fn alarm(&self) -> Option<Event> {
+    pub(super) fn alarm(&self, committer: &Committer) -> Option<Event> {
+        if self.damage.is_none() && committer.replica.awaits_own_writes() {
+            let reason = "the state store was damaged, and is being rebuilt".to_owned();
+            return Some(Event::StateDamaged { reason, remedy: OWN_WRITES_MISSING.to_owned() });
+        }
         self.alarm.clone()
     }
 
-    pub(super) fn tick(&mut self, committer: &mut Committer, links: &LinkTable) {
-        if !committer.failed {
+    /// Call it after each heartbeat. The feed that follows a first heartbeat can meet damage before the next tick.
+    pub(super) fn note_heartbeat(&mut self, committer: &Committer, links: &LinkTable) {
+        if self.source.is_none() {
             self.note_source(committer, links);
+        }
+    }
+
+    pub(super) fn tick(&mut self, committer: &mut Committer, links: &LinkTable, is_rewriting: bool) {
+        self.note_source(committer, links);
+        if is_rewriting {
+            // The rewrite checks all records itself, and a pass would keep the old state store on the disk.
+            self.check.postpone();
         }
         if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_EVERY) {
             return;
@@ -211,6 +235,9 @@ impl StateRecovery {
 
     /// Only a linked member's applied-set is current. One that is rebuilding too reports less than before.
     fn note_source(&mut self, committer: &Committer, links: &LinkTable) {
+        if committer.failed {
+            return;
+        }
         let replica = &committer.replica;
         let unlogged = self.unlogged(committer);
         for (server_id, _) in links.established(replica) {
@@ -254,7 +281,9 @@ impl StateRecovery {
         let is_log_proved = self.log_proof.unreadable(committer).is_some();
         let unlogged = self.unlogged(committer);
         let usage = DiskUsage::of(&self.directory);
-        let needed_bytes = usage.state_bytes + usage.log_bytes + self.floor_bytes;
+        // A complete log is replayed in place.
+        let salvage_bytes = if unlogged.is_empty() { 0 } else { usage.log_bytes };
+        let needed_bytes = usage.state_bytes + salvage_bytes + self.floor_bytes;
         let members = committer.replica.catalog().present();
         Facts {
             is_enabled: self.is_enabled,
@@ -268,6 +297,7 @@ impl StateRecovery {
                 .as_ref()
                 .is_some_and(|(id, has)| members.contains(id) && has.includes_all(&unlogged)),
             has_failed: committer.failed,
+            has_other_members: members.len() > 1,
         }
     }
 }
@@ -295,6 +325,7 @@ mod tests {
         has_snapshot: false,
         has_source: true,
         has_failed: false,
+        has_other_members: true,
     };
 
     #[test]
@@ -309,7 +340,9 @@ mod tests {
     #[test]
     fn a_failed_node_restarts_only_if_a_member_has_its_data() {
         assert_eq!(Facts { has_failed: true, ..WITH_A_PEER }.step(), Step::Restart);
-        assert!(matches!(Facts { has_failed: true, has_source: false, ..WITH_A_PEER }.step(), Step::Wait(_)));
+        let unlinked = Facts { has_failed: true, has_source: false, ..WITH_A_PEER };
+        assert!(unlinked.step().remedy().contains("polyarch repair"));
+        assert!(Facts { has_other_members: false, ..unlinked }.step().remedy().contains("polyarch backup"));
     }
 
     #[test]

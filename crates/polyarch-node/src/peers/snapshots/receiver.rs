@@ -8,7 +8,7 @@ use bytes::Bytes;
 use polyarch_protocol::limits::wire;
 use polyarch_protocol::peer::{ClusterId, PeerVersion};
 use polyarch_protocol::{SnapshotFetch, SnapshotPart, SnapshotRequest, decompress_part};
-use polyarch_store::files::{Directory, Files};
+use polyarch_store::files::Directory;
 use polyarch_transport::Connection;
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -109,7 +109,7 @@ impl PartWriter {
         let mut receiver = self.begin(&decompress_part(first).map_err(|error| error.to_string())?)?;
         let begun_at = receiver.fetch_rest();
         while let Some(frame) = incoming.blocking_recv() {
-            if let Some(free) = self.files.free_bytes().filter(|free| *free < self.floor_bytes) {
+            if let Some(free) = polyarch_store::unclaimed_bytes(&self.files).filter(|free| *free < self.floor_bytes) {
                 // The partial snapshot would otherwise occupy that space until an operator frees more.
                 receiver.remove().map_err(|error| error.to_string())?;
                 return Err(format!(

@@ -297,6 +297,7 @@ impl Feeder<'_> {
             quarantine: &self.state.quarantine,
             applied: self.heads.applied(),
             open_origin: self.open_origin,
+            is_too_full: self.is_too_full,
         }
     }
 }

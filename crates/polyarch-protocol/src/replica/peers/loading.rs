@@ -3,6 +3,9 @@
 //! The node's own member record cannot show whether that is complete: a node that replaces a lost disk receives its earlier
 //! record, `active`, long before the rest of the data. Neither can every peer, because a peer may be loading too. A loading
 //! node therefore sends heartbeats without a digest, and ignores those of others that have none.
+//!
+//! A node that rebuilds its data has acknowledged writes that its peers may be missing. Catching up with a peer then ends
+//! the loading only once the node has its own writes again, and has applied everything that it recovered from its log.
 
 use polyarch_crdt::AppliedSet;
 
@@ -16,6 +19,9 @@ pub(super) struct Loading {
     is_active: bool,
     /// What this node had applied before it began to rebuild its data.
     former_applied: Option<AppliedSet>,
+    /// The part of that which this node wrote itself.
+    former_own: AppliedSet,
+    salvage_waits: bool,
 }
 
 impl Loading {
@@ -23,8 +29,18 @@ impl Loading {
         self.is_active = true;
     }
 
-    pub(super) fn finish_at(&mut self, former: AppliedSet) {
+    pub(super) fn finish_at(&mut self, former: AppliedSet, server_id: u32) {
+        self.former_own = former.iter().filter(|dot| dot.origin.server_id == server_id).collect();
         self.former_applied = Some(former);
+    }
+
+    pub(super) fn set_salvage_waits(&mut self, waits: bool) {
+        self.salvage_waits = waits;
+    }
+
+    /// Whether the loading waits for writes of this node that only another member can supply.
+    pub(super) fn awaits_own_writes(&self, applied: &AppliedSet) -> bool {
+        self.is_active && !self.salvage_waits && !applied.includes_all(&self.former_own)
     }
 
     pub(super) fn is_active(&self) -> bool {
@@ -41,7 +57,10 @@ impl Loading {
         if !self.is_active {
             return false;
         }
-        let mut is_caught_up = self.former_applied.as_ref().is_some_and(|former| applied.includes_all(former));
+        let has_former = self.former_applied.as_ref().is_some_and(|former| applied.includes_all(former));
+        // After a kill, the salvage has acknowledged writes that are later than `former_applied`.
+        let has_own = self.former_applied.is_none() || (!self.salvage_waits && applied.includes_all(&self.former_own));
+        let mut has_target = false;
         for session in sessions.values_mut() {
             let Some(heartbeat) = &session.heartbeat else { continue };
             // A new member of release 0.3 sends digests, and only its status shows that it is still catching up.
@@ -50,8 +69,9 @@ impl Loading {
             if heartbeat.digest.is_some() && !matches!(status, None | Some(MemberStatus::Joining)) {
                 session.load_target.get_or_insert_with(|| heartbeat.applied.clone());
             }
-            is_caught_up |= session.load_target.as_ref().is_some_and(|target| applied.includes_all(target));
+            has_target |= session.load_target.as_ref().is_some_and(|target| applied.includes_all(target));
         }
+        let is_caught_up = has_own && (has_former || has_target);
         self.is_active = !is_caught_up;
         is_caught_up
     }

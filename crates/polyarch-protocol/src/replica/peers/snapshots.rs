@@ -26,6 +26,10 @@ const SAME_DONOR_MAX: u32 = 3;
 /// The longest wait for the donor of an interrupted transfer. Another donor would have to start from the beginning.
 const DONOR_WAIT_MS_MAX: u64 = 300_000;
 
+/// How long the disk must have been full before a fetch. The delay doubles with each failure.
+const FULL_DELAY_MS_MIN: u64 = 5_000;
+const FULL_DELAY_MS_MAX: u64 = 600_000;
+
 /// The link of a snapshot that is already fetched.
 const NO_LINK: LinkId = LinkId(0);
 
@@ -47,6 +51,9 @@ pub(super) struct Snapshots {
     begun_ms: u64,
     /// Until then only the last donor is used, because it can resume. 0 until a transfer has made progress.
     resume_until_ms: u64,
+    is_allowed_when_full: bool,
+    /// While the disk is full, when the current delay began, and its length.
+    full_delay_ms: Option<(u64, u64)>,
 }
 
 /// What the peers have, and what this node could take from them.
@@ -56,6 +63,8 @@ pub(super) struct Sources<'a> {
     /// The staged applied-set.
     pub(super) applied: &'a AppliedSet,
     pub(super) open_origin: Option<Origin>,
+    /// Whether this node has no space for the next write set of any log.
+    pub(super) is_too_full: bool,
 }
 
 impl Peers {
@@ -94,6 +103,20 @@ impl Snapshots {
         self.fetching.map(|(_, server_id)| server_id)
     }
 
+    pub(super) fn allow_when_full(&mut self, is_allowed: bool) {
+        self.is_allowed_when_full = is_allowed;
+    }
+
+    /// Whether a fetch may begin. On a full disk it succeeds only if much was deleted, so attempts are rare.
+    pub(super) fn may_fetch(&mut self, is_full: bool, now: Now) -> bool {
+        if !is_full {
+            self.full_delay_ms = None;
+            return true;
+        }
+        let (since_ms, delay_ms) = *self.full_delay_ms.get_or_insert((now.mono_ms, FULL_DELAY_MS_MIN));
+        self.is_allowed_when_full && now.mono_ms >= since_ms + delay_ms
+    }
+
     /// Whether a snapshot is due or being fetched.
     pub(super) fn is_expected(&self) -> bool {
         self.fetching.is_some() || self.unfed_since_ms.is_some()
@@ -105,8 +128,9 @@ impl Snapshots {
         let unfed = sources.unfed_origins();
         let applied = sources.applied;
         let candidates = established(sources.sessions).filter(|(_, session)| {
-            let cannot_feed =
-                |origin: &Origin| session.is_missing_log_of(*origin) && session.has_more_of(*origin, applied);
+            let cannot_feed = |origin: &Origin| {
+                (sources.is_too_full || session.is_missing_log_of(*origin)) && session.has_more_of(*origin, applied)
+            };
             session.version >= PeerVersion::V2 && unfed.iter().any(cannot_feed) && sources.shares_history(session)
         });
         let resumes = self.last_donor.filter(|_| now.mono_ms < self.resume_until_ms);
@@ -155,6 +179,9 @@ impl Snapshots {
         self.last_donor = Some(server_id);
         let doubled = RETRY_STALLS << self.failures.min(8);
         self.failures += 1;
+        if let Some((_, delay_ms)) = self.full_delay_ms {
+            self.full_delay_ms = Some((now.mono_ms, FULL_DELAY_MS_MAX.min(2 * delay_ms)));
+        }
         self.failure.clone_from(&reason);
         let retry_ms = stall_ms.saturating_mul(doubled.min(RETRY_STALLS_MAX));
         self.not_before_ms = now.mono_ms.saturating_add(retry_ms);
@@ -171,7 +198,8 @@ impl Snapshots {
 
     /// A snapshot was merged, so nothing of earlier attempts counts. Returns its donor.
     pub(super) fn finish(&mut self) -> Option<u32> {
-        std::mem::take(self).donor()
+        let fresh = Self { is_allowed_when_full: self.is_allowed_when_full, ..Self::default() };
+        std::mem::replace(self, fresh).donor()
     }
 
     pub(super) fn validate(&self) -> Result<(), &'static str> {
@@ -205,6 +233,6 @@ impl Sources<'_> {
         let fed = |origin: Origin| {
             established(self.sessions).any(|(_, s)| s.has_more_of(origin, applied) && !s.refuses(origin))
         };
-        missing_origins.filter(|origin| !fed(*origin)).collect()
+        missing_origins.filter(|origin| self.is_too_full || !fed(*origin)).collect()
     }
 }

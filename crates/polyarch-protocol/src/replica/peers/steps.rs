@@ -116,7 +116,8 @@ impl<S: Storage> Replica<S> {
 
     /// The work of each tick, after the feeds are planned.
     pub(in crate::replica) fn tick_peers(&mut self, now: Now) {
-        let can_store = !self.has_failed() && !self.is_full();
+        let has_space_or_tries = self.peers.snapshots.may_fetch(self.is_full(), now);
+        let can_store = !self.has_failed() && has_space_or_tries;
         self.with_feeder(|feeder| feeder.fetch_when_unfed(can_store, now));
         self.with_linker(|linker| linker.tick(now));
         let is_removed = self.own_record_is(MemberStatus::Removed);
@@ -307,7 +308,7 @@ impl<S: Storage> Replica<S> {
                     return true;
                 }
                 let result = self.commit_remote(&write_set, &bytes, now);
-                self.is_stopped_by(result, bytes.len(), now)
+                self.is_stopped_by(result, &write_set, bytes.len(), now)
             }
         }
     }
@@ -320,7 +321,7 @@ impl<S: Storage> Replica<S> {
                 continue;
             }
             let result = self.commit_remote(&due.write_set, &due.bytes, now);
-            if self.is_stopped_by(result, due.bytes.len(), now) {
+            if self.is_stopped_by(result, &due.write_set, due.bytes.len(), now) {
                 return;
             }
         }
@@ -337,7 +338,7 @@ impl<S: Storage> Replica<S> {
                 continue;
             }
             let result = self.commit_remote(&write_set, bytes, now);
-            if self.is_stopped_by(result, bytes.len(), now) {
+            if self.is_stopped_by(result, &write_set, bytes.len(), now) {
                 return self.stop_certifying(&write_set, bytes.len());
             }
         }
@@ -475,9 +476,25 @@ impl<S: Storage> Replica<S> {
     }
 
     /// Also ends the loading once these write sets are applied. A node that rebuilds its data knows what it had, and may
-    /// find that all of its peers are loading too.
+    /// find that all of its peers are loading too. Until its own write sets among them and the salvage are applied,
+    /// catching up with a member no longer ends the loading.
     pub fn finish_loading_at(&mut self, former: AppliedSet) {
-        self.peers.loading.finish_at(former);
+        self.peers.loading.finish_at(former, self.config.server_id);
+    }
+
+    /// Whether the loading waits for this node's former writes, although the linked members have nothing more.
+    pub fn awaits_own_writes(&self) -> bool {
+        self.peers.loading.awaits_own_writes(&self.durable.applied) && self.has_all_that_is_known()
+    }
+
+    pub(in crate::replica) fn hold_loading_for_salvage(&mut self, waits: bool) {
+        self.peers.loading.set_salvage_waits(waits);
+    }
+
+    /// Sets whether a node with a full disk fetches snapshots. If deletes follow write sets for which it has no space, only
+    /// a snapshot can bring them. Default false.
+    pub fn allow_snapshots_when_full(&mut self, is_allowed: bool) {
+        self.peers.snapshots.allow_when_full(is_allowed);
     }
 
     /// Whether the replica has not yet received the cluster's data.

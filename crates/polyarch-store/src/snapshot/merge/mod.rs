@@ -21,6 +21,7 @@ mod writer;
 use std::cmp::Ordering;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 use std::{mem, thread};
 
 use bytes::Bytes;
@@ -42,6 +43,9 @@ use crate::snapshot::{SnapshotError, SnapshotReceiver, SnapshotRecordReader};
 use crate::state::{Checkpoint, Provenance, ScanBudget, ScanRange, StateError, StateStore, Succession, panic_message};
 
 const PAGE_RECORDS_MAX: usize = 1_024;
+/// The number and interval of attempts to remove a replaced state store that still has readers.
+const RETIRED_TRIES: u32 = 600;
+const RETIRED_RETRY: Duration = Duration::from_millis(100);
 /// Records, and bytes of write sets, that are changed between two publications.
 const REPLAY_RECORDS: usize = 1_024;
 const REPLAY_BYTES: usize = 8 << 20;
@@ -388,6 +392,20 @@ impl<S: StateStore> RetiredState<S> {
                 Ok(None)
             }
             Err(state) => Ok(Some(Self { state, ..self })),
+        }
+    }
+
+    /// Removes the state store once its last reader is gone. It waits for a minute at most, and while `may_wait` holds.
+    pub fn remove_when_unread(mut self, may_wait: &dyn Fn() -> bool) {
+        for _ in 0..RETIRED_TRIES {
+            match self.remove() {
+                Ok(Some(read)) if may_wait() => self = read,
+                Ok(_) => return,
+                Err(error) => {
+                    return tracing::warn!(%error, "cannot remove the previous state store; the next start removes it");
+                }
+            }
+            thread::sleep(RETIRED_RETRY);
         }
     }
 }

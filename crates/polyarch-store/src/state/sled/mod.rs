@@ -21,6 +21,8 @@
 //! - Its errors begin with a location in its source, which is useless to an operator.
 //! - A failed flush may have marked unwritten data as clean, so nothing is written after an error. The handles are then
 //!   not dropped either, because the last one flushes, and aborts the process when that fails.
+//! - That last flush also moves leaves to fill gaps, so it can meet damage or a full disk although nothing was written.
+//!   The drop therefore flushes first, where an error can be handled, and does not close a sled with known damage.
 //! - Its own comments mention a deadlock between node merges and batches. Batches merge nothing, and
 //!   [`Tree::remove`](sled::Tree::remove), which does, is not called.
 //! - Leaves that batches empty therefore stay. A forward iterator passes over any number of them, and ignores its upper
@@ -33,6 +35,7 @@ mod check;
 mod files;
 mod leaf;
 mod repair;
+mod slots;
 #[cfg(test)]
 mod tests;
 
@@ -70,6 +73,8 @@ const PART_RECORDS: usize = 256;
 const FLUSH_BYTES: u64 = 8 << 20;
 /// A flush period that never ends; see the module's documentation.
 const NEVER_MS: usize = usize::MAX;
+/// The most flushes before a close. Each frees slots, into which the next can move more leaves.
+const CLOSING_FLUSHES_MAX: usize = 8;
 const COMPRESSION_LEVEL: i32 = 1;
 const METADATA_KEY: &[u8] = b"m";
 const LAYOUT: Layout = Layout { key_bytes_max: usize::MAX };
@@ -86,6 +91,8 @@ pub(super) struct SledState {
     runs: RunFiles<Directory>,
     /// Whether some run files may be unused, because runs were removed or a crash left unreferenced files.
     may_reclaim: AtomicBool,
+    /// Whether a check has found damage, which no read may have met.
+    has_finding: AtomicBool,
     health: Health,
     watchdog: Arc<Watchdog>,
 }
@@ -181,6 +188,7 @@ impl SledState {
             flushes: Mutex::new(0),
             runs: RunFiles(Directory::open(dir.join(RUNS)).map_err(StateError::io("opened"))?),
             may_reclaim: AtomicBool::new(true),
+            has_finding: AtomicBool::new(false),
             handles: Some(Handles { db: Mutex::new(db), idle: Mutex::default() }),
             health: Health::of(dir),
             watchdog: Watchdog::begin(dir.to_path_buf(), config.open_timeout),
@@ -287,6 +295,24 @@ impl SledState {
         // This waits for the disk without a timeout.
         self.write(|lent| lent.tree.flush().map(drop).map_err(failed("flushed")))
     }
+
+    /// Leaves no work for sled's own last flush. Returns whether sled can be closed.
+    fn prepare_close(&self) -> bool {
+        if self.health.has_failed() || self.watchdog.is_stuck() || self.has_finding.load(Ordering::Relaxed) {
+            return false;
+        }
+        for _ in 0..CLOSING_FLUSHES_MAX {
+            match caught(|| self.handles().db.lock().flush().map_err(failed("flushed"))) {
+                Ok(flushed) if flushed.objects_flushed == 0 => break,
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(directory = %self.dir.display(), %error, "cannot close the state store");
+                    return false;
+                }
+            }
+        }
+        true
+    }
 }
 
 impl StateStore for SledState {
@@ -390,6 +416,14 @@ impl StateStore for SledState {
         FLUSH_BYTES
     }
 
+    fn moved_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
+        self.changed_slot_bytes(batch)
+    }
+
+    fn copy_bytes(&self) -> Result<u64, StateError> {
+        self.copied_slot_bytes()
+    }
+
     fn failure(&self) -> Option<StateError> {
         let hung = || self.watchdog.is_stuck().then(|| StateError::Hung(self.watchdog.timeout()));
         self.health.check_write().err().or_else(hung)
@@ -400,7 +434,9 @@ impl StateStore for SledState {
     }
 
     fn check(&self, pace: &mut Pace<'_>) -> Result<(), StateError> {
-        self.check_files(pace)
+        let checked = self.check_files(pace);
+        self.has_finding.fetch_or(checked.as_ref().is_err_and(StateError::is_damage), Ordering::Relaxed);
+        checked
     }
 
     fn size(&self) -> Result<u64, StateError> {
@@ -410,8 +446,9 @@ impl StateStore for SledState {
 
 impl Drop for SledState {
     fn drop(&mut self) {
+        let can_close = self.prepare_close();
         let handles = self.handles.take();
-        if self.health.has_failed() || self.watchdog.is_stuck() {
+        if !can_close {
             // The last handle would flush, and abort the process when that fails.
             mem::forget(handles);
             return;

@@ -285,6 +285,37 @@ fn a_crash_before_an_open_has_created_its_log_loses_nothing() {
     fixture.assert_survives_a_reopen();
 }
 
+/// sled's last flush moves leaves into the free slots before them, and aborts the process if it fails.
+#[test]
+fn a_close_survives_damage_in_a_leaf_that_sled_is_about_to_move() {
+    for (rewrites, is_checked) in [(1, true), (2, true), (3, true), (1, false), (2, false), (3, false)] {
+        let (mut fixture, keys) = Fixture::with_leaves(60);
+        for seed in 0..=rewrites {
+            fixture.write(keys.iter().map(|key| (key.clone(), Some(record(random(seed, 1_100))))));
+        }
+        let leaves = fixture.leaves(keys.iter().map(|key| LAYOUT.place(key)));
+        let slab = fixture.dir().join(format!("slabs/{}", leaves[0].location.slot_bytes()));
+        let mut bytes = fs::read(&slab).unwrap();
+        bytes.iter_mut().step_by(10 * leaves[0].location.slot_bytes()).for_each(|byte| *byte ^= 1);
+        fs::write(&slab, bytes).unwrap();
+        if is_checked {
+            assert!(fixture.check().unwrap_err().is_damage());
+        }
+        fixture.close();
+        assert!(!Index::read(&fixture.dir()).unwrap().entries.is_empty());
+    }
+}
+
+#[test]
+fn a_batch_moves_only_the_leaves_of_its_keys() {
+    let (mut fixture, keys) = Fixture::with_leaves(10);
+    fixture.write(keys.iter().enumerate().map(|(seed, key)| (key.clone(), Some(record(random(seed, 30_000))))));
+    let state = fixture.state.as_ref().unwrap();
+    let moved = |keys: &[RecordKey]| state.moved_bytes(&Vec::from_iter(keys.iter().map(|key| (key.clone(), None))));
+    assert_eq!([0, 1, 3, 10].map(|count| moved(&keys[..count]).unwrap() >> 15), [0, 1, 3, 10]);
+    assert!((10 << 15..15 << 15).contains(&state.copy_bytes().unwrap()));
+}
+
 #[test]
 fn errors_omit_the_locations_in_sleds_source() {
     let said = |text: &str| failed("read")(io::Error::new(io::ErrorKind::InvalidData, text)).to_string();

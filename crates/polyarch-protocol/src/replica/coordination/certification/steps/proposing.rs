@@ -166,6 +166,7 @@ impl<S: Storage> Replica<S> {
         if bytes.len() > max {
             return Err(Refusal::WriteTooLong { len: bytes.len() as u64, max: max as u64 });
         }
+        self.check_space_to_propose(&write_set, bytes.len())?;
         let changed = changed_records(&write_set, |key| self.staged().record(key))?;
         if let Some(leadership) = &mut self.coordination.certifier.leadership {
             (leadership.origin, leadership.head) = (Some(dot.origin), Some(dot));

@@ -1,0 +1,108 @@
+//! The division of a disk's free space among the log, checkpoints and rewrites.
+
+use polyarch_model::ReserveUse;
+
+use super::disk::{Disk, Share};
+use crate::state::{BatchEntry, StateStore};
+
+/// A disk, and a store's configured reserve on it.
+#[derive(Clone)]
+pub(crate) struct Budget {
+    pub(crate) disk: Disk,
+    pub(crate) reserve_bytes: u64,
+}
+
+/// A claim that was rejected.
+pub(crate) struct Shortage {
+    pub(crate) needed_bytes: u64,
+    pub(crate) free_bytes: u64,
+}
+
+impl Budget {
+    /// The [available](Disk::available_bytes) space that a write leaves.
+    pub(crate) fn floor_bytes(&self, purpose: ReserveUse) -> u64 {
+        floor_bytes(purpose, self.reserve_bytes, self.disk.needed_bytes())
+    }
+
+    /// Whether the disk has space for all the copies that its stores may have to make.
+    pub(crate) fn can_rewrite(&self) -> bool {
+        self.reserve_bytes > 0 && self.disk.available_bytes() >= self.disk.needed_bytes()
+    }
+
+    /// The free space that checkpoints leave to deletes. On a very full disk, that is half of it.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        (self.reserve_bytes / 4).min(self.disk.available_bytes() / 2)
+    }
+
+    /// Claims the space for writing a batch, with `record_bytes` of records, into the current state store.
+    ///
+    /// # Errors
+    /// If it does not fit, or if a rewrite fits now and would not fit afterwards.
+    pub(crate) fn claim_in_place(
+        &self,
+        state: &impl StateStore,
+        batch: &[BatchEntry],
+        record_bytes: u64,
+    ) -> Result<Share, Shortage> {
+        let free_bytes = self.disk.available_bytes();
+        let most_bytes = if state.leaf_len() > 0 { state.size().ok() } else { Some(0) };
+        let is_ample = |bytes: u64| free_bytes >= self.floor_bytes(ReserveUse::Nothing) + 2 * (bytes + record_bytes);
+        // The exact amount takes a read of the index, which matters only if space is short.
+        let moved_bytes = match most_bytes {
+            Some(bytes) if is_ample(bytes) => bytes,
+            _ => state.moved_bytes(batch).ok().or(most_bytes).unwrap_or(free_bytes),
+        };
+        if moved_bytes > 0 && self.can_rewrite() {
+            // A checkpoint must not be the reason why clients' writes are rejected.
+            let accepting_bytes = Some(self.floor_bytes(ReserveUse::Nothing)).filter(|floor| free_bytes >= *floor);
+            let needed_bytes = accepting_bytes.unwrap_or(self.disk.needed_bytes()) + written_bytes(state, moved_bytes);
+            if free_bytes < needed_bytes {
+                return Err(Shortage { needed_bytes, free_bytes });
+            }
+        }
+        self.claim(state.flush_bytes() + written_bytes(state, moved_bytes + record_bytes), self.kept_bytes())
+    }
+
+    pub(crate) fn claim(&self, bytes: u64, kept_bytes: u64) -> Result<Share, Shortage> {
+        let full = |free_bytes| Shortage { needed_bytes: bytes + kept_bytes, free_bytes };
+        self.disk.claim(bytes, kept_bytes).map_err(full)
+    }
+
+    /// The most disk space that a copy of the state store takes. It is exact only if space is short.
+    pub(crate) fn copy_bytes(&self, state: &impl StateStore) -> Option<u64> {
+        let most_bytes = written_bytes(state, state.size().ok()?);
+        if self.disk.available_bytes() / 4 > self.disk.needed_bytes() + most_bytes {
+            return Some(most_bytes);
+        }
+        Some(state.copy_bytes().unwrap_or(most_bytes))
+    }
+}
+
+/// The most disk space that records of this size take. The slot of a leaf can be half as large again as the leaf.
+pub(crate) fn written_bytes(state: &impl StateStore, bytes: u64) -> u64 {
+    if state.leaf_len() > 0 { bytes + bytes / 2 } else { bytes }
+}
+
+/// Deletes may use the space of the copies, because they make the copies smaller.
+pub(super) fn floor_bytes(purpose: ReserveUse, reserve_bytes: u64, needed_bytes: u64) -> u64 {
+    match purpose {
+        _ if reserve_bytes == 0 => 0,
+        ReserveUse::Nothing => reserve_bytes.max(needed_bytes + reserve_bytes / 2),
+        ReserveUse::Replication => (reserve_bytes / 2).max(needed_bytes + reserve_bytes / 4),
+        ReserveUse::Deletes => reserve_bytes / 8,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_stop_before_replication_and_both_before_the_space_for_the_copies() {
+        let purposes = [ReserveUse::Nothing, ReserveUse::Replication, ReserveUse::Deletes];
+        let floors = |reserve, needed| purposes.map(|purpose| floor_bytes(purpose, reserve, needed));
+        assert_eq!(floors(128, 8), [128, 64, 16]);
+        assert_eq!(floors(128, 1_000), [1_064, 1_032, 16]);
+        assert_eq!(floors(0, 1_000), [0; 3]);
+    }
+}

@@ -1,0 +1,181 @@
+//! Accounting of disk space.
+//!
+//! A store accepts a write only while its disk has space for a copy of the state store with all accepted writes. It can
+//! then always write a checkpoint as a [rewrite](crate::RewriteJob), which also returns the space of deleted records.
+//! (Rejected: a constant reserve. sled moves every changed leaf, so a checkpoint's need grows with the state store.)
+
+mod budget;
+mod disk;
+
+use polyarch_model::ReserveUse;
+
+use crate::state::StateStore;
+pub(crate) use budget::{Budget, Shortage, written_bytes};
+pub(crate) use disk::Disk;
+use disk::Share;
+pub use disk::unclaimed_bytes;
+
+/// The size of the ballast file, unless half of the reserve is less.
+const BALLAST_BYTES_MAX: u64 = 64 << 20;
+/// A disk with this many reserves to spare gets no ballast file.
+const AMPLE_RESERVES: u64 = 32;
+/// Fewer changed bytes are never worth a rewrite.
+const CHANGED_BYTES_MIN: u64 = 256 << 10;
+
+/// One store's need for disk space.
+pub(crate) struct Space {
+    reserve_bytes: u64,
+    pub(crate) purpose: ReserveUse,
+    /// `None` on a simulated disk, and for a log on a disk of its own. Only the reserve is kept free there.
+    account: Option<(Budget, Share)>,
+    /// The space for a copy of the state store, and for the backend's metadata.
+    copy_bytes: u64,
+    /// The space for a byte that the state store has yet to receive, in halves. It is written once, and then copied.
+    halves_per_byte: u64,
+    /// The bytes of the memtable's unwritten records, and of the staged write sets.
+    unwritten_bytes: u64,
+    /// The bytes that checkpoints have written since the last attempt to rewrite.
+    checkpointed_bytes: u64,
+    /// [`Store::deleted_bytes`](crate::Store::deleted_bytes) at that attempt.
+    deleted_bytes_before: u64,
+    /// The available space from which a rewrite is worth another attempt. A new process knows nothing of earlier deletes.
+    retry_bytes: Option<u64>,
+}
+
+impl Space {
+    pub(crate) fn new(disk: Option<Disk>, reserve_bytes: u64) -> Self {
+        let account = |disk: Disk| {
+            let need = disk.need();
+            (Budget { disk, reserve_bytes }, need)
+        };
+        Self {
+            reserve_bytes,
+            purpose: ReserveUse::Nothing,
+            account: disk.map(account),
+            copy_bytes: 0,
+            halves_per_byte: 0,
+            unwritten_bytes: 0,
+            checkpointed_bytes: 0,
+            deleted_bytes_before: 0,
+            retry_bytes: Some(0),
+        }
+    }
+
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.reserve_bytes
+    }
+
+    pub(crate) fn budget(&self) -> Option<&Budget> {
+        self.account.as_ref().map(|(budget, _)| budget)
+    }
+
+    /// Measures a state store that was opened or replaced.
+    pub(crate) fn measure(&mut self, state: &impl StateStore) {
+        self.halves_per_byte = 2 * written_bytes(state, 2);
+        if let Some(copy_bytes) = self.budget().and_then(|budget| budget.copy_bytes(state)) {
+            self.set_copy_bytes(state, copy_bytes);
+        }
+    }
+
+    pub(crate) fn set_copy_bytes(&mut self, state: &impl StateStore, copy_bytes: u64) {
+        self.copy_bytes = copy_bytes + state.flush_bytes();
+        self.set_unwritten_bytes(self.unwritten_bytes);
+    }
+
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.unwritten_bytes
+    }
+
+    pub(crate) fn set_unwritten_bytes(&mut self, bytes: u64) {
+        self.unwritten_bytes = bytes;
+        if let Some((_, need)) = &mut self.account {
+            need.set(self.copy_bytes + bytes * self.halves_per_byte / 2);
+        }
+    }
+
+    /// The space that must be available for a write of this purpose.
+    pub(crate) fn floor_bytes(&self, purpose: ReserveUse) -> u64 {
+        budget::floor_bytes(purpose, self.reserve_bytes, self.budget().map_or(0, |budget| budget.disk.needed_bytes()))
+    }
+
+    /// The space that the log must leave free when it appends a write set of this size.
+    pub(crate) fn log_reserve_bytes(&self, write_set_bytes: usize) -> u64 {
+        let Some(Budget { disk, .. }) = self.budget().filter(|_| self.reserve_bytes > 0) else {
+            return self.floor_bytes(self.purpose);
+        };
+        if self.purpose == ReserveUse::Deletes {
+            // An attempt to rewrite must not reject the deletes that would let it succeed.
+            return self.floor_bytes(ReserveUse::Deletes).saturating_sub(disk.copied_bytes()).max(disk.claimed_bytes());
+        }
+        let needed_bytes = disk.needed_bytes() + write_set_bytes as u64 * self.halves_per_byte / 2;
+        let floor_bytes = budget::floor_bytes(self.purpose, self.reserve_bytes, needed_bytes);
+        let least_bytes = self.floor_bytes(ReserveUse::Deletes) + disk.claimed_bytes();
+        floor_bytes.saturating_sub(disk.returning_bytes()).max(least_bytes)
+    }
+
+    /// Creates the ballast file, if the disk could fill up and has space for it.
+    pub(crate) fn keep_ballast(&self) {
+        let Some(Budget { disk, .. }) = self.budget().filter(|_| self.reserve_bytes > 0) else { return };
+        let ample_bytes = self.floor_bytes(ReserveUse::Nothing) + AMPLE_RESERVES * self.reserve_bytes;
+        if (self.reserve_bytes / 4 * 3..ample_bytes).contains(&disk.free_bytes())
+            && let Err(error) = disk.create_ballast(BALLAST_BYTES_MAX.min(self.reserve_bytes / 2))
+        {
+            tracing::debug!(%error, "cannot create the ballast file");
+        }
+    }
+
+    pub(crate) fn note_checkpoint(&mut self, record_bytes: u64) {
+        self.checkpointed_bytes += record_bytes;
+    }
+
+    pub(crate) fn note_rewrite_begun(&mut self, deleted_bytes: u64) {
+        self.checkpointed_bytes = 0;
+        self.deleted_bytes_before = deleted_bytes;
+        self.retry_bytes = None;
+    }
+
+    /// The rewrite has failed for another reason than its size, so the deletes that caused it still count.
+    pub(crate) fn note_rewrite_interrupted(&mut self) {
+        self.retry_bytes = Some(0);
+    }
+
+    /// A copy needs more than `needed_bytes`, whatever its estimate was.
+    pub(crate) fn note_rewrite_too_large(&mut self, needed_bytes: u64) {
+        let retry_bytes = needed_bytes + needed_bytes / 8;
+        self.retry_bytes = Some(retry_bytes);
+        self.copy_bytes = self.copy_bytes.max(retry_bytes);
+        self.set_unwritten_bytes(self.unwritten_bytes);
+    }
+
+    /// Whether a rewrite fits, or has not been seen to fail. The need is only an upper bound, and writes into the log's
+    /// preallocated space can exceed it slightly.
+    pub(crate) fn may_rewrite_fit(&self) -> bool {
+        let is_untried = self.reserve_bytes > 0 && self.retry_bytes.is_none();
+        self.budget().is_some_and(|budget| is_untried || budget.can_rewrite())
+    }
+
+    /// Whether a rewrite may return enough space to be worth its cost. `is_stuck`: whether the disk is too full for
+    /// writes or checkpoints.
+    pub(crate) fn is_rewrite_promising(&self, deleted_bytes: u64, is_stuck: bool) -> bool {
+        let Some(budget) = self.budget().filter(|_| self.reserve_bytes > 0) else { return false };
+        let available_bytes = budget.disk.available_bytes();
+        let changed_bytes = self.checkpointed_bytes + (deleted_bytes - self.deleted_bytes_before);
+        let floor_bytes = budget.floor_bytes(ReserveUse::Nothing);
+        // Another store on the disk may be the one that rejects writes.
+        if is_stuck || available_bytes < floor_bytes {
+            return changed_bytes >= CHANGED_BYTES_MIN.max(self.copy_bytes.min(available_bytes) / 32)
+                || self.retry_bytes.is_some_and(|retry_bytes| available_bytes >= retry_bytes);
+        }
+        // Overwritten records must not fill the disk first.
+        let margin_bytes = CHANGED_BYTES_MIN.max(self.copy_bytes / 4);
+        changed_bytes >= margin_bytes && available_bytes < floor_bytes + margin_bytes
+    }
+}
+
+impl Drop for Space {
+    fn drop(&mut self) {
+        if let Some(budget) = self.budget() {
+            budget.disk.disown_ballast();
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The disk space of sled's leaves, from its index. The files can be several times as large, because of free slots.
+
+use std::fs;
+
+use super::files::{Entry, Index};
+use super::{LAYOUT, SledState};
+use crate::state::run_files::RUNS;
+use crate::state::{BatchEntry, StateError};
+
+impl SledState {
+    /// The slots of the leaves that a sorted batch changes.
+    pub(super) fn changed_slot_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
+        let leaves = self.leaves()?;
+        let mut bytes = 0;
+        let mut rest = batch;
+        for (at, leaf) in leaves.iter().enumerate() {
+            let next = leaves.get(at + 1);
+            let changed = rest.partition_point(|(key, _)| next.is_none_or(|next| LAYOUT.place(key) < next.low_key));
+            if changed > 0 {
+                bytes += leaf.location.slot_bytes() as u64;
+                rest = &rest[changed..];
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// The slots of all leaves, and the ledger's files. A copy divides the records into other leaves, which may fill
+    /// their slots less well.
+    pub(super) fn copied_slot_bytes(&self) -> Result<u64, StateError> {
+        let slot_bytes: u64 = self.leaves()?.iter().map(|leaf| leaf.location.slot_bytes() as u64).sum();
+        let runs = fs::read_dir(self.dir.join(RUNS)).into_iter().flatten().flatten();
+        let run_bytes: u64 = runs.filter_map(|run| run.metadata().ok()).map(|metadata| metadata.len()).sum();
+        Ok(slot_bytes + slot_bytes / 4 + run_bytes)
+    }
+
+    /// In key order. sled's own empty tree has a leaf too, which is left out.
+    fn leaves(&self) -> Result<Vec<Entry>, StateError> {
+        let _flushes = self.flushes.lock();
+        let mut leaves = Vec::from_iter(Index::read(&self.dir)?.entries);
+        leaves.sort_by(|one, other| (&one.low_key, other.location).cmp(&(&other.low_key, one.location)));
+        leaves.dedup_by(|smaller, kept| smaller.low_key == kept.low_key);
+        Ok(leaves)
+    }
+}
