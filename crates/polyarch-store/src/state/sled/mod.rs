@@ -77,6 +77,8 @@ const NEVER_MS: usize = usize::MAX;
 const CLOSING_FLUSHES_MAX: usize = 8;
 const COMPRESSION_LEVEL: i32 = 1;
 const METADATA_KEY: &[u8] = b"m";
+/// Sorts between the metadata and the records. No flush contains such a key.
+const PADDING_PREFIX: u8 = b'n';
 const LAYOUT: Layout = Layout { key_bytes_max: usize::MAX };
 
 type Tree = sled::Tree<LEAF_FANOUT>;
@@ -128,6 +130,21 @@ impl BorrowedHandle<'_> {
     fn step(&self) -> &Tree {
         self.watchdog.step(self.beat);
         self.tree
+    }
+
+    /// Gives the metadata of an empty tree a leaf of its own. Every flush writes that leaf, which would otherwise have
+    /// all records of a small state store, however large they are. A full first leaf splits after its first key.
+    fn split_off_metadata(&self, checkpoint: &Checkpoint) -> Result<(), StateError> {
+        let mut inserts = Batch::default();
+        let mut removals = Batch::default();
+        inserts.insert(METADATA_KEY, checkpoint.encode());
+        for number in 1..LEAF_FANOUT {
+            let key = [PADDING_PREFIX, number as u8];
+            inserts.insert(&key[..], &[][..]);
+            removals.remove(&key[..]);
+        }
+        self.step().apply_batch(inserts).map_err(failed("written"))?;
+        self.step().apply_batch(removals).map_err(failed("written"))
     }
 
     /// Like [`BorrowedHandle::entries`], but the first page of a prefix ends without a look at the leaves that follow it.
@@ -381,6 +398,9 @@ impl StateStore for SledState {
         self.write(|lent| {
             // An operator who was advised to move a damaged file away may have moved the entire directory.
             Directory::open(self.runs.0.path()).map_err(failed("written"))?;
+            if !lent.step().contains_key(METADATA_KEY).map_err(failed("read"))? {
+                lent.split_off_metadata(checkpoint)?;
+            }
             for part in batch.chunks(PART_RECORDS) {
                 let writes = self.writes_of(part, lent, &mut runs)?;
                 lent.step().apply_batch(writes).map_err(failed("written"))?;

@@ -8,7 +8,7 @@ use crate::state::run_files::RUNS;
 use crate::state::{BatchEntry, StateError};
 
 impl SledState {
-    /// The slots of the leaves that a sorted batch changes.
+    /// The slots of the leaves that a sorted batch changes. The first leaf has the metadata, which every batch changes.
     pub(super) fn changed_slot_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
         let leaves = self.leaves()?;
         let mut bytes = 0;
@@ -16,7 +16,7 @@ impl SledState {
         for (at, leaf) in leaves.iter().enumerate() {
             let next = leaves.get(at + 1);
             let changed = rest.partition_point(|(key, _)| next.is_none_or(|next| LAYOUT.place(key) < next.low_key));
-            if changed > 0 {
+            if changed > 0 || at == 0 {
                 bytes += leaf.location.slot_bytes() as u64;
                 rest = &rest[changed..];
             }

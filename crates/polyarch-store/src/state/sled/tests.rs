@@ -317,6 +317,17 @@ fn a_batch_moves_only_the_leaves_of_its_keys() {
 }
 
 #[test]
+fn a_batch_without_records_writes_no_record_again() {
+    let mut fixture = Fixture::new(StateBackend::Sled);
+    fixture.write((0..4).map(|number| (key(number), Some(record(random(number, 1 << 20))))));
+    let size = |fixture: &Fixture| fixture.state.as_ref().unwrap().size().unwrap();
+    let before = size(&fixture);
+    fixture.write(std::iter::empty());
+    assert!(size(&fixture) < before + (64 << 10), "{} after {before}", size(&fixture));
+    fixture.check().unwrap();
+}
+
+#[test]
 fn errors_omit_the_locations_in_sleds_source() {
     let said = |text: &str| failed("read")(io::Error::new(io::ErrorKind::InvalidData, text)).to_string();
     assert_eq!(
