@@ -304,6 +304,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// # Errors
     /// [`LogError::Full`] if the disk is full; nothing was changed. After any other error the log accepts no more writes.
     pub fn close_segment(&mut self, heads: &ChainHeads) -> Result<(), LogError> {
+        // The step that the new segment takes lets the space of all others return.
+        self.space.purpose = ReserveUse::Deletes;
+        self.log.set_reserve_bytes(self.space.log_reserve_bytes(0));
         let closed = self.log.begin_spare_segment(heads);
         if let Err(error) = &closed
             && !matches!(error, LogError::Full { .. })
@@ -433,6 +436,18 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.held = Some(reason);
     }
 
+    /// Whether deletes have used half of what [`Store::hold_until_checkpoint`] allows them. Writers should then wait for
+    /// the running checkpoint, however long it takes.
+    pub fn is_memtable_overfull(&self) -> bool {
+        self.space.unwritten_bytes() >= self.checkpointer.memtable_limit() as u64 + self.space.reserve_bytes()
+    }
+
+    /// Whether deletes fill the log of a full disk faster than checkpoints release it. Writers should then wait until the
+    /// log is shortened. After true, only further deletes make it true again.
+    pub fn take_deletes_are_ahead(&mut self) -> bool {
+        self.space.take_deletes_are_ahead()
+    }
+
     /// Whether another checkpoint could let [`Store::remove_log_before`] remove more.
     pub fn checkpoint_may_free_log(&self) -> bool {
         self.checkpointer.before_last().is_none_or(|before_last| before_last < self.log.durable_end())
@@ -473,6 +488,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
             self.log.poison(error.to_string());
         }
         noted?;
+        self.space.note_log_shortened();
         self.log.remove_segments_before(keep)
     }
 
@@ -491,6 +507,26 @@ impl<F: Files, S: StateStore> Store<F, S> {
         let bytes_max = self.checkpointer.memtable_limit() as u64 + 2 * self.space.reserve_bytes();
         let is_exempt = self.space.purpose == ReserveUse::Deletes && self.space.unwritten_bytes() < bytes_max;
         (!is_exempt).then_some(reason)
+    }
+
+    /// A delete waits for the space that checkpoints and rewrites hold.
+    fn append_to_log(&mut self, write_set: &[u8], before: &ChainHeads) -> Result<LogPosition, LogError> {
+        let is_full = |appended: &Result<LogPosition, LogError>| matches!(appended, Err(LogError::Full { .. }));
+        let mut append = || {
+            self.log.set_reserve_bytes(self.space.log_reserve_bytes(write_set.len()));
+            self.log.append(write_set, before)
+        };
+        let mut appended = append();
+        if is_full(&appended)
+            && self.space.purpose == ReserveUse::Deletes
+            && let Some(budget) = self.space.budget()
+        {
+            budget.disk.write_first(|| {
+                appended = append();
+                !is_full(&appended)
+            });
+        }
+        appended
     }
 
     /// Removes the ballast file if it stands in the way of a delete. Returns whether it did.
@@ -542,17 +578,12 @@ impl<F: Files, S: StateStore> Storage for Store<F, S> {
         if let Some(reason) = self.hold_reason() {
             return Err(StorageError::Full(reason.clone()));
         }
-        self.log.set_reserve_bytes(self.space.log_reserve_bytes(write_set.len()));
-        let mut appended = self.log.append(write_set, before);
-        if matches!(appended, Err(LogError::Full { .. })) && self.release_ballast_for_deletes() {
-            appended = self.log.append(write_set, before);
-        }
-        let end = appended.map_err(|error| match error {
+        let end = self.append_to_log(write_set, before).map_err(|error| match error {
             LogError::Full { .. } => StorageError::Full(error.to_string()),
             failed => storage_error(failed),
         })?;
         self.checkpointer.note_logged(write_set.len());
-        self.space.set_unwritten_bytes(self.space.unwritten_bytes() + write_set.len() as u64);
+        self.space.note_logged(write_set.len() as u64);
         Ok(end)
     }
 

@@ -93,3 +93,34 @@ fn deletes_free_a_full_disk() {
         await_reply(&mut redis, "SET new value", "OK");
     });
 }
+
+#[test]
+#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
+fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
+    let test = "disk_full::deletes::deletes_continue_although_their_log_is_larger_than_the_free_space";
+    run_isolated_on_each_backend(test, async || {
+        let mut cluster = Cluster::prepare(1);
+        let disk = SmallDisk::under(&mut cluster, 1, 2 * DISK_MIB);
+        cluster.begin(&format!(
+            "{}[storage]\nmemtable_mib = 2\nsegment_mib = 128\ndisk_reserve_mib = 64\n",
+            open_gateway()
+        ));
+        // The keys take 32 MiB of the log, and next to nothing of the state store, which compresses them.
+        let run_for_all_keys = |redis: &mut Redis, name: &str, value: &str, reply: &str| {
+            for part in 0..160 {
+                let command = |number| format!("{name} {part}-{number}-{}{value}", "k".repeat(4 << 10));
+                let commands: Vec<String> = (0..50).map(command).collect();
+                redis.expect(&commands.join("; "), &[reply; 50].join("; "));
+            }
+        };
+        run_for_all_keys(&mut cluster.redis(1), "SET", " value", "OK");
+        // Only the node's ballast is left, of which deletes may use 24 MiB.
+        cluster.node(1).stop();
+        disk.fill_leaving(0);
+        cluster.node(1).serve();
+
+        let mut redis = cluster.redis(1);
+        run_for_all_keys(&mut redis, "DEL", "", "1");
+        await_reply(&mut redis, "SET new value", "OK");
+    });
+}

@@ -21,6 +21,8 @@ const REWRITE_REVIEW_EVERY: Duration = Duration::from_millis(500);
 const REWRITE_RETRY: Duration = Duration::from_secs(60);
 /// On a full disk, a rewrite blocks the driver only within this time of its start. That of a large state store takes much longer.
 const REWRITE_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The checkpoints that release the whole log: the retry of an older one and two more, each perhaps after a rejected attempt.
+const RELEASE_ATTEMPTS_MAX: usize = 6;
 
 type Outcome = Result<CheckpointDone, CheckpointError>;
 
@@ -135,14 +137,35 @@ impl Checkpoints {
         }
     }
 
-    /// Blocks writers until the running checkpoint finishes. During a long rewrite of a full disk, they are rejected instead.
+    /// Blocks writers until the checkpoints are written that let the log of a full disk be removed, as far as they fit.
+    pub(super) fn release_log(&mut self, committer: &mut Committer, awaits_adoption: bool) {
+        self.await_result(committer, Duration::MAX);
+        for _ in 0..RELEASE_ATTEMPTS_MAX {
+            if !committer.replica.storage().checkpoint_may_free_log() {
+                return;
+            }
+            self.not_before = Instant::now();
+            self.hasten_rewrite_review();
+            self.begin_checkpoint(committer, awaits_adoption);
+            self.await_result(committer, Duration::MAX);
+        }
+    }
+
+    /// Blocks writers until the running checkpoint finishes. During a long rewrite of a full disk, they are rejected instead,
+    /// and deletes continue while the memtable has space for them.
     fn await_running(&mut self, committer: &mut Committer) {
         let Some(running) = &self.running else { return };
+        let may_continue = committer.replica.is_full() && !committer.replica.storage().is_memtable_overfull();
         let remaining = |rewrite: &Rewrite| REWRITE_WAIT_MAX.saturating_sub(rewrite.began.elapsed());
-        let timeout = running.rewrite.as_ref().filter(|_| committer.replica.is_full()).map_or(Duration::MAX, remaining);
+        let timeout = running.rewrite.as_ref().filter(|_| may_continue).map_or(Duration::MAX, remaining);
         if !timeout.is_zero() {
             warn!("the memtable is full; writes are blocked until the running checkpoint finishes");
         }
+        self.await_result(committer, timeout);
+    }
+
+    fn await_result(&mut self, committer: &mut Committer, timeout: Duration) {
+        let Some(running) = &self.running else { return };
         // The thread always sends a result, because it never panics.
         match committer.view.stalls.await_work(|| running.result.recv_timeout(timeout)) {
             Ok(result) => self.finish_checkpoint(committer, result),
@@ -150,6 +173,14 @@ impl Checkpoints {
                 let reason = "the memtable is full while the state store is rewritten for lack of space".to_owned();
                 committer.replica.storage_mut().hold_until_checkpoint(reason);
             }
+        }
+    }
+
+    /// The longer delay after a rewrite's failure stays.
+    fn hasten_rewrite_review(&mut self) {
+        let now = Instant::now();
+        if self.next_rewrite_review <= now + REWRITE_REVIEW_EVERY {
+            self.next_rewrite_review = now;
         }
     }
 
@@ -243,14 +274,11 @@ impl Checkpoints {
             }
             return;
         }
-        let now = Instant::now();
-        self.not_before = now + DISK_FULL_RETRY;
+        self.not_before = Instant::now() + DISK_FULL_RETRY;
         // Logged once, not every second.
         if self.refusal.replace(error.to_string()).is_none() {
             warn!(%error, "a checkpoint will be retried, as a rewrite of the state store if that fits");
-            if self.next_rewrite_review <= now + REWRITE_REVIEW_EVERY {
-                self.next_rewrite_review = now;
-            }
+            self.hasten_rewrite_review();
         }
     }
 

@@ -178,6 +178,9 @@ impl Driver {
             }
             // A write that wakes an idle node must not wait for the work of a tick.
             self.flush();
+            if self.committer.replica.storage_mut().take_deletes_are_ahead() {
+                self.shorten_log();
+            }
             if self.until_tick().is_zero() {
                 self.tick();
                 self.flush();
@@ -201,8 +204,7 @@ impl Driver {
         self.checkpoints.log_state_failure(&mut self.committer);
         self.restore_mark.advance(&mut self.committer);
         self.prefetch.tick(&self.committer);
-        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
-        let now_ms = self.retention_clock.read(self.committer.now(), is_ahead);
+        let now_ms = self.retention_time_ms();
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer, now_ms);
         }
@@ -213,11 +215,29 @@ impl Driver {
         if self.keeps_ballast && self.committer.replica.fetches_snapshot_from().is_none() {
             self.committer.replica.storage().keep_ballast();
         }
-        self.recovery.tick(&mut self.committer, &self.links, self.checkpoints.is_rewriting());
+        self.recovery.tick(&mut self.committer, &self.links);
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
         self.committer.replica.storage_mut().review_ledger(now_ms);
+    }
+
+    fn retention_time_ms(&mut self) -> u64 {
+        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
+        self.retention_clock.read(self.committer.now(), is_ahead)
+    }
+
+    /// Makes the deletes on a full disk wait until their log is removed, before they would be rejected for its size.
+    fn shorten_log(&mut self) {
+        if self.committer.failed || !self.retention.may_free_log() || self.recovery.needs_log() {
+            return;
+        }
+        self.recovery.postpone_check();
+        self.retention.close_segment(&mut self.committer);
+        self.checkpoints.release_log(&mut self.committer, self.snapshots.awaits_adoption());
+        let now_ms = self.retention_time_ms();
+        self.retention.remove_log(&mut self.committer, now_ms);
+        self.flush();
     }
 
     /// How long to wait for the next message.
@@ -375,6 +395,9 @@ impl Driver {
         self.links.signal_routes(&self.committer.replica);
         self.perform_outputs();
         self.checkpoints.begin_checkpoint(&mut self.committer, self.snapshots.awaits_adoption());
+        if self.checkpoints.is_rewriting() {
+            self.recovery.postpone_check();
+        }
     }
 
     fn perform_outputs(&mut self) {

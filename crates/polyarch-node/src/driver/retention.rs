@@ -57,6 +57,11 @@ impl LogPruner {
         }
     }
 
+    /// Whether the policy removes segments at all.
+    pub(super) fn may_free_log(&self) -> bool {
+        self.policy != Retention::All
+    }
+
     pub(super) fn stop(&self) {
         self.history.save();
     }
@@ -75,6 +80,11 @@ impl LogPruner {
         if committer.failed || self.closed.is_some_and(|at| at.elapsed() < age_max / CLOSES_PER_AGE_MAX) {
             return;
         }
+        self.close_segment(committer);
+    }
+
+    /// Closes the active segment, so that it can be removed.
+    pub(super) fn close_segment(&mut self, committer: &mut Committer) {
         if committer.is_staged() && committer.sync() {
             committer.publish();
         }
@@ -110,7 +120,7 @@ impl LogPruner {
     }
 
     /// Removes the log segments that the retention policy releases.
-    fn remove_log(&mut self, committer: &mut Committer, now_ms: u64) {
+    pub(super) fn remove_log(&mut self, committer: &mut Committer, now_ms: u64) {
         if self.policy == Retention::All || committer.failed {
             return;
         }

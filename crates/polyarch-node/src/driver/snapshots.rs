@@ -130,13 +130,13 @@ impl Snapshots {
     }
 
     /// The disk space that a fetch or merge leaves free. On a full disk, the snapshot may be the only way to receive
-    /// deletes, so it gets the same space as they do, apart from that for its next step.
+    /// deletes, so it leaves only a quarter of the reserve to local deletes, and the space for its next step.
     fn floor_bytes(&self, committer: &Committer, step_bytes: u64) -> u64 {
         if !committer.replica.is_full() {
             return self.floor_bytes;
         }
         committer.replica.storage().release_ballast();
-        self.floor_bytes / 16 + step_bytes
+        self.floor_bytes / 8 + step_bytes
     }
 
     pub(super) fn snapshot_view(&self, committer: &Committer) -> Option<SnapshotView> {

@@ -29,7 +29,7 @@ fn replicated_use(write_set: &WriteSet) -> ReserveUse {
 }
 
 /// Whether a write set deletes, and stores next to nothing.
-fn mostly_deletes(write_set: &WriteSet) -> bool {
+pub(super) fn mostly_deletes(write_set: &WriteSet) -> bool {
     let data = || write_set.changes.iter().filter(|change| change.keyspace != KeyspaceId::RECEIPTS);
     let value_bytes: usize = data().filter_map(|change| change.effect.value()).map(|value| value.len()).sum();
     value_bytes <= BOOKKEEPING_BYTES_MAX && data().any(|change| change.effect.value().is_none())

@@ -5,6 +5,9 @@ use polyarch_model::ReserveUse;
 use super::disk::{Disk, Share};
 use crate::state::{BatchEntry, StateStore};
 
+/// The most space that deletes leave free. It must be less than the ballast file.
+const DELETES_FLOOR_BYTES_MAX: u64 = 16 << 20;
+
 /// A disk, and a store's configured reserve on it.
 #[derive(Clone)]
 pub(crate) struct Budget {
@@ -89,7 +92,7 @@ pub(super) fn floor_bytes(purpose: ReserveUse, reserve_bytes: u64, needed_bytes:
         _ if reserve_bytes == 0 => 0,
         ReserveUse::Nothing => reserve_bytes.max(needed_bytes + reserve_bytes / 2),
         ReserveUse::Replication => (reserve_bytes / 2).max(needed_bytes + reserve_bytes / 4),
-        ReserveUse::Deletes => reserve_bytes / 8,
+        ReserveUse::Deletes => DELETES_FLOOR_BYTES_MAX.min(reserve_bytes / 8),
     }
 }
 
@@ -104,5 +107,6 @@ mod tests {
         assert_eq!(floors(128, 8), [128, 64, 16]);
         assert_eq!(floors(128, 1_000), [1_064, 1_032, 16]);
         assert_eq!(floors(0, 1_000), [0; 3]);
+        assert_eq!(floors(1 << 30, 0)[2], DELETES_FLOOR_BYTES_MAX);
     }
 }

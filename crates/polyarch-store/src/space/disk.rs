@@ -7,13 +7,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::files::{Directory, Files, LogFile};
 
 /// The file that holds space for a start and for deletes, in case another process fills the disk.
 const BALLAST: &str = "ballast";
+/// The time between two looks of a delete that waits for space.
+const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// By device. The root and the placements of a node are usually on one.
 static SHARED: Mutex<BTreeMap<u64, Weak<Shared>>> = Mutex::new(BTreeMap::new());
@@ -33,6 +37,8 @@ struct Shared {
     claimed: Arc<AtomicU64>,
     /// The space of unfinished copies. It returns when the copy or its original is removed.
     copied: Arc<AtomicU64>,
+    /// Held by a delete that waits for the running claims, so that no other claim follows them.
+    turn: Mutex<()>,
     ballast_bytes: AtomicU64,
     /// The directory that has the ballast file. It is locked during a claim.
     ballast: Mutex<Option<Directory>>,
@@ -70,7 +76,7 @@ impl Disk {
     }
 
     /// The space of the unfinished copies.
-    pub(crate) fn copied_bytes(&self) -> u64 {
+    fn copied_bytes(&self) -> u64 {
         self.shared.copied.load(Ordering::Relaxed)
     }
 
@@ -98,8 +104,9 @@ impl Disk {
     }
 
     /// Keeps other writers of this process from using `bytes`, if `kept_bytes` are free in addition. Removes the ballast
-    /// if that is enough. The error is the space that is free and not claimed.
+    /// if that is enough. The error is the space that is free and not claimed. The caller must hold no other claim.
     pub(crate) fn claim(&self, bytes: u64, kept_bytes: u64) -> Result<Share, u64> {
+        let _turn = self.shared.turn.lock();
         let mut ballast = self.shared.ballast.lock();
         let unclaimed_bytes = || self.free_bytes().saturating_sub(self.claimed_bytes());
         let missing_bytes = (bytes + kept_bytes).saturating_sub(unclaimed_bytes());
@@ -113,6 +120,31 @@ impl Disk {
         let mut claim = Share::of(&self.shared.claimed);
         claim.set(bytes);
         Ok(claim)
+    }
+
+    /// Repeats `write` until it returns true, or until this process has no more space to return. It goes before all
+    /// checkpoints and rewrites that have yet to claim their next step. A rewrite that no longer fits then removes its copy.
+    pub(crate) fn write_first(&self, mut write: impl FnMut() -> bool) {
+        self.release_ballast();
+        while !write() {
+            let turn = self.await_claims();
+            self.release_ballast();
+            let is_copying = self.copied_bytes() > 0;
+            if write() || !is_copying {
+                return;
+            }
+            drop(turn);
+            thread::sleep(POLL_EVERY);
+        }
+    }
+
+    /// Waits until nothing is claimed. Further claims wait for the result's drop.
+    fn await_claims(&self) -> MutexGuard<'_, ()> {
+        let turn = self.shared.turn.lock();
+        while self.claimed_bytes() > 0 {
+            thread::sleep(POLL_EVERY);
+        }
+        turn
     }
 
     /// Creates the ballast file in this store's directory, unless the disk has one or a checkpoint is using the space.
@@ -196,6 +228,34 @@ mod tests {
         assert_eq!(placement.needed_bytes(), 35);
         drop(other);
         assert_eq!(root.needed_bytes(), 30);
+    }
+
+    #[test]
+    fn a_delete_waits_for_claims_and_copies_and_for_nothing_else() {
+        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [root, placement] = two_stores(&directories);
+        root.write_first(|| false);
+
+        let mut copy = placement.copy();
+        copy.set(100);
+        let claim = placement.claim(100, 0).unwrap();
+        let (rejected, rejections) = std::sync::mpsc::channel();
+        let mut is_written = false;
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                root.write_first(|| {
+                    is_written = root.claimed_bytes() + root.copied_bytes() == 0;
+                    rejected.send(()).unwrap();
+                    is_written
+                });
+            });
+            // A rewrite that is slower than the delete at each step.
+            for share in [claim, copy] {
+                rejections.recv_timeout(Duration::from_secs(60)).unwrap();
+                drop(share);
+            }
+        });
+        assert!(is_written);
     }
 
     #[test]

@@ -34,6 +34,8 @@ pub(crate) struct Space {
     halves_per_byte: u64,
     /// The bytes of the memtable's unwritten records, and of the staged write sets.
     unwritten_bytes: u64,
+    /// The bytes that deletes have logged on a full disk since the log was last shortened, or they last waited for that.
+    deletes_log_bytes: u64,
     /// The bytes that checkpoints have written since the last attempt to rewrite.
     checkpointed_bytes: u64,
     /// [`Store::deleted_bytes`](crate::Store::deleted_bytes) at that attempt.
@@ -55,6 +57,7 @@ impl Space {
             copy_bytes: 0,
             halves_per_byte: 0,
             unwritten_bytes: 0,
+            deletes_log_bytes: 0,
             checkpointed_bytes: 0,
             deleted_bytes_before: 0,
             retry_bytes: Some(0),
@@ -103,14 +106,33 @@ impl Space {
         let Some(Budget { disk, .. }) = self.budget().filter(|_| self.reserve_bytes > 0) else {
             return self.floor_bytes(self.purpose);
         };
-        if self.purpose == ReserveUse::Deletes {
-            // An attempt to rewrite must not reject the deletes that would let it succeed.
-            return self.floor_bytes(ReserveUse::Deletes).saturating_sub(disk.copied_bytes()).max(disk.claimed_bytes());
-        }
         let needed_bytes = disk.needed_bytes() + write_set_bytes as u64 * self.halves_per_byte / 2;
         let floor_bytes = budget::floor_bytes(self.purpose, self.reserve_bytes, needed_bytes);
         let least_bytes = self.floor_bytes(ReserveUse::Deletes) + disk.claimed_bytes();
         floor_bytes.saturating_sub(disk.returning_bytes()).max(least_bytes)
+    }
+
+    pub(crate) fn note_logged(&mut self, write_set_bytes: u64) {
+        self.set_unwritten_bytes(self.unwritten_bytes + write_set_bytes);
+        if self.purpose == ReserveUse::Deletes {
+            self.deletes_log_bytes += write_set_bytes;
+        }
+    }
+
+    pub(crate) fn note_log_shortened(&mut self) {
+        self.deletes_log_bytes = 0;
+    }
+
+    /// Whether deletes have logged a quarter as much as they have left, which their checkpoints need too. The count then
+    /// begins again.
+    pub(crate) fn take_deletes_are_ahead(&mut self) -> bool {
+        let Some(budget) = self.budget().filter(|_| self.deletes_log_bytes >= CHANGED_BYTES_MIN) else { return false };
+        let left_bytes = budget.disk.available_bytes().saturating_sub(budget.floor_bytes(ReserveUse::Deletes));
+        let is_ahead = self.deletes_log_bytes >= left_bytes / 4;
+        if is_ahead {
+            self.deletes_log_bytes = 0;
+        }
+        is_ahead
     }
 
     /// Creates the ballast file, if the disk could fill up and has space for it.

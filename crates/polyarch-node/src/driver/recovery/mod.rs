@@ -165,12 +165,14 @@ impl StateRecovery {
         }
     }
 
-    pub(super) fn tick(&mut self, committer: &mut Committer, links: &LinkTable, is_rewriting: bool) {
+    /// Call it before the driver can wait for a rewrite, and while one runs. A pass would keep the old state store on the
+    /// disk, and the rewrite checks all records itself.
+    pub(super) fn postpone_check(&mut self) {
+        self.check.postpone();
+    }
+
+    pub(super) fn tick(&mut self, committer: &mut Committer, links: &LinkTable) {
         self.note_source(committer, links);
-        if is_rewriting {
-            // The rewrite checks all records itself, and a pass would keep the old state store on the disk.
-            self.check.postpone();
-        }
         if self.reviewed.is_some_and(|reviewed| reviewed.elapsed() < REVIEW_EVERY) {
             return;
         }

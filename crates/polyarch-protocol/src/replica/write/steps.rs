@@ -21,7 +21,7 @@ use crate::cluster::catalog::MemberStatus;
 use crate::cluster::level::Feature;
 use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::{Change, WriteSet};
-use crate::replica::faults::adds_no_data;
+use crate::replica::faults::{adds_no_data, mostly_deletes};
 use crate::replica::{Now, Replica, Requester};
 use crate::storage::{Storage, StorageError};
 
@@ -326,7 +326,7 @@ impl<S: Storage> Replica<S> {
         if let Err(StorageError::Full(reason)) = &result
             && !self.is_full()
             && self.storage.has_reserve()
-            && adds_no_data(&write_set)
+            && (adds_no_data(&write_set) || mostly_deletes(&write_set))
         {
             self.event(Event::DiskFull { reason: reason.clone() });
             self.faults.open_reserve(reason.clone(), bytes.len());
