@@ -124,3 +124,21 @@ fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
         await_reply(&mut redis, "SET new value", "OK");
     });
 }
+
+/// The node accepts writes throughout, but a compaction does not fit next to the reserve.
+#[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+fn deletes_free_a_disk_that_is_nearly_full() {
+    run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_disk_that_is_nearly_full", async || {
+        let (_, mut rng) = Rng::from_environment();
+        let (_disk, cluster) = start(STORAGE);
+        let mut redis = cluster.redis(1);
+        let state_bytes = || cluster.status(1)?["disk"]["state_bytes"].as_u64();
+        for number in 0..96 {
+            await_reply(&mut redis, &format!("SET key-{number} {}", noise(&mut rng)), "OK");
+        }
+        eventually("the checkpoints", WITHIN, || state_bytes().filter(|bytes| *bytes > 4 << 20));
+        redis.expect("FLUSHALL; DBSIZE", "OK; 0");
+        eventually("the state store to shrink", WITHIN, || state_bytes().filter(|bytes| *bytes < 2 << 20));
+    });
+}

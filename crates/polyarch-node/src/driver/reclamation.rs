@@ -1,8 +1,8 @@
 //! Returning disk space after deletes, without further writes.
 //!
 //! When enough was deleted, two checkpoints bring the deletes into the state store and release the log. A compaction then
-//! rewrites the state store if most of it is unused. On a disk without space for that, [checkpoints](super::checkpoints)
-//! return the space.
+//! rewrites the state store if most of it is unused. On a disk without space for that, the next
+//! [checkpoint](super::checkpoints) is a rewrite.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -108,7 +108,7 @@ impl Reclamation {
             self.reviewed.1 = now;
         } else if is_time {
             self.reviewed = (deleted_bytes, now);
-            if is_disk_full || pending_bytes >= store.reader().state_bytes().unwrap_or(0) / 4 {
+            if is_disk_full || pending_bytes >= store.used_state_bytes() / 4 {
                 store.request_checkpoints(2);
                 (self.reclaimed_bytes, self.due) = (deleted_bytes, Some((AFTER_DELETES, now)));
             }
@@ -133,7 +133,13 @@ impl Reclamation {
         let compacted = match thread.join().unwrap_or(Err(CompactionError::Interrupted)) {
             Ok(Some(compacted)) if !committer.failed => compacted,
             Ok(_) => return self.retry = RETRY_MIN,
-            Err(error) => return self.retry_later(limits, &error),
+            Err(error) => {
+                let store = committer.replica.storage_mut();
+                if !matches!(error, CompactionError::NoSpace { live_bytes } if store.request_rewrite(live_bytes)) {
+                    self.retry_later(limits, &error);
+                }
+                return;
+            }
         };
         match committer.replica.storage_mut().finish_compaction(compacted) {
             Ok(true) => {

@@ -42,6 +42,7 @@ pub(crate) struct Space {
     deleted_bytes_before: u64,
     /// The available space from which a rewrite is worth another attempt. A new process knows nothing of earlier deletes.
     retry_bytes: Option<u64>,
+    is_rewrite_requested: bool,
 }
 
 impl Space {
@@ -61,6 +62,7 @@ impl Space {
             checkpointed_bytes: 0,
             deleted_bytes_before: 0,
             retry_bytes: Some(0),
+            is_rewrite_requested: false,
         }
     }
 
@@ -78,6 +80,10 @@ impl Space {
         if let Some(copy_bytes) = self.budget().and_then(|budget| budget.copy_bytes(state)) {
             self.set_copy_bytes(state, copy_bytes);
         }
+    }
+
+    pub(crate) fn copy_bytes(&self) -> Option<u64> {
+        self.budget().map(|_| self.copy_bytes)
     }
 
     pub(crate) fn set_copy_bytes(&mut self, state: &impl StateStore, copy_bytes: u64) {
@@ -150,10 +156,19 @@ impl Space {
         self.checkpointed_bytes += record_bytes;
     }
 
+    /// Returns whether a copy of at most `copy_bytes` fits. If not, nothing is requested.
+    pub(crate) fn request_rewrite(&mut self, copy_bytes: u64) -> bool {
+        let needed_bytes = copy_bytes.min(self.copy_bytes) + self.reserve_bytes / 4;
+        let budget = self.budget().filter(|_| self.reserve_bytes > 0);
+        self.is_rewrite_requested = budget.is_some_and(|budget| budget.disk.available_bytes() >= needed_bytes);
+        self.is_rewrite_requested
+    }
+
     pub(crate) fn note_rewrite_begun(&mut self, deleted_bytes: u64) {
         self.checkpointed_bytes = 0;
         self.deleted_bytes_before = deleted_bytes;
         self.retry_bytes = None;
+        self.is_rewrite_requested = false;
     }
 
     /// The rewrite has failed for another reason than its size, so the deletes that caused it still count.
@@ -180,6 +195,9 @@ impl Space {
     /// writes or checkpoints.
     pub(crate) fn is_rewrite_promising(&self, deleted_bytes: u64, is_stuck: bool) -> bool {
         let Some(budget) = self.budget().filter(|_| self.reserve_bytes > 0) else { return false };
+        if self.is_rewrite_requested {
+            return true;
+        }
         let available_bytes = budget.disk.available_bytes();
         let changed_bytes = self.checkpointed_bytes + (deleted_bytes - self.deleted_bytes_before);
         let floor_bytes = budget.floor_bytes(ReserveUse::Nothing);

@@ -38,7 +38,10 @@ pub enum CompactionError {
     Interrupted,
     /// The disk has no space for the copy.
     #[error("not enough disk space for a copy of the remaining records")]
-    NoSpace,
+    NoSpace {
+        /// Their size, without compression.
+        live_bytes: u64,
+    },
     /// The state store cannot be read, or the copy cannot be written.
     #[error(transparent)]
     State(#[from] StateError),
@@ -68,6 +71,13 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// About how many bytes of records were deleted, or replaced by much smaller ones, since the store was opened.
     pub fn deleted_bytes(&self) -> u64 {
         self.staged_records.deleted_bytes()
+    }
+
+    /// About the size of the state store without its free slots. It is exact only if disk space is short.
+    pub fn used_state_bytes(&self) -> u64 {
+        let state = self.staged_records.published().memtable.state();
+        let copy_bytes = self.space.copy_bytes().map_or(u64::MAX, |bytes| bytes.saturating_sub(state.flush_bytes()));
+        state.size().unwrap_or(0).min(copy_bytes)
     }
 
     /// Makes the next `count` checkpoints due. One checkpoint brings deletes into the state store, and a second lets the
@@ -129,7 +139,7 @@ impl<F: Files, S: StateStore> CompactionJob<F, S> {
         let needed_bytes = self.limits.free_bytes_min + BATCH_DISK_BYTES.min(state.flush_bytes() + 2 * live_bytes);
         let check = |needed_bytes| match (is_current(), self.data.free_bytes()) {
             (false, _) => Err(CompactionError::Interrupted),
-            (true, Some(free_bytes)) if free_bytes < needed_bytes => Err(CompactionError::NoSpace),
+            (true, Some(free_bytes)) if free_bytes < needed_bytes => Err(CompactionError::NoSpace { live_bytes }),
             (true, _) => Ok(()),
         };
         // A copy that cannot fit must not fill the disk first.

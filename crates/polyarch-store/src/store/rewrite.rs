@@ -60,6 +60,13 @@ impl<F: Files, S: StateStore> Store<F, S> {
         Some(RewriteJob { checkpoint, target: Target { published, succession, budget, _running: running } })
     }
 
+    /// Makes a rewrite due in place of a compaction that had no space for `live_bytes` of records, and returns whether it
+    /// fits. Unlike a compaction, it may use the space that the writes of clients leave free.
+    pub fn request_rewrite(&mut self, live_bytes: u64) -> bool {
+        let state = self.staged_records.published().memtable.state();
+        self.space.request_rewrite(state.flush_bytes() + written_bytes(&*state, live_bytes))
+    }
+
     /// Takes the error of a rewrite. One that did not fit is not due again before there are more deletes or more space.
     pub fn note_failed_rewrite(&mut self, error: &CheckpointError) {
         match error {
