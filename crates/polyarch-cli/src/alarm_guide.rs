@@ -141,6 +141,13 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             unless state-failed is also active.",
     },
     AlarmGuide {
+        name: "disk-low",
+        meaning: "The disk has no space for a copy of the state store, because an earlier release or a restore has \
+            filled it. The node accepts writes and replicates while its checkpoints fit.",
+        risk: "No acknowledged write. If the disk fills up, deletes may not free it, and the node may not start.",
+        action: "Enlarge the file system until at least as much is free as the alarm's text states.",
+    },
+    AlarmGuide {
         name: "epoch-closed",
         meaning: "The running node was rolled back: other members have writes that it made and no longer knows. A \
             virtual machine was restored with its memory, or a clone is running.",

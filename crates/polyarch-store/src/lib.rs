@@ -58,7 +58,7 @@ pub use pins::Pin;
 pub use seeded::SeededBugs;
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
-pub use space::unclaimed_bytes;
+pub use space::{SpaceDeficit, unclaimed_bytes};
 pub use store::{
     AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, RewriteJob, Store, StoreFiles,
 };

@@ -182,7 +182,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
         // Only a running store can rewrite, so a replay that cannot wait for that keeps no space for it.
         let may_defer = space.budget().is_some() && matches!(base.report, StateReport::Intact | StateReport::New);
         let reserve_bytes = if may_defer { config.log.reserve_bytes } else { 0 };
-        let budget = space.budget().map(|budget| Budget { disk: budget.disk.clone(), reserve_bytes });
+        let budget = space.budget().map(|budget| Budget { reserve_bytes, ..budget.clone() });
         let published = Arc::new(Published::new(base.state));
         let mut staged_records = StagedRecords::new(Arc::clone(&published));
         owed.into_iter()

@@ -6,7 +6,7 @@ use super::data::{Data, Lengths, WITHIN};
 use super::disk::SmallDisk;
 use super::run_isolated_on_each_backend;
 use crate::support::redis::{Redis, open_gateway};
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, bytes_of, eventually};
 
 const SMALL: &str = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ncheckpoint_log_mib = 4\ndisk_reserve_mib = 16\n";
 const DEFAULTS: &str = "[storage]\n";
@@ -162,6 +162,41 @@ fn a_full_node_recovers_with_default_settings() {
     run_isolated_on_each_backend("disk_full::recovery::a_full_node_recovers_with_default_settings", async || {
         fill_and_recover(700, DEFAULTS, PAGES, &[Delete::Half, Delete::All]);
         lose_the_free_space_and_recover(700, DEFAULTS, PAGES);
+    });
+}
+
+/// Releases up to 0.5.0 kept no space for a copy, and left no file `copy-reserved`.
+#[test]
+#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
+fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
+    let test = "disk_full::recovery::an_upgraded_node_without_space_for_a_copy_keeps_working";
+    run_isolated_on_each_backend(test, async || {
+        let storage = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ndisk_reserve_mib = 16\nlog_hours_min = 0\n";
+        let mut fixture = Fixture::start(2, 400, storage, PAGES);
+        fixture.data.write(&mut fixture.cluster.redis(1), 40 << 20);
+        fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+        let data = fixture.cluster.node(1).data_dir();
+        eventually("the log to be cut", WITHIN, || (bytes_of(&data.join("log")) < 8 << 20).then_some(()));
+        fixture.cluster.node(1).stop();
+        std::fs::remove_file(data.join("copy-reserved")).unwrap();
+        std::fs::remove_file(data.join("ballast")).unwrap();
+        fixture.disk.fill_leaving(44 << 20);
+
+        fixture.cluster.node(1).serve();
+        fixture.wait_for_alarm("ALARM disk-low");
+        // Together, this is more than the memtable can hold.
+        for id in [1, 2] {
+            fixture.data.write(&mut fixture.cluster.redis(id), 4 << 20);
+            fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+        }
+        assert!(fixture.cluster.status(1).unwrap()["counters"]["checkpoints"].as_u64() > Some(0));
+        fixture.restart();
+        fixture.wait_for_alarm("Enlarge the file system");
+        fixture.data.write(&mut fixture.cluster.redis(1), 1);
+
+        fixture.disk.remove_ballast();
+        eventually("the end of the waiver", WITHIN, || data.join("copy-reserved").exists().then_some(()));
+        assert!(!fixture.cluster.at(1, "alarms").text().contains("disk-low"));
     });
 }
 

@@ -528,6 +528,13 @@ pub enum Event {
         /// The rule.
         rule: String,
     },
+    /// Alarm: a node that an earlier release has filled has no disk space for a copy of its state store.
+    DiskLow {
+        /// The space that should be free.
+        needed_bytes: u64,
+        /// The space that is free.
+        free_bytes: u64,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -600,6 +607,7 @@ impl Event {
             Self::RedisLimit { .. } => "redis-limit",
             Self::PlacementClosed { .. } => "placement-closed",
             Self::DiskFull { .. } => "disk-full",
+            Self::DiskLow { .. } => "disk-low",
             Self::DiskHasRoom => "disk-has-room",
             Self::CertificateExpiring { .. } | Self::GatewayCertificateExpiring { .. } => "certificate-expiring",
             Self::CertificateExpired { .. } | Self::GatewayCertificateExpired { .. } => "certificate-expired",

@@ -384,6 +384,13 @@ impl fmt::Display for Event {
             Self::DiskFull { reason } => {
                 write!(f, "the disk is full, and this node rejects writes until space is freed: {reason}")
             }
+            Self::DiskLow { needed_bytes, free_bytes } => write!(
+                f,
+                "the disk has no space for a copy of the state store: {} MiB are free, and {} MiB are needed. If the \
+                 disk fills up, deletes may not free it. Enlarge the file system",
+                free_bytes >> 20,
+                needed_bytes.div_ceil(1 << 20)
+            ),
             Self::DiskHasRoom => f.write_str("disk space is available again; this node accepts writes"),
         }
     }

@@ -24,6 +24,7 @@ mod restore_mark;
 mod retention;
 mod salvage;
 mod snapshots;
+mod space_alarm;
 mod steady_clock;
 mod voter;
 mod watchdog;
@@ -63,6 +64,7 @@ use restore_mark::RestoreMark;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
+use space_alarm::SpaceAlarm;
 use steady_clock::SteadyClock;
 use voter::Voter;
 pub(crate) use voter::hand_over;
@@ -88,6 +90,7 @@ pub(crate) struct Driver {
     keeps_ballast: bool,
     recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
+    space: SpaceAlarm,
     snapshots: Snapshots,
     salvage: SalvageReplay,
     restore_mark: RestoreMark,
@@ -133,6 +136,7 @@ impl Driver {
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
             retention_clock: SteadyClock::new(committer.replica.frontier().hlc.millis()),
             memory: Some(MemoryAlarm::new(storage.state_backend)),
+            space: SpaceAlarm::default(),
             committer,
             inbox,
             outbox: Outbox::default(),
@@ -161,6 +165,7 @@ impl Driver {
         let stalls = self.committer.view.stalls.clone();
         stalls.watch_this_thread();
         self.restore_mark.advance(&mut self.committer);
+        self.space.tick(&mut self.committer);
         self.snapshots.find_snapshot(&mut self.committer);
         self.flush();
         loop {
@@ -211,6 +216,7 @@ impl Driver {
         self.last_backup.tick(&mut self.committer);
         let reachable = self.committer.replica.reachable_servers().len();
         self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
+        self.space.tick(&mut self.committer);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
         if self.keeps_ballast && self.committer.replica.fetches_snapshot_from().is_none() {
             self.committer.replica.storage().keep_ballast();
@@ -465,6 +471,7 @@ impl Driver {
             alarms.iter_mut().for_each(|alarm| obstacles.explain(alarm));
         }
         alarms.extend(self.retention.alarms(&self.committer));
+        alarms.extend(self.space.alarm());
         alarms.extend(self.salvage.alarms());
         alarms.extend(self.checkpoints.alarm());
         alarms.extend(self.recovery.alarm(&self.committer));

@@ -13,6 +13,8 @@ const DELETES_FLOOR_BYTES_MAX: u64 = 16 << 20;
 pub(crate) struct Budget {
     pub(crate) disk: Disk,
     pub(crate) reserve_bytes: u64,
+    /// See [`Space::is_waived`](super::Space::is_waived).
+    pub(crate) is_waived: bool,
 }
 
 /// A claim that was rejected.
@@ -24,7 +26,7 @@ pub(crate) struct Shortage {
 impl Budget {
     /// The [available](Disk::available_bytes) space that a write leaves.
     pub(crate) fn floor_bytes(&self, purpose: ReserveUse) -> u64 {
-        floor_bytes(purpose, self.reserve_bytes, self.disk.needed_bytes())
+        floor_bytes(purpose, self.reserve_bytes, self.disk.required_bytes())
     }
 
     /// Whether the disk has space for all the copies that its stores may have to make.
@@ -49,6 +51,12 @@ impl Budget {
     ) -> Result<Share, Shortage> {
         let free_bytes = self.disk.available_bytes();
         let most_bytes = if state.leaf_len() > 0 { state.size().ok() } else { Some(0) };
+        if self.is_waived && !self.can_rewrite() {
+            // No rewrite could follow a rejection, so this claims what is likely, and not the most.
+            let growth_bytes = state.growth_bytes(batch).ok().or(most_bytes).unwrap_or(free_bytes);
+            let bytes = state.flush_bytes() + growth_bytes + written_bytes(state, record_bytes);
+            return self.claim(bytes, self.kept_bytes());
+        }
         let is_ample = |bytes: u64| free_bytes >= self.floor_bytes(ReserveUse::Nothing) + 2 * (bytes + record_bytes);
         // The exact amount takes a read of the index, which matters only if space is short.
         let moved_bytes = match most_bytes {
@@ -58,7 +66,8 @@ impl Budget {
         if moved_bytes > 0 && self.can_rewrite() {
             // A checkpoint must not be the reason why clients' writes are rejected.
             let accepting_bytes = Some(self.floor_bytes(ReserveUse::Nothing)).filter(|floor| free_bytes >= *floor);
-            let needed_bytes = accepting_bytes.unwrap_or(self.disk.needed_bytes()) + written_bytes(state, moved_bytes);
+            let kept_bytes = accepting_bytes.unwrap_or(0).max(self.disk.needed_bytes());
+            let needed_bytes = kept_bytes + written_bytes(state, moved_bytes);
             if free_bytes < needed_bytes {
                 return Err(Shortage { needed_bytes, free_bytes });
             }

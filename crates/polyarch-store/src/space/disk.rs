@@ -16,6 +16,8 @@ use crate::files::{Directory, Files, LogFile};
 
 /// The file that holds space for a start and for deletes, in case another process fills the disk.
 const BALLAST: &str = "ballast";
+/// The file that exists once a store keeps the space for a copy of its state store.
+const COPY_RESERVED: &str = "copy-reserved";
 /// The time between two looks of a delete that waits for space.
 const POLL_EVERY: Duration = Duration::from_millis(5);
 
@@ -33,6 +35,8 @@ pub(crate) struct Disk {
 struct Shared {
     /// The free space that the stores need to write all that they have accepted into copies of their state stores.
     needed: Arc<AtomicU64>,
+    /// The part of that which writes leave free. It omits the copies that are [waived](super::Space::is_waived).
+    required: Arc<AtomicU64>,
     /// The space that running checkpoints are about to use.
     claimed: Arc<AtomicU64>,
     /// The space of unfinished copies. It returns when the copy or its original is removed.
@@ -89,6 +93,10 @@ impl Disk {
         self.shared.needed.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn required_bytes(&self) -> u64 {
+        self.shared.required.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn claimed_bytes(&self) -> u64 {
         self.shared.claimed.load(Ordering::Relaxed)
     }
@@ -96,6 +104,20 @@ impl Disk {
     /// An empty share of [`Disk::needed_bytes`].
     pub(crate) fn need(&self) -> Share {
         Share::of(&self.shared.needed)
+    }
+
+    /// An empty share of [`Disk::required_bytes`].
+    pub(crate) fn requirement(&self) -> Share {
+        Share::of(&self.shared.required)
+    }
+
+    /// Whether this store has ever kept the space for its copy.
+    pub(crate) fn is_copy_reserved(&self) -> bool {
+        self.directory.path().join(COPY_RESERVED).exists()
+    }
+
+    pub(crate) fn mark_copy_reserved(&self) -> io::Result<()> {
+        self.directory.write_atomically(COPY_RESERVED, b"")
     }
 
     /// An empty share of the unfinished copies.

@@ -3,6 +3,8 @@
 //! A store accepts a write only while its disk has space for a copy of the state store with all accepted writes. It can
 //! then always write a checkpoint as a [rewrite](crate::RewriteJob), which also returns the space of deleted records.
 //! (Rejected: a constant reserve. sled moves every changed leaf, so a checkpoint's need grows with the state store.)
+//!
+//! A store of an earlier release may never have had that space. Its copy is [waived](Space::is_waived) until it has.
 
 mod budget;
 mod disk;
@@ -21,15 +23,19 @@ const BALLAST_BYTES_MAX: u64 = 64 << 20;
 const AMPLE_RESERVES: u64 = 32;
 /// Fewer changed bytes are never worth a rewrite.
 const CHANGED_BYTES_MIN: u64 = 256 << 10;
+/// A store with less than this has no data that a waiver would keep available.
+const EMPTY_BYTES_MAX: u64 = 1 << 20;
 
 /// One store's need for disk space.
 pub(crate) struct Space {
     reserve_bytes: u64,
     pub(crate) purpose: ReserveUse,
     /// `None` on a simulated disk, and for a log on a disk of its own. Only the reserve is kept free there.
-    account: Option<(Budget, Share)>,
+    account: Option<Account>,
     /// The space for a copy of the state store, and for the backend's metadata.
     copy_bytes: u64,
+    /// The part of that for the metadata.
+    flush_bytes: u64,
     /// The space for a byte that the state store has yet to receive, in halves. It is written once, and then copied.
     halves_per_byte: u64,
     /// The bytes of the memtable's unwritten records, and of the staged write sets.
@@ -45,17 +51,36 @@ pub(crate) struct Space {
     is_rewrite_requested: bool,
 }
 
+/// A store's disk, and its shares of the sums there.
+struct Account {
+    budget: Budget,
+    need: Share,
+    requirement: Share,
+}
+
+/// The space that a disk is missing for the copies of its state stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SpaceDeficit {
+    /// The space that should be free.
+    pub needed_bytes: u64,
+    /// The space that is free.
+    pub free_bytes: u64,
+}
+
 impl Space {
     pub(crate) fn new(disk: Option<Disk>, reserve_bytes: u64) -> Self {
-        let account = |disk: Disk| {
-            let need = disk.need();
-            (Budget { disk, reserve_bytes }, need)
+        let account = |disk: Disk| Account {
+            need: disk.need(),
+            requirement: disk.requirement(),
+            budget: Budget { is_waived: !disk.is_copy_reserved(), disk, reserve_bytes },
         };
         Self {
             reserve_bytes,
             purpose: ReserveUse::Nothing,
             account: disk.map(account),
             copy_bytes: 0,
+            flush_bytes: 0,
             halves_per_byte: 0,
             unwritten_bytes: 0,
             deletes_log_bytes: 0,
@@ -71,7 +96,33 @@ impl Space {
     }
 
     pub(crate) fn budget(&self) -> Option<&Budget> {
-        self.account.as_ref().map(|(budget, _)| budget)
+        self.account.as_ref().map(|account| &account.budget)
+    }
+
+    /// Whether writes leave only the space for the next checkpoint free, and none for a copy.
+    pub(crate) fn is_waived(&self) -> bool {
+        self.budget().is_some_and(|budget| budget.is_waived)
+    }
+
+    /// Ends the waiver for good if the store is still empty, or if the disk has half as much again as the copies need, so
+    /// that writes are not rejected right afterwards. Returns what the disk of a waived copy is missing.
+    pub(crate) fn review_waiver(&mut self) -> Option<SpaceDeficit> {
+        if !self.is_waived() {
+            return None;
+        }
+        let budget = &mut self.account.as_mut()?.budget;
+        let free_bytes = budget.disk.available_bytes();
+        let copies_bytes = budget.disk.needed_bytes();
+        let is_empty = self.copy_bytes + self.unwritten_bytes < self.flush_bytes + EMPTY_BYTES_MAX;
+        let is_ample = free_bytes >= copies_bytes + copies_bytes / 2 + self.reserve_bytes / 2;
+        // A failed write is repeated with the next review.
+        if (is_empty || is_ample) && budget.disk.mark_copy_reserved().is_ok() {
+            budget.is_waived = false;
+            self.set_unwritten_bytes(self.unwritten_bytes);
+            return None;
+        }
+        let needed_bytes = budget::floor_bytes(ReserveUse::Nothing, self.reserve_bytes, copies_bytes);
+        (free_bytes < needed_bytes).then_some(SpaceDeficit { needed_bytes, free_bytes })
     }
 
     /// Measures a state store that was opened or replaced.
@@ -82,12 +133,14 @@ impl Space {
         }
     }
 
-    pub(crate) fn copy_bytes(&self) -> Option<u64> {
-        self.budget().map(|_| self.copy_bytes)
+    /// The space for a copy of the records alone, if it is measured.
+    pub(crate) fn record_bytes(&self) -> Option<u64> {
+        self.budget().map(|_| self.copy_bytes - self.flush_bytes)
     }
 
     pub(crate) fn set_copy_bytes(&mut self, state: &impl StateStore, copy_bytes: u64) {
-        self.copy_bytes = copy_bytes + state.flush_bytes();
+        self.flush_bytes = state.flush_bytes();
+        self.copy_bytes = copy_bytes + self.flush_bytes;
         self.set_unwritten_bytes(self.unwritten_bytes);
     }
 
@@ -97,14 +150,17 @@ impl Space {
 
     pub(crate) fn set_unwritten_bytes(&mut self, bytes: u64) {
         self.unwritten_bytes = bytes;
-        if let Some((_, need)) = &mut self.account {
-            need.set(self.copy_bytes + bytes * self.halves_per_byte / 2);
+        if let Some(Account { budget, need, requirement }) = &mut self.account {
+            let needed_bytes = self.copy_bytes + bytes * self.halves_per_byte / 2;
+            let checkpoint_bytes = self.flush_bytes + bytes * self.halves_per_byte / 4;
+            need.set(needed_bytes);
+            requirement.set(if budget.is_waived { checkpoint_bytes } else { needed_bytes });
         }
     }
 
     /// The space that must be available for a write of this purpose.
     pub(crate) fn floor_bytes(&self, purpose: ReserveUse) -> u64 {
-        budget::floor_bytes(purpose, self.reserve_bytes, self.budget().map_or(0, |budget| budget.disk.needed_bytes()))
+        budget::floor_bytes(purpose, self.reserve_bytes, self.budget().map_or(0, |budget| budget.disk.required_bytes()))
     }
 
     /// The space that the log must leave free when it appends a write set of this size.
@@ -112,7 +168,7 @@ impl Space {
         let Some(Budget { disk, .. }) = self.budget().filter(|_| self.reserve_bytes > 0) else {
             return self.floor_bytes(self.purpose);
         };
-        let needed_bytes = disk.needed_bytes() + write_set_bytes as u64 * self.halves_per_byte / 2;
+        let needed_bytes = disk.required_bytes() + write_set_bytes as u64 * self.halves_per_byte / 2;
         let floor_bytes = budget::floor_bytes(self.purpose, self.reserve_bytes, needed_bytes);
         let least_bytes = self.floor_bytes(ReserveUse::Deletes) + disk.claimed_bytes();
         floor_bytes.saturating_sub(disk.returning_bytes()).max(least_bytes)
@@ -208,7 +264,7 @@ impl Space {
         }
         // Overwritten records must not fill the disk first.
         let margin_bytes = CHANGED_BYTES_MIN.max(self.copy_bytes / 4);
-        changed_bytes >= margin_bytes && available_bytes < floor_bytes + margin_bytes
+        changed_bytes >= margin_bytes && available_bytes < floor_bytes + margin_bytes && budget.can_rewrite()
     }
 }
 

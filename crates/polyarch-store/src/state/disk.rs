@@ -179,6 +179,10 @@ impl StateStore for DiskState {
         self.backend.moved_bytes(batch)
     }
 
+    fn growth_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
+        self.backend.growth_bytes(batch)
+    }
+
     fn copy_bytes(&self) -> Result<u64, StateError> {
         self.backend.copy_bytes()
     }

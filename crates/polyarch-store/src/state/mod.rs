@@ -166,6 +166,14 @@ pub trait StateStore: Send + Sync + 'static {
         Ok(0)
     }
 
+    /// The part of [`StateStore::moved_bytes`] that is not likely to fit into the gaps of the files. Default 0.
+    ///
+    /// # Errors
+    /// When it cannot be determined.
+    fn growth_bytes(&self, _batch: &[BatchEntry]) -> Result<u64, StateError> {
+        Ok(0)
+    }
+
     /// About the most disk space that a copy takes. Default: [`StateStore::size`].
     ///
     /// # Errors

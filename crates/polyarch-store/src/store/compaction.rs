@@ -75,9 +75,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
 
     /// About the size of the state store without its free slots. It is exact only if disk space is short.
     pub fn used_state_bytes(&self) -> u64 {
-        let state = self.staged_records.published().memtable.state();
-        let copy_bytes = self.space.copy_bytes().map_or(u64::MAX, |bytes| bytes.saturating_sub(state.flush_bytes()));
-        state.size().unwrap_or(0).min(copy_bytes)
+        self.reader().state_bytes().unwrap_or(0).min(self.space.record_bytes().unwrap_or(u64::MAX))
     }
 
     /// Makes the next `count` checkpoints due. One checkpoint brings deletes into the state store, and a second lets the

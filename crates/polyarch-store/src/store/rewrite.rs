@@ -13,7 +13,7 @@ use crate::checkpointer::{CheckpointDone, CheckpointError, CheckpointJob};
 use crate::files::Files;
 use crate::memtable::published::Published;
 use crate::snapshot::merge::{NextState, RetiredState};
-use crate::space::{Budget, written_bytes};
+use crate::space::{Budget, SpaceDeficit, written_bytes};
 use crate::state::{BatchEntry, Checkpoint, CopyProgress, ScanRange, StateStore, Succession, copy_with, panic_message};
 
 /// The disk space that one batch of a copy can need for the backend's metadata.
@@ -90,6 +90,12 @@ impl<F: Files, S: StateStore> Store<F, S> {
         let state = self.staged_records.published().memtable.state();
         let moved_bytes = if state.leaf_len() > 0 { written_bytes(&*state, state_bytes) } else { 0 };
         own_bytes.max(moved_bytes + self.space.budget().map_or(0, |budget| budget.disk.needed_bytes()))
+    }
+
+    /// Begins to keep the space for a rewrite once the disk has it. Until then, a store that an earlier release has filled
+    /// keeps only the space for its checkpoints, and this returns what is missing. Call it at the start and regularly.
+    pub fn review_space(&mut self) -> Option<SpaceDeficit> {
+        self.space.review_waiver()
     }
 
     /// Creates the ballast file if it is useful. Call it regularly, for one store of the process.

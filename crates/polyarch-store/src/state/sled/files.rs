@@ -47,7 +47,7 @@ impl Location {
         }
     }
 
-    fn file(self) -> PathBuf {
+    pub(super) fn file(self) -> PathBuf {
         format!("slabs/{}", self.slot_bytes()).into()
     }
 

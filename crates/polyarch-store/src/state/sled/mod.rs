@@ -440,6 +440,10 @@ impl StateStore for SledState {
         self.changed_slot_bytes(batch)
     }
 
+    fn growth_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
+        self.missing_slot_bytes(batch)
+    }
+
     fn copy_bytes(&self) -> Result<u64, StateError> {
         self.copied_slot_bytes()
     }

@@ -1,5 +1,6 @@
 //! The disk space of sled's leaves, from its index. The files can be several times as large, because of free slots.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use super::files::{Entry, Index};
@@ -8,20 +9,21 @@ use crate::state::run_files::RUNS;
 use crate::state::{BatchEntry, StateError};
 
 impl SledState {
-    /// The slots of the leaves that a sorted batch changes. The first leaf has the metadata, which every batch changes.
+    /// The slots of the leaves that a sorted batch changes.
     pub(super) fn changed_slot_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
+        Ok(changed_leaves(&self.leaves()?, batch).iter().map(|leaf| leaf.location.slot_bytes() as u64).sum())
+    }
+
+    /// The part of that for which the files have no free slots, if each leaf keeps its slot size.
+    pub(super) fn missing_slot_bytes(&self, batch: &[BatchEntry]) -> Result<u64, StateError> {
         let leaves = self.leaves()?;
-        let mut bytes = 0;
-        let mut rest = batch;
-        for (at, leaf) in leaves.iter().enumerate() {
-            let next = leaves.get(at + 1);
-            let changed = rest.partition_point(|(key, _)| next.is_none_or(|next| LAYOUT.place(key) < next.low_key));
-            if changed > 0 || at == 0 {
-                bytes += leaf.location.slot_bytes() as u64;
-                rest = &rest[changed..];
-            }
+        // A changed leaf has two slots until the flush is complete.
+        let mut used_bytes = BTreeMap::new();
+        for leaf in leaves.iter().chain(changed_leaves(&leaves, batch)) {
+            *used_bytes.entry(leaf.location.file()).or_insert(0) += leaf.location.slot_bytes() as u64;
         }
-        Ok(bytes)
+        let file_bytes = |file| fs::metadata(self.dir.join(file)).map_or(0, |metadata| metadata.len());
+        Ok(used_bytes.into_iter().map(|(file, bytes): (_, u64)| bytes.saturating_sub(file_bytes(file))).sum())
     }
 
     /// The slots of all leaves, and the ledger's files. A copy divides the records into other leaves, which may fill
@@ -41,4 +43,19 @@ impl SledState {
         leaves.dedup_by(|smaller, kept| smaller.low_key == kept.low_key);
         Ok(leaves)
     }
+}
+
+/// The leaves that a sorted batch changes. The first leaf has the metadata, which every batch changes.
+fn changed_leaves<'a>(leaves: &'a [Entry], batch: &[BatchEntry]) -> Vec<&'a Entry> {
+    let mut changed = Vec::new();
+    let mut rest = batch;
+    for (at, leaf) in leaves.iter().enumerate() {
+        let next = leaves.get(at + 1);
+        let keys = rest.partition_point(|(key, _)| next.is_none_or(|next| LAYOUT.place(key) < next.low_key));
+        if keys > 0 || at == 0 {
+            changed.push(leaf);
+            rest = &rest[keys..];
+        }
+    }
+    changed
 }

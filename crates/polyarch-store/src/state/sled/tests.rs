@@ -317,6 +317,18 @@ fn a_batch_moves_only_the_leaves_of_its_keys() {
 }
 
 #[test]
+fn leaves_that_move_into_free_slots_need_no_more_space() {
+    let (mut fixture, keys) = Fixture::with_leaves(10);
+    let records = || keys.iter().enumerate().map(|(seed, key)| (key.clone(), Some(record(random(seed, 30_000)))));
+    let batch = Vec::from_iter(keys.iter().map(|key| (key.clone(), None)));
+    let growth = |fixture: &Fixture| fixture.state.as_ref().unwrap().growth_bytes(&batch).unwrap() >> 15;
+    fixture.write(records());
+    assert_eq!(growth(&fixture), 10);
+    fixture.write(records());
+    assert_eq!(growth(&fixture), 0);
+}
+
+#[test]
 fn a_batch_without_records_writes_no_record_again() {
     let mut fixture = Fixture::new(StateBackend::Sled);
     fixture.write((0..4).map(|number| (key(number), Some(record(random(number, 1 << 20))))));
