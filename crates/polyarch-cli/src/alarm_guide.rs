@@ -361,14 +361,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "salvage-stuck",
         meaning: "A repair recovered write sets from this node's damaged log, but no reachable member has their \
             dependencies.",
-        risk: "The recovered write sets. They are kept but not visible. After a rebuild, the node serves no data.",
+        risk: "The recovered write sets. They are kept, and the node serves no data while they wait.",
         action: "Start any offline member, which may have the dependencies. Otherwise stop the node, save the write \
             sets with `polyarch repair --config FILE --abandon discarded.jsonl`, and start it.",
     },
     AlarmGuide {
         name: "salvage-unreadable",
         meaning: "The write sets that a repair recovered from this node's damaged log cannot be read. The node \
-            continues without them.",
+            serves no data without them.",
         risk: "Writes that only this node had.",
         action: "Stop the node, run `polyarch repair --config FILE --force` to keep the intact write sets, and start \
             it. Check the disk.",

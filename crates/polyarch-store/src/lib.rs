@@ -50,7 +50,7 @@ pub use maintenance::usage::DiskUsage;
 pub use maintenance::verify::{
     DumpError, LogEntry, Problem, VerifyConfig, VerifyError, VerifyReport, chain_heads, dump, verify, verify_parts,
 };
-pub use markers::MarkError;
+pub use markers::{MarkError, REPAIRED_FILE};
 pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;

@@ -28,6 +28,8 @@ pub(crate) const LOG_BEGINS: &str = "log.toml";
 pub(crate) const REPAIR: &str = "repair";
 /// The file in [`REPAIR`] that marks the new files as complete and records how to install them.
 pub(crate) const READY: &str = "ready.toml";
+/// The empty file that a repair leaves in the data directory. The node that starts next removes it.
+pub const REPAIRED_FILE: &str = "repaired";
 const BYTES_MAX: usize = 4_096;
 const VERSION: u32 = 1;
 

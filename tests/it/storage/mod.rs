@@ -6,6 +6,7 @@ mod damage;
 mod host;
 mod purge;
 mod rebuilds;
+mod repairs;
 mod space;
 
 use std::fs;

@@ -69,6 +69,7 @@ async fn a_member_switches_to_the_other_branch_of_a_fork_and_keeps_unrelated_wri
         // A retry has no effect on a node that has not quarantined the feed.
         cluster.polyarch(["quarantine", "retry", "--node", &cluster.address(id)]).ok();
     }
+    eventually("the end of the loading", EQUAL_WITHIN, || cluster.status(3)?["writes_refused"].is_null().then_some(()));
     put(&cluster.client_of(3), "after", 10).await;
     cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
     for id in [1, 2, 3] {

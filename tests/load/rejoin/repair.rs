@@ -37,6 +37,17 @@ async fn repair_keeps_the_writes_that_only_this_member_has_and_fetches_the_rest(
         }
         cluster.heal(3);
         wait_for_salvage(&cluster, 3);
+        if !cluster.status(3).expect("node 3 answers")["salvage"].is_null() {
+            cluster.node(3).stop();
+            let mut abandon = command();
+            abandon.args(["repair", "--config"]).arg(cluster.node(3).config());
+            abandon.arg("--abandon").arg(cluster.directory().join("left-out.jsonl"));
+            finish(abandon, b"").ok();
+            cluster.node(3).serve();
+        }
+        eventually("the end of the loading", EQUAL_WITHIN, || {
+            cluster.status(3)?["writes_refused"].is_null().then_some(())
+        });
         cluster.wait_until_equal(&[1, 2, 3], EQUAL_WITHIN);
         for id in [1, 2, 3] {
             let client = cluster.client_of(id);

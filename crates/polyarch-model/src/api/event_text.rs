@@ -345,8 +345,8 @@ impl fmt::Display for Event {
             Self::SalvageStuck { write_sets, first } => write!(
                 f,
                 "cannot apply {write_sets} recovered by a repair, because no linked member has the dependencies: \
-                 {}. Connect a member that has them, or run `polyarch repair --abandon` to move the waiting write \
-                 sets to a file",
+                 {}. The node serves no data meanwhile. Connect a member that has them, or run `polyarch repair \
+                 --abandon` to move the waiting write sets to a file",
                 Listed(first),
                 write_sets = plural(write_sets, "write set")
             ),

@@ -1,4 +1,4 @@
-//! Applies the write sets that a repair recovered, in parts, while the node serves.
+//! Applies the write sets that a repair recovered, in parts, while the node replicates.
 //!
 //! Each pass reads the salvage from start to end. It applies the write sets that are due, and remembers each origin's
 //! first write set that is not. The next pass begins when one of those may be due. A pass reads everything, so the
@@ -42,11 +42,9 @@ impl SalvageReplay {
     /// `salvage` is what a repair left, or the reason why it cannot be read.
     pub(super) fn new(committer: &mut Committer, salvage: Result<Option<Salvage>, String>) -> Self {
         let mut replay = Self::default();
+        committer.replica.set_salvage_waits(!matches!(salvage, Ok(None)));
         match salvage {
-            Ok(salvage) => {
-                committer.replica.set_salvage_waits(salvage.is_some());
-                replay.pending = salvage.map(Salvaging::new);
-            }
+            Ok(salvage) => replay.pending = salvage.map(Salvaging::new),
             Err(reason) => replay.give_up_salvage(committer, reason),
         }
         replay

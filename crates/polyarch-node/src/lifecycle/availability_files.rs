@@ -6,14 +6,15 @@ use std::path::{Path, PathBuf};
 use polyarch_crdt::AppliedSet;
 use polyarch_protocol::Replica;
 use polyarch_protocol::catalog::MemberStatus;
-use polyarch_store::DiskStore;
 use polyarch_store::files::{Directory, Files};
+use polyarch_store::{DiskStore, REPAIRED_FILE};
 use tracing::{info, warn};
 
 use crate::availability::Availability;
 use crate::error::StartError;
 
 /// Exists from a start without data until the node has caught up. After a rebuild, it has the former applied-set in JSON.
+/// After a repair, that is unknown, and the file has the empty set.
 const LOADING_FILE: &str = "loading";
 /// Exists from the report of the node's removal until a member accepts its link again. The members close their links before
 /// the removal replicates, so the node's own catalog does not have it.
@@ -35,8 +36,9 @@ impl AvailabilityFiles {
         has_salvage: bool,
     ) -> Result<Self, StartError> {
         if replica.durable_applied().is_empty() && !has_salvage && !directory.join(LOADING_FILE).exists() {
-            Self::begin_loading(directory, &AppliedSet::new())?;
+            Self::begin_loading(directory, None)?;
         }
+        Self::follow_repair(directory)?;
         let is_loading = directory.join(LOADING_FILE).exists();
         if is_loading {
             info!("loading the cluster's data; the node serves no data until it has caught up with a member");
@@ -53,20 +55,31 @@ impl AvailabilityFiles {
     pub(crate) fn begin_rebuilding(directory: &Path, former: &AppliedSet) -> Result<(), StartError> {
         let mut awaited = former_applied(directory).unwrap_or_default();
         awaited.join(former);
-        Self::begin_loading(directory, &awaited)
+        Self::begin_loading(directory, Some(&awaited))
     }
 
     /// Makes a loading node wait only for a member's data, because an operator has given up the writes that it is missing.
     pub(crate) fn forget_former_applied(directory: &Path) -> Result<(), StartError> {
         match former_applied(directory) {
-            Some(_) => Self::begin_loading(directory, &AppliedSet::new()),
+            Some(_) => Self::begin_loading(directory, Some(&AppliedSet::new())),
             None => Ok(()),
         }
     }
 
-    fn begin_loading(directory: &Path, former: &AppliedSet) -> Result<(), StartError> {
-        let text =
-            if former.is_empty() { Vec::new() } else { serde_json::to_vec(former).expect("it is a list of dots") };
+    /// Makes a repaired node load, because its acknowledged writes may be in the salvage, or only at other members.
+    fn follow_repair(directory: &Path) -> Result<(), StartError> {
+        let path = directory.join(REPAIRED_FILE);
+        if !path.exists() {
+            return Ok(());
+        }
+        if !directory.join(LOADING_FILE).exists() {
+            Self::begin_loading(directory, Some(&AppliedSet::new()))?;
+        }
+        delete(directory, REPAIRED_FILE).map_err(|error| StartError::Identity { path, problem: error.to_string() })
+    }
+
+    fn begin_loading(directory: &Path, former: Option<&AppliedSet>) -> Result<(), StartError> {
+        let text = former.map_or_else(Vec::new, |former| serde_json::to_vec(former).expect("it is a list of dots"));
         let created = Directory::existing(directory).and_then(|files| files.write_atomically(LOADING_FILE, &text));
         created.map_err(|error| StartError::Identity { path: directory.join(LOADING_FILE), problem: error.to_string() })
     }

@@ -30,6 +30,9 @@ After a restart, the node fetches missing write sets from the other members, and
 once its dependencies are applied. `polyarch status` shows how many are waiting. Only write sets that were corrupt \
 and had not been replicated are lost.
 
+The node serves no data until no recovered write set is waiting and it has caught up with a member, if there is \
+another. To serve older values instead, stop the node and delete the file `loading` in its data directory.
+
 A recovered write set that depends on a lost one waits indefinitely, and the node raises an alarm. --abandon FILE \
 removes the waiting write sets and writes them to FILE as JSON lines for review:
   {\"gtid\", \"hlc\", \"dependencies\",

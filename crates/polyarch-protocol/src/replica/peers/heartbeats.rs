@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use polyarch_crdt::{AppliedSet, Base, Dot, seeded_bug};
 
+use super::queries::Queries;
 use super::sessions::PeerSession;
 use super::{Gossiper, Peers};
 use crate::replica::Now;
@@ -95,8 +96,15 @@ impl Gossiper<'_> {
 
     /// Returns whether the loading has ended now. Heartbeats have a digest from then on.
     pub(super) fn finish_loading_if_caught_up(&mut self) -> bool {
+        if !self.state.loading.is_active() {
+            return false;
+        }
+        let durable = &self.durable.applied;
+        let server_id = self.config.server_id;
+        let queries = Queries { state: self.state, server_id, catalog: self.catalog, staged: durable, durable };
+        let has_all_that_is_known = queries.has_all_that_is_known();
         let Peers { loading, sessions, gossip, .. } = &mut *self.state;
-        let has_ended = loading.finish_if_caught_up(sessions, self.catalog, &self.durable.applied);
+        let has_ended = loading.finish_if_caught_up(sessions, self.catalog, durable, has_all_that_is_known);
         gossip.changed |= has_ended;
         has_ended
     }

@@ -6,6 +6,7 @@
 //!
 //! A node that rebuilds its data has acknowledged writes that its peers may be missing. Catching up with a peer then ends
 //! the loading only once the node has its own writes again, and has applied everything that it recovered from its log.
+//! A repaired node does not know which writes those were. It waits for all that it recovered, and for all that a member has.
 
 use polyarch_crdt::AppliedSet;
 
@@ -17,7 +18,7 @@ use crate::cluster::catalog::{Catalog, MemberStatus};
 pub(super) struct Loading {
     /// Whether this node began with an empty data directory, and has not caught up since.
     is_active: bool,
-    /// What this node had applied before it began to rebuild its data.
+    /// What this node had applied before it began to rebuild its data. It is empty if that is unknown.
     former_applied: Option<AppliedSet>,
     /// The part of that which this node wrote itself.
     former_own: AppliedSet,
@@ -47,17 +48,20 @@ impl Loading {
         self.is_active
     }
 
-    /// Returns whether the loading has ended now. `applied`: the durable applied-set.
+    /// Returns whether the active loading has ended now. `applied`: the durable applied-set. `has_all_that_is_known`: whether no
+    /// member can supply more than that.
     pub(super) fn finish_if_caught_up(
         &mut self,
         sessions: &mut Sessions,
         catalog: &Catalog,
         applied: &AppliedSet,
+        has_all_that_is_known: bool,
     ) -> bool {
-        if !self.is_active {
-            return false;
-        }
-        let has_former = self.former_applied.as_ref().is_some_and(|former| applied.includes_all(former));
+        let has_former = match &self.former_applied {
+            None => false,
+            Some(unknown) if unknown.is_empty() => has_all_that_is_known,
+            Some(former) => applied.includes_all(former),
+        };
         // After a kill, the salvage has acknowledged writes that are later than `former_applied`.
         let has_own = self.former_applied.is_none() || (!self.salvage_waits && applied.includes_all(&self.former_own));
         let mut has_target = false;

@@ -477,7 +477,7 @@ impl<S: Storage> Replica<S> {
 
     /// Also ends the loading once these write sets are applied. A node that rebuilds its data knows what it had, and may
     /// find that all of its peers are loading too. Until its own write sets among them and the salvage are applied,
-    /// catching up with a member no longer ends the loading.
+    /// catching up with a member no longer ends the loading. An empty set stands for all that the linked members have.
     pub fn finish_loading_at(&mut self, former: AppliedSet) {
         self.peers.loading.finish_at(former, self.config.server_id);
     }

@@ -34,7 +34,7 @@ use crate::host::HostFault;
 use crate::lock::{DirectoryLock, LockError};
 use crate::log::{LogError, LogSalvaged};
 use crate::maintenance::salvage::SALVAGE;
-use crate::markers::{CHECKPOINT, LOG_BEGINS, READY, REPAIR, is_unfinished};
+use crate::markers::{CHECKPOINT, LOG_BEGINS, READY, REPAIR, REPAIRED_FILE, is_unfinished};
 use crate::state::{Checkpoint, STATE, StateConfig, StateDirectory, StateError, StateOpener};
 use crate::store::LOG;
 pub use rebuild::{RepairPart, RepairParts, Repaired, make_repair, settle, whole_checkpoint, write_marks};
@@ -356,6 +356,7 @@ impl DataDirectory<'_> {
             self.rename(&salvage, &self.path(SALVAGE))?;
         }
         self.write_marks(kept)?;
+        self.files(".").write_atomically(REPAIRED_FILE, b"").map_err(io_error(&self.path(REPAIRED_FILE)))?;
         remove_directory(&self.path(REPAIR))?;
         self.sync()?;
         Ok(set_aside)
