@@ -35,8 +35,13 @@ impl Budget {
     }
 
     /// The free space that checkpoints leave to deletes. On a very full disk, that is half of it.
-    pub(crate) fn kept_bytes(&self) -> u64 {
+    fn kept_bytes(&self) -> u64 {
         (self.reserve_bytes / 4).min(self.disk.available_bytes() / 2)
+    }
+
+    /// The same for a rewrite. It may leave less, because it returns the space, and deletes wait for that.
+    pub(crate) fn rewrite_kept_bytes(&self) -> u64 {
+        (self.reserve_bytes / 4).min(self.disk.available_bytes() / 8)
     }
 
     /// Claims the space for writing a batch, with `record_bytes` of records, into the current state store.

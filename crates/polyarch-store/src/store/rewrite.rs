@@ -145,7 +145,7 @@ impl<S: StateStore> Target<S> {
         may_continue: &dyn Fn() -> bool,
         mut note_size: impl FnMut(u64),
     ) -> Result<NextState<S>, CheckpointError> {
-        let kept_bytes = self.budget.kept_bytes();
+        let kept_bytes = self.budget.rewrite_kept_bytes();
         let mut claim = Some(self.budget.claim(METADATA_BYTES, kept_bytes)?);
         let next = NextState::begin(Arc::clone(&self.succession))?;
         let copy = next.state();
