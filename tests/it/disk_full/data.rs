@@ -94,7 +94,17 @@ impl Data {
         }
     }
 
-    /// Writes until the node is full.
+    /// Writes random keys again with their values, which the node must accept.
+    pub(super) fn overwrite(&mut self, redis: &mut Redis, keys: usize) {
+        let len = self.acknowledged.len() as u64;
+        let entries: Vec<_> = (0..keys).map(|_| self.acknowledged[self.rng.below(len) as usize]).collect();
+        for entries in entries.chunks(PIPELINE_LEN) {
+            send(redis, entries, |entry| cmd("SET").arg(entry.key()).arg(entry.value()).take());
+            entries.iter().for_each(|_| assert_eq!(redis.receive(), "OK"));
+        }
+    }
+
+    /// Writes until the node has rejected all writes for a while.
     pub(super) fn fill(&mut self, redis: &mut Redis) {
         let mut accepted = Instant::now();
         while accepted.elapsed() < FULL_AFTER {

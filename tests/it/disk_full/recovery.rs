@@ -67,6 +67,27 @@ impl Fixture {
         assert!(!alarms.contains("-failed"), "{alarms}");
     }
 
+    /// Overwrites a memtable of 2 MiB through one node, and waits for a checkpoint of node 1.
+    fn overwrite_until_checkpoint(&mut self, server_id: u32) {
+        let checkpoints = |cluster: &Cluster| cluster.status(1)?["counters"]["checkpoints"].as_u64();
+        let before = eventually("the status", WITHIN, || checkpoints(&self.cluster));
+        self.data.overwrite(&mut self.cluster.redis(server_id), 600);
+        self.cluster.wait_until_equal(&self.cluster.server_ids(), WITHIN);
+        eventually("a checkpoint", WITHIN, || checkpoints(&self.cluster).filter(|count| *count > before));
+    }
+
+    /// Writes to node 1 until it is full, and not only waiting for a long rewrite.
+    fn fill(&mut self) {
+        let state = self.cluster.node(1).data_dir().join("state");
+        let has_copy =
+            || std::fs::read_dir(&state).unwrap().flatten().filter(|entry| entry.path().is_dir()).count() > 1;
+        self.data.fill(&mut self.cluster.redis(1));
+        while has_copy() {
+            eventually("the end of the rewrite", WITHIN, || (!has_copy()).then_some(()));
+            self.data.fill(&mut self.cluster.redis(1));
+        }
+    }
+
     #[track_caller]
     fn wait_for_alarm(&self, words: &str) {
         eventually(words, WITHIN, || self.cluster.at(1, "alarms").text().contains(words).then_some(()));
@@ -84,7 +105,7 @@ impl Fixture {
 fn fill_and_recover(disk_mib: u64, storage: &str, lengths: Lengths, deletes: &[Delete]) {
     let mut fixture = Fixture::start(1, disk_mib, storage, lengths);
     for delete in deletes {
-        fixture.data.fill(&mut fixture.cluster.redis(1));
+        fixture.fill();
         print!("{lengths:?}, ");
         fixture.print_usage();
         assert!(fixture.data.bytes() > (disk_mib << 20) / 10, "{} bytes", fixture.data.bytes());
@@ -174,7 +195,8 @@ fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
         let storage = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ndisk_reserve_mib = 16\nlog_hours_min = 0\n";
         let mut fixture = Fixture::start(2, 400, storage, PAGES);
         fixture.data.write(&mut fixture.cluster.redis(1), 40 << 20);
-        fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+        // sled's files grow until they have a free slot for each leaf that a checkpoint moves.
+        (0..4).for_each(|_| fixture.overwrite_until_checkpoint(1));
         let data = fixture.cluster.node(1).data_dir();
         eventually("the log to be cut", WITHIN, || (bytes_of(&data.join("log")) < 8 << 20).then_some(()));
         fixture.cluster.node(1).stop();
@@ -184,12 +206,9 @@ fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
 
         fixture.cluster.node(1).serve();
         fixture.wait_for_alarm("ALARM disk-low");
-        // Together, this is more than the memtable can hold.
-        for id in [1, 2] {
-            fixture.data.write(&mut fixture.cluster.redis(id), 4 << 20);
-            fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
+        for id in [1, 2, 1, 2] {
+            fixture.overwrite_until_checkpoint(id);
         }
-        assert!(fixture.cluster.status(1).unwrap()["counters"]["checkpoints"].as_u64() > Some(0));
         fixture.restart();
         fixture.wait_for_alarm("Enlarge the file system");
         fixture.data.write(&mut fixture.cluster.redis(1), 1);
