@@ -135,9 +135,17 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "disk-full",
         meaning: "The node's disk is full. The node serves reads and accepts deletes, but no other writes of clients.",
-        risk: "No acknowledged write. The node falls behind once half of its reserve is used.",
-        action: "Delete keys or enlarge the file system, but delete no files in the data directory. The node \
-            resumes by itself, unless state-failed is also active.",
+        risk: "No acknowledged write. The node falls behind once replication has used its part of the reserve.",
+        action: "Delete keys or enlarge the file system, but delete no files in the data directory. If something \
+            keeps the node from freeing space, the alarm's text names it and the action. The node resumes by itself, \
+            unless state-failed is also active.",
+    },
+    AlarmGuide {
+        name: "disk-low",
+        meaning: "The disk has no space for a copy of the state store, because an earlier release or a restore has \
+            filled it. The node accepts writes and replicates while its checkpoints fit.",
+        risk: "No acknowledged write. If the disk fills up, deletes may not free it, and the node may not start.",
+        action: "Enlarge the file system until at least as much is free as the alarm's text states.",
     },
     AlarmGuide {
         name: "epoch-closed",
@@ -353,14 +361,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         name: "salvage-stuck",
         meaning: "A repair recovered write sets from this node's damaged log, but no reachable member has their \
             dependencies.",
-        risk: "The recovered write sets. They are kept but not visible.",
+        risk: "The recovered write sets. They are kept, and the node serves no data while they wait.",
         action: "Start any offline member, which may have the dependencies. Otherwise stop the node, save the write \
             sets with `polyarch repair --config FILE --abandon discarded.jsonl`, and start it.",
     },
     AlarmGuide {
         name: "salvage-unreadable",
         meaning: "The write sets that a repair recovered from this node's damaged log cannot be read. The node \
-            continues without them.",
+            serves no data without them.",
         risk: "Writes that only this node had.",
         action: "Stop the node, run `polyarch repair --config FILE --force` to keep the intact write sets, and start \
             it. Check the disk.",

@@ -24,6 +24,8 @@ mod pins;
 #[cfg(feature = "seeded-bugs")]
 mod seeded;
 mod snapshot;
+mod sorted;
+mod space;
 mod store;
 
 pub use checkpointer::{CheckpointConfig, CheckpointDone, CheckpointError, CheckpointJob, CheckpointSummary};
@@ -48,7 +50,7 @@ pub use maintenance::usage::DiskUsage;
 pub use maintenance::verify::{
     DumpError, LogEntry, Problem, VerifyConfig, VerifyError, VerifyReport, chain_heads, dump, verify, verify_parts,
 };
-pub use markers::MarkError;
+pub use markers::{MarkError, REPAIRED_FILE};
 pub use memtable::published::StateReader;
 pub use open::{OpenError, OpenReport, StateReport};
 pub use pins::Pin;
@@ -56,6 +58,7 @@ pub use pins::Pin;
 pub use seeded::SeededBugs;
 pub use snapshot::merge::{JoinConfig, JoinError, JoinJob, JoinPhase, JoinProgress, Joined, RetiredState};
 pub use snapshot::{DonorRecords, SequenceError, SnapshotError, SnapshotPhase, SnapshotProgress, SnapshotReceiver};
+pub use space::{SpaceDeficit, unclaimed_bytes};
 pub use store::{
-    AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, Store, StoreFiles,
+    AdoptError, Compacted, CompactionError, CompactionJob, CompactionLimits, DiskStore, RewriteJob, Store, StoreFiles,
 };

@@ -52,8 +52,11 @@ fn a_full_node_stays_ready_and_accepts_only_deletes() {
         await_reply(&mut certified, "MSET a 1 b 2", "OK");
         let mut redis = cluster.redis(1);
         assert!(fill(&mut redis, &mut rng) > 2);
-        // Less than half of the reserve is free, as after a large checkpoint.
-        disk.take(36);
+        while !super::stays_full(&cluster) {
+            fill(&mut redis, &mut rng);
+        }
+        // Little more than the node's ballast is left, which is too little for replication.
+        disk.fill_leaving(1 << 20);
 
         redis.rejects("SET new value", "OOM");
         certified.rejects("SET new value", "OOM");
@@ -88,5 +91,54 @@ fn deletes_free_a_full_disk() {
             (disk["state_bytes"].as_u64()? < keys * FILLER_BYTES as u64 / 2).then_some(())
         });
         await_reply(&mut redis, "SET new value", "OK");
+    });
+}
+
+#[test]
+#[ignore = "long, and needs mounts (`unshare -rm` or root); .ci/long runs it"]
+fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
+    let test = "disk_full::deletes::deletes_continue_although_their_log_is_larger_than_the_free_space";
+    run_isolated_on_each_backend(test, async || {
+        let mut cluster = Cluster::prepare(1);
+        let disk = SmallDisk::under(&mut cluster, 1, 2 * DISK_MIB);
+        cluster.begin(&format!(
+            "{}[storage]\nmemtable_mib = 2\nsegment_mib = 128\ndisk_reserve_mib = 64\n",
+            open_gateway()
+        ));
+        // The keys take 32 MiB of the log, and next to nothing of the state store, which compresses them.
+        let run_for_all_keys = |redis: &mut Redis, name: &str, value: &str, reply: &str| {
+            for part in 0..160 {
+                let command = |number| format!("{name} {part}-{number}-{}{value}", "k".repeat(4 << 10));
+                let commands: Vec<String> = (0..50).map(command).collect();
+                redis.expect(&commands.join("; "), &[reply; 50].join("; "));
+            }
+        };
+        run_for_all_keys(&mut cluster.redis(1), "SET", " value", "OK");
+        // Only the node's ballast is left, of which deletes may use 24 MiB.
+        cluster.node(1).stop();
+        disk.fill_leaving(0);
+        cluster.node(1).serve();
+
+        let mut redis = cluster.redis(1);
+        run_for_all_keys(&mut redis, "DEL", "", "1");
+        await_reply(&mut redis, "SET new value", "OK");
+    });
+}
+
+/// The node accepts writes throughout, but a compaction does not fit next to the reserve.
+#[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+fn deletes_free_a_disk_that_is_nearly_full() {
+    run_isolated_on_each_backend("disk_full::deletes::deletes_free_a_disk_that_is_nearly_full", async || {
+        let (_, mut rng) = Rng::from_environment();
+        let (_disk, cluster) = start(STORAGE);
+        let mut redis = cluster.redis(1);
+        let state_bytes = || cluster.status(1)?["disk"]["state_bytes"].as_u64();
+        for number in 0..96 {
+            await_reply(&mut redis, &format!("SET key-{number} {}", noise(&mut rng)), "OK");
+        }
+        eventually("the checkpoints", WITHIN, || state_bytes().filter(|bytes| *bytes > 4 << 20));
+        redis.expect("FLUSHALL; DBSIZE", "OK; 0");
+        eventually("the state store to shrink", WITHIN, || state_bytes().filter(|bytes| *bytes < 2 << 20));
     });
 }

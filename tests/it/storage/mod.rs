@@ -5,6 +5,8 @@ mod convert;
 mod damage;
 mod host;
 mod purge;
+mod rebuilds;
+mod repairs;
 mod space;
 
 use std::fs;

@@ -11,6 +11,7 @@ pub(crate) mod chain_hash;
 mod checkpoints;
 mod committer;
 mod digest_scan;
+mod full_disk;
 mod last_backup;
 mod links;
 mod log_history;
@@ -23,6 +24,7 @@ mod restore_mark;
 mod retention;
 mod salvage;
 mod snapshots;
+mod space_alarm;
 mod steady_clock;
 mod voter;
 mod watchdog;
@@ -62,6 +64,7 @@ use restore_mark::RestoreMark;
 use retention::{LogPruner, Retention};
 use salvage::SalvageReplay;
 use snapshots::Snapshots;
+use space_alarm::SpaceAlarm;
 use steady_clock::SteadyClock;
 use voter::Voter;
 pub(crate) use voter::hand_over;
@@ -83,8 +86,11 @@ pub(crate) struct Driver {
     last_backup: LastBackup,
     retention_clock: SteadyClock,
     reclamation: Reclamation,
+    /// Whether this is the root, whose ballast file also serves the placements.
+    keeps_ballast: bool,
     recovery: StateRecovery,
     memory: Option<MemoryAlarm>,
+    space: SpaceAlarm,
     snapshots: Snapshots,
     salvage: SalvageReplay,
     restore_mark: RestoreMark,
@@ -125,14 +131,12 @@ impl Driver {
         Self {
             salvage: SalvageReplay::new(&mut committer, repairs.salvage),
             voter: Voter::new(settings, &committer, links.router.clone()),
-            reclamation: Reclamation::new(
-                committer.replica.storage_mut(),
-                retention != Retention::All,
-                storage.disk_reserve_mib << 20,
-            ),
+            reclamation: Reclamation::new(committer.replica.storage_mut(), retention != Retention::All),
+            keeps_ballast: !cluster_id.is_of_placement(),
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
             retention_clock: SteadyClock::new(committer.replica.frontier().hlc.millis()),
             memory: Some(MemoryAlarm::new(storage.state_backend)),
+            space: SpaceAlarm::default(),
             committer,
             inbox,
             outbox: Outbox::default(),
@@ -161,6 +165,7 @@ impl Driver {
         let stalls = self.committer.view.stalls.clone();
         stalls.watch_this_thread();
         self.restore_mark.advance(&mut self.committer);
+        self.space.tick(&mut self.committer);
         self.snapshots.find_snapshot(&mut self.committer);
         self.flush();
         loop {
@@ -178,6 +183,9 @@ impl Driver {
             }
             // A write that wakes an idle node must not wait for the work of a tick.
             self.flush();
+            if self.committer.replica.storage_mut().take_deletes_are_ahead() {
+                self.shorten_log();
+            }
             if self.until_tick().is_zero() {
                 self.tick();
                 self.flush();
@@ -195,25 +203,47 @@ impl Driver {
 
     fn tick(&mut self) {
         self.links.note_round_trips(&mut self.committer.replica);
+        self.committer.replica.allow_snapshots_when_full(self.checkpoints.allows_snapshot_when_full());
         self.committer.handle(Input::Tick);
         self.links.signal_targets(&self.committer.replica);
         self.checkpoints.log_state_failure(&mut self.committer);
         self.restore_mark.advance(&mut self.committer);
         self.prefetch.tick(&self.committer);
-        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
-        let now_ms = self.retention_clock.read(self.committer.now(), is_ahead);
+        let now_ms = self.retention_time_ms();
         if !self.recovery.needs_log() {
             self.retention.tick(&mut self.committer, now_ms);
         }
         self.last_backup.tick(&mut self.committer);
         let reachable = self.committer.replica.reachable_servers().len();
         self.committer.view.reachable_members.store(reachable, Ordering::Relaxed);
+        self.space.tick(&mut self.committer);
         self.reclamation.tick(&mut self.committer, self.snapshots.is_merging());
+        if self.keeps_ballast && self.committer.replica.fetches_snapshot_from().is_none() {
+            self.committer.replica.storage().keep_ballast();
+        }
         self.recovery.tick(&mut self.committer, &self.links);
         if let Some(memory) = &mut self.memory {
             memory.tick(self.committer.replica.has_oversized_indexes(), &mut self.committer.events);
         }
         self.committer.replica.storage_mut().review_ledger(now_ms);
+    }
+
+    fn retention_time_ms(&mut self) -> u64 {
+        let is_ahead = matches!(self.committer.replica.writes_refused(), Some(Refusal::ClockAhead { .. }));
+        self.retention_clock.read(self.committer.now(), is_ahead)
+    }
+
+    /// Makes the deletes on a full disk wait until their log is removed, before they would be rejected for its size.
+    fn shorten_log(&mut self) {
+        if self.committer.failed || !self.retention.may_free_log() || self.recovery.needs_log() {
+            return;
+        }
+        self.recovery.postpone_check();
+        self.retention.close_segment(&mut self.committer);
+        self.checkpoints.release_log(&mut self.committer, self.snapshots.awaits_adoption());
+        let now_ms = self.retention_time_ms();
+        self.retention.remove_log(&mut self.committer, now_ms);
+        self.flush();
     }
 
     /// How long to wait for the next message.
@@ -287,7 +317,14 @@ impl Driver {
                     // The first heartbeat follows before the next tick.
                     self.links.note_round_trips(&mut self.committer.replica);
                 }
+                let is_heartbeat = matches!(
+                    message,
+                    PeerMessage::Heartbeat(_) | PeerMessage::BasedHeartbeat(_) | PeerMessage::HeartbeatDelta(_)
+                );
                 self.committer.handle(Input::Message(link, message));
+                if is_heartbeat {
+                    self.recovery.note_heartbeat(&self.committer, &self.links);
+                }
             }
             ToDriver::Events(tag, limit) => self.answer(tag, Ok(Response::Events(self.committer.events.last(limit)))),
             ToDriver::Alarms(tag, others) => {
@@ -364,6 +401,9 @@ impl Driver {
         self.links.signal_routes(&self.committer.replica);
         self.perform_outputs();
         self.checkpoints.begin_checkpoint(&mut self.committer, self.snapshots.awaits_adoption());
+        if self.checkpoints.is_rewriting() {
+            self.recovery.postpone_check();
+        }
     }
 
     fn perform_outputs(&mut self) {
@@ -426,10 +466,15 @@ impl Driver {
     /// The active alarms.
     fn alarms(&self) -> Vec<Event> {
         let mut alarms = self.committer.replica.alarms(self.committer.now());
+        if self.committer.replica.is_full() {
+            let obstacles = self.checkpoints.obstacles(&self.committer);
+            alarms.iter_mut().for_each(|alarm| obstacles.explain(alarm));
+        }
         alarms.extend(self.retention.alarms(&self.committer));
+        alarms.extend(self.space.alarm());
         alarms.extend(self.salvage.alarms());
         alarms.extend(self.checkpoints.alarm());
-        alarms.extend(self.recovery.alarm());
+        alarms.extend(self.recovery.alarm(&self.committer));
         alarms.extend(self.memory.as_ref().and_then(MemoryAlarm::alarm));
         alarms
     }

@@ -3,6 +3,10 @@
 //! The node's own member record cannot show whether that is complete: a node that replaces a lost disk receives its earlier
 //! record, `active`, long before the rest of the data. Neither can every peer, because a peer may be loading too. A loading
 //! node therefore sends heartbeats without a digest, and ignores those of others that have none.
+//!
+//! A node that rebuilds its data has acknowledged writes that its peers may be missing. Catching up with a peer then ends
+//! the loading only once the node has its own writes again, and has applied everything that it recovered from its log.
+//! A repaired node does not know which writes those were. It waits for all that it recovered, and for all that a member has.
 
 use polyarch_crdt::AppliedSet;
 
@@ -14,8 +18,11 @@ use crate::cluster::catalog::{Catalog, MemberStatus};
 pub(super) struct Loading {
     /// Whether this node began with an empty data directory, and has not caught up since.
     is_active: bool,
-    /// What this node had applied before it began to rebuild its data.
+    /// What this node had applied before it began to rebuild its data. It is empty if that is unknown.
     former_applied: Option<AppliedSet>,
+    /// The part of that which this node wrote itself.
+    former_own: AppliedSet,
+    salvage_waits: bool,
 }
 
 impl Loading {
@@ -23,25 +30,41 @@ impl Loading {
         self.is_active = true;
     }
 
-    pub(super) fn finish_at(&mut self, former: AppliedSet) {
+    pub(super) fn finish_at(&mut self, former: AppliedSet, server_id: u32) {
+        self.former_own = former.iter().filter(|dot| dot.origin.server_id == server_id).collect();
         self.former_applied = Some(former);
+    }
+
+    pub(super) fn set_salvage_waits(&mut self, waits: bool) {
+        self.salvage_waits = waits;
+    }
+
+    /// Whether the loading waits for writes of this node that only another member can supply.
+    pub(super) fn awaits_own_writes(&self, applied: &AppliedSet) -> bool {
+        self.is_active && !self.salvage_waits && !applied.includes_all(&self.former_own)
     }
 
     pub(super) fn is_active(&self) -> bool {
         self.is_active
     }
 
-    /// Returns whether the loading has ended now. `applied`: the durable applied-set.
+    /// Returns whether the active loading has ended now. `applied`: the durable applied-set. `has_all_that_is_known`: whether no
+    /// member can supply more than that.
     pub(super) fn finish_if_caught_up(
         &mut self,
         sessions: &mut Sessions,
         catalog: &Catalog,
         applied: &AppliedSet,
+        has_all_that_is_known: bool,
     ) -> bool {
-        if !self.is_active {
-            return false;
-        }
-        let mut is_caught_up = self.former_applied.as_ref().is_some_and(|former| applied.includes_all(former));
+        let has_former = match &self.former_applied {
+            None => false,
+            Some(unknown) if unknown.is_empty() => has_all_that_is_known,
+            Some(former) => applied.includes_all(former),
+        };
+        // After a kill, the salvage has acknowledged writes that are later than `former_applied`.
+        let has_own = self.former_applied.is_none() || (!self.salvage_waits && applied.includes_all(&self.former_own));
+        let mut has_target = false;
         for session in sessions.values_mut() {
             let Some(heartbeat) = &session.heartbeat else { continue };
             // A new member of release 0.3 sends digests, and only its status shows that it is still catching up.
@@ -50,8 +73,9 @@ impl Loading {
             if heartbeat.digest.is_some() && !matches!(status, None | Some(MemberStatus::Joining)) {
                 session.load_target.get_or_insert_with(|| heartbeat.applied.clone());
             }
-            is_caught_up |= session.load_target.as_ref().is_some_and(|target| applied.includes_all(target));
+            has_target |= session.load_target.as_ref().is_some_and(|target| applied.includes_all(target));
         }
+        let is_caught_up = has_own && (has_former || has_target);
         self.is_active = !is_caught_up;
         is_caught_up
     }
