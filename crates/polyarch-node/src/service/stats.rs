@@ -61,7 +61,7 @@ fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> Keyspac
         None => stats.expired_keys = u64::from(record.has_expiry() && remnants.is_empty()),
         Some(value_bytes) => {
             (stats.keys, stats.bytes) = (1, (key.len() + value_bytes) as u64);
-            stats.conflicting_keys = u64::from(match kind {
+            stats.conflicting_keys = u64::from(match found.kind {
                 KeyspaceKind::Doc => document::conflicting(&visible).next().is_some(),
                 _ => visible.contested().next().is_some(),
             });

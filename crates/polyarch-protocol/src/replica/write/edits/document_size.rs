@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use polyarch_crdt::document::{elements, sums};
 use polyarch_crdt::{Field, FieldPath, Sibling};
 
 use super::Editor;
@@ -19,12 +20,12 @@ impl<S: Storage> Editor<'_, S> {
         let record = self.staged.record(key)?;
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
-        let live = live.filter(|field| field.path().is_of_the_application());
+        let live = live.filter(|field| changes_to_delete(field.path()) > 0);
         let held = live.map(|field| (field.path(), bytes(field)));
         let mut fields: BTreeMap<&FieldPath, ValueBytes> = held.collect();
         let before = DocumentSize::of(key, &fields);
         let changes = changes.iter().filter(|change| change.keyspace == key.keyspace() && change.key == key.key());
-        for change in changes.filter(|change| change.field.is_of_the_application()) {
+        for change in changes.filter(|change| changes_to_delete(&change.field) > 0) {
             let is_kept = |held: &&Sibling| change.supersedes.binary_search(&held.dot).is_err();
             let kept = record.siblings(&change.field).iter().filter(is_kept);
             let mut values = kept.map(|held| &held.value).chain(change.effect.value()).peekable();
@@ -55,6 +56,14 @@ impl<S: Storage> Editor<'_, S> {
     }
 }
 
+/// The number of changes that the delete of a document needs for a field. Totals leave marks.
+fn changes_to_delete(field: &FieldPath) -> usize {
+    if sums::number_of_totals(field).is_some() {
+        return 2;
+    }
+    usize::from(field.is_of_the_application() || elements::element_of_position(field).is_some())
+}
+
 /// The bytes of a field's values.
 #[derive(Default)]
 struct ValueBytes {
@@ -82,14 +91,19 @@ struct DocumentSize {
 
 impl DocumentSize {
     fn of(key: &RecordKey, fields: &BTreeMap<&FieldPath, ValueBytes>) -> Self {
-        let mut size = Self { fields: fields.len(), text_bytes: 0, write_bytes: 0 };
+        let mut size = Self { fields: 0, text_bytes: 0, write_bytes: 0 };
         let mut last = "";
         for (path, values) in fields {
+            let change_bytes = CHANGE_BYTES + DOT_BYTES + key.key().len() + path.as_str().len() + values.all;
+            size.write_bytes += changes_to_delete(path) * change_bytes;
+            if !path.is_of_the_application() {
+                continue;
+            }
+            size.fields += 1;
             let path = path.as_str();
             // The name of an object occurs only once in the text.
             let named = path.bytes().zip(last.bytes()).take_while(|(one, other)| one == other).count();
             size.text_bytes += path.len() - named + values.longest;
-            size.write_bytes += CHANGE_BYTES + DOT_BYTES + key.key().len() + path.len() + values.all;
             last = path;
         }
         size
