@@ -74,7 +74,7 @@ fn a_put_that_would_add_needs_an_idempotency_key_and_then_counts_once() {
     let sold = json!({"stock": 9, "name": "tea"});
     api.send("PUT", &path("k"), &sold).fails(428, "idempotency-required");
     api.send("PATCH", &path("k"), json!({"stock": 9})).fails(428, "idempotency-required");
-    let keyed = api.with("Idempotency-Key", &uuid::Uuid::now_v7().to_string());
+    let keyed = api.with("Idempotency-Key", &polyarch_client::Uuid::now_v7().to_string());
     assert_eq!(keyed.send("PUT", &path("k"), &sold).ok(), keyed.send("PUT", &path("k"), &sold).ok());
     api.send("PUT", &path("k"), json!({"stock": 10, "name": "green"})).ok();
     assert_eq!(shop.read(1, "k")["document"], json!({"stock": 9, "name": "green"}));
