@@ -105,12 +105,12 @@ fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
             "{}[storage]\nmemtable_mib = 2\nsegment_mib = 128\ndisk_reserve_mib = 64\n",
             open_gateway()
         ));
-        // The keys take 32 MiB of the log, and next to nothing of the state store, which compresses them.
+        // The keys take over 30 MiB of the log, and little of the state store, which compresses them.
         let run_for_all_keys = |redis: &mut Redis, name: &str, value: &str, reply: &str| {
-            for part in 0..160 {
-                let command = |number| format!("{name} {part}-{number}-{}{value}", "k".repeat(4 << 10));
-                let commands: Vec<String> = (0..50).map(command).collect();
-                redis.expect(&commands.join("; "), &[reply; 50].join("; "));
+            for part in 0..120 {
+                let command = |number| format!("{name} {part}-{number}-{}{value}", "k".repeat(500));
+                let commands: Vec<String> = (0..500).map(command).collect();
+                redis.expect(&commands.join("; "), &[reply; 500].join("; "));
             }
         };
         run_for_all_keys(&mut cluster.redis(1), "SET", " value", "OK");
