@@ -86,7 +86,9 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// next checkpoint and the rewrites of all stores on the disk need, whichever is more.
     pub fn rebuild_bytes(&self) -> u64 {
         let state_bytes = self.reader().state_bytes().unwrap_or(0);
-        let own_bytes = 2 * state_bytes + self.log.durable_end().offset;
+        // A snapshot is not compressed, and has the memtable's records too.
+        let snapshot_bytes = state_bytes + state_bytes / 2 + self.space.unwritten_bytes();
+        let own_bytes = snapshot_bytes + state_bytes + self.log.durable_end().offset;
         let state = self.staged_records.published().memtable.state();
         let moved_bytes = if state.leaf_len() > 0 { written_bytes(&*state, state_bytes) } else { 0 };
         own_bytes.max(moved_bytes + self.space.budget().map_or(0, |budget| budget.disk.needed_bytes()))
