@@ -232,7 +232,7 @@ fn an_alarm_names_what_keeps_the_disk_full() {
         fixture.cluster.node(2).serve();
         fixture.data.fill(&mut redis);
         fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
-        fixture.data.fill(&mut redis);
+        fixture.fill();
 
         fixture.disk.fill_leaving(0);
         fixture.data.delete_half(&mut redis);
