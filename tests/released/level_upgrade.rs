@@ -140,3 +140,45 @@ fn merge_rules_give_equal_documents_during_an_upgrade_from_0_5_0() {
     cluster.at(1, "merge add d /site=prefer:1").ok();
     expect(&cluster, r#"{"n":20,"own":2,"site":1,"text":15000}"#);
 }
+
+#[test]
+#[ignore = "needs release 0.5.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
+fn declarations_wait_for_an_upgrade_from_0_5_0_and_then_serve_its_clients() {
+    let older = OldBinary::at_least((0, 5)).path;
+    let mut cluster = Cluster::start_of(&older, 2, "");
+    cluster.at(1, "keyspace create d --kind doc").ok();
+    cluster.at(1, r#"put d k {"name":"tea","stock":10,"tags":["a"]} --write-concern all"#).ok();
+    for server_id in [1, 2] {
+        upgrade(&mut cluster, server_id);
+        cluster.wait_until_linked(EQUAL_MAX);
+        cluster.at(1, "merge add d /stock=@sum").exits(3).says("upgrade finish");
+        cluster.at(1, "keyspace require d /name").exits(3).says("upgrade finish");
+        cluster.at(1, "increment d k 1 --field /stock").exits(3);
+        let context = cluster.at(1, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
+        cluster.at(2, &format!(r#"patch d k {{"seen":true}} --context {context} --write-concern all"#)).ok();
+    }
+    cluster.at(1, "upgrade finish").ok();
+    for line in ["merge set d /stock=@sum /tags=@set", "keyspace require d /name", "merge convert d"] {
+        cluster.at(1, line).ok();
+    }
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+
+    let old_client = |server_id, line: &str| {
+        let mut command = Command::new(&older);
+        command.env("POLYARCH_PROFILE", cluster.profile());
+        command.args(line.split(' ')).args(["--node", &cluster.address(server_id)]);
+        finish(command, b"")
+    };
+    let context = old_client(1, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
+    let put = |server_id, tags: &str| {
+        let document = format!(r#"{{"name":"tea","stock":9,"tags":{tags}}}"#);
+        old_client(server_id, &format!("put d k {document} --context {context} --write-concern all"))
+    };
+    put(1, "[]").ok();
+    put(2, r#"["a","b"]"#).ok();
+    assert_eq!(old_client(1, "get d k").ok().text().trim_end(), r#"{"name":"tea","stock":8,"tags":["b"]}"#);
+    old_client(1, "put d k {}").exits(3).says("/name");
+    old_client(1, "delete d k").ok();
+    assert_ne!(put(1, "[]").code, Some(0));
+    old_client(1, "get d k").exits(1);
+}

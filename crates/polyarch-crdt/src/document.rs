@@ -127,6 +127,16 @@ pub enum DocumentError {
         /// The path of the edit.
         path: String,
     },
+    /// A field edit names a member of a declared array, such as an index.
+    #[error(
+        "`{}` is inside an array, whose elements have no index; name an element by its id, as in `/items/~[id]\"a\"/qty`, \
+         or write the whole array",
+        path.escape_debug()
+    )]
+    ArrayIndex {
+        /// The path of the edit.
+        path: String,
+    },
     /// An addition is not possible at a path.
     #[error(
         "cannot add to `{}`: that needs a number as the amount, a field that is absent or a number, and the declaration \

@@ -141,8 +141,7 @@ impl Record {
 /// When the last visible value of a record expires, which may be [`NEVER`]. Returns `None` if no value is visible.
 pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     let deadlines = Deadlines::of(record);
-    let content = values(record).filter(|(path, _)| elements::element_of_position(path).is_none());
-    content.map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
+    content(record).map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
 }
 
 /// When the next visible value of a record expires, which may be [`NEVER`].
@@ -200,7 +199,7 @@ pub fn complete(
     let covering = |deadline_ms, covered| Some((deadline_ms, covered));
     let (expiry, is_replaced): (_, fn(&Expiry) -> bool) = match update {
         Update::All(NEVER) if finite.is_empty() => (None, |_| false),
-        Update::All(deadline_ms) if puts || !survivors.is_empty() => {
+        Update::All(deadline_ms) if puts || survivors.has_content => {
             (covering(deadline_ms, survivors.clone()), |_| true)
         }
         Update::Written(deadline_ms) if puts => (covering(deadline_ms, Survivors::default()), |_| false),
@@ -209,7 +208,7 @@ pub fn complete(
             (None, |_| false)
         }
         Update::Renew if puts && !seeded_bug("patch-drops-deadline") => {
-            let current = values(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
+            let current = content(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
             match current.filter(|deadline| *deadline > now_ms && *deadline != NEVER).max() {
                 Some(deadline_ms) => (covering(deadline_ms, finite), |held| held.deadline_ms != NEVER),
                 None => (None, |_| false),
@@ -217,7 +216,7 @@ pub fn complete(
         }
         _ => (None, |_| false),
     };
-    if !is_edited && (update == Update::Renew || (survivors.is_empty() && matches!(update, Update::All(_)))) {
+    if !is_edited && (update == Update::Renew || (!survivors.has_content && matches!(update, Update::All(_)))) {
         return Vec::new();
     }
     let replaced = writes.remove_expiries(&deadlines, &survivors, now_ms, is_replaced);
@@ -256,6 +255,11 @@ fn values(record: &Record) -> impl Iterator<Item = (&FieldPath, &Sibling)> {
         .iter()
         .filter(|field| field.path().as_str() != FIELD && sums::number_of_marks(field.path()).is_none());
     fields.flat_map(|field| field.siblings().iter().map(move |sibling| (field.path(), sibling)))
+}
+
+/// The [`values`] without positions, which can remain after a delete.
+fn content(record: &Record) -> impl Iterator<Item = (&FieldPath, &Sibling)> {
+    values(record).filter(|(path, _)| elements::element_of_position(path).is_none())
 }
 
 /// A readable value of the field [`FIELD`].
@@ -410,6 +414,8 @@ struct Survivors<'a> {
     dots: BTreeSet<Dot>,
     /// Each with the path of its number.
     totals: Vec<(&'a str, &'a Sibling)>,
+    /// Whether any of them is not a position.
+    has_content: bool,
 }
 
 impl Survivors<'_> {
@@ -445,6 +451,7 @@ impl Writes {
             |path, dot| self.0.get::<FieldPath>(path).is_some_and(|write| write.supersedes.contains(dot));
         let mut survivors = Survivors::default();
         for (path, sibling) in values(record).filter(|(path, sibling)| !is_superseded(path, &sibling.dot)) {
+            survivors.has_content |= elements::element_of_position(path).is_none();
             match sums::number_of_totals(path) {
                 Some(number) => survivors.totals.push((number, sibling)),
                 None => _ = survivors.dots.insert(sibling.dot),

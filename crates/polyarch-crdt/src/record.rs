@@ -446,6 +446,18 @@ impl Record {
         self.fields.retain(|field| !field.is_empty());
     }
 
+    /// Like [`Record::retain_siblings`], but examines only the fields whose paths begin with a prefix.
+    pub(crate) fn retain_siblings_from(&mut self, prefix: &str, keep: impl Fn(&FieldPath, &Sibling) -> bool) {
+        let first = self.fields.partition_point(|field| field.path.as_str() < prefix);
+        for at in (first..first + self.fields_from(prefix).len()).rev() {
+            let Field { path, siblings, .. } = &mut self.fields[at];
+            siblings.retain(|sibling| keep(path, sibling));
+            if self.fields[at].is_empty() {
+                self.fields.remove(at);
+            }
+        }
+    }
+
     fn field_index(&mut self, path: &FieldPath) -> usize {
         match self.fields.binary_search_by(|f| f.path.cmp(path)) {
             Ok(at) => at,

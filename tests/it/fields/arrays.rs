@@ -110,3 +110,45 @@ async fn a_change_of_one_item_among_500_replicates_only_that_item() {
     let order = shop.document("k");
     assert_eq!([&order["items"][0]["id"], &order["items"][8]["qty"]], [499, 2]);
 }
+
+#[test]
+fn an_index_in_a_field_edit_is_rejected_instead_of_replacing_the_array() {
+    let shop = Shop::start(&["/items/*/qty=@sum"], &[]);
+    let order = json!({"items": [item("a", 1)], "tags": ["a"]});
+    let add = json!({"path": "/items/0/qty", "add": 1});
+    shop.fill(&["old"], &order);
+    shop.edit(1, "old", json!({"fields": [add]})).fails(422, "document");
+    DECLARED.into_iter().for_each(|declaration| shop.declare(declaration));
+    shop.fill(&["new"], &order);
+    for key in ["old", "new"] {
+        for edit in [add.clone(), json!({"path": "/tags/0", "value": "1"}), json!({"path": "/tags/0"})] {
+            let problem = shop.edit(1, key, json!({"fields": [edit]})).fails(422, "document");
+            assert!(problem.text().contains("have no index"), "{}", problem.text());
+        }
+        assert_eq!(shop.document(key), order);
+    }
+}
+
+#[test]
+fn a_position_that_outlasts_its_document_gives_no_deadline_to_the_next() {
+    let shop = Shop::start(&DECLARED, &[]);
+    let order = json!({"items": [item("a", 1), item("b", 1)]});
+    shop.edit(1, "k", json!({"document": order, "ttl": 600})).ok();
+    let context = shop.read(1, "k")["context"].clone();
+    shop.edit(1, "k", json!({"patch": {"items": [item("b", 1), item("a", 1)]}})).ok();
+    shop.edit(1, "k", json!({"delete": true, "context": context})).ok();
+    assert_eq!(shop.edit(1, "k", json!({"ttl": 60})).ok()["gtid"], Value::Null);
+    shop.edit(1, "k", json!({"patch": {"name": "new"}})).ok();
+    let read = shop.read(1, "k");
+    assert_eq!([&read["document"], &read["expires_ms"]], [&json!({"name": "new"}), &Value::Null]);
+}
+
+#[test]
+fn a_set_that_two_sites_created_can_be_removed_under_review() {
+    let shop = Shop::start(&["/tags=@set", "/**=review"], &[]);
+    shop.fill(&["k"], &json!({"name": "tea"}));
+    shop.sites
+        .partition(|| [1, 2].into_iter().for_each(|site| shop.change(site, "k", |all| all["tags"] = json!([site]))));
+    shop.edit(1, "k", json!({"patch": {"tags": null}})).ok();
+    assert_eq!(shop.read(1, "k")["document"], json!({"name": "tea"}));
+}

@@ -1,6 +1,7 @@
 //! Required members, whole objects, sums, sets and lists, through HTTP and the Rust client.
 
 mod arrays;
+mod deployments;
 mod plain;
 mod remnants;
 mod sums;

@@ -25,6 +25,8 @@ fn an_edit_of_a_deleted_or_expired_object_is_rejected_instead_of_leaving_a_fragm
             assert!(problem.text().contains("read the key again"), "{}", problem.text());
         }
     }
+    let api = shop.api(1).with("If-Match", "*").with("Polyarch-Context", contexts[2].as_str().unwrap());
+    api.send("PATCH", &path("line"), json!({"lines": {"a": {"qty": 3}}})).fails(412, "changed");
     shop.edit(1, "line", json!({"patch": {"name": "green"}, "context": contexts[2]})).ok();
     assert_eq!(shop.read(1, "line")["document"], json!({"name": "green", "lines": {"b": 1}}));
     shop.api(1).get(&path("deleted")).is(404);

@@ -52,7 +52,7 @@ fn a_remnant_is_discarded_completed_or_replaced_and_the_ledger_keeps_it() {
     let shop = with_remnants(&["discarded", "completed", "created", "deleted"]);
     shop.resolve("discarded", json!({"discard": true})).ok();
     shop.resolve("completed", json!({"fields": [{"path": "/colour", "value": "1"}]})).fails(422, "document");
-    shop.resolve("completed", json!({"fields": [{"path": "/name", "value": "\"green\""}]})).ok();
+    shop.resolve("completed", json!({"patch": {"name": "green"}})).ok();
     shop.api(2).with("If-None-Match", "*").send("PUT", &path("created"), json!({"name": "new"})).ok();
     shop.delete(2, "deleted");
     shop.sites.converge();
@@ -88,6 +88,16 @@ fn an_inner_remnant_survives_a_write_back_and_an_incomplete_write_is_rejected_wi
         let problem = shop.edit(1, "k", change).fails(422, "document");
         assert!(problem.text().contains(missing), "{}", problem.text());
     }
+}
+
+#[test]
+fn an_omitted_array_is_completed_as_a_whole() {
+    let shop = Shop::start(&[], &[]);
+    shop.fill(&["k"], &json!({"name": "order", "items": [{"qty": 1}]}));
+    shop.api(1).send("PUT", "/keyspaces/shop/required", json!({"members": ["/items/*/id"], "force": true})).ok();
+    shop.resolve("k", json!({"fields": [{"path": "/items/0/id", "value": "5"}]})).fails(422, "document");
+    shop.resolve("k", json!({"patch": {"items": [{"id": 5, "qty": 1}]}})).ok();
+    assert_eq!(shop.document("k"), json!({"name": "order", "items": [{"id": 5, "qty": 1}]}));
 }
 
 #[test]

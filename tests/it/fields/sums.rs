@@ -74,6 +74,8 @@ fn a_put_that_would_add_needs_an_idempotency_key_and_then_counts_once() {
     let sold = json!({"stock": 9, "name": "tea"});
     api.send("PUT", &path("k"), &sold).fails(428, "idempotency-required");
     api.send("PATCH", &path("k"), json!({"stock": 9})).fails(428, "idempotency-required");
+    let etag = shop.api(1).get(&path("k")).header("etag").to_owned();
+    api.with("If-Match", &etag).send("PUT", &path("k"), &sold).fails(428, "idempotency-required");
     let keyed = api.with("Idempotency-Key", &polyarch_client::Uuid::now_v7().to_string());
     assert_eq!(keyed.send("PUT", &path("k"), &sold).ok(), keyed.send("PUT", &path("k"), &sold).ok());
     api.send("PUT", &path("k"), json!({"stock": 10, "name": "green"})).ok();
@@ -98,6 +100,33 @@ fn additions_are_exact_decimals_and_only_for_declared_numbers() {
     let fields = shop.api(1).get("/keyspaces/shop/keys/k?explain").ok()["fields"].clone();
     let changes = fields.as_array().unwrap().iter().find(|field| field["rule"] == "@sum").unwrap();
     assert_eq!(crate::http::api::column(&changes["siblings"], "value"), ["0.3", "19.7"]);
+}
+
+#[test]
+fn a_batch_cannot_change_one_sum_twice() {
+    let shop = Shop::start(&["/stock=@sum"], &[]);
+    shop.fill(&["k"], &json!({"stock": 10}));
+    let batch = |name: &str, second: Value| {
+        let add = json!({"keyspace": "shop", "key": "k", "fields": [{"path": "/stock", "add": -1}]});
+        shop.api(1).post("/batch", json!({"edits": [add, {"keyspace": "shop", "key": "k", name: second}]}))
+    };
+    for (name, second) in [("patch", json!({"stock": 50})), ("delete", json!(true))] {
+        assert_eq!(batch(name, second).json()["code"], "duplicate-key");
+    }
+    batch("patch", json!({"name": "tea"})).ok();
+    assert_eq!(shop.read(1, "k")["document"], json!({"name": "tea", "stock": 9}));
+}
+
+#[test]
+fn a_patch_in_a_resolution_overwrites_a_sum() {
+    let shop = Shop::start(&["/stock=@sum"], &[]);
+    shop.sites.partition(|| {
+        [1, 2].into_iter().for_each(|site| _ = shop.edit(site, "k", json!({"patch": {"stock": site}})).ok())
+    });
+    shop.resolve("k", json!({"patch": {"stock": 7}})).ok();
+    assert_eq!(shop.document("k"), json!({"stock": 7}));
+    assert_eq!(shop.conflicts("k", "open,settled"), ["/stock - 1 2"]);
+    assert!(shop.conflicts("k", "open").is_empty());
 }
 
 /// The stored records of the keyspace.

@@ -80,6 +80,11 @@ pub fn parse(part: &str) -> Option<(ArrayForm, Option<Value>)> {
     Some((form, serde_json::from_str(&unescaped(id)).ok()))
 }
 
+/// Whether a path names the anchor of an array.
+pub fn is_anchor(path: &str) -> bool {
+    parts(path).last().is_some_and(|part| !part.is_empty() && form_of(part) == part)
+}
+
 /// Whether a path names an element or an anchor, or is inside one.
 pub fn is_in_array(path: &str) -> bool {
     path.contains(SEPARATOR)
@@ -111,7 +116,8 @@ pub fn containers(path: &str) -> impl Iterator<Item = (&str, &str)> {
 /// Whether an object or array that contains a field also has values in another form.
 pub(crate) fn has_another_form(record: &Record, path: &FieldPath, counts: &dyn Fn(&Sibling) -> bool) -> bool {
     let is_live = |fields: &[Field]| fields.iter().any(|field| field.siblings().iter().any(counts));
-    let mut start = 0;
+    // The field of a sum's totals has a prefix.
+    let mut start = path.as_str().find('/').unwrap_or(0);
     for part in parts(path.as_str()) {
         start += 1;
         let members = record.fields_from(&path.as_str()[..start]);

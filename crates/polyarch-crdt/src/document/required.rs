@@ -184,7 +184,7 @@ impl Split<'_> {
             let omitted = field.siblings().iter().filter(|sibling| is_omitted(field.path(), sibling));
             remnant.values.add_siblings(field.path(), omitted.cloned());
         }
-        self.kept.to_mut().retain_siblings(|field, sibling| !is_omitted(field, sibling));
+        self.kept.to_mut().retain_siblings_from(path.as_str(), |field, sibling| !is_omitted(field, sibling));
     }
 }
 

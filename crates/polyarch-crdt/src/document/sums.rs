@@ -17,6 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Number, Value};
 
+use super::pointer::outer_paths;
 use super::{FIELD_BYTES_MAX, elements, text};
 use crate::decimal::Decimal;
 use crate::totals::{self, Amount};
@@ -150,12 +151,25 @@ pub fn meets_changes(record: &Record, field: &FieldPath) -> bool {
     if let Some(number) = number_of_totals(field).map(FieldPath::from) {
         return record.siblings(&number).iter().any(|value| number_of(value).is_none())
             || record.has_another_shape(&number)
-            || all_totals(record).any(|(other, _)| elements::clash(other, number.as_str()));
+            || has_clashing_totals(record, number.as_str());
     }
     // Only internal fields sort before the totals, so this is all that most records need.
     let may_have_totals = record.fields().first().is_some_and(|first| first.path().as_str() < "/");
-    let meets = |(number, _): (&str, _)| number == field.as_str() || elements::clash(number, field.as_str());
-    may_have_totals && field.is_of_the_application() && all_totals(record).any(meets)
+    may_have_totals
+        && field.is_of_the_application()
+        && (has_totals(record, field.as_str()) || has_clashing_totals(record, field.as_str()))
+}
+
+fn has_totals(record: &Record, number: &str) -> bool {
+    !record.siblings(&totals_field(number)).is_empty()
+}
+
+/// Whether a record has totals above or below a path, or in another form of an array that contains it.
+fn has_clashing_totals(record: &Record, path: &str) -> bool {
+    let field = totals_field(path);
+    outer_paths(path).any(|outer| has_totals(record, outer))
+        || record.fields_from(&format!("{}/", field.as_str())).iter().any(|below| !below.siblings().is_empty())
+        || elements::has_another_form(record, &field, &|_| true)
 }
 
 /// The marks that apply to no total, by field.

@@ -78,7 +78,8 @@ fn a_whole_document_without_a_context_resolves_all_conflicts() {
     let settled = replacing_held(&contested, &json!({"a": 2, "b": 0})).unwrap();
     assert_eq!(settled, edit(2), "b is as it was");
     assert_eq!(patching(&contested, &json!({"a": 2})).unwrap(), edit(2), "who names a field settles it");
-    assert_eq!(patching(&contested, &json!({"b": 0})).unwrap(), [], "and no other");
+    let equal = FieldEdit { path: "/b".into(), put: Some("0".into()) };
+    assert_eq!(patching(&contested, &json!({"b": 0})).unwrap(), [equal], "and no other");
     let context = context_of(&contested);
     assert_eq!(replacing_shown(&context, &json!({"a": 2, "b": 0})).unwrap(), [], "nothing was changed");
 }

@@ -16,7 +16,7 @@ use super::edits::{self, FieldInput, KeyspaceKey, with_value_actions};
 use super::{Raw, Reply, Written, idempotency, reads, write};
 use crate::call::{Call, invalid, parse};
 use crate::media;
-use crate::openapi::{CONCERN, CONTEXT, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH};
+use crate::openapi::{CONCERN, CONTEXT, DECIDING_MEMBER, IDEMPOTENCY, IF_MATCH, IF_NONE_MATCH};
 use crate::problem::Problem;
 
 /// How often a write with `If-Match: *` is tried while others change the key.
@@ -228,19 +228,15 @@ async fn write_action(call: &Call, action: Action) -> Reply {
     write_key(call, place, commit).await
 }
 
-/// Proxies and browsers repeat a PUT or a PATCH, and a repeated change of a sum would count twice.
+/// Proxies and browsers repeat a PUT or a PATCH, and a repeated change of a sum would count twice. A condition does not
+/// prevent that, because the repetition can reach another node.
 fn check_repeatable(call: &Call, commit: &Commit) -> Result<(), Problem> {
-    let is_conditional =
-        call.header(IF_MATCH)?.is_some_and(|tags| tags != "*") || call.header(IF_NONE_MATCH)?.is_some();
-    if commit.idempotency.is_some()
-        || is_conditional
-        || !commit.edits.iter().any(|edit| call.connector().adds_to_sum(edit))
-    {
+    if commit.idempotency.is_some() || !commit.edits.iter().any(|edit| call.connector().adds_to_sum(edit)) {
         return Ok(());
     }
     let detail = format!(
-        "this write adds to a sum, so a repetition would count twice; nothing was written. Send an `{IDEMPOTENCY}`, or \
-         POST the document to the key's `edit` route"
+        "this write adds to a sum, so a repetition would count twice; nothing was written. Send an `{IDEMPOTENCY}`, \
+         with this node's id as `{DECIDING_MEMBER}`, or POST the document to the key's `edit` route"
     );
     Err(Problem::new(StatusCode::PRECONDITION_REQUIRED, "idempotency-required", detail))
 }
@@ -262,6 +258,7 @@ async fn write_if_matching(call: &Call, place: KeyspaceKey, commit: Commit, tags
         // The retry of a successful write would fail the comparison before it reached its receipt.
         return Err(invalid(IDEMPOTENCY, "it cannot be combined with `If-Match`; use a condition of /v1/batch"));
     }
+    let mut failed = None;
     for _ in 0..ATTEMPTS_MAX {
         let read = reads::get(call, &place, false).await?;
         if !reads::etag(&read).is_some_and(|etag| reads::matches(tags, &etag)) {
@@ -270,8 +267,10 @@ async fn write_if_matching(call: &Call, place: KeyspaceKey, commit: Commit, tags
         }
         let view = read.view;
         let check = view.context.map_or_else(|| Check::Value(view.siblings[0].value.clone()), Check::Unchanged);
-        match write(call, conditional(commit.clone(), place.clone(), check)).await {
-            Err(problem) if tags == "*" && problem.status() == StatusCode::PRECONDITION_FAILED => {}
+        // If the key is unchanged since the last attempt, the cause is the write's own context.
+        let may_repeat = tags == "*" && failed.as_ref() != Some(&check);
+        match write(call, conditional(commit.clone(), place.clone(), check.clone())).await {
+            Err(problem) if may_repeat && problem.status() == StatusCode::PRECONDITION_FAILED => failed = Some(check),
             reply => return reply,
         }
     }

@@ -138,10 +138,11 @@ fn count_deletes(keys: &BTreeMap<Bytes, Deleted>) -> u64 {
     keys.values().map(|deleted| deleted.heads.max(deleted.others)).sum()
 }
 
-/// Deadlines and the reset markers of counters are not content.
+/// Deadlines, the reset markers of counters and sums, positions and names for the ledger are not content.
 fn is_content(change: &Change) -> bool {
     match Part::of(&change.field) {
         Some(part) if change.keyspace.is_redis() => part.is_content() || matches!(part, Part::Marker(_)),
+        _ if ["-/", "@/", "!", "="].iter().any(|prefix| change.field.as_str().starts_with(prefix)) => false,
         _ => change.field.as_str() != expiry::FIELD && change.field.as_str() != Part::Marks.path(),
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use polyarch_crdt::{Dot, Hlc, Origin};
 use polyarch_protocol::admin::{Command, CoordinationView};
-use polyarch_protocol::catalog::MemberStatus;
+use polyarch_protocol::catalog::{MemberStatus, SystemRecord};
 use polyarch_protocol::client::{
     ClientCodec, ClientRequest, ClientResponse, NodeCodec, OpenConflict, RecordRead, RecordView, Refusal,
     RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, ScanRequest, SiblingView, StatePage,
@@ -14,6 +14,7 @@ use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::{AuditedCommit, Commit};
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
+use polyarch_protocol::survey::{Survey, SurveySubject};
 use polyarch_protocol::{Digest, PeerDigest};
 use polyarch_redis::{Invocation, Value};
 use serde_json::json;
@@ -159,6 +160,7 @@ fn a_substitute_on_protocol_2_has_the_outcome_and_the_retry_advice_of_the_origin
         assert_eq!(substitute.outcome(), refusal.outcome(), "{refusal:?}");
         assert_eq!(substitute.retry_advice(), refusal.retry_advice(), "{refusal:?}");
         let has_no_text = matches!(substitute, Refusal::NotJoined | Refusal::DeleteTooLarge);
+        let has_no_text = has_no_text || matches!(refusal, Refusal::Outdated { .. });
         assert!(has_no_text || substitute.to_string().contains(&refusal.to_string()), "{substitute}");
         assert!(substitute == refusal || !matches!(substitute, Refusal::Context(_)), "a transaction would restart");
     }
@@ -293,7 +295,10 @@ fn only_protocol_3_carries_live_state() {
 fn requests_since_client_protocol_4() {
     let scan = ScanRequest { keyspace: "k".into(), prefix: "p".into(), after: Some("q".into()), limit: 7 };
     let audited = AuditedCommit::new(Commit::default(), "n".into());
-    let samples: [(_, &[u8]); 4] = [
+    let survey = Survey::new("k", SurveySubject::Incomplete(vec!["/a".into()]));
+    let samples: [(_, &[u8]); 6] = [
+        (RequestV3::Required { keyspace: "k".into() }, b"\x0b\x01k"),
+        (RequestV3::Survey(survey.into()), b"\x0c\x01k\x01\x01\x02/a\0\0"),
         (RequestV3::ReverseScan { scan, is_stale: true }, b"\x07\x01k\x01p\x01\x01q\x07\x01"),
         (RequestV3::AuditedCommit(audited.into()), b"\x08\0\0\0\0\0\0\0\x01n"),
         (RequestV3::LogStart, b"\x09"),
@@ -314,6 +319,22 @@ fn the_start_of_a_log_since_client_protocol_4() {
     let frame = node(4).encode(start.clone());
     assert_eq!(frame, b"a\x01\xac\x02\x09\0");
     assert_eq!(ClientCodec::new(4).decode(&frame), Ok(start));
+}
+
+#[test]
+fn required_members_since_client_protocol_4() {
+    let members = || vec!["/a".to_owned()];
+    let samples: [(_, &[u8]); 2] =
+        [(ResponseV3::Required(members()), b"\x0b\x01\x02/a"), (ResponseV3::Survey(Box::default()), b"\x0c\0\0\0\0\0")];
+    for (result, body) in samples {
+        let sample = response(Ok(result));
+        let frame = node(4).encode(sample.clone());
+        assert_eq!(frame, [b"a\x01\xac\x02", body].concat());
+        assert_eq!(ClientCodec::new(4).decode(&frame), Ok(sample));
+    }
+    let command = Command::Require { keyspace: "k".into(), members: members() };
+    assert_eq!(postcard::to_allocvec(&command).unwrap(), b"\x20\x01k\x01\x02/a");
+    assert_eq!(postcard::to_allocvec(&SystemRecord::Required(members())).unwrap(), b"\x1b\x01\x02/a");
 }
 
 #[test]

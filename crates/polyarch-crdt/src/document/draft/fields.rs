@@ -69,7 +69,8 @@ impl Draft<'_> {
         let declarations = self.node.declarations;
         let is_sum = declarations.is_sum(number)
             && (self.context.number(number).is_some() || !self.context.shows(number))
-            && outer_paths(number).all(|outer| !declarations.is_whole(outer) && !self.context.is_whole(outer));
+            && outer_paths(number).all(|outer| !declarations.is_whole(outer) && !self.context.is_whole(outer))
+            && self.replaced_values(number).all(|value| self.is_array(value));
         match text.map(|text| parse(text)).transpose()? {
             Some(Value::Number(amount)) if is_sum => Ok(Decimal::of_json(&amount)),
             _ => Err(DocumentError::NotASum { path: number.to_owned() }),
@@ -77,8 +78,7 @@ impl Draft<'_> {
     }
 
     /// The leaves of a resolution. The edits inside a remnant that the writer has read become a rewrite of it.
-    pub(super) fn resolution(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
-        let mut leaves = self.leaves(edits)?;
+    pub(super) fn resolution(&self, mut leaves: Edits) -> Result<Edits, DocumentError> {
         for remnant in self.held.remnants.iter().rev() {
             let path = remnant.path.as_str();
             let is_replaced =
@@ -95,6 +95,12 @@ impl Draft<'_> {
             if !seen.values.is_deleted() {
                 pointer::set(&mut document, path, seen.value());
             }
+            let is_array = |(at, form): (&str, &str)| {
+                form.is_empty() && !leaves.clear(at) && member_at(&document, at).is_some_and(Value::is_array)
+            };
+            if let Some(path) = leaves.puts.keys().find(|put| elements::containers(put.as_str()).any(is_array)) {
+                return Err(DocumentError::ArrayIndex { path: path.as_str().to_owned() });
+            }
             leaves.apply_to(&mut document);
             leaves.puts.retain(|field, _| !field.is_below(&remnant.path));
             let put = member_at(&document, path).map(text);
@@ -108,13 +114,35 @@ impl Draft<'_> {
     }
 
     /// Splits edits into leaves. They can name elements, but not change their ids.
-    fn leaves(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
+    pub(super) fn leaves(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
         let check_path = if self.is_plain { FieldPath::check_pointer } else { elements::check_path };
         let leaves = Edits::new(checked_with(edits, check_path)?);
-        match leaves.puts.iter().find(|(path, value)| changes_identity(path.as_str(), value)) {
-            Some((path, _)) => Err(DocumentError::NoElement { path: path.as_str().to_owned() }),
-            None => Ok(leaves),
+        if let Some((path, _)) = leaves.puts.iter().find(|(path, value)| changes_identity(path.as_str(), value)) {
+            return Err(DocumentError::NoElement { path: path.as_str().to_owned() });
         }
+        // A field that the context has is part of a conflicting shape.
+        let has_index = |path: &&FieldPath| {
+            self.replaced_values(path.as_str()).any(|value| self.is_array(value) && !leaves.clear(value))
+                && self.context.dots_within(path.as_str()).next().is_none()
+        };
+        if let Some(path) = edits.iter().map(|edit| &edit.path).find(has_index) {
+            return Err(DocumentError::ArrayIndex { path: path.as_str().to_owned() });
+        }
+        Ok(leaves)
+    }
+
+    /// The values of the read that a put at a path would replace with an object.
+    fn replaced_values<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
+        let objects = elements::containers(path).filter(|(_, form)| form.is_empty()).map(|(object, _)| object);
+        objects.filter(|object| {
+            self.context.shows_leaf(object)
+                && !self.context.is_whole(object)
+                && !self.context.has_shown(&FieldPath::from(*object), &Value::Object(Map::new()))
+        })
+    }
+
+    fn is_array(&self, path: &str) -> bool {
+        self.context.array_form(path).is_some() || self.node.declarations.array_form(path).is_some()
     }
 
     /// Stores edits of leaves in the declared forms. In a resolution, all of them are rewrites.

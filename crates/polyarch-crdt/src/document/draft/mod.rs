@@ -36,6 +36,10 @@ pub enum Operation<'a> {
     Fields(&'a [FieldEdit]),
     /// Rewrites or removes these fields. An edit inside a remnant keeps the remnant's other values.
     Resolve(&'a [FieldEdit]),
+    /// Resolves the fields that this JSON merge patch names.
+    ResolveByPatch(&'a Value),
+    /// Like [`Operation::Put`], but changed numbers are overwritten.
+    ResolveByPut(&'a Value),
     /// Removes the document.
     Delete,
 }
@@ -99,6 +103,11 @@ impl Edits {
     /// Whether the write adds to a sum, so that a repetition would count twice.
     pub fn adds(&self) -> bool {
         !self.amounts.is_empty()
+    }
+
+    /// The number of values that the write stores.
+    pub fn put_count(&self) -> usize {
+        self.puts.len()
     }
 
     fn new(all: Vec<FieldEdit>) -> Self {
@@ -171,34 +180,42 @@ impl<'a> Draft<'a> {
     ) -> Result<Edits, DocumentError> {
         let mut edits = match operation {
             Operation::Delete => Edits::new(vec![FieldEdit { path: FieldPath::opaque(), put: None }]),
-            Operation::Put(document) if !self.is_plain => self.put(document)?,
-            Operation::Put(document) if matches!(self.basis, Basis::Held) => {
+            Operation::Put(document) if !self.is_plain => self.put(document, false)?,
+            Operation::ResolveByPut(document) if !self.is_plain => self.put(document, true)?,
+            Operation::Put(document) | Operation::ResolveByPut(document) if matches!(self.basis, Basis::Held) => {
                 Edits::new(replacing_held(self.record, document)?)
             }
-            Operation::Put(document) => Edits::new(replacing_shown(&self.context, document)?),
-            Operation::Patch(patch) => {
-                let leaves = Edits::new(patch_edits(&*self.patch_target(patch)?, patch)?);
-                if self.is_plain { leaves } else { self.stored(leaves, has_rule, false)? }
+            Operation::Put(document) | Operation::ResolveByPut(document) => {
+                Edits::new(replacing_shown(&self.context, document)?)
             }
+            Operation::Patch(patch) | Operation::ResolveByPatch(patch) if self.is_plain => self.patch(patch)?,
+            Operation::Patch(patch) => self.stored(self.patch(patch)?, has_rule, false)?,
+            Operation::ResolveByPatch(patch) => self.stored(self.resolution(self.patch(patch)?)?, has_rule, true)?,
             Operation::Fields(edits) | Operation::Resolve(edits) if self.is_plain && !edits.iter().any(is_addition) => {
                 Edits::new(checked(edits)?)
             }
             Operation::Fields(edits) => self.stored(self.field_edits(edits)?, has_rule, false)?,
-            Operation::Resolve(edits) => self.stored(self.resolution(edits)?, has_rule, true)?,
+            Operation::Resolve(edits) => self.stored(self.resolution(self.leaves(edits)?)?, has_rule, true)?,
         };
         edits.anchors = self.anchors(&edits);
         self.check_objects(&edits)?;
         Ok(edits)
     }
 
-    fn put(&self, document: &Value) -> Result<Edits, DocumentError> {
+    fn put(&self, document: &Value, is_resolution: bool) -> Result<Edits, DocumentError> {
         self.check_members(document)?;
         let mut edits = Edits::default();
         // Without a context, a put replaces all values, so it resolves all conflicts.
         let is_held = matches!(self.basis, Basis::Held);
         let forced = conflicting(self.kept()).filter(|_| is_held).map(|field| field.path().as_str()).collect();
-        Comparison { forced, ..self.comparison(&mut edits) }.change("", document)?;
+        let comparison = self.comparison(&mut edits);
+        Comparison { forced, adds: comparison.adds && !is_resolution, ..comparison }.change("", document)?;
         Ok(edits)
+    }
+
+    /// The leaves that a patch writes or removes.
+    fn patch(&self, patch: &Value) -> Result<Edits, DocumentError> {
+        Ok(Edits::new(patch_edits(&*self.patch_target(patch)?, patch)?))
     }
 
     fn comparison<'e>(&'e self, edits: &'e mut Edits) -> Comparison<'e> {

@@ -25,12 +25,10 @@ impl Draft<'_> {
         let all = edits.all().map(|(path, put)| FieldEdit { path: path.clone(), put: put.cloned() });
         let mut all: Vec<FieldEdit> = all.collect();
         if !self.is_plain {
-            let containers: BTreeSet<_> =
-                edits.puts.keys().flat_map(|put| elements::containers(put.as_str())).collect();
-            let others = containers.iter().flat_map(|(path, form)| self.context.other_forms(path, form));
+            let shapes = Shapes::of(edits);
+            let others = shapes.containers.iter().flat_map(|(path, form)| self.context.other_forms(path, form));
             all.extend(others.map(|path| FieldEdit { path: path.clone(), put: None }));
-            let clashes = |number: &&str| edits.puts.keys().any(|put| clash(put.as_str(), number));
-            let numbers = self.context.totals().map(|(number, _)| number).filter(clashes);
+            let numbers = self.context.totals().map(|(number, _)| number).filter(|number| shapes.clash(number));
             all.extend(
                 numbers
                     .filter(|number| !edits.put_within(number))
@@ -135,10 +133,11 @@ impl Draft<'_> {
 
     /// Writes the new positions, and removes those of the elements that the write removes.
     fn write_positions(&self, edits: &Edits, writes: &mut Writes) {
+        let shapes = Shapes::of(edits);
         for (field, dots) in self.context.fields() {
             let Some(element) = elements::element_of_position(field) else { continue };
             let is_removed = || {
-                let is_replaced = edits.clear(element) || edits.puts.keys().any(|put| clash(put.as_str(), element));
+                let is_replaced = edits.clear(element) || shapes.clash(element);
                 is_replaced && !edits.put_within(element)
             };
             if edits.positions.contains_key(element) || is_removed() {
@@ -197,6 +196,28 @@ impl Draft<'_> {
                 None => writes.at(&path).supersedes.clear(),
             }
         }
+    }
+}
+
+/// The shapes that the puts of a write create.
+struct Shapes<'a> {
+    puts: &'a BTreeMap<FieldPath, Bytes>,
+    /// Each object or array that contains a put, with its form.
+    containers: BTreeSet<(&'a str, &'a str)>,
+}
+
+impl<'a> Shapes<'a> {
+    fn of(edits: &'a Edits) -> Self {
+        let containers = edits.puts.keys().flat_map(|put| elements::containers(put.as_str())).collect();
+        Self { puts: &edits.puts, containers }
+    }
+
+    /// Whether any put has a [`clash`] with a path.
+    fn clash(&self, path: &'a str) -> bool {
+        let forms = |at: &'a str| self.containers.range((at, "")..).take_while(move |(other, _)| *other == at);
+        let differs =
+            |(at, form): (&'a str, _)| self.puts.contains_key(at) || forms(at).any(|(_, other)| *other != form);
+        forms(path).next().is_some() || elements::containers(path).any(differs)
     }
 }
 

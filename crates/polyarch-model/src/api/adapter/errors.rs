@@ -42,10 +42,10 @@ impl KnownErrors {
     pub(in crate::api) fn adapt(self, refusal: Refusal, server_id: u32) -> Refusal {
         if self.includes(&refusal) {
             refusal
-        } else if let Refusal::Outdated { keyspace, key, dots, .. } = refusal {
-            self.adapt(Refusal::Changed { keyspace, key, dots }, server_id)
         } else if self == Self::OF_0_2 {
             refusal.for_version_1()
+        } else if let Refusal::Outdated { keyspace, key, dots, .. } = refusal {
+            Refusal::Changed { keyspace, key, dots }
         } else {
             for_version_2(&refusal, server_id)
         }

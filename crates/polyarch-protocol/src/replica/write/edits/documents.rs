@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::document::{self, Basis, DocumentError, Draft, FieldWrite, Operation, WritingNode};
+use polyarch_crdt::document::{self, Basis, DocumentError, Draft, FieldWrite, Operation, WritingNode, sums};
 use polyarch_crdt::{FieldPath, Record};
 
 use super::conditions::current_dots;
@@ -13,7 +13,7 @@ use crate::api::edit::Action;
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::cluster::level::Feature;
-use crate::model::keyspace::RecordKey;
+use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
 use crate::storage::Storage;
 
@@ -82,17 +82,18 @@ impl<S: Storage> Editor<'_, S> {
         let operation = match action {
             Action::Put(text) => {
                 parsed = document::parse(text)?;
-                Operation::Put(&parsed)
+                if writer == Writer::Reviewer { Operation::ResolveByPut(&parsed) } else { Operation::Put(&parsed) }
             }
             Action::Patch(text) => {
                 parsed = document::parse(text)?;
-                Operation::Patch(&parsed)
+                if writer == Writer::Reviewer { Operation::ResolveByPatch(&parsed) } else { Operation::Patch(&parsed) }
             }
             Action::SetFields(edits) if writer == Writer::Reviewer => Operation::Resolve(edits),
             Action::SetFields(edits) => Operation::Fields(edits),
             _ => Operation::Delete,
         };
         let edits = draft.edits(operation, &has_rule).map_err(|error| self.refusal(error, target, draft.kept()))?;
+        self.view.check_count(edits.put_count())?;
         let mut writes = draft.field_writes(&edits);
         let has_review = catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
         if has_review && writer == Writer::Application && *action != Action::Delete {
@@ -112,4 +113,19 @@ impl<S: Storage> Editor<'_, S> {
             Refusal::Changed { keyspace, key, dots }
         }
     }
+}
+
+/// Rejects two edits of one document that change the same sum. Each was compared with the document before both.
+pub(super) fn check_distinct_sums(
+    keyspace: KeyspaceId,
+    key: &[u8],
+    (earlier, new): (&[Change], &[Change]),
+) -> Result<(), Refusal> {
+    fn number(change: &Change) -> &str {
+        sums::number_of_totals(&change.field).unwrap_or(change.field.as_str())
+    }
+    let new: BTreeSet<&str> = new.iter().map(number).collect();
+    let is_repeated =
+        |change: &Change| change.keyspace == keyspace && change.key == key && new.contains(number(change));
+    if earlier.iter().any(is_repeated) { Err(Refusal::DuplicateKey) } else { Ok(()) }
 }

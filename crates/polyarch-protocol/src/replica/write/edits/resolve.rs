@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record, counter, seeded_bug};
 
-use super::documents::Documents;
+use super::documents::{Documents, check_distinct_sums};
 use super::{Editor, Writer};
 use crate::api::edit::{Action, Edit};
 use crate::api::{Refusal, Supersede};
@@ -79,7 +79,11 @@ impl<S: Storage> Editor<'_, S> {
                 KeyspaceKind::Doc,
                 action @ (Action::Put(_) | Action::Delete | Action::Patch(_) | Action::SetFields(_)),
             ) => {
+                let first = changes.len();
                 let remnants = self.resolve_document(&target, &action, &supersede, writer, changes)?;
+                if documents.contains_key(&target.record_key) {
+                    check_distinct_sums(target.keyspace, &target.key, changes.split_at(first))?;
+                }
                 documents.entry(target.record_key).or_default().extend(remnants);
             }
             (KeyspaceKind::Set, Action::Put(element)) => self.resolve_element(&target, &element, true, changes)?,

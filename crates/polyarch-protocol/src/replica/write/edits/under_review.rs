@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use polyarch_crdt::document::{self, EMPTY_OBJECT, FieldWrite};
+use polyarch_crdt::document::{self, EMPTY_OBJECT, FieldWrite, elements};
 use polyarch_crdt::{CausalContext, Dot, Field, FieldPath, Record};
 
 use crate::api::Refusal;
@@ -33,7 +33,7 @@ pub(super) fn keep_conflicts_open(
             continue;
         }
         let is_replaceable = |dot: &Dot| match record.siblings(path).iter().find(|live| live.dot == *dot) {
-            Some(live) if !is_open && live.value == EMPTY_OBJECT => true,
+            Some(live) if !is_open && (live.value == EMPTY_OBJECT || elements::is_anchor(path.as_str())) => true,
             Some(live) => seen.shown_fields().next().is_none() || seen.has_shown(path, &document::value_of(live)),
             None => !saw_several,
         };
