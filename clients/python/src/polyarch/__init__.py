@@ -1,10 +1,10 @@
 """A client of Polyarch, a multi-master key-value store. Start with `connect` or `connect_async`."""
 
 from ._batch import Batch, Transaction
-from ._client import Client, connect, connect_async
+from ._client import Client, Conversion, connect, connect_async
 from ._core.streams import Change, Event
 from ._core.views import View
-from ._documents import REMOVE, Candidate, Document, Documents, Resolvers
+from ._documents import REMOVE, Candidate, Document, Documents, Remnant, Resolvers
 from ._drivers import Async, Blocking
 from ._errors import (
     ConditionFailed,
@@ -30,6 +30,7 @@ __all__ = [
     "Change",
     "Client",
     "ConditionFailed",
+    "Conversion",
     "Counters",
     "Document",
     "Documents",
@@ -42,6 +43,7 @@ __all__ = [
     "OutcomeUnknown",
     "PartialWrite",
     "Rejected",
+    "Remnant",
     "Resolvers",
     "SessionBehind",
     "Sets",

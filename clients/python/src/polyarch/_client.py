@@ -5,7 +5,7 @@ import os
 import re
 import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Literal, TypeAlias, TypedDict, Unpack, overload
 from urllib.parse import quote, urlsplit
 
@@ -48,6 +48,14 @@ class Options(CallOptions, total=False):
     """Default: the placement of the token, or else the root."""
     session: str | None
     """The `session_token` of another client."""
+
+
+@dataclass(frozen=True)
+class Conversion:
+    """The numbers of documents that `Client.convert` has rewritten, and left alone for an open conflict or a claim."""
+
+    converted: int
+    skipped: int
 
 
 class Client(Bound[F]):
@@ -121,17 +129,41 @@ class Client(Bound[F]):
         return self._driver.run(wire.until_unchanged(self._scope, attempt))
 
     @operation
-    def create_keyspace(self, name: str, kind: Kind, *, certified: bool = False, exist_ok: bool = False) -> Steps[None]:
-        """Creates a keyspace. `exist_ok` accepts an existing one with the same kind and certification."""
+    def create_keyspace(
+        self, name: str, kind: Kind, *, certified: bool = False, required: Iterable[str] = (), exist_ok: bool = False
+    ) -> Steps[None]:
+        """Creates a keyspace. `required` has the required members of its documents, as for `set_required_members`.
+
+        `exist_ok` accepts an existing one that has the same kind and certification, and requires these members.
+        """
         path = f"/v1/keyspaces/{wire.segment(name)}"
+        members = patterns_of(required)
+        body: wire.Json = {"kind": kind, "certified": certified}
+        # Nodes of older releases reject the member.
+        if members:
+            body["required"] = members
         try:
-            yield from self._administer("PUT", path, {"kind": kind, "certified": certified})
+            yield from self._administer("PUT", path, body)
         except Rejected as error:
             if not exist_ok or error.code != "keyspace-exists":
                 raise
             existing = yield from Call(self._scope, "read", "GET", path).json()
             if existing["kind"] != kind or existing["certified"] != certified:
                 raise
+            if members and not set(members).issubset((yield from self._required_members(name))):
+                message = f"{name!r} exists, but does not require all of {members}; use `set_required_members`"
+                raise Rejected(message, error.code, error.status) from error
+
+    @operation
+    def required_members(self, keyspace: str) -> Steps[list[str]]:
+        """The members without which reads omit an object of a `doc` keyspace, such as `/name` and `/items/*/id`."""
+        return self._required_members(keyspace)
+
+    @operation
+    def set_required_members(self, keyspace: str, members: Iterable[str], *, force: bool = False) -> Steps[None]:
+        """Replaces the required members. Without `force`, raises `Rejected` if stored documents would lose parts."""
+        body = {"members": patterns_of(members), "force": force}
+        return self._administer("PUT", f"/v1/keyspaces/{wire.segment(keyspace)}/required", body)
 
     @operation
     def drop_keyspace(self, name: str) -> Steps[None]:
@@ -146,15 +178,33 @@ class Client(Bound[F]):
 
     @operation
     def add_rule(self, keyspace: str, fields: str, rule: str) -> Steps[None]:
-        """Assigns a merge rule to the fields that match a JSON Pointer, and keeps the other assignments."""
+        """Assigns a merge rule to the fields that match a JSON Pointer, and keeps the other assignments.
+
+        The rule `@whole` declares objects that are stored as one value.
+        """
         body = {"fields": fields, "rule": rule}
         return self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/rules", body)
 
     @operation
     def remove_rule(self, keyspace: str, fields: str) -> Steps[None]:
-        """Removes one assignment of a merge rule."""
+        """Removes the merge rule of a pattern, or else its declaration."""
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/rules"
         yield from Call(self._scope, "write", "DELETE", path, query={"fields": fields}).send()
+
+    @operation
+    def convert(self, keyspace: str) -> Steps[Conversion]:
+        """Rewrites the stored documents in their declared form. Run it once, while the keyspace is idle."""
+        path = f"/v1/keyspaces/{wire.segment(keyspace)}/convert"
+        converted = 0
+        skipped = 0
+        after = None
+        while True:
+            page = yield from Call(self._scope, "write", "POST", path, {"after": after}).json()
+            converted += page["converted"]
+            skipped += page["skipped"]
+            after = page["next"]
+            if after is None:
+                return Conversion(converted, skipped)
 
     @operation
     def cut_link(self, server_id: int) -> Steps[None]:
@@ -165,6 +215,10 @@ class Client(Bound[F]):
     def heal_link(self, server_id: int) -> Steps[None]:
         """Reverses `cut_link`."""
         return self._administer("POST", f"/v1/links/{server_id:d}/heal")
+
+    def _required_members(self, keyspace: str) -> Steps[list[str]]:
+        path = f"/v1/keyspaces/{wire.segment(keyspace)}/required"
+        return list((yield from Call(self._scope, "read", "GET", path).json())["members"])
 
     def _administer(self, method: str, path: str, body: object = None) -> Steps[None]:
         yield from Call(self._scope, "write", method, path, body).send()
@@ -204,6 +258,12 @@ def connect_async(urls: str | Iterable[str], **options: Unpack[Options]) -> Clie
     """Like `connect`, for asyncio."""
     scope = scope_of(urls, options)
     return Client(Async(tls_of(options)), scope)
+
+
+def patterns_of(members: Iterable[str]) -> list[str]:
+    if isinstance(members, str):
+        raise TypeError("the required members must be a collection of patterns, not one pattern")
+    return list(members)
 
 
 def scope_of(urls: str | Iterable[str], options: Options) -> Scope:

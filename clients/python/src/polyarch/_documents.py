@@ -2,20 +2,22 @@
 
 import base64
 import json
+import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, Final, Generic, NoReturn, TypeAlias, cast
 
 from ._core import wire
-from ._core.calls import Call, Scope
+from ._core.calls import Call
 from ._core.codec import T
 from ._core.effects import Steps
-from ._core.fields import ABSENT, difference, dump, field_edit, overlaps
+from ._core.fields import ABSENT, difference, dump, field_edit, is_within, overlaps
+from ._core.missing import missing_members
 from ._core.models import first_difference
 from ._core.queues import Turn
 from ._core.rebase import Element, Rebase, elements_of
 from ._core.wire import Json, Key
-from ._errors import InvalidValue, OpenConflict, OutcomeUnknown, Rejected, Unreplicated
+from ._errors import ConditionFailed, InvalidValue, NoEffect, OpenConflict, OutcomeUnknown, Rejected, Unreplicated
 from ._forms import Block, F, Opened, operation
 from ._handles import Register
 
@@ -36,6 +38,20 @@ class Candidate:
     hlc: str
 
 
+@dataclass(frozen=True)
+class Remnant:
+    """An object or array that reads omit because it lacks a required member, as after a delete and an edit."""
+
+    path: str
+    """Its JSON Pointer, which is empty for the whole document."""
+    missing: str
+    """The JSON Pointer of the first missing member."""
+    value: Any
+    """The remaining values, as plain JSON."""
+    fields: dict[str, list[Candidate]]
+    """The same values and their writes, by JSON Pointer."""
+
+
 Resolvers: TypeAlias = Mapping[str, Callable[[list[Candidate]], object]]
 
 
@@ -54,6 +70,8 @@ class Document(Generic[T]):
     _before: Any = field(compare=False, repr=False)
     _is_saved: bool = field(default=False, compare=False, repr=False)
     _elements: tuple[Element, ...] = field(default=(), compare=False, repr=False)
+    remnants: tuple[Remnant, ...] = field(default=(), kw_only=True)
+    """The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them."""
 
     @property
     def json(self) -> Any:
@@ -68,6 +86,8 @@ class Document(Generic[T]):
         item = wire.member("key", wire.key_bytes(self.key)) | {"context": self._context, "conflicts": conflicts}
         if self._stored is not ABSENT:
             item["document"] = self._stored
+        if self.remnants:
+            item["remnants"] = list(map(asdict, self.remnants))
         return wire.to_stored(self._keyspace, {"item": item})
 
 
@@ -97,7 +117,8 @@ class Documents(Register[F, T, Document[T]]):
         """Reads a document for a `with` block, and writes the fields that the block changes.
 
         An absent key starts as a copy of `default`, or as an empty document. `resolve` is applied before the block.
-        Without `ttl`, the key keeps its deadline. Raises `OpenConflict` if a changed field has an open conflict.
+        Without `ttl`, the key keeps its deadline. Raises `OpenConflict` if a changed field has an open conflict,
+        and `ConditionFailed` if the document, or an object in which the block writes, was removed during the block.
         """
 
         def begin() -> Steps[Opened[T]]:
@@ -109,7 +130,7 @@ class Documents(Register[F, T, Document[T]]):
                 turn.end()
                 raise
             turn.enter_application()
-            return Opened(value, lambda: self._save(document, ttl, wire.commit_in_turn), turn)
+            return Opened(value, lambda: self._save(document, ttl, turn), turn)
 
         return Block(self._driver, begin)
 
@@ -123,7 +144,10 @@ class Documents(Register[F, T, Document[T]]):
         resolve: Resolvers | None = None,
         ttl: float | None = None,
     ) -> Steps[T]:
-        """Like `edit`, with a function that returns the new document. In a certified keyspace, it can run again."""
+        """Like `edit`, with a function that returns the new document.
+
+        If another write comes first, as by deleting the document, the function can run again on a new read.
+        """
 
         def attempt() -> Steps[T]:
             document = yield from self._open(key, default, resolve or {}, turn)
@@ -133,7 +157,7 @@ class Documents(Register[F, T, Document[T]]):
                 message = f"the function must return the new document, not {type(value).__name__}; nothing was written"
                 raise InvalidValue(message, "invalid-value")
             document.value = value
-            yield from self._save(document, ttl, wire.commit_in_turn)
+            yield from saving([document], wire.commit_in_turn(self._scope, self._edits(document, ttl)))
             return value
 
         with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
@@ -141,8 +165,11 @@ class Documents(Register[F, T, Document[T]]):
 
     @operation
     def save(self, document: Document[T], *, ttl: float | None = None) -> Steps[None]:
-        """Writes the changes of `document.value` since its read. Each read can be saved once."""
-        return self._save(document, ttl, wire.commit)
+        """Writes the changes of `document.value` since its read. Each read can be saved once.
+
+        Raises `ConditionFailed` if the document, or an object in which it writes, was removed since the read.
+        """
+        return self._save(document, ttl)
 
     def restore(self, text: str | bytes) -> Document[T]:
         """The read that `Document.to_json` has stored, which can be changed and saved. This sends no request."""
@@ -160,20 +187,55 @@ class Documents(Register[F, T, Document[T]]):
     @operation
     def resolve(self, target: Key | Document[T], resolvers: Resolvers) -> Steps[None]:
         """Resolves the open conflicts of the named fields, as they are now or in a `Document` that was read earlier."""
+        try:
+            yield from self._review(target, lambda document, turn: self._resolve(document, resolvers, turn))
+        except Rejected as error:
+            if isinstance(target, Document) or error.code != "no-conflict":
+                raise
+
+    @operation
+    def discard_remnants(self, target: Key | Document[T]) -> Steps[None]:
+        """Removes a key's remnants, as they are now or in an earlier read. The conflict ledger keeps their values."""
+
+        def discard(document: Document[T], _: Turn) -> Steps[None]:
+            if document.remnants:
+                yield from self._decide(document, {"discard": True})
+
+        try:
+            yield from self._review(target, discard)
+        except Rejected as error:
+            if isinstance(target, Document) or error.code != "no-conflict":
+                raise
+
+    @operation
+    def complete_remnants(self, target: Key | Document[T], members: Mapping[str, object]) -> Steps[None]:
+        """Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
+
+        Raises `Rejected` if a member is in no remnant, or if a required member is still missing.
+        """
+        fields = [field_edit(path, value) for path, value in members.items()]
+
+        def complete(document: Document[T], _: Turn) -> Steps[None]:
+            for path in members:
+                if not any(is_within(path, remnant.path) for remnant in document.remnants):
+                    message = f"{document.key!r} has no remnant that contains {path!r}, so nothing was written"
+                    raise Rejected(message, "no-conflict")
+            if fields:
+                yield from self._decide(document, {"fields": fields})
+
+        return self._review(target, complete)
+
+    def _review(self, target: Key | Document[T], decide: Callable[[Document[T], Turn], Steps[None]]) -> Steps[None]:
+        """Decides on an earlier read, or on a new read of a key."""
         key = target.key if isinstance(target, Document) else target
         with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
-            if isinstance(target, Document):
-                yield from self._resolve(target, resolvers, turn)
-                return
-            item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
-            try:
-                yield from self._resolve(self._decode_listed(item), resolvers, turn)
-            except Rejected as error:
-                if error.code != "no-conflict":
-                    raise
+            if not isinstance(target, Document):
+                item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
+                target = self._decode_listed(item)
+            self._check_own(target)
+            yield from decide(target, turn)
 
     def _resolve(self, document: Document[T], resolvers: Resolvers, turn: Turn) -> Steps[None]:
-        self._check_own(document)
         fields = []
         for path, candidates in document.conflicts.items():
             if path in resolvers:
@@ -181,10 +243,13 @@ class Documents(Register[F, T, Document[T]]):
                     decision = resolvers[path](candidates)
                 fields.append(field_edit(path, decision.value if isinstance(decision, Candidate) else decision))
         if fields:
-            name = base64.urlsafe_b64encode(f"{self.keyspace}/".encode() + wire.key_bytes(document.key))
-            path = f"/v1/conflicts/{name.decode().rstrip('=')}/resolve"
-            body = {"context": document._context, "fields": fields}
-            yield from Call(self._scope, "write", "POST", path, body, keyspaces=[self.keyspace]).send()
+            yield from self._decide(document, {"fields": fields})
+
+    def _decide(self, document: Document[T], decision: Json) -> Steps[None]:
+        name = base64.urlsafe_b64encode(f"{self.keyspace}/".encode() + wire.key_bytes(document.key))
+        path = f"/v1/conflicts/{name.decode().rstrip('=')}/resolve"
+        body = {"context": document._context} | decision
+        yield from Call(self._scope, "write", "POST", path, body, keyspaces=[self.keyspace]).send()
 
     def _open(self, key: Key, default: T | None, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
         document = yield from self._read_resolved(key, resolvers, turn)
@@ -214,15 +279,49 @@ class Documents(Register[F, T, Document[T]]):
                     raise
         raise OpenConflict(f"{key!r} keeps having conflicts, so the edit was not written; try again", "open-conflict")
 
-    def _save(
-        self, document: Document[T], ttl: float | None, commit: Callable[[Scope, list[Json]], Steps[None]]
-    ) -> Steps[None]:
-        edits = self._edits(document, ttl)
-        yield from saving([document], commit(self._scope, edits))
+    def _save(self, document: Document[T], ttl: float | None, turn: Turn | None = None) -> Steps[None]:
+        """Writes an edit that cannot run again. `turn` is that of a caller who already holds the key."""
+        self._check_unsaved(document)
+        edited = self._edited(document)
+        edits = self._edits_to(document, edited, ttl)
+
+        def commit() -> Steps[None]:
+            if turn:
+                yield from self._commit(document, edited, edits[0], 0)
+                return
+            with (yield from wire.take_turn(self._scope, self.keyspace, [document.key])) as own:
+                yield from self._commit(document, edited, edits[0], own.waited_seconds)
+
+        if edits:
+            yield from saving([document], commit())
+
+    def _commit(self, document: Document[T], edited: Any, edit: Json, waited_seconds: float) -> Steps[None]:
+        """A node rejects single members of a whole object that was replaced since the read.
+
+        The edit is then sent with the complete object, which becomes a conflict, as any other field would.
+        """
+        try:
+            yield from wire.commit_in_turn(self._scope, [edit], waited_seconds=waited_seconds)
+        except ConditionFailed as error:
+            try:
+                whole = yield from wire.whole_objects(self._scope, self.keyspace, document.key)
+            except NoEffect:
+                whole = set()
+            fields = list(difference(document._stored, edited, whole=whole))
+            if fields == edit.get("fields", []):
+                message = f"the edit of {document.key!r} was not written: {error}"
+                raise ConditionFailed(message, error.code, error.status) from None
+            yield from wire.commit_in_turn(self._scope, [edit | {"fields": fields}])
 
     def _check_own(self, document: Document[T]) -> None:
         if document._keyspace != self.keyspace:
             raise ValueError("the document was not read from this keyspace")
+
+    def _check_unsaved(self, document: Document[T]) -> None:
+        self._check_own(document)
+        # A second difference from the same read would omit a field that was changed back.
+        if document._is_saved:
+            raise ValueError(ALREADY_SAVED)
 
     def _edited(self, document: Document[T]) -> Any:
         """The stored JSON with the changes of `document.value`."""
@@ -253,11 +352,11 @@ class Documents(Register[F, T, Document[T]]):
         return edited
 
     def _edits(self, document: Document[T], ttl: float | None) -> list[Json]:
-        self._check_own(document)
-        # A second difference from the same read would omit a field that was changed back.
-        if document._is_saved:
-            raise ValueError(ALREADY_SAVED)
-        fields = list(difference(document._stored, self._edited(document)))
+        self._check_unsaved(document)
+        return self._edits_to(document, self._edited(document), ttl)
+
+    def _edits_to(self, document: Document[T], edited: Any, ttl: float | None) -> list[Json]:
+        fields = list(difference(document._stored, edited))
         blocked = [path for path in document.conflicts if any(overlaps(path, one["path"]) for one in fields)]
         if blocked:
             message = f"the edit of {document.key!r} was not written: resolve the open conflicts of {blocked} first"
@@ -278,12 +377,23 @@ class Documents(Register[F, T, Document[T]]):
         document = self._undecoded(item, Document)
         if not document.exists:
             return document
-        document.value = self._codec.parse(dump(document._stored), document.key)
+        document.value = self._parse_stored(document)
         if self._codec.model is not None:
             document._before = self._codec.to_json(document.value)
             if document._stored != document._before:
                 document._elements = tuple(elements_of(document._stored, document._before, document.value))
         return document
+
+    def _parse_stored(self, document: Document[T]) -> T:
+        try:
+            return self._codec.parse(dump(document._stored), document.key)
+        except InvalidValue as error:
+            missing = missing_members(self._codec.model, document._stored, error.__cause__)
+            if not missing:
+                raise
+            command = shlex.join(["polyarch", "keyspace", "require", self.keyspace, *missing])
+            remedy = f"A delete and a concurrent edit can leave such a document. To let the delete win, run `{command}`"
+            raise InvalidValue(f"{error}\n{remedy}", error.code) from error.__cause__
 
     def _decode_listed(self, item: Json) -> Document[T]:
         try:
@@ -297,13 +407,22 @@ class Documents(Register[F, T, Document[T]]):
     def _undecoded(self, item: Json, kind: type[Document[T]]) -> Document[T]:
         if "conflicts" not in item:
             raise Rejected(f"{self.keyspace!r} is not a keyspace of kind `doc`", "wrong-kind")
-        conflicts = {
-            path: [Candidate(one["value"], one["server_id"], one["gtid"], one["hlc"]) for one in candidates]
-            for path, candidates in item["conflicts"].items()
-        }
+        conflicts = candidates_of(item["conflicts"])
+        remnants = tuple(
+            Remnant(one["path"], one["missing"], one["value"], candidates_of(one["fields"]))
+            for one in item.get("remnants", ())
+        )
         stored = item.get("document", ABSENT)
         exists = stored is not ABSENT
-        return kind(wire.key_of(item), None, exists, conflicts, self.keyspace, item["context"], stored, ABSENT)
+        key = wire.key_of(item)
+        return kind(key, None, exists, conflicts, self.keyspace, item["context"], stored, ABSENT, remnants=remnants)
+
+
+def candidates_of(fields: Json) -> dict[str, list[Candidate]]:
+    return {
+        path: [Candidate(one["value"], one["server_id"], one["gtid"], one["hlc"]) for one in candidates]
+        for path, candidates in fields.items()
+    }
 
 
 def saving(documents: list[Document[Any]], commit: Steps[None]) -> Steps[None]:

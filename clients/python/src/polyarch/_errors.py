@@ -24,7 +24,7 @@ class Rejected(NoEffect):
 
 
 class ConditionFailed(Rejected):
-    """A condition does not hold, or a certified key has changed since it was read."""
+    """A condition does not hold, or since the read, a certified key has changed or an edited object was removed."""
 
 
 class Unavailable(NoEffect):

@@ -1,7 +1,7 @@
 """Differences between JSON documents."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from enum import Enum
 from typing import Any, Final
 
@@ -35,14 +35,18 @@ def is_same(one: Any, other: Any) -> bool:
     return isinstance(one, bool) == isinstance(other, bool) and bool(one == other)
 
 
-def difference(before: Any, after: Any, path: str = "") -> Iterator[Json]:
-    """The `fields` of an edit that turns one document into another."""
-    if isinstance(before, dict) and isinstance(after, dict) and after:
+def difference(before: Any, after: Any, path: str = "", whole: Collection[str] = ()) -> Iterator[Json]:
+    """The `fields` of an edit that turns one document into another. An object at a path of `whole` is one field."""
+    if isinstance(before, dict) and isinstance(after, dict) and after and path not in whole:
         for name in before | after:
-            below = path + "/" + name.replace("~", "~0").replace("/", "~1")
-            yield from difference(before.get(name, ABSENT), after.get(name, ABSENT), below)
+            yield from difference(before.get(name, ABSENT), after.get(name, ABSENT), pointer(path, name), whole)
     elif not is_same(before, after):
         yield field_edit(path, after)
+
+
+def pointer(parent: str, name: str) -> str:
+    """The JSON Pointer of a member."""
+    return parent + "/" + name.replace("~", "~0").replace("/", "~1")
 
 
 def field_edit(path: str, value: object) -> Json:
@@ -51,4 +55,9 @@ def field_edit(path: str, value: object) -> Json:
 
 def overlaps(one: str, other: str) -> bool:
     """Whether two JSON Pointers are equal, or one is below the other."""
-    return f"{one}/".startswith(f"{other}/") or f"{other}/".startswith(f"{one}/")
+    return is_within(one, other) or is_within(other, one)
+
+
+def is_within(path: str, outer: str) -> bool:
+    """Whether a JSON Pointer is equal to `outer`, or below it."""
+    return f"{path}/".startswith(f"{outer}/")

@@ -110,6 +110,17 @@ def read_all(scope: Scope, keyspace: str, keys: Sequence[Key], waited_seconds: f
     return items
 
 
+def whole_objects(scope: Scope, keyspace: str, key: Key) -> Steps[set[str]]:
+    """The paths at which the node stores an object of a document as one value."""
+    body = {"keys": [place(keyspace, key)], "explain": True, "stale": True}
+    response = yield from Call(scope, "read", "POST", "/v1/read", body, keyspaces=[keyspace]).json()
+    paths = set()
+    for field in response["items"][0]["fields"]:
+        if any(one.get("value", "").startswith('{"') for one in field["siblings"]):
+            paths.add(field["path"])
+    return paths
+
+
 def take_turn(scope: Scope, keyspace: str, keys: Sequence[Key]) -> Steps[Turn]:
     """Waits for the session's earlier writes of the keys. Later ones wait until the turn ends."""
     return scope.session.write_order.get().enter({(keyspace, key_bytes(key)): None for key in keys})
@@ -137,7 +148,7 @@ def commit_in_turn(
 
 
 def until_unchanged(scope: Scope, attempt: Callable[[], Steps[R]]) -> Steps[R]:
-    """Repeats a read and its write while other writers of a certified key come first."""
+    """Repeats a read and its write while the node rejects the write because another one came first."""
     deadline = time.monotonic() + scope.timeout
     failures = 0
     while True:
