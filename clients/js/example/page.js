@@ -77,7 +77,8 @@ class Row {
         this.#latest = item;
         this.#done.onchange = () => {
             const done = this.#done.checked;
-            attempt(items.edit(item.key, (draft) => (draft.done = done)));
+            // An item that was removed meanwhile starts as an empty object, and must stay absent.
+            attempt(items.edit(item.key, (draft) => Object.keys(draft).length > 0 && (draft.done = done)));
         };
         this.#text.oninput = () => (this.#edited ??= this.#latest);
         this.#text.onkeydown = (event) => {

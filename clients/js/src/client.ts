@@ -4,6 +4,7 @@ import { query, segment } from './bytes.js';
 import { bytes, type Codec, text } from './codecs.js';
 import { Credentials, headerValue, type Token } from './credentials.js';
 import { Documents } from './documents.js';
+import { RejectedError } from './errors.js';
 import { fetching } from './http.js';
 import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
@@ -13,7 +14,7 @@ import { Session } from './session.js';
 import { Transaction } from './transaction.js';
 import { type CallOptions, type Request, Transport } from './transport.js';
 import type { Keyspace } from './wire.js';
-import { commit, hasCode, untilCertified, writeOnce } from './writes.js';
+import { commit, hasCode, untilUnchanged, writeOnce } from './writes.js';
 
 export interface ConnectOptions extends CallOptions {
     /** A user's token, or a function that returns it. The function is called again after a 401. */
@@ -32,8 +33,23 @@ export type KeyspaceKind = 'lww' | 'mv' | 'doc' | 'set' | 'counter';
 
 export interface KeyspaceOptions {
     certified?: boolean;
-    /** Accepts an existing keyspace of this name, if its kind and `certified` are the same. */
+    /** The required members of a `doc` keyspace, as for `Client.setRequiredMembers`. */
+    required?: readonly string[];
+    /** Accepts an existing keyspace that has the same kind and `certified`, and requires all of `required`. */
     existOk?: boolean;
+}
+
+export interface RequireOptions {
+    /** Changes the list although reads then omit parts of stored documents. */
+    force?: boolean;
+}
+
+/** The result of `Client.convert`. */
+export interface Conversion {
+    /** The number of rewritten documents. */
+    converted: number;
+    /** The number of documents that were left alone for an open conflict or a claim. */
+    skipped: number;
 }
 
 /** Creates a client of the nodes at these URLs, such as `http://127.0.0.1:7405`. It sends nothing yet. */
@@ -90,7 +106,7 @@ export class Client {
      * again until the timeout, so `body` must have no other effects.
      */
     transaction<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
-        return untilCertified(this.#transport, async () => {
+        return untilUnchanged(this.#transport, async () => {
             const transaction = new Transaction(this.#transport);
             const result = await body(transaction);
             const batch = transaction.end();
@@ -123,13 +139,33 @@ export class Client {
     async createKeyspace(name: string, kind: KeyspaceKind, options: KeyspaceOptions = {}): Promise<void> {
         const { certified = false, existOk = false } = options;
         const path = `/v1/keyspaces/${segment(name)}`;
+        const members = patternsOf(options.required ?? []);
+        // Nodes of older releases reject the member.
+        const required = members.length > 0 ? members : undefined;
         try {
-            await this.#administer('PUT', path, { kind, certified });
+            await this.#administer('PUT', path, { kind, certified, required });
         } catch (error) {
             if (!existOk || !hasCode(error, ['keyspace-exists'])) throw error;
             const existing = await this.#transport.read<Keyspace>({ method: 'GET', path });
             if (existing.kind !== kind || existing.certified !== certified) throw error;
+            const present = required ? await this.requiredMembers(name) : [];
+            if (members.every((member) => present.includes(member))) return;
+            const cause = `${JSON.stringify(name)} exists, but does not require all of ${JSON.stringify(members)}`;
+            const detail = `${cause}; use \`setRequiredMembers\``;
+            throw new RejectedError({ code: error.code, status: error.status, detail });
         }
+    }
+
+    /** The members without which reads omit an object of a `doc` keyspace, such as `/name`. */
+    async requiredMembers(keyspace: string): Promise<string[]> {
+        const path = `/v1/keyspaces/${segment(keyspace)}/required`;
+        return (await this.#transport.read<{ members: string[] }>({ method: 'GET', path })).members;
+    }
+
+    /** Replaces the required members. Without `force`, throws `RejectedError` if stored documents would lose parts. */
+    async setRequiredMembers(keyspace: string, members: readonly string[], options?: RequireOptions): Promise<void> {
+        const body = { members: patternsOf(members), force: options?.force ?? false };
+        await this.#administer('PUT', `/v1/keyspaces/${segment(keyspace)}/required`, body);
     }
 
     async dropKeyspace(name: string): Promise<void> {
@@ -141,13 +177,31 @@ export class Client {
         await this.#administer('PUT', `/v1/merge-rules/${segment(name)}`, { source, samples });
     }
 
-    /** Assigns a built-in or stored rule to the fields that match a pattern, and keeps the other assignments. */
+    /**
+     * Assigns a built-in or stored rule to the fields that match a pattern, and keeps the other assignments. The rule
+     * `@whole` declares objects that are stored as one value.
+     */
     async addRule(keyspace: string, fields: string, rule: string): Promise<void> {
         await this.#administer('POST', `/v1/keyspaces/${segment(keyspace)}/rules`, { fields, rule });
     }
 
+    /** Removes the merge rule of a pattern, or else its declaration. */
     async removeRule(keyspace: string, fields: string): Promise<void> {
         await this.#administer('DELETE', `/v1/keyspaces/${segment(keyspace)}/rules${query({ fields })}`);
+    }
+
+    /** Rewrites the stored documents in their declared form. Run it once, while the keyspace is idle. */
+    async convert(keyspace: string): Promise<Conversion> {
+        const path = `/v1/keyspaces/${segment(keyspace)}/convert`;
+        const total = { converted: 0, skipped: 0 };
+        let after: string | null = null;
+        do {
+            const page: Conversion & { next: string | null } = await this.#administer('POST', path, { after });
+            total.converted += page.converted;
+            total.skipped += page.skipped;
+            after = page.next;
+        } while (after !== null);
+        return total;
     }
 
     /** Cuts the link between the client's node and a member. Use a client of one node. */
@@ -159,7 +213,12 @@ export class Client {
         await this.#administer('POST', `/v1/links/${segment(String(serverId))}/heal`);
     }
 
-    #administer(method: Request['method'], path: string, body?: JsonObject): Promise<void> {
-        return writeOnce(this.#transport, { lane: 'write' }, { method, path, body: body && stringify(body) });
+    #administer<T = void>(method: Request['method'], path: string, body?: JsonObject): Promise<T> {
+        return writeOnce<T>(this.#transport, { lane: 'write' }, { method, path, body: body && stringify(body) });
     }
+}
+
+function patternsOf(members: readonly string[]): string[] {
+    if (typeof members === 'string') throw new TypeError('expected an array of required members, found one string');
+    return [...members];
 }

@@ -3,21 +3,28 @@
 import { isObject, pointer, stringify } from './json.js';
 import type { FieldInput } from './wire.js';
 
-/** The edits that turn one parsed document into another. An array is one field. */
-export function difference(before: unknown, after: unknown, path = ''): FieldInput[] {
+/** The edits that turn one parsed document into another. An array is one field, as is an object in `whole`. */
+export function difference(before: unknown, after: unknown, whole: string[] = [], path = ''): FieldInput[] {
     if (isEqual(before, after)) return [];
     if (after === undefined) return [{ path }];
     // An emptied object is written as `{}`, because an object disappears with its last field.
-    if (!isObject(before) || !isObject(after) || Object.keys(after).length === 0) {
+    if (!isObject(before) || !isObject(after) || Object.keys(after).length === 0 || whole.includes(path)) {
         return [{ path, value: stringify(after) }];
     }
     const names = new Set([...Object.keys(before), ...Object.keys(after)]);
-    return [...names].flatMap((name) => difference(member(before, name), member(after, name), pointer(path, name)));
+    return [...names].flatMap((name) => {
+        return difference(member(before, name), member(after, name), whole, pointer(path, name));
+    });
 }
 
 /** Whether two JSON Pointers are equal, or one is below the other. */
 export function overlaps(one: string, other: string): boolean {
-    return `${one}/`.startsWith(`${other}/`) || `${other}/`.startsWith(`${one}/`);
+    return isWithin(one, other) || isWithin(other, one);
+}
+
+/** Whether a JSON Pointer is equal to `outer`, or below it. */
+export function isWithin(path: string, outer: string): boolean {
+    return `${path}/`.startsWith(`${outer}/`);
 }
 
 function isEqual(one: unknown, other: unknown): boolean {

@@ -2,14 +2,15 @@
 
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
-import { difference, overlaps } from './difference.js';
-import { mayHaveWritten, OpenConflictError, WrongKind } from './errors.js';
+import { difference, isWithin, overlaps } from './difference.js';
+import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type WriteOptions } from './handle.js';
 import { isObject, type Json, type JsonObject, parse, stringify } from './json.js';
 import { checkOptions } from './options.js';
+import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
-import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey } from './wire.js';
-import { claimOf, hasCode, inOrder, writeOnce } from './writes.js';
+import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey, Record as KeyRecord } from './wire.js';
+import { claimOf, commitNow, hasCode, inOrder, writeOnce } from './writes.js';
 
 const DUMP_VERSION = 1;
 
@@ -23,6 +24,18 @@ export interface Candidate {
     serverId: number;
     gtid: string;
     hlc: string;
+}
+
+/** An object or array that reads omit because it lacks a required member, as after a delete and an edit. */
+export interface Remnant {
+    /** Its JSON Pointer, which is empty for the whole document. */
+    path: string;
+    /** The JSON Pointer of the first missing member. */
+    missing: string;
+    /** The remaining values. */
+    value: Json;
+    /** The same values and their writes, by JSON Pointer. */
+    fields: Record<string, Candidate[]>;
 }
 
 /** Functions by JSON Pointer. Each returns one of a field's candidates, a new value, or `REMOVE`. */
@@ -46,6 +59,8 @@ export class Document<T> {
     readonly exists: boolean;
     /** The values of each field whose conflict no rule merges, by JSON Pointer. */
     readonly conflicts: Record<string, Candidate[]>;
+    /** The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them. */
+    readonly remnants: Remnant[];
     /** @internal */
     readonly keyspace: string;
     /** @internal */
@@ -56,23 +71,25 @@ export class Document<T> {
     isSaved = false;
 
     /** @internal */
-    constructor(keyspace: string, item: ListedKey) {
+    constructor(keyspace: string, item: KeyRecord) {
         if (!item.conflicts) throw new WrongKind(`keyspace ${JSON.stringify(keyspace)} has no documents`);
-        const conflicts = Object.entries(item.conflicts).map(([path, all]) => [path, all.map(candidateOf)]);
         this.key = keyOf(item);
         this.keyspace = keyspace;
         this.context = item.context ?? undefined;
         this.text = item.siblings?.[0]?.value;
         this.exists = this.text !== undefined;
         this.value = this.text === undefined ? undefined : (parse(this.text) as T);
-        this.conflicts = Object.fromEntries(conflicts);
+        this.conflicts = candidatesOf(item.conflicts);
+        this.remnants = (item.remnants ?? []).map(({ path, missing, value, fields }) => {
+            return { path, missing, value: value as Json, fields: candidatesOf(fields) };
+        });
     }
 
     /** This read and its present `value` as JSON text, for `Documents.restore`. */
     dump(): string {
-        const { keyspace, context, text, value, conflicts, isSaved } = this;
+        const { keyspace, context, text, value, conflicts, remnants, isSaved } = this;
         const key = keyText(this.key);
-        return stringify({ version: DUMP_VERSION, keyspace, key, context, text, value, conflicts, isSaved });
+        return stringify({ version: DUMP_VERSION, keyspace, key, context, text, value, conflicts, remnants, isSaved });
     }
 }
 
@@ -84,7 +101,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /**
      * Passes the document to `change`, which modifies it, and writes the changed fields. The objects that `change`
-     * receives have no prototype. In a certified keyspace, it can run several times.
+     * receives have no prototype. If another write comes first, as by deleting the document, it can run again.
      */
     edit(key: Data, change: (draft: T) => unknown, options: EditOptions<T> = {}): Promise<void> {
         return this.holding(key, async (hold) => {
@@ -107,9 +124,12 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         });
     }
 
-    /** Writes the fields in which `value` differs from an earlier read. Each read can be saved once. */
+    /**
+     * Writes the fields in which `value` differs from an earlier read. Each read can be saved once. Throws
+     * `ConditionFailedError` if the document, or an object in which it writes, was removed since the read.
+     */
     async save(document: Document<T>, value = document.value, options?: WriteOptions): Promise<void> {
-        await this.#save((edit) => this.write(edit), document, value, options);
+        await this.#save((edit) => this.#commit(document, stringify(value), edit), document, value, options);
     }
 
     /** The document whose `dump` returned this text, which can be saved as if it had been kept in memory. */
@@ -117,8 +137,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         const stored = parseDump(dump);
         const siblings = stored.text === undefined ? [] : [{ value: stored.text, gtid: '', hlc: '', server_id: 0 }];
         const item = { ...stored.key, context: stored.context, siblings, conflicts: {} };
-        const { value, conflicts, isSaved } = stored;
-        return this.own(Object.assign(new Document<T>(stored.keyspace, item), { value, conflicts, isSaved }));
+        const { value, conflicts, remnants = [], isSaved } = stored;
+        return this.own(Object.assign(new Document<T>(stored.keyspace, item), { value, conflicts, remnants, isSaved }));
     }
 
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
@@ -136,6 +156,30 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         await inOrder(this.transport, [claimOf(place)], async (waitedMs) => {
             if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
             else await this.#getResolved(keyOf(place), waitedMs, resolvers);
+        });
+    }
+
+    /** Removes a key's remnants, as they are now or in an earlier read. The conflict ledger keeps their values. */
+    async discardRemnants(target: Data | Document<T>): Promise<void> {
+        try {
+            await this.#review(target, (document) => (document.remnants.length > 0 ? { discard: true } : undefined));
+        } catch (error) {
+            // Another client was faster.
+            if (target instanceof Document || !hasCode(error, ['no-conflict'])) throw error;
+        }
+    }
+
+    /**
+     * Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
+     * Throws `RejectedError` if a member is in no remnant, or if a required member is still missing.
+     */
+    async completeRemnants(target: Data | Document<T>, members: Record<string, Json>): Promise<void> {
+        const fields = Object.entries(members).map(([path, value]) => ({ path, value: stringify(value, path) }));
+        await this.#review(target, ({ key, remnants }) => {
+            const outside = fields.find(({ path }) => !remnants.some((remnant) => isWithin(path, remnant.path)));
+            if (!outside) return fields.length > 0 ? { fields } : undefined;
+            const cause = `${nameOf(keyText(key))} has no remnant that contains ${JSON.stringify(outside.path)}`;
+            throw new RejectedError({ code: 'no-conflict', status: 409, detail: `${cause}, so nothing was written` });
         });
     }
 
@@ -177,6 +221,43 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         }
     }
 
+    /**
+     * Writes an edit that cannot run again. A node rejects single members of a whole object that was replaced since the
+     * read. The edit is then sent with the complete object, which becomes a conflict, as any other field would.
+     */
+    #commit({ text }: Document<T>, edited: string, edit: EditInput): Promise<void> {
+        return inOrder(this.transport, [claimOf(edit)], async (waitedMs) => {
+            try {
+                await commitNow(this.transport, { edits: [edit] }, waitedMs);
+            } catch (error) {
+                if (!(error instanceof ConditionFailedError) || text === undefined) throw error;
+                const whole = await this.#wholeObjects(keyOf(edit)).catch(() => []);
+                const fields = difference(parse(text), parse(edited), whole);
+                if (stringify(fields) === stringify(edit.fields ?? [])) throw error;
+                await commitNow(this.transport, { edits: [{ ...edit, fields }] });
+            }
+        });
+    }
+
+    /** The paths at which the node stores an object of the document as one value. */
+    async #wholeObjects(key: Data): Promise<string[]> {
+        const body = stringify({ keys: [this.place(key)], explain: true, stale: true });
+        const request = { method: 'POST', path: '/v1/read', body } as const;
+        const { items } = await this.transport.read<{ items: KeyRecord[] }>(request, readLane(this.keyspace, true));
+        const whole = items[0].fields?.filter(({ siblings }) => siblings.some((one) => one.value?.startsWith('{"')));
+        return whole?.map(({ path }) => path) ?? [];
+    }
+
+    /** Decides on an earlier read, or on a new read of a key. */
+    async #review(target: Data | Document<T>, decide: (document: Document<T>) => Decision | undefined): Promise<void> {
+        const place = this.place(target instanceof Document ? this.own(target).key : target);
+        await inOrder(this.transport, [claimOf(place)], async (waitedMs) => {
+            const document = target instanceof Document ? target : this.decode(await this.read(keyOf(place), waitedMs));
+            const decision = decide(document);
+            if (decision) await this.#decide(document, decision);
+        });
+    }
+
     async #getResolved(key: Data, waitedMs: number, resolvers: Resolvers = {}): Promise<Document<T>> {
         const document = this.decode(await this.read(key, waitedMs));
         try {
@@ -199,17 +280,24 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             return { path, value: stringify(chosen ? chosen.value : result, path) };
         });
         if (fields.length === 0) return false;
+        await this.#decide(document, { fields });
+        return true;
+    }
+
+    async #decide(document: Document<T>, decision: Decision): Promise<void> {
         const place = toBase64(Uint8Array.from([...toBytes(`${this.keyspace}/`), ...toBytes(document.key)]));
         const id = place.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
-        const body = stringify({ context: document.context, fields });
+        const body = stringify({ context: document.context, ...decision });
         const lane = `write ${this.keyspace}`;
         await writeOnce(this.transport, { lane }, { method: 'POST', path: `/v1/conflicts/${id}/resolve`, body });
-        return true;
     }
 }
 
+type Decision = { fields: FieldInput[] } | { discard: true };
+
 interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'value' | 'conflicts' | 'isSaved'> {
     key: KeyText;
+    remnants?: Remnant[];
 }
 
 function parseDump(dump: string): Dump {
@@ -223,6 +311,10 @@ function parseDump(dump: string): Dump {
     if (!isObject(stored) || stored.version !== DUMP_VERSION) throw invalid();
     if (!isObject(stored.key) || !isObject(stored.conflicts)) throw invalid();
     return stored as unknown as Dump;
+}
+
+function candidatesOf(fields: Record<string, CandidateObject[]>): Record<string, Candidate[]> {
+    return Object.fromEntries(Object.entries(fields).map(([path, all]) => [path, all.map(candidateOf)]));
 }
 
 function candidateOf({ value, server_id, gtid, hlc }: CandidateObject): Candidate {

@@ -25,7 +25,7 @@ export class RejectedError extends NoEffectError {
     }
 }
 
-/** A condition does not hold, or a certified key has changed since it was read. */
+/** A condition does not hold, or since the read, a certified key has changed or an edited object was removed. */
 export class ConditionFailedError extends RejectedError {
     override name = 'ConditionFailedError';
 }

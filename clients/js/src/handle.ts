@@ -11,7 +11,7 @@ import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import { watch, type WatchEvent, type WatchOptions } from './watch.js';
 import type { EditInput, KeyPage, ListedKey, Record } from './wire.js';
-import { claimOf, commit, commitNow, inOrder, untilCertified } from './writes.js';
+import { claimOf, commit, commitNow, inOrder, untilUnchanged } from './writes.js';
 
 const PAGE_KEYS = 500;
 
@@ -144,7 +144,7 @@ export abstract class Handle<R> {
     }
 
     /**
-     * Runs a read and its write between the session's other writes of the key, and again if a certified key changed.
+     * Runs a read and its write between the session's other writes of the key, and again if another came first.
      * @internal
      */
     protected async holding<T>(key: Data, body: (hold: Hold) => Promise<T>): Promise<T> {
@@ -159,7 +159,7 @@ export abstract class Handle<R> {
                 callBack: (callback) => transport.session.order.callBack(ticket, claim.id, callback),
                 write: (edit) => commitNow(transport, { edits: [edit] }),
             };
-            return untilCertified(transport, () => body(hold));
+            return untilUnchanged(transport, () => body(hold));
         });
     }
 

@@ -1,11 +1,12 @@
 export { Batch, type BatchOptions } from './batch.js';
 export type { Data } from './bytes.js';
-export { Client, connect, type ConnectOptions, type KeyspaceKind, type KeyspaceOptions } from './client.js';
+export { Client, connect } from './client.js';
+export type { ConnectOptions, Conversion, KeyspaceKind, KeyspaceOptions, RequireOptions } from './client.js';
 export { bytes, type Codec, json, text } from './codecs.js';
 export type { StoredView, View } from './copy.js';
 export type { Token } from './credentials.js';
 export { Document, Documents, REMOVE } from './documents.js';
-export type { Candidate, EditOptions, Resolvers, UpdateOptions } from './documents.js';
+export type { Candidate, EditOptions, Remnant, Resolvers, UpdateOptions } from './documents.js';
 export {
     ConditionFailedError,
     InvalidValueError,

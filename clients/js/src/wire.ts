@@ -23,6 +23,18 @@ export interface CandidateObject {
     server_id: number;
 }
 
+export interface RemnantObject {
+    path: string;
+    missing: string;
+    value: unknown;
+    fields: { [path: string]: CandidateObject[] };
+}
+
+export interface ExplainedFieldObject {
+    path: string;
+    siblings: SiblingObject[];
+}
+
 export interface ListedKey extends KeyText {
     siblings?: SiblingObject[];
     context?: string | null;
@@ -31,6 +43,8 @@ export interface ListedKey extends KeyText {
 
 export interface Record extends ListedKey {
     expires_ms?: number | null;
+    remnants?: RemnantObject[];
+    fields?: ExplainedFieldObject[];
 }
 
 export interface KeyPage {

@@ -92,15 +92,15 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
 }
 
 /** Sends a write to a route without idempotency keys. It is repeated only after attempts that had no effect. */
-export function writeOnce(transport: Transport, queuing: Queuing, request: Request): Promise<void> {
+export function writeOnce<T = void>(transport: Transport, queuing: Queuing, request: Request): Promise<T> {
     return transport.call(queuing, async (turn) => {
         await serverIdOf(transport, turn);
-        await sendOnce(transport, turn, request);
+        return sendOnce<T>(transport, turn, request);
     });
 }
 
-/** Runs a read and its write again while a certified key changes between them, until the timeout. */
-export async function untilCertified<T>(transport: Transport, attempt: () => Promise<T>): Promise<T> {
+/** Runs a read and its write again while another write comes first, until the timeout. */
+export async function untilUnchanged<T>(transport: Transport, attempt: () => Promise<T>): Promise<T> {
     const deadlineMs = performance.now() + transport.timeoutMs;
     for (let failures = 0; ; failures++) {
         try {
@@ -134,9 +134,9 @@ function isOutcome(error: unknown): boolean {
     return error instanceof ConditionFailedError || error instanceof UnreplicatedError;
 }
 
-async function sendOnce(transport: Transport, turn: Turn, request: Request): Promise<void> {
+async function sendOnce<T = void>(transport: Transport, turn: Turn, request: Request): Promise<T> {
     try {
-        await transport.send(turn, { ...request, isLastAttempt: true });
+        return await transport.send<T>(turn, { ...request, isLastAttempt: true });
     } catch (error) {
         throw error instanceof LostAttempt ? new OutcomeUnknownError(error) : error;
     }

@@ -331,9 +331,12 @@ describe('a client', () => {
     it('uses only routes, parameters and members of the OpenAPI document', async () => {
         await db.cutLink(2);
         await db.healLink(2);
+        await db.createKeyspace('structured', 'doc', { required: ['/id'] });
+        await db.setRequiredMembers('structured', await db.requiredMembers('structured'));
+        await db.convert('structured');
         const document = await (await fetch(`${cluster.urls[0]}/v1/openapi.json`)).json();
         const routes = new Set(requests.map((request) => checkRequest(document, request)));
-        assert.equal(routes.size, 14, [...routes].join('\n'));
+        assert.equal(routes.size, 17, [...routes].join('\n'));
         const types = await readFile(`${process.env.POLYARCH_REPOSITORY}/clients/js/src/wire.ts`, 'utf8');
         assert.equal(checkInterfaces(document, types), types.split('export interface').length - 1);
     });
