@@ -6,10 +6,11 @@ import { adminScenarios } from './admin.scenarios.js';
 import { button, field, launch, link, logIn, region } from './browser.js';
 import { Cluster, PASSWORD, eventually } from './cluster.js';
 import { nativeScenarios, redisScenarios } from './data.scenarios.js';
-import { closed, confirm, dataPath, markup, scenarios, see, tabAndPress } from './scenario.js';
+import { documentScenarios } from './documents.scenarios.js';
+import { choose, closed, confirm, dataPath, markup, scenarios, see, tabAndPress } from './scenario.js';
+import { unsavedScenarios } from './unsaved.scenarios.js';
 
 const drawn = (page, name) => page.getByRole('img', { name }).waitFor({ state: 'attached' });
-const choose = (scope, name) => scope.getByRole('radio', { name }).check();
 
 const cluster = new Cluster(process.env.POLYARCH_BINARY);
 let browser;
@@ -134,6 +135,8 @@ describe('the console', () => {
     describe('in a certified database', () => redisScenarios(scenario, cluster, 15));
     describe('in plain keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'lww', doc: 'doc', ttl: 86_400 }));
     describe('in certified keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'raft-lww', doc: 'raft-doc' }));
+    describe('with documents', () => documentScenarios(scenario, cluster));
+    describe('with unsaved text', () => unsavedScenarios(scenario, cluster));
     describe('for administrators', () => adminScenarios(scenario, cluster));
 
     scenario('edits counters and sets', async (open) => {

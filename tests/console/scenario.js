@@ -15,6 +15,9 @@ export const confirm = (page, verb) => button(modal(page), verb).click();
 export const closed = (page) => modal(page).waitFor({ state: 'detached' });
 /** Waits until no action is running. Its message is shown too briefly for a slow machine. */
 export const idle = (page) => page.locator('[aria-busy]').first().waitFor({ state: 'detached' });
+export const choose = (scope, name) => scope.getByRole('radio', { name }).check();
+export const reviewPath = ({ keyspace, key }) =>
+    `conflicts/review?id=${Buffer.from(`${keyspace}/${key}`).toString('base64url')}`;
 export const dataPath = (key) => `data?${new URLSearchParams(key)}`;
 
 /** Returns a function that defines a test whose pages share their cookies. A page that records a problem fails it. */

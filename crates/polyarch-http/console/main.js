@@ -5,15 +5,17 @@ import { get, hasStatus, placement, poll, selectPlacement, send } from './lib/ap
 import { focus, h, show, update } from './lib/dom.js';
 import { errorText, visible } from './lib/format.js';
 import { Session } from './lib/session.js';
+import { hasUnsavedText } from './lib/unsaved.js';
 import { clusterView } from './views/cluster.js';
 import { conflictsView } from './views/conflicts.js';
 import { dataView } from './views/data.js';
+import { keyspaceView } from './views/keyspace.js';
 import { loadView } from './views/load.js';
 import { loginView } from './views/login.js';
 import { reviewView } from './views/review.js';
 import { rulesView } from './views/rules.js';
 import { usersView } from './views/users.js';
-import { button, select, toasts } from './widgets/controls.js';
+import { button, leaveEditors, select, toasts } from './widgets/controls.js';
 import { badge, failure, loading, notice } from './widgets/layout.js';
 
 const POLL_MS = 1000;
@@ -24,6 +26,7 @@ const ROUTES = [
     { path: '#/cluster', section: 'Cluster', open: clusterView },
     { path: '#/load', section: 'Load', open: loadView },
     { path: '#/data', section: 'Data', open: dataView },
+    { path: '#/data/structure', section: 'Data', open: keyspaceView },
     { path: '#/conflicts', section: 'Conflicts', open: conflictsView },
     { path: '#/conflicts/review', section: 'Conflicts', open: reviewView },
     { path: '#/rules', section: 'Rules', open: rulesView },
@@ -33,6 +36,7 @@ const ROUTES = [
 /** Ends all polling of the current user. */
 let running = new AbortController();
 
+window.addEventListener('beforeunload', (event) => hasUnsavedText() && event.preventDefault());
 start();
 
 async function start() {
@@ -66,7 +70,11 @@ function switchTo(name) {
 function placementSelector(placements) {
     const options = [['', 'Root'], ...placements.map((name) => [name, name])];
     const selector = select(options, placement(), { 'aria-label': 'Placement' });
-    selector.onchange = () => switchTo(selector.value);
+    selector.onchange = () => {
+        const chosen = selector.value;
+        selector.value = placement();
+        leaveEditors(() => switchTo(chosen));
+    };
     return selector;
 }
 
@@ -88,16 +96,30 @@ function showConsole(session, signal) {
     document.body.replaceChildren(header, connection, main, toasts);
     followLinks(session, nav, main, signal);
 
+    let isSameUser = true;
     async function load() {
         // A login can expire, be revoked or change in another tab.
-        const isSameUser = JSON.stringify(await get('/me')) === JSON.stringify(session.user);
-        if (!signal.aborted) await (isSameUser ? session.load() : start());
+        isSameUser = JSON.stringify(await get('/me')) === JSON.stringify(session.user);
+        if (isSameUser && !signal.aborted) await session.load();
     }
     poll(signal, POLL_MS, load, (error) => {
-        if (hasStatus(error, 401) && !signal.aborted) start();
+        if (signal.aborted) return;
+        const hasLoginChanged = !isSameUser || hasStatus(error, 401);
+        if (hasLoginChanged && !hasUnsavedText()) start();
+        else if (hasLoginChanged) update(connection, changedLoginNotice());
+        else update(connection, error !== null && outageNotice(error));
         main.classList.toggle('stale', error !== null);
-        update(connection, error !== null && notice('bad', `${errorText(error)} This page may be outdated. Retrying…`));
     });
+}
+
+/** @param {unknown} error */
+function outageNotice(error) {
+    return notice('bad', `${errorText(error)} This page may be outdated. Retrying…`);
+}
+
+function changedLoginNotice() {
+    const text = 'Your login has ended or changed. To keep your edit, copy it, or log in again in another tab.';
+    return notice('bad', text, button('Continue', () => leaveEditors(start)));
 }
 
 /** @param {Session} session */
@@ -107,8 +129,8 @@ function account({ user, status }) {
         h('span', { class: 'user' }, visible(user.name), h('span', { class: 'muted' }, ` on ${visible(status.name)}`)),
         !['none', user.name].includes(user.role) && badge(user.role),
         user.anonymous
-            ? button('Log in', () => showLogin(true))
-            : button('Log out', () => send('DELETE', '/login').then(start)));
+            ? button('Log in', () => leaveEditors(() => showLogin(true)))
+            : button('Log out', () => leaveEditors(() => send('DELETE', '/login').then(start))));
 }
 
 /**
@@ -119,12 +141,24 @@ function followLinks(session, nav, main, signal) {
     /** @type {{ path: string, view: View } | undefined} */
     let current;
     let viewing = new AbortController();
+    let shownUrl = location.href;
+    /** @param {Event} event */
+    function leave(event) {
+        const wantedUrl = location.href;
+        // The address has changed already. It names the shown view again until the user confirms.
+        history.replaceState(null, '', shownUrl);
+        leaveEditors(() => {
+            history.replaceState(null, '', wantedUrl);
+            route(event);
+        });
+    }
     /** @param {Event} [event] */
     async function route(event) {
+        shownUrl = location.href;
         const [fragment] = location.hash.split('?');
         const params = new URLSearchParams(location.hash.slice(fragment.length));
         const { path, section, open } = ROUTES.find(({ path }) => path === fragment) ?? ROUTES[0];
-        document.querySelector('dialog')?.close();
+        for (const dialog of document.querySelectorAll('dialog')) dialog.close();
         show(toasts);
         if (current?.path === path && current.view.navigate?.(params)) return;
         current = undefined;
@@ -146,6 +180,6 @@ function followLinks(session, nav, main, signal) {
         }
     }
     signal.addEventListener('abort', () => viewing.abort());
-    window.addEventListener('hashchange', route, { signal });
+    window.addEventListener('hashchange', (event) => (hasUnsavedText() ? leave(event) : route(event)), { signal });
     route();
 }

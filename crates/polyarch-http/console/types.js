@@ -44,7 +44,11 @@
  * @typedef {{ gtid: string, hlc: string | null, server_id: number }} Write
  * @typedef {Value & Write} Sibling
  * @typedef {Value & { path: string, rule: string | null, outcome: string, siblings: Sibling[] }} Field
- * @typedef {Key & { siblings: Sibling[], context: string | null, fields?: Field[], expires_ms?: number | null }} Entry
+ * @typedef {{ path: string, missing: string, value: string, fields: Record<string, Sibling[]> }} Remnant
+ *     Its values are JSON text, as `readKey` returns them.
+ * @typedef {Key & {
+ *     siblings: Sibling[], context: string | null, fields?: Field[], expires_ms?: number | null, remnants?: Remnant[],
+ * }} Entry
  */
 
 /**

@@ -17,6 +17,7 @@ pub(crate) fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
         "/console/lib/json.js" => (SCRIPT, include_bytes!("../console/lib/json.js")),
         "/console/lib/load.js" => (SCRIPT, include_bytes!("../console/lib/load.js")),
         "/console/lib/session.js" => (SCRIPT, include_bytes!("../console/lib/session.js")),
+        "/console/lib/unsaved.js" => (SCRIPT, include_bytes!("../console/lib/unsaved.js")),
         "/console/vendor/uplot/uPlot.esm.js" => (SCRIPT, include_bytes!("../console/vendor/uplot/uPlot.esm.js")),
         "/console/views/cluster.js" => (SCRIPT, include_bytes!("../console/views/cluster.js")),
         "/console/views/conflicts.js" => (SCRIPT, include_bytes!("../console/views/conflicts.js")),
@@ -28,6 +29,7 @@ pub(crate) fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
         "/console/views/data/keys.js" => (SCRIPT, include_bytes!("../console/views/data/keys.js")),
         "/console/views/data/lifetime.js" => (SCRIPT, include_bytes!("../console/views/data/lifetime.js")),
         "/console/views/data/value.js" => (SCRIPT, include_bytes!("../console/views/data/value.js")),
+        "/console/views/keyspace.js" => (SCRIPT, include_bytes!("../console/views/keyspace.js")),
         "/console/views/load.js" => (SCRIPT, include_bytes!("../console/views/load.js")),
         "/console/views/login.js" => (SCRIPT, include_bytes!("../console/views/login.js")),
         "/console/views/review.js" => (SCRIPT, include_bytes!("../console/views/review.js")),
@@ -39,6 +41,7 @@ pub(crate) fn asset(path: &str) -> Option<(&'static str, &'static [u8])> {
         "/console/widgets/decision.js" => (SCRIPT, include_bytes!("../console/widgets/decision.js")),
         "/console/widgets/layout.js" => (SCRIPT, include_bytes!("../console/widgets/layout.js")),
         "/console/widgets/pager.js" => (SCRIPT, include_bytes!("../console/widgets/pager.js")),
+        "/console/widgets/remnants.js" => (SCRIPT, include_bytes!("../console/widgets/remnants.js")),
         "/console/widgets/topology.js" => (SCRIPT, include_bytes!("../console/widgets/topology.js")),
         "/console/widgets/values.js" => (SCRIPT, include_bytes!("../console/widgets/values.js")),
         "/console/vendor/uplot/uPlot.min.css" => {

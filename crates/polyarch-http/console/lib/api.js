@@ -1,7 +1,8 @@
 // Requests to the node that served the page.
 
-/** @import { Description, Entry, Key, Keyspace } from '../types.js' */
+/** @import { Description, Entry, Key, Keyspace, Remnant, Review } from '../types.js' */
 /** @typedef {Record<string, string | null | undefined>} Query */
+import { parts } from './json.js';
 
 const TIMEOUT_MS = 30_000;
 /** The routes that only read, although their method is POST. */
@@ -107,6 +108,43 @@ export async function listKeyspaces() {
 export async function describe(keyspace, keys, count) {
     const places = keys.map(({ key, key_base64 }) => ({ keyspace, key, key_base64 }));
     return /** @type {{ items: Description[] }} */ (await send('POST', '/describe', { keys: places, count })).items;
+}
+
+/** @type {(place: Key & { keyspace: string }, explain: boolean) => Promise<Entry>} */
+export async function readKey(place, explain) {
+    const text = await sendText('POST', '/read', JSON.stringify({ keys: [place], explain }));
+    /** @type {Entry} */
+    const entry = JSON.parse(text).items[0];
+    return entry.remnants ? { ...entry, remnants: remnantsIn(part(part(text, 'items'), '0')) } : entry;
+}
+
+/** @type {(id: string) => Promise<Review>} */
+export async function readReview(id) {
+    const text = await sendText('GET', `/conflicts/${encodeURIComponent(id)}`);
+    /** @type {Review} */
+    const review = JSON.parse(text);
+    return review.remnants ? { ...review, remnants: remnantsIn(text) } : review;
+}
+
+/**
+ * The remnants in the text of a read. Their values stay text, because `JSON.parse` rounds integers beyond 2^53.
+ * @type {(record: string) => Remnant[]}
+ */
+function remnantsIn(record) {
+    /** @param {string} text */
+    const withValueText = (text) => ({ ...JSON.parse(text), value: part(text, 'value') });
+    /** @param {string} list */
+    const elements = (list) => [...parts(list).values()];
+    return elements(part(record, 'remnants')).map((remnant) => {
+        const texts = [...parts(part(remnant, 'fields'))];
+        const fields = texts.map(([path, candidates]) => [path, elements(candidates).map(withValueText)]);
+        return { ...withValueText(remnant), fields: Object.fromEntries(fields) };
+    });
+}
+
+/** @type {(text: string, name: string) => string} */
+function part(text, name) {
+    return parts(text).get(name) ?? 'null';
 }
 
 /**

@@ -39,6 +39,14 @@ export function overlap(one, other) {
     return `${one}/`.startsWith(`${other}/`) || `${other}/`.startsWith(`${one}/`);
 }
 
+/**
+ * Whether a field is a part of one of the remnants of a read.
+ * @type {(entry: Entry, path: string) => boolean}
+ */
+export function isInRemnant({ remnants = [] }, path) {
+    return remnants.some(({ fields }) => Object.hasOwn(fields, path));
+}
+
 /** @type {(entry: Entry, isDocument: boolean) => Map<string, string>} */
 function versions({ siblings, fields = [] }, isDocument) {
     /** @param {Entry['siblings']} values */

@@ -43,6 +43,26 @@ export function leaves(text, lengthMax = LENGTH_MAX) {
 }
 
 /**
+ * The texts of the members of a JSON object by their names, or those of the elements of an array by their indexes.
+ * @param {string} text Valid JSON.
+ */
+export function parts(text) {
+    /** @type {Map<string, string>} */
+    const found = new Map();
+    let depth = 0;
+    let start = 0;
+    /** @type {string | undefined} */
+    let name;
+    for (const { 0: token, index } of text.matchAll(TOKEN)) {
+        if (depth === 1 && token === ':') name = JSON.parse(text.slice(start, index));
+        if (depth === 1 && ',}]'.includes(token)) found.set(name ?? `${found.size}`, text.slice(start, index).trim());
+        if (depth === 0 || (depth === 1 && ':,'.includes(token))) start = index + 1;
+        depth += Number('{['.includes(token)) - Number('}]'.includes(token));
+    }
+    return found;
+}
+
+/**
  * The tokens of JSON text, each with the nesting depth after it.
  * @param {string} text
  */

@@ -2,14 +2,15 @@
 
 /** @import { Conflict } from '../types.js' */
 /** @import { OpenView, Session } from '../lib/session.js' */
-import { get, hasStatus, listKeyspaces, poll, withQuery } from '../lib/api.js';
+import { get, listKeyspaces, poll, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
 import { isKnown, keyText, shortened, timeText, valueText, visible } from '../lib/format.js';
-import { input, select } from '../widgets/controls.js';
-import { empty, failure, hint, loading, pageHeader, table } from '../widgets/layout.js';
-import { stateBadge } from '../widgets/values.js';
+import { button, input, select } from '../widgets/controls.js';
+import { badge, empty, failure, hint, loading, pageHeader, table } from '../widgets/layout.js';
+import { isOfRemnant, stateBadge } from '../widgets/values.js';
 
-const POLL_MS = 2000;
+/** A listing scans each keyspace that has required members. */
+const POLL_MS = 60_000;
 const LISTED_MAX = 200;
 const PREVIEWS_MAX = 3;
 const QUEUE = 'open,claimed';
@@ -32,6 +33,11 @@ export async function conflictsView(session, params, signal) {
     signal.addEventListener('abort', () => listing.abort());
 
     const query = () => ({ state, keyspace: keyspace.value || null, key: (keyspace.value && key.value) || null });
+    function list() {
+        listing.abort();
+        listing = new AbortController();
+        show(results, conflictList(session, query(), listing.signal));
+    }
     function filter() {
         location.assign(withQuery('#/conflicts', query()));
     }
@@ -45,14 +51,13 @@ export async function conflictsView(session, params, signal) {
             const href = withQuery('#/conflicts', { ...query(), state: value });
             return h('a', { href, 'aria-current': value === state && 'true' }, label);
         }));
-        listing.abort();
-        listing = new AbortController();
-        show(results, conflictList(session, query(), listing.signal));
+        list();
         return true;
     }
     if (!signal.aborted) navigate(params);
     const element = h('div', { class: 'stack' },
-        pageHeader('Conflicts', 'Concurrent writes of different values, newest first'),
+        pageHeader('Conflicts', 'Concurrent writes of different values, and remnants, newest first',
+            button('Refresh', list)),
         h('div', { class: 'row spread' }, tabs, h('div', { class: 'row' }, keyspace, key)),
         results);
     return { element, navigate };
@@ -77,9 +82,9 @@ function conflictList(session, query, signal) {
             has_more && hint('There are more conflicts. Filter by keyspace and key, or run ',
                 h('code', {}, 'polyarch conflicts list --all'), '.'));
     }
-    poll(signal, POLL_MS, load, (error) => {
-        content.hidden = error !== null && !hasStatus(error, 0);
-        update(errors, content.hidden && failure(error));
+    const refresh = poll(signal, POLL_MS, load, (error) => {
+        content.hidden = error !== null;
+        update(errors, content.hidden && failure(error, refresh));
     });
     return [errors, content];
 }
@@ -100,7 +105,10 @@ function row(session, conflict) {
         key: `${id} ${field} ${settled_by?.gtid}`,
         cells: [
             [h('a', { href: withQuery('#/conflicts/review', { id }) }, name), field && hint(visible(field))],
-            [stateBadge(conflict), actor && hint(`by ${visible(actor)}`)],
+            [
+                h('div', { class: 'row' }, stateBadge(conflict), isOfRemnant(conflict) && badge('remnant')),
+                actor && hint(`by ${visible(actor)}`),
+            ],
             [...previews, values.length > PREVIEWS_MAX && hint(`and ${values.length - PREVIEWS_MAX} more`)],
             latestMs > 0 && timeText(latestMs),
         ],

@@ -26,7 +26,10 @@ export async function dataView(session, params, signal) {
     const name = params.get('keyspace') ?? keyspaces.at(0)?.name;
     const keyspace = keyspaces.find((keyspace) => keyspace.name === name);
     const { isAdmin } = session;
+    const hasStructure = keyspace?.kind === 'doc' && !keyspace.certified;
+    const structure = withQuery('#/data/structure', { keyspace: name });
     const header = pageHeader('Data', 'Keyspaces, keys and values',
+        hasStructure && h('a', { class: 'button', href: structure }, `Structure of ${visible(keyspace.name)}`),
         isAdmin && button('New keyspace', newKeyspace));
     const element = h('div', { class: 'stack' }, header);
     if (keyspaces.length === 0) {

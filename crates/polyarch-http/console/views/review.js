@@ -3,40 +3,50 @@
 /** @import { Conflict, Review, Sibling } from '../types.js' */
 /** @import { OpenView, Session } from '../lib/session.js' */
 /** @import { Editors } from '../widgets/decision.js' */
-/** @typedef {(action: string, body: object | undefined, outcome: string) => Promise<void>} Act */
-import { get, keyLink, listKeyspaces, poll, send, withQuery } from '../lib/api.js';
+/**
+ * Sends an action of the review. `decided` has the fields whose typed text the action saves or replaces.
+ * @typedef {(action: string, body: object | undefined, outcome: string, decided?: string[]) => Promise<void>} Act
+ */
+import { keyLink, listKeyspaces, poll, readReview, send, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
 import { isKnown, keyText, timeText, visible } from '../lib/format.js';
 import { button, dialog, toast } from '../widgets/controls.js';
-import { decisionForm } from '../widgets/decision.js';
-import { card, hint, notice, pageHeader, reportIn } from '../widgets/layout.js';
-import { compared, stateBadge, valueBlock, writer } from '../widgets/values.js';
+import { abandonedEdits, decisionForm } from '../widgets/decision.js';
+import { badge, card, hint, notice, pageHeader, reportIn } from '../widgets/layout.js';
+import { remnantsCard } from '../widgets/remnants.js';
+import { compared, documentFields, isOfRemnant, stateBadge, valueBlock, writer } from '../widgets/values.js';
 
 const POLL_MS = 2000;
 
 /** @type {OpenView} */
 export async function reviewView(session, params, signal) {
-    const path = `/conflicts/${encodeURIComponent(params.get('id') ?? '')}`;
-    /** @type {Review} */
-    const first = await get(path);
+    const id = params.get('id') ?? '';
+    const first = await readReview(id);
     const isDocument = (await listKeyspaces()).some(({ name, kind }) => name === first.keyspace && kind === 'doc');
-    const [errors, claim, decision, history] = Array.from({ length: 4 }, () => h('div', { class: 'stack' }));
+    const [errors, claim, decision, typed, remnants, history] =
+        Array.from({ length: 6 }, () => h('div', { class: 'stack' }));
+    const around = h('div', { class: 'around' });
+    const work = h('div', { class: 'review' }, h('div', { class: 'stack' }, decision, remnants, typed), around);
     /** @type {Editors} */
     const editors = new Map();
     let shown = '';
     let context = first.context;
 
     /** @type {Act} */
-    async function act(action, body, outcome) {
-        await send('POST', `${path}/${action}`, body);
+    async function act(action, body, outcome, decided = []) {
+        await send('POST', `/conflicts/${encodeURIComponent(id)}/${action}`, body);
+        for (const path of decided) editors.delete(path);
         await refresh();
         toast(outcome);
     }
     /** @param {Review} review */
     function render(review) {
-        const open = review.conflicts.filter(({ state }) => state === 'open' || state === 'claimed');
-        const past = review.conflicts.filter((conflict) => !open.includes(conflict));
-        update(claim, open.length > 0 ? claimNotice(session, open[0], act) : currentValue(review));
+        const undecided = review.conflicts.filter(({ state }) => state === 'open' || state === 'claimed');
+        const open = undecided.filter((conflict) => !isOfRemnant(conflict));
+        const past = review.conflicts.filter((conflict) => !undecided.includes(conflict));
+        update(claim, undecided.length > 0 ? claimNotice(session, undecided[0], act) : currentValue(review));
+        update(around, isDocument && undecided.length > 0 && documentCard(review, open));
+        update(remnants, remnantsCard(session, review, (decision, outcome) => act('resolve', decision, outcome)));
         update(history, past.length > 0 && card('History', review.has_more && hint('Older conflicts are not shown.'),
             h('ul', { class: 'list' }, past.map((conflict) => pastConflict(session, conflict, act)))));
         context = review.context;
@@ -44,18 +54,19 @@ export async function reviewView(session, params, signal) {
         const values = JSON.stringify(open.map(({ field, values }) => [field, values.map((value) => value.gtid)]));
         if (values === shown) return;
         shown = values;
-        /** @param {object} edit */
-        const resolve = (edit) => act('resolve', { ...edit, context }, 'Your decision is saved.');
+        /** @type {(edit: object, decided: string[]) => Promise<void>} */
+        const resolve = (edit, decided) => act('resolve', { ...edit, context }, 'Your decision is saved.', decided);
         show(decision, open.length > 0 && decisionForm({ session, isDocument, editors }, open, resolve));
+        show(typed, abandonedEdits(editors, decision));
     }
     render(first);
-    const refresh = poll(signal, POLL_MS, async () => render(await get(path)), reportIn(errors));
-    const trial = withQuery('#/rules', { keyspace: first.keyspace, conflict: params.get('id') });
+    const refresh = poll(signal, POLL_MS, async () => render(await readReview(id)), reportIn(errors));
+    const trial = withQuery('#/rules', { keyspace: first.keyspace, conflict: id });
     const header = pageHeader(`${visible(first.keyspace)}/${keyText(first)}`,
         h('a', { href: '#/conflicts' }, '← Review queue'),
         isDocument && session.isAdmin && h('a', { class: 'button', href: trial }, 'Try a rule'),
         h('a', { class: 'button', href: keyLink(first.keyspace, first) }, 'Open in Data'));
-    return { element: h('div', { class: 'stack' }, header, errors, claim, decision, history) };
+    return { element: h('div', { class: 'stack' }, header, errors, claim, work, history) };
 }
 
 /** @type {(session: Session, conflict: Conflict, act: Act) => HTMLElement} */
@@ -73,6 +84,14 @@ function claimNotice(session, { claims }, act) {
         return notice('info', `Claimed by you until ${timeText(claims[0].until_ms)}.`, release);
     }
     return notice('plain', 'Not claimed. A claim shows others that you are working on it.', claim('Claim', false));
+}
+
+/** @type {(review: Review, open: Conflict[]) => HTMLElement} */
+function documentCard({ siblings }, open) {
+    const content = siblings.length > 0
+        ? documentFields(siblings[0], open.map(({ field }) => field))
+        : hint('The key does not exist.');
+    return card('Document', hint('as reads return it'), content);
 }
 
 /** @param {Review} review */
@@ -102,7 +121,8 @@ function pastConflict(session, conflict, act) {
         !isKnown(value) && hint(h('code', {}, 'polyarch conflicts show'), ' also searches the other members.')));
     return h('li', { class: 'stack', 'data-key': `${field} ${settled_by?.gtid}` },
         h('div', { class: 'row' },
-            field && h('code', {}, visible(field)), stateBadge(conflict), hint(outcomeText(session, conflict))),
+            field && h('code', {}, visible(field)), stateBadge(conflict),
+            isOfRemnant(conflict) && badge('remnant'), hint(outcomeText(session, conflict))),
         h('div', { class: 'candidates' }, candidates));
 }
 

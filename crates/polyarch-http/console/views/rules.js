@@ -86,7 +86,7 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
     }
     function assign() {
         const fields = input({ required: true, placeholder: '/address/city' });
-        const rule = select(known.map((name) => [name, visible(name)]), 'lww');
+        const rule = select(known.filter(isMergeRule).map((name) => [name, visible(name)]), 'lww');
         async function add() {
             await send('POST', path, { fields: fields.value, rule: rule.value });
             await changed('The rule is assigned.');
@@ -95,7 +95,8 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
             hint('A JSON Pointer. * matches one name, and a final ** matches everything below.'),
             labelled('Rule', rule), hint('It also applies to existing conflicts, and replaces an equal pattern.'));
     }
-    const items = rules.map(({ fields, rule, unlawful }) => h('li', { class: 'row', 'data-key': fields },
+    const assigned = rules.filter(({ rule }) => isMergeRule(rule));
+    const items = assigned.map(({ fields, rule, unlawful }) => h('li', { class: 'row', 'data-key': fields },
         h('code', { class: 'wide' }, visible(fields) || '(the document)'),
         badge(visible(rule), 'info'),
         unlawful && badge('not convergent', 'bad'),
@@ -106,4 +107,12 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
         hint('The first matching rule applies. Without one, a conflict stays open.'),
         h('div', {}, button('Assign a rule', assign)),
     ];
+}
+
+/**
+ * The same routes carry declarations, which the structure of a keyspace shows.
+ * @param {string} name
+ */
+function isMergeRule(name) {
+    return !name.startsWith('@');
 }

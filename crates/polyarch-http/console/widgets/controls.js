@@ -3,6 +3,7 @@
 /** @import { Attributes, Children } from '../lib/dom.js' */
 import { h, show } from '../lib/dom.js';
 import { errorText } from '../lib/format.js';
+import { hasUnsavedText } from '../lib/unsaved.js';
 import { failure, notice } from './layout.js';
 
 const TOAST_MS = 5000;
@@ -102,6 +103,16 @@ export function dialog(title, verb, action, ...content) {
         h('div', { class: 'row end' }, button('Cancel', () => modal.close()), submit(verb))));
 }
 
+/**
+ * Runs an action that removes the editors in `scope`. If one has unsaved text, the user has to confirm that first.
+ * @param {() => unknown} action
+ * @param {ParentNode} scope
+ */
+export function leaveEditors(action, scope = document) {
+    if (!hasUnsavedText(scope)) return action();
+    dialog('Discard your edit?', 'Discard', action, h('p', {}, 'The text that you have typed is not saved.'));
+}
+
 /** @type {(title: string, ...content: Children) => void} */
 export function messageDialog(title, ...content) {
     const modal = open(title, h('div', { class: 'stack' }, h('h2', {}, title), ...content,
@@ -112,6 +123,11 @@ export function messageDialog(title, ...content) {
 function open(title, content) {
     const modal = h('dialog', { 'aria-label': title }, content);
     modal.onclose = () => modal.remove();
+    modal.onkeydown = (event) => {
+        if (event.key !== 'Escape') return;
+        event.preventDefault();
+        leaveEditors(() => modal.close(), modal);
+    };
     document.body.append(modal);
     modal.showModal();
     return modal;

@@ -1,35 +1,94 @@
 // The form that resolves the open conflicts of a key.
 
-/** @import { Conflict, Value } from '../types.js' */
+/** @import { Conflict, Sibling, Value } from '../types.js' */
 /** @import { Session } from '../lib/session.js' */
 /** @typedef {Map<string, ReturnType<typeof valueEditor>>} Editors By field, so that typed text outlives a form. */
 /** @typedef {{ session: Session, isDocument: boolean, editors: Editors }} Options */
 /** @typedef {Value & { path: string, gtid?: string }} Choice Without a value, it deletes. */
+import { overlap } from '../lib/changes.js';
 import { h } from '../lib/dom.js';
 import { counted, isKnown, visible } from '../lib/format.js';
-import { form, submit } from './controls.js';
+import { button, form, submit } from './controls.js';
 import { badge, card, hint } from './layout.js';
 import { compared, valueEditor, writer } from './values.js';
 
 /**
  * @param {Options} options
  * @param {Conflict[]} open
- * @param {(edit: object) => Promise<void>} resolve
+ * @param {(edit: object, decided: string[]) => Promise<void>} resolve `decided` has the fields whose editors are done.
  */
 export function decisionForm(options, open, resolve) {
-    const questions = [...byOutermostField(open)].map(([path, conflicts]) => question(options, path, conflicts));
+    const groups = byOutermostField(open);
+    const questions = [...groups].map(([path, conflicts]) => ({ path, ...question(options, path, conflicts) }));
     function decide() {
         const choices = questions.flatMap((question) => question.read() ?? []);
         if (choices.length === 0) throw new Error('Select the value to keep.');
-        if (options.isDocument) return resolve({ fields: choices.map(({ path, value }) => ({ path, value })) });
-        const [{ gtid, value, value_base64 }] = choices;
-        if (gtid) return resolve({ sibling: gtid });
-        return resolve(isKnown(choices[0]) ? { value, value_base64 } : { delete: true });
+        const decided = questions.filter((question) => question.read()).map(({ path }) => path);
+        return resolve(editOf(choices, options.isDocument), decided);
     }
+    /** @param {Choice[]} choices */
+    const take = (choices) => resolve(editOf(choices, true), []);
+    const mayTake = options.isDocument && options.session.mayWrite && groups.size > 1;
     const actions = h('div', { class: 'row' }, submit('Resolve'),
         hint('Only the values shown here are replaced. You can restore them from the history.'));
-    return form(decide, questions.map((question) => question.element),
+    return form(decide, mayTake && siteChoices(options.session, open, take),
+        questions.map((question) => question.element),
         options.session.mayWrite ? actions : hint('Log in with write access to resolve this conflict.'));
+}
+
+/** @type {(choices: Choice[], isDocument: boolean) => object} */
+function editOf(choices, isDocument) {
+    if (isDocument) return { fields: choices.map(({ path, value }) => ({ path, value })) };
+    const [{ gtid, value, value_base64 }] = choices;
+    if (gtid) return { sibling: gtid };
+    return isKnown(choices[0]) ? { value, value_base64 } : { delete: true };
+}
+
+/**
+ * A button for each site, which resolves all fields that the site has written with its values.
+ * @type {(session: Session, open: Conflict[], take: (choices: Choice[]) => Promise<void>) => HTMLElement}
+ */
+function siteChoices(session, open, take) {
+    const values = open.flatMap(({ field, values }) => values.map((value) => ({ ...value, path: field })));
+    const sites = [...new Set(values.map((value) => value.server_id))].sort((a, b) => a - b);
+    const buttons = sites.map((site) => {
+        const own = latestValues(values.filter((value) => value.server_id === site));
+        // A choice without a value would delete its field.
+        return button(`Take all from ${session.nameOf(site)}`, () => take(own), { disabled: !own.every(isKnown) });
+    });
+    return h('div', { class: 'row sites' }, buttons, hint('A field stays open if that site has no value in it.'));
+}
+
+/**
+ * One site can have written several of the concurrent values or shapes of a field. Its latest write counts.
+ * @param {(Sibling & Choice)[]} values
+ */
+function latestValues(values) {
+    values.sort((a, b) => (b.hlc ?? '').localeCompare(a.hlc ?? '', 'en', { numeric: true }));
+    /** @type {Choice[]} */
+    const latest = [];
+    for (const value of values) {
+        if (!latest.some(({ path }) => overlap(path, value.path))) latest.push(value);
+    }
+    return latest;
+}
+
+/**
+ * The editors with typed text whose field has no open conflict any more, each in a card.
+ * @type {(editors: Editors, shown: HTMLElement) => HTMLElement[]}
+ */
+export function abandonedEdits(editors, shown) {
+    const abandoned = [...editors].filter(([, editor]) => editor.isEdited() && !shown.contains(editor.element));
+    return abandoned.map(([path, editor]) => {
+        function discard() {
+            editors.delete(path);
+            element.remove();
+        }
+        editor.element.hidden = false;
+        const element = card(path ? `Your text for ${visible(path)}` : 'Your text', button('Discard my text', discard),
+            hint('The conflict was resolved without this text, which is not saved.'), editor.element);
+        return element;
+    });
 }
 
 /**
@@ -51,7 +110,7 @@ function question({ session, isDocument, editors }, path, conflicts) {
     const values = conflicts.flatMap(({ field, values }) => values.map((value) => ({ ...value, path: field })));
     const editor = editors.get(path) ?? valueEditor(values[0], isDocument);
     editors.set(path, editor);
-    editor.element.hidden = true;
+    editor.element.hidden = !editor.isEdited();
     /** @type {() => Choice | null} */
     let chosen = () => null;
     const typed = () => ({ path, ...editor.read() });

@@ -2,9 +2,11 @@
 
 /** @import { Conflict, Value, Write } from '../types.js' */
 /** @import { Session } from '../lib/session.js' */
+import { overlap } from '../lib/changes.js';
 import { h } from '../lib/dom.js';
 import { jsonText, shortened, timeText, valueText, visible, visibleLines } from '../lib/format.js';
 import { indented, leaves } from '../lib/json.js';
+import { markSaved, savedText } from '../lib/unsaved.js';
 import { button, labelled, messageDialog } from './controls.js';
 import { badge } from './layout.js';
 
@@ -42,6 +44,14 @@ export function writer(session, { server_id, hlc, gtid }) {
         h('span', { class: 'hint' }, [hlc && timeText(parseInt(hlc, 10)), gtid].filter(Boolean).join(' · ')));
 }
 
+/**
+ * Whether a conflict is a field of a remnant.
+ * @param {Conflict} conflict
+ */
+export function isOfRemnant({ rule }) {
+    return rule === '@required';
+}
+
 /** @param {Conflict} conflict */
 export function stateBadge({ state }) {
     const tones = /** @type {const} */ ({ open: 'warn', claimed: 'info', merged: 'plain', settled: 'good' });
@@ -67,6 +77,19 @@ export function compared(values) {
 }
 
 /**
+ * All fields of a document, with a mark on those in or around the given paths.
+ * @type {(document: Value, marked: string[]) => HTMLElement}
+ */
+export function documentFields(document, marked) {
+    const fields = leaves(document.value ?? '');
+    if (!fields) return valueBlock(document);
+    return h('dl', { class: 'fields' }, [...fields].map(([path, value]) => {
+        const name = marked.some((other) => overlap(other, path)) ? h('mark', {}, visible(path)) : visible(path);
+        return h('div', {}, h('dt', {}, name), h('dd', {}, visible(value)));
+    }));
+}
+
+/**
  * A text area for a value. Binary data is edited as Base64, and text with control characters with escapes.
  * @param {Value} initial
  * @param {boolean} isJson
@@ -75,7 +98,6 @@ export function valueEditor(initial, isJson, noun = 'Value') {
     const area = h('textarea', { spellcheck: 'false', autocapitalize: 'off' });
     const element = labelled(noun, area);
     let notation = '';
-    let unedited = '';
 
     /** @param {Value} value */
     function show({ value = '', value_base64 }) {
@@ -93,7 +115,7 @@ export function valueEditor(initial, isJson, noun = 'Value') {
         // An assignment would move the cursor.
         if (area.value !== text) area.value = text;
         area.rows = Math.max(4, text.split('\n', 20).length);
-        unedited = area.value;
+        markSaved(area);
     }
     /** @returns {Value} */
     function read() {
@@ -105,11 +127,11 @@ export function valueEditor(initial, isJson, noun = 'Value') {
         element,
         show,
         read,
-        isEdited: () => area.value !== unedited,
+        isEdited: () => area.value !== savedText(area),
         /** @returns {[string, string]} The text before and after the edit. */
-        texts: () => [unedited, area.value],
+        texts: () => [savedText(area), area.value],
         /** Declares the edit saved. */
-        settle: () => (unedited = area.value),
+        settle: (text = area.value) => markSaved(area, text),
         /** @param {boolean} isLocked */
         lock: (isLocked) => (area.readOnly = isLocked),
     };

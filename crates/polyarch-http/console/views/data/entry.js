@@ -20,11 +20,13 @@
  * @property {() => Promise<HTMLElement | undefined>} [placeholder] What to show while the first `load` takes long.
  * @property {() => () => Promise<boolean>} [remember] Returns a check of whether what is shown now has changed.
  */
-import { ApiError, describe, hasStatus, poll, send } from '../../lib/api.js';
+import { ApiError, describe, hasStatus, poll, readKey, send } from '../../lib/api.js';
+import { bytesOf } from '../../lib/bytes.js';
 import { h, show, update } from '../../lib/dom.js';
 import { keyText, lengthText, shortened, timeText } from '../../lib/format.js';
 import { button, toast } from '../../widgets/controls.js';
 import { badge, card, hint, loading, notice, reportIn } from '../../widgets/layout.js';
+import { remnantsCard } from '../../widgets/remnants.js';
 import { COLLECTIONS, collectionPart } from './collection.js';
 import { conflictNotice, explanation, hasConflicts } from './explain.js';
 import { changeDeadline, deleteKey } from './lifetime.js';
@@ -46,6 +48,7 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
     const actions = h('div', { class: 'row' });
     const facts = h('div', { class: 'stack' });
     const body = h('div', {}, loading());
+    const remnants = h('div');
     const explained = h('div');
     const [errors, countErrors] = [h('div'), h('div')];
     /** @type {Target} */
@@ -63,7 +66,7 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
     /** @type {(explain: boolean) => Promise<Entry>} */
     async function read(explain) {
         try {
-            return /** @type {{ items: Entry[] }} */ (await send('POST', '/read', { keys: [place], explain })).items[0];
+            return await readKey(place, explain);
         } catch (error) {
             // An explanation has each value twice.
             const isTooLong = hasStatus(error, 413) || (error instanceof ApiError && error.code === 'record-too-long');
@@ -130,12 +133,21 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
             mayChange && button('Delete', remove, { 'data-key': 'delete', class: 'danger' }));
         const never = canExpire && hint('No deadline');
         const deadline = expires_ms ? badge(`Expires at ${timeText(expires_ms)}`, 'warn') : never;
+        const absence = entry?.remnants ? 'This key does not exist, but has a remnant.' : 'This key does not exist.';
         update(facts,
             type === null
-                ? notice('info', `This key does not exist.${session.mayWrite ? ' A write creates it.' : ''}`)
+                ? notice('info', `${absence}${session.mayWrite ? ' A write creates it.' : ''}`)
                 : h('div', { class: 'row' }, badge(type, 'info'), hint(lengthText(description)), deadline),
             type !== null && stored && conflictNotice(target, stored));
+        update(remnants, entry && remnantsCard(session, entry, resolve));
         update(explained, explains && canExplain && stored && explanation(session, stored));
+    }
+    /** @type {(decision: object, outcome: string) => Promise<void>} */
+    async function resolve(decision, outcome) {
+        const base64 = btoa(`${keyspace.name}/${bytesOf(key)}`);
+        const id = base64.replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
+        await send('POST', `/conflicts/${id}/resolve`, decision);
+        await changed(outcome);
     }
     function toggle() {
         explains = !explains;
@@ -152,5 +164,5 @@ export function entryView(session, keyspace, key, { type: newType, signal, listC
     // Counting has its own poll, because it can wait for the index of a large collection.
     const recount = poll(signal, POLL_MS, count, reportIn(countErrors));
     const title = shortened(keyText(key), TITLE_LENGTH_MAX);
-    return h('div', { class: 'stack' }, card(title, actions, errors, countErrors, facts, body), explained);
+    return h('div', { class: 'stack' }, card(title, actions, errors, countErrors, facts, body), remnants, explained);
 }

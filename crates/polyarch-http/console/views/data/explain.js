@@ -4,10 +4,11 @@
 /** @import { Session } from '../../lib/session.js' */
 /** @import { Target } from './entry.js' */
 import { withQuery } from '../../lib/api.js';
+import { isInRemnant } from '../../lib/changes.js';
 import { h } from '../../lib/dom.js';
 import { counted, visible } from '../../lib/format.js';
 import { badge, card, hint, notice, table } from '../../widgets/layout.js';
-import { preview, writer } from '../../widgets/values.js';
+import { compared, preview, writer } from '../../widgets/values.js';
 
 const ROWS_MAX = 200;
 
@@ -15,8 +16,8 @@ const ROWS_MAX = 200;
  * The fields or siblings that need a decision, if there are any.
  * @type {(target: Target, entry: Entry) => HTMLElement | false}
  */
-export function conflictNotice({ session, keyspace, place }, { fields = [] }) {
-    const open = fields.filter(isUndecided);
+export function conflictNotice({ session, keyspace, place }, entry) {
+    const open = (entry.fields ?? []).filter((field) => isUndecided(field) && !isInRemnant(entry, field.path));
     const query = { state: 'open,claimed,merged,settled', keyspace: keyspace.name, key: place.key };
     const review = h('a', { href: withQuery('#/conflicts', query) }, 'Review');
     const isDocument = keyspace.kind === 'doc';
@@ -25,22 +26,31 @@ export function conflictNotice({ session, keyspace, place }, { fields = [] }) {
     const items = keyspace.kind === 'redis' ? [] : open.slice(0, ROWS_MAX).map(({ path, siblings }) =>
         h('li', { class: 'stack', 'data-key': path },
             path && h('code', {}, h('mark', {}, visible(path))),
-            h('div', { class: 'candidates' }, siblings.map((sibling) =>
-                h('div', { class: 'candidate' }, preview(sibling), writer(session, { ...sibling, gtid: '' }))))));
+            candidates(session, siblings, isDocument)));
     return open.length > 0 && h('div', { class: 'stack', 'data-key': 'conflicts' },
         notice('warn', `This key has ${subject}.`, review),
         h('ul', { class: 'list conflicting', 'aria-label': 'Conflicting values' }, items));
 }
 
+/** @type {(session: Session, siblings: Sibling[], isDocument: boolean) => HTMLElement} */
+function candidates(session, siblings, isDocument) {
+    const areWholeObjects = isDocument && siblings.every(({ value }) => value?.startsWith('{"'));
+    const bodies = areWholeObjects ? compared(siblings) : siblings.map(preview);
+    return h('div', { class: 'candidates' }, siblings.map((sibling, index) =>
+        h('div', { class: 'candidate' }, bodies[index], writer(session, { ...sibling, gtid: '' }))));
+}
+
 /** @type {(session: Session, entry: Entry) => HTMLElement} */
-export function explanation(session, { fields = [] }) {
+export function explanation(session, entry) {
+    const { fields = [] } = entry;
     const first = fields.some((field) => field.path !== '') ? 0 : 1;
     const values = fields.flatMap((field) => field.siblings.map((sibling) => ({ field, sibling })));
     const rows = values.slice(0, ROWS_MAX).map(({ field, sibling }) => ({
         key: field.path + sibling.gtid,
         cells: [
             h('code', {}, visible(field.path)),
-            h('div', { class: 'row' }, preview(sibling), outcomeBadge(field, sibling)),
+            h('div', { class: 'row' }, preview(sibling),
+                isInRemnant(entry, field.path) ? badge('remnant', 'warn') : outcomeBadge(field, sibling)),
             writer(session, sibling),
         ].slice(first),
     }));

@@ -7,6 +7,7 @@ import { h } from '../../lib/dom.js';
 import { keyText, lengthText, timeText } from '../../lib/format.js';
 import { dialog, input, labelled } from '../../widgets/controls.js';
 import { hint } from '../../widgets/layout.js';
+import { discardedValues } from '../../widgets/remnants.js';
 
 const SECONDS_MAX = 2 ** 32 - 1;
 
@@ -33,6 +34,7 @@ export function deleteKey(target, state, pageHasChanged) {
     const size = hasLength ? ` with its ${lengthText(description)}` : '';
     dialog('Delete this key?', 'Delete', remove,
         h('p', {}, h('code', {}, keyText(target.place)), ` will be deleted${size} on all members.`),
+        entry?.remnants && discardedValues(entry.remnants),
         !entry && h('label', { class: 'row' }, anyway, 'Also if it has changed meanwhile'));
 }
 

@@ -1,6 +1,6 @@
 // The editors of a value, a document and a counter.
 
-/** @import { Entry } from '../../types.js' */
+/** @import { Entry, Remnant } from '../../types.js' */
 /** @import { Part, Target } from './entry.js' */
 import { hasStatus, send, writeIfUnchanged } from '../../lib/api.js';
 import { asMember } from '../../lib/bytes.js';
@@ -8,8 +8,9 @@ import { changedFields, fieldEdits, overlap } from '../../lib/changes.js';
 import { h, update } from '../../lib/dom.js';
 import { visible } from '../../lib/format.js';
 import { indented } from '../../lib/json.js';
-import { button, form, input, labelled, submit, toast } from '../../widgets/controls.js';
+import { button, dialog, form, input, labelled, submit, toast } from '../../widgets/controls.js';
 import { hint, notice } from '../../widgets/layout.js';
+import { discardedValues } from '../../widgets/remnants.js';
 import { preview, valueBlock, valueEditor } from '../../widgets/values.js';
 
 /** How often a save is tried while other clients change other fields, or the deadline. */
@@ -70,12 +71,23 @@ export function valuePart(target) {
                 : notice('info', 'Other fields were changed during your edit. Saving keeps them.'),
             changeList(current, changes));
     }
-    async function save() {
+    /** Creating an object discards its remnant, and so does replacing or removing its parent. */
+    function discardedRemnants() {
+        const own = edits()?.map(({ path }) => path) ?? [''];
+        return (current.remnants ?? []).filter(({ path }) => own.some((mine) => overlap(mine, path)));
+    }
+    function save() {
         if (edits()?.length === 0) return toast('Nothing has changed.');
+        const remnants = discardedRemnants();
+        if (remnants.length === 0) return store([]);
+        dialog('Save and discard the remnant?', 'Save', () => store(remnants), discardedValues(remnants));
+    }
+    /** @param {Remnant[]} confirmed The remnants that the write may discard. */
+    async function store(confirmed) {
         isSaving = true;
         editor.lock(true);
         try {
-            await writeUnlessClashing();
+            await writeUnlessClashing(confirmed);
             editor.settle();
         } finally {
             isSaving = false;
@@ -83,8 +95,12 @@ export function valuePart(target) {
         }
         await target.changed('Saved.');
     }
-    async function writeUnlessClashing() {
+    /** @param {Remnant[]} confirmed */
+    async function writeUnlessClashing(confirmed) {
         for (let attempt = 1; clashes().length === 0; attempt++) {
+            if (JSON.stringify(discardedRemnants()) !== JSON.stringify(confirmed)) {
+                throw new Error('Nothing was saved, because the remnants of this key have changed. Check them first.');
+            }
             try {
                 return await write();
             } catch (error) {
@@ -102,7 +118,8 @@ export function valuePart(target) {
             return send('POST', '/redis/edit', { ...place, type: 'string', ...action, ...editor.read() });
         }
         const fields = edits();
-        if (fields) return writeIfUnchanged(place, current, { fields });
+        // The context selects the value to edit if a whole object has several.
+        if (fields) return writeIfUnchanged(place, current, { fields, context: current.context });
         return writeIfUnchanged(place, current, { ...editor.read(), keep_ttl: Boolean(current.expires_ms) });
     }
     /** @type {Part['load']} */

@@ -12,9 +12,10 @@ import { ApiError, get, send, sendText, withQuery } from '../../lib/api.js';
 import { h, show } from '../../lib/dom.js';
 import { counted, jsonText, keyText, shortened, visible } from '../../lib/format.js';
 import { leaves } from '../../lib/json.js';
+import { markSaved } from '../../lib/unsaved.js';
 import { button, dialog, form, input, labelled, select, submit } from '../../widgets/controls.js';
 import { card, failure, hint, message, notice } from '../../widgets/layout.js';
-import { valueBlock, valueEditor } from '../../widgets/values.js';
+import { isOfRemnant, valueBlock, valueEditor } from '../../widgets/values.js';
 
 const CONFLICTS_MAX = 50;
 const EXAMPLE = `local best
@@ -38,6 +39,7 @@ export function ruleEditor(session, rule, options) {
     const outcome = h('div', { 'aria-live': 'polite' });
     const path = () => `/merge-rules/${encodeURIComponent(name.value || 'draft')}`;
     let version = rule?.version;
+    markSaved(samples);
 
     /** @type {(request: () => Promise<RuleCheck>) => Promise<boolean>} */
     async function passes(request) {
@@ -64,8 +66,11 @@ export function ruleEditor(session, rule, options) {
     async function define() {
         // Without samples, the node keeps the stored ones, whose large integers this page may have rounded.
         const text = samples.value === storedSamples ? '' : samples.value;
+        const sent = { source: source.texts()[1], samples: samples.value };
         /** @type {{ check: RuleCheck }} */
         const { check } = await send('PUT', path(), withValues({ source: source.read().value }, 'samples', text));
+        source.settle(sent.source);
+        markSaved(samples, sent.samples);
         return check;
     }
     async function save() {
@@ -80,6 +85,8 @@ export function ruleEditor(session, rule, options) {
     }
     async function remove() {
         await send('DELETE', path());
+        source.settle();
+        markSaved(samples);
         await options.changed('The rule is removed.');
         location.assign('#/rules');
     }
@@ -130,7 +137,8 @@ function trialCard(session, { keyspace, conflict: wanted }, run) {
         /** @type {{ items?: Conflict[], conflicts?: Conflict[] }} */
         const found = keyspace.value ? await get(path) : {};
         wanted = null;
-        conflicts = (found.items ?? found.conflicts ?? []).filter(({ values }) =>
+        const mergeable = (found.items ?? found.conflicts ?? []).filter((conflict) => !isOfRemnant(conflict));
+        conflicts = mergeable.filter(({ values }) =>
             values.length > 1 && values.every(({ value }) => typeof value === 'string'));
         const labels = conflicts.map((conflict) => {
             const members = conflict.values.map(({ server_id }) => session.nameOf(server_id)).join(', ');

@@ -1,0 +1,172 @@
+// The structure of the documents in a keyspace: required members and whole objects.
+
+/** @import { Assignments } from '../types.js' */
+/** @import { OpenView } from '../lib/session.js' */
+/**
+ * @typedef {object} Target
+ * @property {string} path The route of the keyspace.
+ * @property {boolean} isAdmin
+ * @property {(outcome: string) => Promise<void>} changed Reports a write.
+ */
+import { ApiError, get, poll, send, withQuery } from '../lib/api.js';
+import { h, show, update } from '../lib/dom.js';
+import { counted, errorText, visible } from '../lib/format.js';
+import { button, dialog, input, labelled, toast } from '../widgets/controls.js';
+import { card, hint, message, notice, pageHeader, reportIn } from '../widgets/layout.js';
+
+const POLL_MS = 5000;
+const WHOLE = '@whole';
+
+/** @type {OpenView} */
+export async function keyspaceView(session, params, signal) {
+    const keyspace = params.get('keyspace') ?? '';
+    /** @type {Target} */
+    const target = { path: `/keyspaces/${encodeURIComponent(keyspace)}`, isAdmin: session.isAdmin, changed };
+    const errors = h('div');
+    const cards = h('div', { class: 'columns' });
+    const progress = h('div', { 'aria-live': 'polite' });
+
+    async function load() {
+        const members = await requiredMembers(target);
+        const declarations = (await assignments(target)).filter(({ rule }) => rule === WHOLE);
+        const patterns = declarations.map(({ fields }) => fields);
+        const startConversion = () => convert(target, progress, signal);
+        update(cards, requiredCard(target, members), wholeCard(target, patterns, startConversion));
+    }
+    /** @param {string} outcome */
+    async function changed(outcome) {
+        await refresh();
+        toast(outcome);
+    }
+    await load();
+    const refresh = poll(signal, POLL_MS, load, reportIn(errors));
+    const header = pageHeader(`Structure of ${visible(keyspace)}`,
+        h('a', { href: withQuery('#/data', { keyspace }) }, '← Keys'),
+        session.isAdmin && h('a', { class: 'button', href: withQuery('#/rules', { keyspace }) }, 'Merge rules'));
+    return { element: h('div', { class: 'stack' }, header, errors, progress, cards) };
+}
+
+/** @type {(target: Target, members: string[]) => HTMLElement} */
+function requiredCard(target, members) {
+    function add() {
+        const pattern = input({ required: true, placeholder: '/name' });
+        dialog('Require a member', 'Require', () => addRequired(target, pattern.value, false),
+            labelled('Member', pattern),
+            hint('A JSON Pointer, in which * matches one name or element. ',
+                'Choose a member that never changes, such as an id.'));
+    }
+    /** @param {string} member */
+    function remove(member) {
+        const without = () => changeRequired(target, (all) => all.filter((other) => other !== member), false);
+        dialog('Stop requiring this member?', 'Remove', without,
+            h('p', {}, 'Reads will return objects without ', h('code', {}, visible(member)), ' again.'));
+    }
+    return card('Required members', target.isAdmin && button('Require a member', add),
+        hint('Reads omit an object that is missing one of these. A delete then wins over a concurrent edit, ',
+            'which is kept for review as a remnant.'),
+        patternList(target, members, remove));
+}
+
+/**
+ * Adds a required member. If the node rejects that, returns the dialog that can force it.
+ * @type {(target: Target, member: string, force: boolean) => Promise<(() => void) | undefined>}
+ */
+async function addRequired(target, member, force) {
+    try {
+        await changeRequired(target, (all) => [...new Set([...all, member])], force);
+    } catch (error) {
+        if (!(error instanceof ApiError && error.code === 'documents-affected')) throw error;
+        const confirm = () => addRequired(target, member, true);
+        return () => dialog('Hide parts of stored documents?', 'Require anyway', confirm,
+            message(error.message),
+            h('p', {}, 'Objects without ', h('code', {}, visible(member)), ' become remnants, which reads omit. ',
+                'They return if you stop requiring the member.'));
+    }
+}
+
+/**
+ * The route replaces the list, so the change is applied to a new read of it.
+ * @type {(target: Target, change: (members: string[]) => string[], force: boolean) => Promise<void>}
+ */
+async function changeRequired(target, change, force) {
+    await send('PUT', `${target.path}/required`, { members: change(await requiredMembers(target)), force });
+    await target.changed('The required members are saved.');
+}
+
+/** @type {(target: Target, patterns: string[], startConversion: () => unknown) => HTMLElement} */
+function wholeCard(target, patterns, startConversion) {
+    function add() {
+        const pattern = input({ required: true, placeholder: '/address' });
+        async function declare() {
+            await send('POST', `${target.path}/rules`, { fields: pattern.value, rule: WHOLE });
+            await target.changed('The declaration is saved.');
+        }
+        dialog('Declare a whole object', 'Declare', declare, labelled('Object', pattern),
+            hint('A JSON Pointer, in which * matches one name.'));
+    }
+    /** @param {string} pattern */
+    function remove(pattern) {
+        async function undeclare() {
+            // A removal by pattern would remove a merge rule of the same pattern instead.
+            const others = (await assignments(target)).filter((one) => one.fields !== pattern || one.rule !== WHOLE);
+            const rules = others.map(({ fields, rule, unlawful }) => ({ fields, rule, unlawful }));
+            await send('PUT', `${target.path}/rules`, { rules });
+            await target.changed('The declaration is removed.');
+        }
+        dialog('Remove this declaration?', 'Remove', undeclare,
+            h('p', {}, 'Stored objects at ', h('code', {}, visible(pattern)), ' stay whole until they are converted.'));
+    }
+    const confirm = () => dialog('Convert the stored documents?', 'Convert', () => startConversion,
+        h('p', {}, 'This rewrites each object that is not stored in its declared form.'),
+        hint('Convert at one node, while the keyspace is idle: a rewritten object survives a concurrent delete. ',
+            'Leaving this page stops the conversion.'));
+    return card('Whole objects', target.isAdmin && [button('Convert', confirm), button('Declare an object', add)],
+        hint('Each of these objects is one value, so concurrent edits conflict instead of mixing. ',
+            'A stored object gets this form with its next edit, or by a conversion.'),
+        patternList(target, patterns, remove));
+}
+
+/** @type {(target: Target, progress: HTMLElement, signal: AbortSignal) => Promise<void>} */
+async function convert(target, progress, signal) {
+    let converted = 0;
+    let skipped = 0;
+    /** @type {string | null} */
+    let after = null;
+    const total = () => counted(converted, 'document');
+    try {
+        do {
+            show(progress, notice('info', `Converting… ${total()} so far.`));
+            /** @type {{ converted: number, skipped: number, next: string | null }} */
+            const page = await send('POST', `${target.path}/convert`, { after });
+            converted += page.converted;
+            skipped += page.skipped;
+            after = page.next;
+        } while (after !== null && !signal.aborted);
+    } catch (error) {
+        return show(progress, notice('bad', `The conversion stopped after ${total()}. ${errorText(error)}`));
+    }
+    if (skipped === 0) return show(progress, notice('good', `Converted ${total()}.`));
+    const rest = `Skipped ${counted(skipped, 'document')} with an open conflict or a claim`;
+    show(progress, notice('warn', `Converted ${total()}. ${rest}; convert again after the review.`));
+}
+
+/** @type {(target: Target, patterns: string[], remove: (pattern: string) => void) => HTMLElement} */
+function patternList({ isAdmin }, patterns, remove) {
+    const items = patterns.map((pattern) => {
+        const name = visible(pattern) || '(the document)';
+        return h('li', { class: 'row', 'data-key': pattern },
+            h('code', { class: 'wide' }, name),
+            isAdmin && button('Remove', () => remove(pattern), { 'aria-label': `Remove ${name}` }));
+    });
+    return h('ul', { class: 'list' }, items.length > 0 ? items : h('li', { class: 'muted' }, 'None'));
+}
+
+/** @param {Target} target */
+async function requiredMembers({ path }) {
+    return /** @type {{ members: string[] }} */ (await get(`${path}/required`)).members;
+}
+
+/** @param {Target} target */
+async function assignments({ path }) {
+    return /** @type {Assignments} */ (await get(`${path}/rules`)).rules;
+}
