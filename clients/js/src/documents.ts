@@ -10,7 +10,7 @@ import { checkOptions } from './options.js';
 import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey, Record as KeyRecord } from './wire.js';
-import { claimOf, commitNow, hasCode, inOrder, writeOnce } from './writes.js';
+import { claimOf, commitNow, hasCode, inOrder, untilUnchanged, writeOnce } from './writes.js';
 
 const DUMP_VERSION = 1;
 
@@ -159,13 +159,19 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         });
     }
 
-    /** Removes a key's remnants, as they are now or in an earlier read. The conflict ledger keeps their values. */
+    /**
+     * Removes a key's remnants, as they are now or in an earlier read. The conflict ledger keeps their values. Throws
+     * `ConditionFailedError` if the key has changed since an earlier read.
+     */
     async discardRemnants(target: Data | Document<T>): Promise<void> {
+        const discard = (read: Document<T>) => (read.remnants.length > 0 ? { discard: true as const } : undefined);
+        if (target instanceof Document) return this.#review(target, discard);
+        const key = keyOf(this.place(target));
         try {
-            await this.#review(target, (document) => (document.remnants.length > 0 ? { discard: true } : undefined));
+            await untilUnchanged(this.transport, () => this.#review(key, discard));
         } catch (error) {
             // Another client was faster.
-            if (target instanceof Document || !hasCode(error, ['no-conflict'])) throw error;
+            if (!hasCode(error, ['no-conflict'])) throw error;
         }
     }
 

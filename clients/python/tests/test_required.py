@@ -119,7 +119,11 @@ def test_a_remnant_survives_edits_and_resolvers_until_it_is_discarded(dev, admin
     diverge(keyspace, key, value, {"note": "x", "lines": {"a": None}}, {"note": "y", "lines": {"a": {"qty": 3}}})
     with documents.edit(key, resolve={"/note": lambda _: "z"}) as document:
         document["lines"]["b"]["qty"] = 2
-    assert [(one.path, one.value) for one in documents.get(key).remnants] == [("/lines/a", {"qty": 3})]
+    outdated = documents.get(key)
+    assert [(one.path, one.value) for one in outdated.remnants] == [("/lines/a", {"qty": 3})]
+    documents.patch(key, {"note": "z"})
+    with pytest.raises(polyarch.ConditionFailed):
+        documents.discard_remnants(outdated)
 
     async def discard_twice():
         async with polyarch.connect_async(dev.urls, session=admin.session_token, **dev.options) as db:

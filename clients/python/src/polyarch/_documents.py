@@ -195,16 +195,22 @@ class Documents(Register[F, T, Document[T]]):
 
     @operation
     def discard_remnants(self, target: Key | Document[T]) -> Steps[None]:
-        """Removes a key's remnants, as they are now or in an earlier read. The conflict ledger keeps their values."""
+        """Removes a key's remnants, as they are now or in an earlier read. The conflict ledger keeps their values.
+
+        Raises `ConditionFailed` if the key has changed since an earlier read.
+        """
 
         def discard(document: Document[T], _: Turn) -> Steps[None]:
             if document.remnants:
                 yield from self._decide(document, {"discard": True})
 
-        try:
+        if isinstance(target, Document):
             yield from self._review(target, discard)
+            return
+        try:
+            yield from wire.until_unchanged(self._scope, lambda: self._review(target, discard))
         except Rejected as error:
-            if isinstance(target, Document) or error.code != "no-conflict":
+            if error.code != "no-conflict":
                 raise
 
     @operation
