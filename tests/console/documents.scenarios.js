@@ -180,8 +180,8 @@ export function documentScenarios(scenario, cluster) {
         await cluster.api(1, 'POST', '/keyspaces/clients/rules', { fields: '/address', rule: 'lww' });
         await cluster.write(1, { ...key, value: '{"address":{"city":"Paris","zip":1}}' });
         const page = await open(1, 'data/structure?keyspace=clients', 'admin');
-        await button(page, 'Declare an object').click();
-        await field(page, 'Object').fill('/address');
+        await button(page, 'Add a declaration').click();
+        await field(page, 'Fields').fill('/address');
         await confirm(page, 'Declare');
         await closed(page);
         await button(page, 'Convert').click();

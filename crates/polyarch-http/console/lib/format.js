@@ -48,6 +48,14 @@ export function isKnown({ value, value_base64 }) {
     return typeof (value ?? value_base64) === 'string';
 }
 
+/**
+ * Whether the name in an assignment is a declaration, such as `@whole`, and not a merge rule.
+ * @param {string} name
+ */
+export function isDeclaration(name) {
+    return name.startsWith('@');
+}
+
 /** @param {Value} value */
 export function valueText({ value, value_base64 }) {
     if (typeof value_base64 === 'string') return binaryText(value_base64);

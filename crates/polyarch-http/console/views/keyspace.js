@@ -1,7 +1,8 @@
-// The structure of the documents in a keyspace: required members and whole objects.
+// The structure of the documents in a keyspace: required members, and declarations such as whole objects.
 
 /** @import { Assignments } from '../types.js' */
 /** @import { OpenView } from '../lib/session.js' */
+/** @typedef {{ fields: string, rule?: string }} Pattern A required member has no rule. */
 /**
  * @typedef {object} Target
  * @property {string} path The route of the keyspace.
@@ -10,12 +11,11 @@
  */
 import { ApiError, get, poll, send, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
-import { counted, errorText, visible } from '../lib/format.js';
+import { counted, errorText, isDeclaration, visible } from '../lib/format.js';
 import { button, dialog, input, labelled, toast } from '../widgets/controls.js';
-import { card, hint, message, notice, pageHeader, reportIn } from '../widgets/layout.js';
+import { badge, card, hint, message, notice, pageHeader, reportIn } from '../widgets/layout.js';
 
 const POLL_MS = 5000;
-const WHOLE = '@whole';
 
 /** @type {OpenView} */
 export async function keyspaceView(session, params, signal) {
@@ -28,10 +28,9 @@ export async function keyspaceView(session, params, signal) {
 
     async function load() {
         const members = await requiredMembers(target);
-        const declarations = (await assignments(target)).filter(({ rule }) => rule === WHOLE);
-        const patterns = declarations.map(({ fields }) => fields);
+        const declarations = (await assignments(target)).filter(({ rule }) => isDeclaration(rule));
         const startConversion = () => convert(target, progress, signal);
-        update(cards, requiredCard(target, members), wholeCard(target, patterns, startConversion));
+        update(cards, requiredCard(target, members), declarationsCard(target, declarations, startConversion));
     }
     /** @param {string} outcome */
     async function changed(outcome) {
@@ -55,8 +54,8 @@ function requiredCard(target, members) {
             hint('A JSON Pointer, in which * matches one name or element. ',
                 'Choose a member that never changes, such as an id.'));
     }
-    /** @param {string} member */
-    function remove(member) {
+    /** @param {Pattern} pattern */
+    function remove({ fields: member }) {
         const without = () => changeRequired(target, (all) => all.filter((other) => other !== member), false);
         dialog('Stop requiring this member?', 'Remove', without,
             h('p', {}, 'Reads will return objects without ', h('code', {}, visible(member)), ' again.'));
@@ -64,7 +63,7 @@ function requiredCard(target, members) {
     return card('Required members', target.isAdmin && button('Require a member', add),
         hint('Reads omit an object that is missing one of these. A delete then wins over a concurrent edit, ',
             'which is kept for review as a remnant.'),
-        patternList(target, members, remove));
+        patternList(target, members.map((fields) => ({ fields })), remove));
 }
 
 /**
@@ -93,37 +92,39 @@ async function changeRequired(target, change, force) {
     await target.changed('The required members are saved.');
 }
 
-/** @type {(target: Target, patterns: string[], startConversion: () => unknown) => HTMLElement} */
-function wholeCard(target, patterns, startConversion) {
+/** @type {(target: Target, declarations: Pattern[], startConversion: () => unknown) => HTMLElement} */
+function declarationsCard(target, declarations, startConversion) {
     function add() {
         const pattern = input({ required: true, placeholder: '/address' });
+        const form = input({ required: true, value: '@whole', pattern: '@.+', title: 'A name that starts with @' });
         async function declare() {
-            await send('POST', `${target.path}/rules`, { fields: pattern.value, rule: WHOLE });
+            await send('POST', `${target.path}/rules`, { fields: pattern.value, rule: form.value });
             await target.changed('The declaration is saved.');
         }
-        dialog('Declare a whole object', 'Declare', declare, labelled('Object', pattern),
-            hint('A JSON Pointer, in which * matches one name.'));
+        dialog('Add a declaration', 'Declare', declare, labelled('Fields', pattern),
+            hint('A JSON Pointer, in which * matches one name.'), labelled('Form', form));
     }
-    /** @param {string} pattern */
-    function remove(pattern) {
+    /** @param {Pattern} declaration */
+    function remove({ fields: pattern, rule: form }) {
         async function undeclare() {
             // A removal by pattern would remove a merge rule of the same pattern instead.
-            const others = (await assignments(target)).filter((one) => one.fields !== pattern || one.rule !== WHOLE);
+            const others = (await assignments(target)).filter((one) => one.fields !== pattern || one.rule !== form);
             const rules = others.map(({ fields, rule, unlawful }) => ({ fields, rule, unlawful }));
             await send('PUT', `${target.path}/rules`, { rules });
             await target.changed('The declaration is removed.');
         }
         dialog('Remove this declaration?', 'Remove', undeclare,
-            h('p', {}, 'Stored objects at ', h('code', {}, visible(pattern)), ' stay whole until they are converted.'));
+            h('p', {}, 'Reads of ', h('code', {}, visible(pattern)),
+                ' do not change. Stored values keep their form.'));
     }
     const confirm = () => dialog('Convert the stored documents?', 'Convert', () => startConversion,
-        h('p', {}, 'This rewrites each object that is not stored in its declared form.'),
-        hint('Convert at one node, while the keyspace is idle: a rewritten object survives a concurrent delete. ',
+        h('p', {}, 'This rewrites each value that is not stored in its declared form.'),
+        hint('Convert at one node, while the keyspace is idle: a rewritten value survives a concurrent delete. ',
             'Leaving this page stops the conversion.'));
-    return card('Whole objects', target.isAdmin && [button('Convert', confirm), button('Declare an object', add)],
-        hint('Each of these objects is one value, so concurrent edits conflict instead of mixing. ',
-            'A stored object gets this form with its next edit, or by a conversion.'),
-        patternList(target, patterns, remove));
+    return card('Declarations', target.isAdmin && [button('Convert', confirm), button('Add a declaration', add)],
+        hint('A declaration sets the form in which a field is stored. With ', h('code', {}, '@whole'),
+            ', an object is one value, so concurrent edits conflict instead of mixing.'),
+        patternList(target, declarations, remove));
 }
 
 /** @type {(target: Target, progress: HTMLElement, signal: AbortSignal) => Promise<void>} */
@@ -150,12 +151,13 @@ async function convert(target, progress, signal) {
     show(progress, notice('warn', `Converted ${total()}. ${rest}; convert again after the review.`));
 }
 
-/** @type {(target: Target, patterns: string[], remove: (pattern: string) => void) => HTMLElement} */
+/** @type {(target: Target, patterns: Pattern[], remove: (pattern: Pattern) => void) => HTMLElement} */
 function patternList({ isAdmin }, patterns, remove) {
     const items = patterns.map((pattern) => {
-        const name = visible(pattern) || '(the document)';
-        return h('li', { class: 'row', 'data-key': pattern },
+        const name = visible(pattern.fields) || '(the document)';
+        return h('li', { class: 'row', 'data-key': pattern.fields },
             h('code', { class: 'wide' }, name),
+            pattern.rule && badge(visible(pattern.rule), 'info'),
             isAdmin && button('Remove', () => remove(pattern), { 'aria-label': `Remove ${name}` }));
     });
     return h('ul', { class: 'list' }, items.length > 0 ? items : h('li', { class: 'muted' }, 'None'));

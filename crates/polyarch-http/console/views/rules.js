@@ -4,7 +4,7 @@
 /** @import { OpenView } from '../lib/session.js' */
 import { get, listKeyspaces, poll, send, withQuery } from '../lib/api.js';
 import { focus, h, show, update } from '../lib/dom.js';
-import { visible } from '../lib/format.js';
+import { isDeclaration, visible } from '../lib/format.js';
 import { button, dialog, input, labelled, select, toast } from '../widgets/controls.js';
 import { badge, card, hint, pageHeader, reportIn, restricted } from '../widgets/layout.js';
 import { ruleEditor } from './rules/editor.js';
@@ -87,7 +87,7 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
     }
     function assign() {
         const fields = input({ required: true, placeholder: '/address/city' });
-        const options = known.filter(isMergeRule).map((name) => [name, visible(name)]);
+        const options = known.map((name) => [name, visible(name)]);
         const rule = select([...options, [PREFER, 'prefer servers']], 'lww');
         const servers = input({ required: true, placeholder: '3,1' });
         const parameters = h('div');
@@ -102,7 +102,7 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
             labelled('Rule', rule), parameters,
             hint('It also applies to existing conflicts, and replaces an equal pattern.'));
     }
-    const assigned = rules.filter(({ rule }) => isMergeRule(rule));
+    const assigned = rules.filter(({ rule }) => !isDeclaration(rule));
     const items = assigned.map(({ fields, rule, unlawful }) => h('li', { class: 'row', 'data-key': fields },
         h('code', { class: 'wide' }, visible(fields) || '(the document)'),
         badge(visible(rule), 'info'),
@@ -114,12 +114,4 @@ function assignmentList({ rules, known, not_applied }, path, changed) {
         hint('The first matching rule applies. Without one, a conflict stays open.'),
         h('div', {}, button('Assign a rule', assign)),
     ];
-}
-
-/**
- * The same routes carry declarations, which the structure of a keyspace shows.
- * @param {string} name
- */
-function isMergeRule(name) {
-    return !name.startsWith('@');
 }
