@@ -98,6 +98,18 @@ export function documentScenarios(scenario, cluster) {
         await see(region(await open(1, reviewPath(key)), 'History'), '/sale');
     });
 
+    scenario('creates a key over its remnant after a confirmation', async (open) => {
+        const key = { keyspace: 'recreated', key: 'lamp' };
+        await create(key.keyspace, ['/name']);
+        await diverge(key, '{"name":"Lamp"}', { delete: true }, { patch: { sale: true } });
+        const page = await open(1, dataPath(key));
+        await field(page, 'Value (JSON)').fill('{"name": "Vase"}');
+        await button(page, 'Save').click();
+        await confirm(page, 'Save');
+        await cluster.expectValues(key, ['{"name":"Vase"}']);
+        assert.deepEqual(await remnantPaths(key), []);
+    });
+
     scenario('keeps an inner remnant while other fields are resolved and edited', async (open) => {
         const key = { keyspace: 'baskets', key: 'one' };
         await create(key.keyspace, ['/lines/*/sku']);

@@ -27,6 +27,15 @@ export function isWithin(path: string, outer: string): boolean {
     return `${path}/`.startsWith(`${outer}/`);
 }
 
+/** Whether a JSON Pointer leads into an array of the value by an index. A node would read that as a name. */
+export function entersArray(value: unknown, path: string): boolean {
+    for (const step of path.split('/').slice(1)) {
+        if (!isObject(value)) return Array.isArray(value) && /^\d+$/.test(step);
+        value = member(value, step.replaceAll('~1', '/').replaceAll('~0', '~'));
+    }
+    return false;
+}
+
 function isEqual(one: unknown, other: unknown): boolean {
     if (Array.isArray(one) && Array.isArray(other)) {
         return one.length === other.length && one.every((item, index) => isEqual(item, other[index]));

@@ -2,7 +2,7 @@
 
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
-import { difference, isWithin, overlaps } from './difference.js';
+import { difference, entersArray, isWithin, overlaps } from './difference.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type WriteOptions } from './handle.js';
 import { isObject, type Json, type JsonObject, parse, stringify } from './json.js';
@@ -181,11 +181,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     async completeRemnants(target: Data | Document<T>, members: Record<string, Json>): Promise<void> {
         const fields = Object.entries(members).map(([path, value]) => ({ path, value: stringify(value, path) }));
-        await this.#review(target, ({ key, remnants }) => {
-            const outside = fields.find(({ path }) => !remnants.some((remnant) => isWithin(path, remnant.path)));
-            if (!outside) return fields.length > 0 ? { fields } : undefined;
-            const cause = `${nameOf(keyText(key))} has no remnant that contains ${JSON.stringify(outside.path)}`;
-            throw new RejectedError({ code: 'no-conflict', status: 409, detail: `${cause}, so nothing was written` });
+        await this.#review(target, (document) => {
+            for (const { path } of fields) checkCompletes(document, path);
+            return fields.length > 0 ? { fields } : undefined;
         });
     }
 
@@ -317,6 +315,18 @@ function parseDump(dump: string): Dump {
     if (!isObject(stored) || stored.version !== DUMP_VERSION) throw invalid();
     if (!isObject(stored.key) || !isObject(stored.conflicts)) throw invalid();
     return stored as unknown as Dump;
+}
+
+function checkCompletes({ key, remnants }: Document<unknown>, path: string): void {
+    const name = JSON.stringify(path);
+    const around = remnants.filter((remnant) => isWithin(path, remnant.path));
+    if (around.length === 0) {
+        const detail = `${nameOf(keyText(key))} has no remnant that contains ${name}, so nothing was written`;
+        throw new RejectedError({ code: 'no-conflict', status: 409, detail });
+    }
+    if (around.some((remnant) => entersArray(remnant.value, path.slice(remnant.path.length)))) {
+        throw new TypeError(`${name} is inside an array, so nothing was written; set the complete array`);
+    }
 }
 
 function candidatesOf(fields: Record<string, CandidateObject[]>): Record<string, Candidate[]> {

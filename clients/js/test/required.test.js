@@ -92,11 +92,12 @@ describe('documents with a structure', () => {
         await db.createKeyspace('forced', 'doc', { required: ['/name'], existOk: true });
         await assert.rejects(db.createKeyspace('forced', 'doc', { required: ['/id'], existOk: true }), /require all/);
         await assert.rejects(db.setRequiredMembers('forced', '/id'), TypeError);
-        await db.documents('forced').put('a', { name: 'lamp' });
+        await db.documents('forced').put('a', { name: 'lamp', items: [{}] });
         await assert.rejects(db.setRequiredMembers('forced', ['/id']), { code: 'documents-affected' });
         await db.setRequiredMembers('forced', ['/id'], { force: true });
         assert.deepEqual(await db.requiredMembers('forced'), ['/id']);
         assert.equal((await db.documents('forced').get('a')).exists, false);
+        await assert.rejects(db.documents('forced').completeRemnants('a', { '/items/0/id': 1 }), /complete array/);
     });
 
     it('keep both whole objects if a saved one was replaced, and an edit runs again', async () => {

@@ -149,6 +149,8 @@ def test_required_members_hide_stored_documents_only_by_force(admin, keyspace, k
     assert (rejection.value.code, admin.required_members(keyspace)) == ("documents-affected", ["/name"])
     admin.set_required_members(keyspace, ["/items/*/id"], force=True)
     assert (documents.get(key).value, admin.required_members(keyspace)) == ({"name": "lamp"}, ["/items/*/id"])
+    with pytest.raises(ValueError, match="complete array"):
+        documents.complete_remnants(key, {"/items/0/id": 1})
     documents.complete_remnants(key, {"/items": [{"id": 1, "qty": 1}]})
     assert documents.get(key).value == {"name": "lamp", "items": [{"id": 1, "qty": 1}]}
 

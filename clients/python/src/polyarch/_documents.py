@@ -11,7 +11,7 @@ from ._core import wire
 from ._core.calls import Call
 from ._core.codec import T
 from ._core.effects import Steps
-from ._core.fields import ABSENT, difference, dump, field_edit, is_within, overlaps
+from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
 from ._core.missing import missing_members
 from ._core.models import first_difference
 from ._core.queues import Turn
@@ -223,9 +223,7 @@ class Documents(Register[F, T, Document[T]]):
 
         def complete(document: Document[T], _: Turn) -> Steps[None]:
             for path in members:
-                if not any(is_within(path, remnant.path) for remnant in document.remnants):
-                    message = f"{document.key!r} has no remnant that contains {path!r}, so nothing was written"
-                    raise Rejected(message, "no-conflict")
+                check_completes(document, path)
             if fields:
                 yield from self._decide(document, {"fields": fields})
 
@@ -422,6 +420,14 @@ class Documents(Register[F, T, Document[T]]):
         exists = stored is not ABSENT
         key = wire.key_of(item)
         return kind(key, None, exists, conflicts, self.keyspace, item["context"], stored, ABSENT, remnants=remnants)
+
+
+def check_completes(document: Document[Any], path: str) -> None:
+    around = [remnant for remnant in document.remnants if is_within(path, remnant.path)]
+    if not around:
+        raise Rejected(f"{document.key!r} has no remnant that contains {path!r}, so nothing was written", "no-conflict")
+    if any(enters_array(remnant.value, path.removeprefix(remnant.path)) for remnant in around):
+        raise ValueError(f"{path!r} is inside an array, so nothing was written; set the complete array")
 
 
 def candidates_of(fields: Json) -> dict[str, list[Candidate]]:

@@ -58,6 +58,15 @@ def overlaps(one: str, other: str) -> bool:
     return is_within(one, other) or is_within(other, one)
 
 
+def enters_array(value: Any, path: str) -> bool:
+    """Whether a JSON Pointer leads into an array of the value by an index. A node would read that as a name."""
+    for step in path.split("/")[1:]:
+        if not isinstance(value, dict):
+            return isinstance(value, list) and step.isdigit()
+        value = value.get(step.replace("~1", "/").replace("~0", "~"))
+    return False
+
+
 def is_within(path: str, outer: str) -> bool:
     """Whether a JSON Pointer is equal to `outer`, or below it."""
     return f"{path}/".startswith(f"{outer}/")
