@@ -1,6 +1,7 @@
 """Checked by mypy and never run: each form has exact types, and misuse is an error."""
 
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any, assert_type
 
 import polyarch
@@ -24,6 +25,8 @@ def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
     assert_type(db.transaction(lambda tx: tx.get(jobs, "a").exists), bool)
     with jobs.edit("a") as job:
         assert_type(job, Job)
+    jobs.add("a", "/price", Decimal("0.1"))
+    jobs.add("a", "/price", "0.1")  # type: ignore[arg-type]
     jobs.put("a", {})  # type: ignore[arg-type]
 
 

@@ -2,6 +2,8 @@
 
 from ._batch import Batch, Transaction
 from ._client import Client, Conversion, connect, connect_async
+from ._core.amounts import Amount
+from ._core.elements import element_path
 from ._core.streams import Change, Event
 from ._core.views import View
 from ._documents import REMOVE, Candidate, Document, Documents, Remnant, Resolvers
@@ -23,6 +25,7 @@ from ._handles import Counters, Handle, Sets, Siblings, Values
 
 __all__ = [
     "REMOVE",
+    "Amount",
     "Async",
     "Batch",
     "Blocking",
@@ -55,4 +58,5 @@ __all__ = [
     "View",
     "connect",
     "connect_async",
+    "element_path",
 ]

@@ -5,6 +5,7 @@ from collections.abc import Coroutine, Mapping
 from typing import Any, Generic, overload
 
 from ._core import wire
+from ._core.amounts import Number
 from ._core.calls import Scope
 from ._core.codec import T
 from ._core.effects import Steps
@@ -53,7 +54,16 @@ class Batch(Changes[F]):
     def save(self, handle: Documents[F, T], document: Document[T], *, ttl: float | None = None) -> None:
         place = self._place(handle, document.key)
         self._edits += [place | edit for edit in handle._edits(document, ttl)]
-        self._saved.append(document)
+        if document._is_saved:
+            self._saved.append(document)
+
+    def add_to_field(self, handle: Documents[F, Any], key: Key, path: str, amount: Number = 1) -> None:
+        """As `Documents.add`."""
+        self._edits.append(self._place(handle, key) | handle._addition(path, amount))
+
+    def set_field(self, handle: Documents[F, Any], key: Key, path: str, value: object) -> None:
+        """As `Documents.set`."""
+        self._edits.append(self._place(handle, key) | handle._assignment(path, value))
 
     def delete(self, handle: Handle[F, Any, Any], key: Key) -> None:
         self._edits.append(self._place(handle, key) | {"delete": True})

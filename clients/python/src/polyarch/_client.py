@@ -180,7 +180,7 @@ class Client(Bound[F]):
     def add_rule(self, keyspace: str, fields: str, rule: str) -> Steps[None]:
         """Assigns a merge rule to the fields that match a JSON Pointer, and keeps the other assignments.
 
-        The rule `@whole` declares objects that are stored as one value.
+        The rules `@whole`, `@sum`, `@set` and `@list:ID` declare how the fields are stored.
         """
         body = {"fields": fields, "rule": rule}
         return self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/rules", body)

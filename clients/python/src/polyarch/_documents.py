@@ -5,12 +5,15 @@ import json
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, field
+from decimal import Decimal
 from typing import Any, Final, Generic, NoReturn, TypeAlias, cast
 
 from ._core import wire
+from ._core.amounts import Number, json_number
 from ._core.calls import Call
 from ._core.codec import T
 from ._core.effects import Steps
+from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
 from ._core.missing import missing_members
 from ._core.models import first_difference
@@ -53,6 +56,7 @@ class Remnant:
 
 
 Resolvers: TypeAlias = Mapping[str, Callable[[list[Candidate]], object]]
+"""Functions by the path of a field, in which `*` can stand for every element of a list."""
 
 
 @dataclass
@@ -185,6 +189,19 @@ class Documents(Register[F, T, Document[T]]):
         return self._write(key, self._patch(patch) | wire.lifetime(ttl))
 
     @operation
+    def add(self, key: Key, path: str, amount: Number = 1) -> Steps[None]:
+        """Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is 0.
+
+        The amount counts once, as an exact decimal. `path` is a JSON Pointer, or begins with an `element_path`.
+        """
+        return self._write(key, self._addition(path, amount))
+
+    @operation
+    def set(self, key: Key, path: str, value: object) -> Steps[None]:
+        """Overwrites a field with JSON or a `Decimal`. For a sum, changes that the node has not received add to it."""
+        return self._write(key, self._assignment(path, value))
+
+    @operation
     def resolve(self, target: Key | Document[T], resolvers: Resolvers) -> Steps[None]:
         """Resolves the open conflicts of the named fields, as they are now or in a `Document` that was read earlier."""
         try:
@@ -242,9 +259,9 @@ class Documents(Register[F, T, Document[T]]):
     def _resolve(self, document: Document[T], resolvers: Resolvers, turn: Turn) -> Steps[None]:
         fields = []
         for path, candidates in document.conflicts.items():
-            if path in resolvers:
+            if resolver := resolver_of(path, resolvers):
                 with turn.application():
-                    decision = resolvers[path](candidates)
+                    decision = resolver(candidates)
                 fields.append(field_edit(path, decision.value if isinstance(decision, Candidate) else decision))
         if fields:
             yield from self._decide(document, {"fields": fields})
@@ -273,7 +290,7 @@ class Documents(Register[F, T, Document[T]]):
         for _ in range(RESOLUTIONS_MAX):
             item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
             document = self._decode_listed(item)
-            if document.conflicts.keys().isdisjoint(resolvers):
+            if not any(resolver_of(path, resolvers) for path in document.conflicts):
                 return document
             # The next read shows whether the conflicts are resolved, by this write or by another.
             try:
@@ -323,7 +340,7 @@ class Documents(Register[F, T, Document[T]]):
 
     def _check_unsaved(self, document: Document[T]) -> None:
         self._check_own(document)
-        # A second difference from the same read would omit a field that was changed back.
+        # A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if document._is_saved:
             raise ValueError(ALREADY_SAVED)
 
@@ -361,7 +378,9 @@ class Documents(Register[F, T, Document[T]]):
 
     def _edits_to(self, document: Document[T], edited: Any, ttl: float | None) -> list[Json]:
         fields = list(difference(document._stored, edited))
-        blocked = [path for path in document.conflicts if any(overlaps(path, one["path"]) for one in fields)]
+        touched = [path for path in document.conflicts if any(overlaps(path, one["path"]) for one in fields)]
+        # An array is sent as one field, of which the node writes only the changed parts.
+        blocked = [path for path in touched if not is_in_array(path) or differs_at(document._stored, edited, path)]
         if blocked:
             message = f"the edit of {document.key!r} was not written: resolve the open conflicts of {blocked} first"
             raise OpenConflict(message, "open-conflict")
@@ -376,6 +395,12 @@ class Documents(Register[F, T, Document[T]]):
 
     def _patch(self, patch: Mapping[str, object]) -> Json:
         return {"patch": json.loads(dump(dict(patch)))}
+
+    def _addition(self, path: str, amount: Number) -> Json:
+        return {"fields": [{"path": path, "add": json_number(amount)}]}
+
+    def _assignment(self, path: str, value: object) -> Json:
+        return {"fields": [field_edit(path, json_number(value) if isinstance(value, Decimal) else value)]}
 
     def _decode(self, item: Json) -> Document[T]:
         document = self._undecoded(item, Document)
@@ -428,6 +453,10 @@ def check_completes(document: Document[Any], path: str) -> None:
         raise Rejected(f"{document.key!r} has no remnant that contains {path!r}, so nothing was written", "no-conflict")
     if any(enters_array(remnant.value, path.removeprefix(remnant.path)) for remnant in around):
         raise ValueError(f"{path!r} is inside an array, so nothing was written; set the complete array")
+
+
+def resolver_of(path: str, resolvers: Resolvers) -> Callable[[list[Candidate]], object] | None:
+    return resolvers.get(path) or resolvers.get(with_wildcards(path))
 
 
 def candidates_of(fields: Json) -> dict[str, list[Candidate]]:

@@ -131,10 +131,16 @@ def commit(scope: Scope, edits: Sequence[Json], conditions: Sequence[Json] = (),
     operations: dict[Name, str | None] = {}
     for edit in (*edits, *conditions):
         name = (edit["keyspace"], bytes_of(edit, "key"))
-        operation = next((one for one in COMMUTING if one in edit), None)
+        operation = commuting_operation(edit)
         operations[name] = operation if operations.get(name, operation) == operation else None
     with (yield from scope.session.write_order.get().enter(operations)) as turn:
         yield from commit_in_turn(scope, edits, conditions, local, turn.waited_seconds)
+
+
+def commuting_operation(edit: Json) -> str | None:
+    if "fields" in edit and all("add" in field for field in edit["fields"]):
+        return "increment"
+    return next((one for one in COMMUTING if one in edit), None)
 
 
 def commit_in_turn(
