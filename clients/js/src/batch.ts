@@ -2,7 +2,7 @@ import type { Data } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import { mayHaveWritten } from './errors.js';
 import type { Handle, Register, WriteOptions } from './handle.js';
-import { type JsonObject, parse, stringify } from './json.js';
+import { type Json, type JsonObject, parse, stringify } from './json.js';
 import type { Counters, Sets } from './kinds.js';
 import { checkOptions } from './options.js';
 import type { Transport } from './transport.js';
@@ -45,6 +45,18 @@ export class Batch {
         this.#edit(handle.saving(document, value, options));
         if (document.isSaved) this.#saved.push(document);
         return this;
+    }
+
+    /** As `Documents.add`. */
+    addToField<T>(handle: Documents<T>, key: Data, path: string, amount: number | bigint): this {
+        this.#check(handle);
+        return this.#edit(handle.adding(key, path, amount));
+    }
+
+    /** As `Documents.set`. */
+    setField<T>(handle: Documents<T>, key: Data, path: string, value: Json): this {
+        this.#check(handle);
+        return this.#edit(handle.setting(key, path, value));
     }
 
     delete(handle: Handle<unknown>, key: Data): this {

@@ -178,8 +178,8 @@ export class Client {
     }
 
     /**
-     * Assigns a built-in or stored rule to the fields that match a pattern, and keeps the other assignments. The rule
-     * `@whole` declares objects that are stored as one value.
+     * Assigns a built-in or stored rule to the fields that match a pattern, and keeps the other assignments. The rules
+     * `@whole`, `@sum`, `@set` and `@list:ID` declare how the fields are stored.
      */
     async addRule(keyspace: string, fields: string, rule: string): Promise<void> {
         await this.#administer('POST', `/v1/keyspaces/${segment(keyspace)}/rules`, { fields, rule });

@@ -36,7 +36,7 @@ export function entersArray(value: unknown, path: string): boolean {
     return false;
 }
 
-function isEqual(one: unknown, other: unknown): boolean {
+export function isEqual(one: unknown, other: unknown): boolean {
     if (Array.isArray(one) && Array.isArray(other)) {
         return one.length === other.length && one.every((item, index) => isEqual(item, other[index]));
     }
@@ -45,6 +45,6 @@ function isEqual(one: unknown, other: unknown): boolean {
     return names.length === Object.keys(other).length && names.every((name) => isEqual(one[name], member(other, name)));
 }
 
-function member(object: Record<string, unknown>, name: string): unknown {
+export function member(object: Record<string, unknown>, name: string): unknown {
     return Object.hasOwn(object, name) ? object[name] : undefined;
 }

@@ -3,6 +3,7 @@
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
 import { difference, entersArray, isWithin, overlaps } from './difference.js';
+import { differsAt, isInArray, withWildcards } from './elements.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type WriteOptions } from './handle.js';
 import { isObject, type Json, type JsonObject, parse, stringify } from './json.js';
@@ -38,7 +39,10 @@ export interface Remnant {
     fields: Record<string, Candidate[]>;
 }
 
-/** Functions by JSON Pointer. Each returns one of a field's candidates, a new value, or `REMOVE`. */
+/**
+ * Functions by the path of a field, in which `*` can stand for every element of a list. Each returns one of the field's
+ * candidates, a new value, or `REMOVE`.
+ */
 export type Resolvers = Record<string, (candidates: Candidate[]) => Candidate | Json | typeof REMOVE>;
 
 export interface UpdateOptions extends WriteOptions {
@@ -148,6 +152,19 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /**
+     * Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is 0. The amount
+     * counts once, as the exact decimal that it prints. `path` is a JSON Pointer, or begins with an `elementPath`.
+     */
+    async add(key: Data, path: string, amount: number | bigint): Promise<void> {
+        await this.write(this.adding(key, path, amount));
+    }
+
+    /** Overwrites one field. For a sum, changes that the node has not received add to the new value. */
+    async set(key: Data, path: string, value: Json): Promise<void> {
+        await this.write(this.setting(key, path, value));
+    }
+
+    /**
      * Resolves the open conflicts that have a resolver. If a person decides, pass the document that they saw: a value
      * that was written since then is kept.
      */
@@ -193,13 +210,32 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** @internal */
+    adding(key: Data, path: string, amount: number | bigint): EditInput {
+        // A node would round a longer integer.
+        const isInteger = typeof amount === 'bigint' && -(2n ** 63n) <= amount && amount < 2n ** 64n;
+        if (!isInteger && !Number.isFinite(amount)) {
+            throw new TypeError(`the amount must be a finite number, or a bigint of 64 bits; found ${String(amount)}`);
+        }
+        return { ...this.place(key), fields: [{ path, add: amount }] };
+    }
+
+    /** @internal */
+    setting(key: Data, path: string, value: Json): EditInput {
+        return { ...this.place(key), fields: [{ path, value: stringify(value, path) }] };
+    }
+
+    /** @internal */
     saving(document: Document<T>, value: T | undefined, options: WriteOptions = {}): EditInput | undefined {
         const { ttl } = checkOptions(options);
         const { key, context, text, conflicts, isSaved } = this.own(document);
-        // A second difference from the same read would omit a field that was changed back.
+        // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
-        const fields = difference(text === undefined ? undefined : parse(text), parse(stringify(value)));
-        const open = Object.keys(conflicts).filter((path) => fields.some((field) => overlaps(path, field.path)));
+        const before = text === undefined ? undefined : parse(text);
+        const after = parse(stringify(value));
+        const fields = difference(before, after);
+        const touched = Object.keys(conflicts).filter((path) => fields.some((field) => overlaps(path, field.path)));
+        // An array is sent as one field, of which the node writes only the changed parts.
+        const open = touched.filter((path) => !isInArray(path) || differsAt(before, after, path));
         if (open.length > 0) {
             const message = `${nameOf(keyText(key))} has an open conflict in ${JSON.stringify(open)}`;
             throw new OpenConflictError(open, `${message}, so nothing was written; resolve it first`);
@@ -275,13 +311,13 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Returns whether anything was written. */
     async #resolve(document: Document<T>, resolvers: Resolvers): Promise<boolean> {
-        const paths = Object.keys(resolvers).filter((path) => Object.hasOwn(document.conflicts, path));
-        const fields = paths.map((path): FieldInput => {
-            const candidates = document.conflicts[path];
-            const result = resolvers[path]([...candidates]);
-            if (result === REMOVE) return { path };
+        const fields = Object.entries(document.conflicts).flatMap(([path, candidates]): FieldInput[] => {
+            const name = [path, withWildcards(path)].find((one) => Object.hasOwn(resolvers, one));
+            if (name === undefined) return [];
+            const result = resolvers[name]([...candidates]);
+            if (result === REMOVE) return [{ path }];
             const chosen = candidates.find((candidate) => candidate === result);
-            return { path, value: stringify(chosen ? chosen.value : result, path) };
+            return [{ path, value: stringify(chosen ? chosen.value : result, path) }];
         });
         if (fields.length === 0) return false;
         await this.#decide(document, { fields });

@@ -7,6 +7,7 @@ export type { StoredView, View } from './copy.js';
 export type { Token } from './credentials.js';
 export { Document, Documents, REMOVE } from './documents.js';
 export type { Candidate, EditOptions, Remnant, Resolvers, UpdateOptions } from './documents.js';
+export { elementPath } from './elements.js';
 export {
     ConditionFailedError,
     InvalidValueError,

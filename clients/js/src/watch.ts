@@ -23,7 +23,7 @@ export interface Change {
     /** `put`, `delete`, `add`, `remove` or `count`. */
     op: string;
     key: Data;
-    /** The JSON Pointer of a document's field, or else empty. */
+    /** The path of a document's field or element, or else empty. */
     field: string;
     /** A string if it is UTF-8. A field is JSON text. */
     value?: Data;

@@ -55,6 +55,7 @@ export interface KeyPage {
 export interface FieldInput {
     path: string;
     value?: string;
+    add?: number | bigint;
 }
 
 export interface EditInput extends KeyText, ValueText {

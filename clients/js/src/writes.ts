@@ -49,7 +49,7 @@ export async function inOrder<T>(
 
 export function claimOf(edit: EditInput): Claim {
     const id = `${edit.keyspace} ${identity(edit)}`;
-    if (edit.increment !== undefined) return { id, commutes: 'increment' };
+    if (isIncrement(edit)) return { id, commutes: 'increment' };
     return edit.add_base64 ? { id, commutes: 'add' } : { id };
 }
 
@@ -61,7 +61,7 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
     if (writeConcern !== undefined) headers['Polyarch-Write-Concern'] = String(writeConcern);
     const isLastAttempt = writeConcern !== undefined && writeConcern !== 1;
     const plain: Request = { method: 'POST', path: '/v1/batch', body: stringify(batch), headers, isLastAttempt };
-    const mayCountTwice = REPEATS_REQUESTS && batch.edits.some((edit) => edit.increment !== undefined);
+    const mayCountTwice = REPEATS_REQUESTS && batch.edits.some((edit) => isIncrement(edit) || mayAddToSum(edit));
     // The key stays the same at the next node, because a browser can have repeated a request by itself.
     let key: string | undefined;
     let doubted: Request | undefined;
@@ -78,7 +78,11 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
             const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';
             if (mayCountTwice && isUnavailable) return repeat(transport, lane, keyed);
             if (REPEATS_REQUESTS && isUnavailable) doubted ??= keyed;
-            if (!mayCountTwice && hasCode(error, KEY_UNAVAILABLE)) return sendOnce(transport, turn, plain);
+            // Sums need a later upgrade than idempotency keys do.
+            const hasNoSums = hasCode(error, ['upgrade-not-finished']) && !batch.edits.some(isIncrement);
+            if ((hasNoSums || !mayCountTwice) && hasCode(error, KEY_UNAVAILABLE)) {
+                return sendOnce(transport, turn, plain);
+            }
             throw hasCode(error, KEY_SPENT) ? new OutcomeUnknownError(error) : error;
         }
     };
@@ -115,6 +119,16 @@ export async function untilUnchanged<T>(transport: Transport, attempt: () => Pro
 /** Whether a node rejected a request with one of these codes. */
 export function hasCode(error: unknown, codes: string[]): error is RejectedError {
     return error instanceof RejectedError && codes.includes(error.code);
+}
+
+function isIncrement({ increment, fields = [] }: EditInput): boolean {
+    return increment !== undefined || fields.some((field) => field.add !== undefined);
+}
+
+/** With a context, a changed number adds its difference. Only the node knows which numbers are sums. */
+function mayAddToSum({ context, value, fields = [] }: EditInput): boolean {
+    const texts = [value, ...fields.map((field) => field.value)];
+    return context !== undefined && texts.some((text) => /\d/.test(text ?? ''));
 }
 
 /** Repeats a write whose outcome is unknown. That a later attempt had no effect says nothing about the first. */

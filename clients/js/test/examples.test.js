@@ -17,6 +17,11 @@ const INCREMENT = `
         const counters = connect(urls, { timeoutMs: ${DEADLINE_MS} }).counters('counter');
         await counters.add('clicks', 1);
         return String(await counters.get('clicks'));
+    };
+    globalThis.sell = async (urls, method) => {
+        const shop = connect(urls, { timeoutMs: ${DEADLINE_MS} }).documents('sales');
+        await (method === 'add' ? shop.add('tea', '/stock', -1) : shop.edit('tea', (tea) => tea.stock--));
+        return (await shop.get('tea')).value.stock;
     };`;
 
 describe('the examples', () => {
@@ -117,6 +122,15 @@ describe('the examples', () => {
         await page.addScriptTag({ content: bundle.outputFiles[0].text });
         assert.equal(await page.evaluate((urls) => globalThis.increment(urls), [lossy]), '1');
         assert.deepEqual(firstAttempts.slice(2), [undefined]);
+        const admin = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+        await admin.createKeyspace('sales', 'doc');
+        await admin.addRule('sales', '/stock', '@sum');
+        await admin.withOptions({ writeConcern: 'all' }).documents('sales').put('tea', { stock: 10 });
+        for (const [method, stock] of [['add', 9], ['edit', 8]]) {
+            firstAttempts.length = 0;
+            assert.equal(await page.evaluate((words) => globalThis.sell(...words), [[lossy], method]), stock);
+            assert.deepEqual(firstAttempts.slice(2), [undefined]);
+        }
         assert.deepEqual([...problems, ...(await page.getByRole('alert').allTextContents())], []);
 
         await stop(server, 'SIGINT');

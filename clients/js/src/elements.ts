@@ -1,0 +1,51 @@
+// Paths into arrays that are stored by their elements, such as `/items/~[id]"a"/note` and `/tags/~[]"sale"`.
+
+import { isEqual, member } from './difference.js';
+import { isObject, parse, pointer, stringify } from './json.js';
+
+/**
+ * The path of an element of the list at the JSON Pointer `array`, which is declared as `@list:` and `idMember`.
+ * `elementPath('/items', 'id', 'a') + '/qty'` is the quantity of the item whose id is "a".
+ */
+export function elementPath(array: string, idMember: string, id: string | number | bigint): string {
+    if (!['string', 'number', 'bigint'].includes(typeof id)) {
+        throw new TypeError(`an id must be a string or a number; found ${String(id)}`);
+    }
+    const name = pointer('', idMember).slice(1).replaceAll(']', '~2');
+    return `${array}/~[${name}]${pointer('', stringify(id)).slice(1)}`;
+}
+
+/** The path with `*` for each element. */
+export function withWildcards(path: string): string {
+    return path.replace(/\/~\[[^/]*/g, '/*');
+}
+
+export function isInArray(path: string): boolean {
+    return path.includes('/~[');
+}
+
+/** Whether two documents differ at a path, or else at the innermost value above it that `before` has. */
+export function differsAt(before: unknown, after: unknown, path: string): boolean {
+    for (const part of path.split('/').slice(1)) {
+        const inner = child(before, part);
+        if (inner === undefined) break;
+        before = inner;
+        after = child(after, part);
+    }
+    return !isEqual(before, after);
+}
+
+/** The member or the element that a part of a path names. */
+function child(value: unknown, part: string): unknown {
+    const element = /^~\[([^\]]*)\](.*)$/s.exec(part);
+    if (!element) return isObject(value) ? member(value, unescaped(part)) : undefined;
+    const [, name, idText] = element;
+    if (!Array.isArray(value) || idText === '') return undefined;
+    const id = parse(unescaped(idText));
+    const idPart = name.replaceAll('~2', ']');
+    return value.find((item) => isEqual(name === '' ? item : child(item, idPart), id));
+}
+
+function unescaped(part: string): string {
+    return part.replaceAll('~1', '/').replaceAll('~0', '~');
+}
