@@ -7,6 +7,7 @@ import { button, field, launch, link, logIn, region } from './browser.js';
 import { Cluster, PASSWORD, eventually } from './cluster.js';
 import { nativeScenarios, redisScenarios } from './data.scenarios.js';
 import { documentScenarios } from './documents.scenarios.js';
+import { elementScenarios } from './elements.scenarios.js';
 import { choose, closed, confirm, dataPath, markup, scenarios, see, tabAndPress } from './scenario.js';
 import { unsavedScenarios } from './unsaved.scenarios.js';
 
@@ -136,6 +137,7 @@ describe('the console', () => {
     describe('in plain keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'lww', doc: 'doc', ttl: 86_400 }));
     describe('in certified keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'raft-lww', doc: 'raft-doc' }));
     describe('with documents', () => documentScenarios(scenario, cluster));
+    describe('with sums, sets and lists', () => elementScenarios(scenario, cluster));
     describe('with unsaved text', () => unsavedScenarios(scenario, cluster));
     describe('for administrators', () => adminScenarios(scenario, cluster));
 

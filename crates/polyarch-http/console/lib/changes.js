@@ -2,7 +2,7 @@
 
 /** @import { Entry } from '../types.js' */
 /** @typedef {{ path: string, value?: string }} FieldEdit Without a value, it removes the field. */
-import { leaves } from './json.js';
+import { formOf, leaves } from './json.js';
 
 /** Above the indented text of the largest document. */
 const LENGTH_MAX = 8_000_000;
@@ -37,6 +37,26 @@ export function changedFields(before, after, isDocument) {
  */
 export function overlap(one, other) {
     return `${one}/`.startsWith(`${other}/`) || `${other}/`.startsWith(`${one}/`);
+}
+
+/**
+ * The path at which two fields exclude each other, or null. One contains the other, or they part into different forms.
+ * @type {(one: string, other: string) => string | null}
+ */
+export function clashPath(one, other) {
+    if (overlap(one, other)) return one.length < other.length ? one : other;
+    const own = one.split('/');
+    const others = other.split('/');
+    const at = own.findIndex((part, index) => part !== others[index]);
+    return formOf(own[at]) === formOf(others[at]) ? null : own.slice(0, at).join('/');
+}
+
+/**
+ * Whether a field of an explanation lists what each process has added to a sum.
+ * @param {{ rule: string | null }} field
+ */
+export function isOfChanges({ rule }) {
+    return rule === '@sum';
 }
 
 /**

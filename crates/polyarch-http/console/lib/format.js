@@ -1,6 +1,7 @@
 // Text for names, values, numbers and times.
 
 /** @import { Description, Key, Named, Value } from '../types.js' */
+import { unescapedName } from './json.js';
 
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 /** Characters that are invisible, or reorder the surrounding text. */
@@ -15,6 +16,18 @@ const ELEMENT_NOUNS = { hash: 'field', set: 'member', zset: 'member', list: 'ele
  */
 export function visible(text) {
     return text.replace(CONTROLS, (c) => `\\u{${c.charCodeAt(0).toString(16)}}`);
+}
+
+/**
+ * The path of a document's field. An element is shown as `/items[id="a"]` in a list, and as `/tags["sale"]` in a set.
+ * @param {string} path
+ */
+export function fieldText(path) {
+    const text = path.replace(/\/~\[([^/\]]*)\]([^/]*)/g, (_, name, id) => {
+        const selector = name && id ? `${name.replaceAll('~2', ']')}=${id}` : id;
+        return `[${unescapedName(selector)}]`;
+    });
+    return visible(text);
 }
 
 /**

@@ -33,7 +33,7 @@ export function leaves(text, lengthMax = LENGTH_MAX) {
     for (let at = 0; at < tokens.length; at++) {
         const { token, depth } = tokens[at];
         if (token !== ':') continue;
-        path.splice(depth - 1, Infinity, JSON.parse(tokens[at - 1].token).replaceAll('~', '~0').replaceAll('/', '~1'));
+        path.splice(depth - 1, Infinity, escapedName(JSON.parse(tokens[at - 1].token)));
         let leaf = tokens[++at].token;
         if (leaf === '{') continue;
         while (tokens[at].depth > depth) leaf += tokens[++at].token;
@@ -60,6 +60,55 @@ export function parts(text) {
         depth += Number('{['.includes(token)) - Number('}]'.includes(token));
     }
     return found;
+}
+
+/**
+ * The texts of the values on the way to a path, as far as a document has them. The first is the document.
+ * @param {string} text Valid JSON.
+ * @param {string} path It can name elements, as `/items/~[id]"a"/note` does.
+ */
+export function textsAlong(text, path) {
+    const texts = [text.trim()];
+    for (const part of path.split('/').slice(1)) {
+        const inner = children(texts[texts.length - 1], formOf(part)).get(part);
+        if (inner === undefined) break;
+        texts.push(inner);
+    }
+    return texts;
+}
+
+/**
+ * The texts of an object's members, or of an array's elements, by their parts of a path.
+ * @param {string} text Valid JSON.
+ * @param {string} form See `formOf`.
+ * @returns {Map<string, string>}
+ */
+export function children(text, form) {
+    if (!text.startsWith(form ? '[' : '{')) return new Map();
+    const idPart = form.slice(2, -1).replaceAll('~2', ']');
+    return new Map([...parts(text)].map(([name, child]) => {
+        if (!form) return [escapedName(name), child];
+        const id = idPart ? children(child, '').get(idPart) : child;
+        return [form + escapedName(id ?? ''), child];
+    }));
+}
+
+/**
+ * What a part of a path begins with: `~[id]` in a list with that id member, `~[]` in a set, and nothing in an object.
+ * @param {string} part
+ */
+export function formOf(part) {
+    return /^~\[[^\]]*\]/.exec(part)?.[0] ?? '';
+}
+
+/** @param {string} part */
+export function unescapedName(part) {
+    return part.replaceAll('~1', '/').replaceAll('~0', '~');
+}
+
+/** @param {string} name */
+function escapedName(name) {
+    return name.replaceAll('~', '~0').replaceAll('/', '~1');
 }
 
 /**

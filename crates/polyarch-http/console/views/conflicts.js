@@ -4,7 +4,7 @@
 /** @import { OpenView, Session } from '../lib/session.js' */
 import { get, listKeyspaces, poll, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
-import { isKnown, keyText, shortened, timeText, valueText, visible } from '../lib/format.js';
+import { fieldText, isKnown, keyText, shortened, timeText, valueText, visible } from '../lib/format.js';
 import { button, input, select } from '../widgets/controls.js';
 import { badge, empty, failure, hint, loading, pageHeader, table } from '../widgets/layout.js';
 import { isOfRemnant, stateBadge } from '../widgets/values.js';
@@ -104,7 +104,7 @@ function row(session, conflict) {
     return {
         key: `${id} ${field} ${settled_by?.gtid}`,
         cells: [
-            [h('a', { href: withQuery('#/conflicts/review', { id }) }, name), field && hint(visible(field))],
+            [h('a', { href: withQuery('#/conflicts/review', { id }) }, name), field && hint(fieldText(field))],
             [
                 h('div', { class: 'row' }, stateBadge(conflict), isOfRemnant(conflict) && badge('remnant')),
                 actor && hint(`by ${visible(actor)}`),

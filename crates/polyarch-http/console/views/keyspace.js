@@ -12,10 +12,18 @@
 import { ApiError, get, poll, send, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
 import { counted, errorText, isDeclaration, visible } from '../lib/format.js';
-import { button, dialog, input, labelled, toast } from '../widgets/controls.js';
+import { button, dialog, input, labelled, select, toast } from '../widgets/controls.js';
 import { badge, card, hint, message, notice, pageHeader, reportIn } from '../widgets/layout.js';
 
 const POLL_MS = 5000;
+const LIST = '@list:';
+/** @type {Record<string, string>} */
+const FORMS = {
+    '@whole': 'An object is one value, so concurrent edits conflict instead of mixing.',
+    '@sum': 'Concurrent changes of a number add up.',
+    '@set': 'Elements are added and removed independently. Reads return them sorted and without duplicates.',
+    [LIST]: 'The elements are objects with distinct ids. They are added, edited, moved and removed independently.',
+};
 
 /** @type {OpenView} */
 export async function keyspaceView(session, params, signal) {
@@ -96,13 +104,21 @@ async function changeRequired(target, change, force) {
 function declarationsCard(target, declarations, startConversion) {
     function add() {
         const pattern = input({ required: true, placeholder: '/address' });
-        const form = input({ required: true, value: '@whole', pattern: '@.+', title: 'A name that starts with @' });
+        const options = Object.keys(FORMS).map((name) => [name, name === LIST ? '@list' : name]);
+        const form = select(options, '@whole', { onchange: explain });
+        const id = input({ required: true, value: 'id' });
+        const details = h('div', { class: 'stack' });
+        function explain() {
+            show(details, hint(FORMS[form.value]), form.value === LIST && labelled('Id member', id));
+        }
         async function declare() {
-            await send('POST', `${target.path}/rules`, { fields: pattern.value, rule: form.value });
+            const rule = form.value === LIST ? LIST + id.value : form.value;
+            await send('POST', `${target.path}/rules`, { fields: pattern.value, rule });
             await target.changed('The declaration is saved.');
         }
+        explain();
         dialog('Add a declaration', 'Declare', declare, labelled('Fields', pattern),
-            hint('A JSON Pointer, in which * matches one name.'), labelled('Form', form));
+            hint('A JSON Pointer, in which * matches one name or element.'), labelled('Form', form), details);
     }
     /** @param {Pattern} declaration */
     function remove({ fields: pattern, rule: form }) {
@@ -122,8 +138,8 @@ function declarationsCard(target, declarations, startConversion) {
         hint('Convert at one node, while the keyspace is idle: a rewritten value survives a concurrent delete. ',
             'Leaving this page stops the conversion.'));
     return card('Declarations', target.isAdmin && [button('Convert', confirm), button('Add a declaration', add)],
-        hint('A declaration sets the form in which a field is stored. With ', h('code', {}, '@whole'),
-            ', an object is one value, so concurrent edits conflict instead of mixing.'),
+        hint('A declaration makes a field a whole object, a sum, a set or a list. ',
+            'Arrays that already have elements merge as one value until you convert them.'),
         patternList(target, declarations, remove));
 }
 

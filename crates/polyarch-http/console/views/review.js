@@ -9,7 +9,7 @@
  */
 import { keyLink, listKeyspaces, poll, readReview, send, withQuery } from '../lib/api.js';
 import { h, show, update } from '../lib/dom.js';
-import { isKnown, keyText, timeText, visible } from '../lib/format.js';
+import { fieldText, isKnown, keyText, timeText, visible } from '../lib/format.js';
 import { button, dialog, toast } from '../widgets/controls.js';
 import { abandonedEdits, decisionForm } from '../widgets/decision.js';
 import { badge, card, hint, notice, pageHeader, reportIn } from '../widgets/layout.js';
@@ -121,7 +121,7 @@ function pastConflict(session, conflict, act) {
         !isKnown(value) && hint(h('code', {}, 'polyarch conflicts show'), ' also searches the other members.')));
     return h('li', { class: 'stack', 'data-key': `${field} ${settled_by?.gtid}` },
         h('div', { class: 'row' },
-            field && h('code', {}, visible(field)), stateBadge(conflict),
+            field && h('code', {}, fieldText(field)), stateBadge(conflict),
             isOfRemnant(conflict) && badge('remnant'), hint(outcomeText(session, conflict))),
         h('div', { class: 'candidates' }, candidates));
 }

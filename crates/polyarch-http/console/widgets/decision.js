@@ -5,9 +5,9 @@
 /** @typedef {Map<string, ReturnType<typeof valueEditor>>} Editors By field, so that typed text outlives a form. */
 /** @typedef {{ session: Session, isDocument: boolean, editors: Editors }} Options */
 /** @typedef {Value & { path: string, gtid?: string }} Choice Without a value, it deletes. */
-import { overlap } from '../lib/changes.js';
+import { clashPath } from '../lib/changes.js';
 import { h } from '../lib/dom.js';
-import { counted, isKnown, visible } from '../lib/format.js';
+import { counted, fieldText, isKnown } from '../lib/format.js';
 import { button, form, submit } from './controls.js';
 import { badge, card, hint } from './layout.js';
 import { compared, valueEditor, writer } from './values.js';
@@ -68,7 +68,7 @@ function latestValues(values) {
     /** @type {Choice[]} */
     const latest = [];
     for (const value of values) {
-        if (!latest.some(({ path }) => overlap(path, value.path))) latest.push(value);
+        if (!latest.some(({ path }) => clashPath(path, value.path) !== null)) latest.push(value);
     }
     return latest;
 }
@@ -85,21 +85,24 @@ export function abandonedEdits(editors, shown) {
             element.remove();
         }
         editor.element.hidden = false;
-        const element = card(path ? `Your text for ${visible(path)}` : 'Your text', button('Discard my text', discard),
+        const title = path ? `Your text for ${fieldText(path)}` : 'Your text';
+        const element = card(title, button('Discard my text', discard),
             hint('The conflict was resolved without this text, which is not saved.'), editor.element);
         return element;
     });
 }
 
 /**
- * Groups the conflicts between shapes, such as `/phone` and `/phone/home`, because one decision resolves them all.
+ * Groups the conflicts between shapes, such as `/phone` and `/phone/home`, or an object and a list, because one
+ * decision resolves them all.
  * @param {Conflict[]} conflicts
  */
 function byOutermostField(conflicts) {
     /** @type {Map<string, Conflict[]>} */
     const groups = new Map();
     for (const conflict of [...conflicts].sort((a, b) => (a.field < b.field ? -1 : 1))) {
-        const path = [...groups.keys()].find((outer) => conflict.field.startsWith(`${outer}/`)) ?? conflict.field;
+        const clashes = conflicts.flatMap((other) => clashPath(conflict.field, other.field) ?? []);
+        const path = clashes.reduce((outer, inner) => (inner.length < outer.length ? inner : outer));
         groups.set(path, [...(groups.get(path) ?? []), conflict]);
     }
     return groups;
@@ -107,8 +110,11 @@ function byOutermostField(conflicts) {
 
 /** @type {(options: Options, path: string, conflicts: Conflict[]) => { element: Node, read: () => Choice | null }} */
 function question({ session, isDocument, editors }, path, conflicts) {
-    const values = conflicts.flatMap(({ field, values }) => values.map((value) => ({ ...value, path: field })));
-    const editor = editors.get(path) ?? valueEditor(values[0], isDocument);
+    const all = conflicts.flatMap(({ field, values }) => values.map((value) => ({ ...value, path: field })));
+    // An array's anchor is a choice only if the array has no elements.
+    const values = all.filter((one) => !isAnchor(one) || !all.some((other) => isElementOf(other, one)));
+    const shown = values.map((value) => (isAnchor(value) ? { value: '[]' } : value));
+    const editor = editors.get(path) ?? valueEditor(shown[0], isDocument);
     editors.set(path, editor);
     editor.element.hidden = !editor.isEdited();
     /** @type {() => Choice | null} */
@@ -123,12 +129,12 @@ function question({ session, isDocument, editors }, path, conflicts) {
         const disabled = !session.mayWrite || !isAvailable;
         return h('input', { type: 'radio', name: `field${path}`, disabled, onchange });
     }
-    const bodies = compared(values);
+    const bodies = compared(shown);
     const candidates = values.map((value, index) => h('label', { class: 'candidate' },
         h('span', { class: 'row' }, radio(() => value, isKnown(value)), writer(session, value)),
-        conflicts.length > 1 && hint(visible(value.path)),
+        conflicts.length > 1 && hint(fieldText(value.path)),
         bodies[index]));
-    const title = path ? `Field ${visible(path)}` : 'Value to keep';
+    const title = path ? `Field ${fieldText(path)}` : 'Value to keep';
     const element = card(title, badge(counted(values.length, 'value'), 'warn'),
         h('div', { class: 'candidates' }, candidates),
         h('div', { class: 'row alternatives' },
@@ -136,4 +142,17 @@ function question({ session, isDocument, editors }, path, conflicts) {
             h('label', { class: 'row' }, radio(() => ({ path })), path ? 'Delete the field' : 'Delete the key')),
         editor.element);
     return { element, read: () => chosen() };
+}
+
+/**
+ * Whether a field, such as `/items/~[id]`, only marks an array that is stored by its elements.
+ * @param {Choice} choice
+ */
+function isAnchor({ path }) {
+    return /\/~\[[^/\]]*\]$/.test(path);
+}
+
+/** @type {(choice: Choice, anchor: Choice) => boolean} */
+function isElementOf({ path }, anchor) {
+    return path !== anchor.path && path.startsWith(anchor.path);
 }

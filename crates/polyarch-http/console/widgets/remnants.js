@@ -5,8 +5,8 @@
 /** @typedef {(decision: object, outcome: string) => Promise<void>} Resolve */
 import { fieldEdits } from '../lib/changes.js';
 import { h } from '../lib/dom.js';
-import { visible } from '../lib/format.js';
-import { indented } from '../lib/json.js';
+import { fieldText } from '../lib/format.js';
+import { indented, textsAlong } from '../lib/json.js';
 import { button, dialog } from './controls.js';
 import { card, hint, table } from './layout.js';
 import { preview, valueBlock, valueEditor, writer } from './values.js';
@@ -45,9 +45,9 @@ function remnantItem(session, remnant, decide) {
     const values = Object.entries(remnant.fields).flatMap(([path, all]) => all.map((value) => ({ path, value })));
     const rows = values.slice(0, ROWS_MAX).map(({ path, value }) => ({
         key: path + value.gtid,
-        cells: [h('code', {}, visible(path)), preview(value), writer(session, value)],
+        cells: [h('code', {}, fieldText(path)), preview(value), writer(session, value)],
     }));
-    const name = { 'aria-label': `Complete ${visible(remnant.path) || 'the document'}` };
+    const name = { 'aria-label': `Complete ${fieldText(remnant.path) || 'the document'}` };
     return h('li', { class: 'stack', 'data-key': remnant.path },
         h('div', { class: 'row spread' },
             h('p', {}, summary(remnant)),
@@ -58,8 +58,8 @@ function remnantItem(session, remnant, decide) {
 
 /** @param {Remnant} remnant */
 function summary({ path, missing }) {
-    const subject = path ? h('code', {}, visible(path)) : 'The document';
-    return [subject, ' is missing ', h('code', {}, visible(missing)), '.'];
+    const subject = path ? h('code', {}, fieldText(path)) : 'The document';
+    return [subject, ' is missing ', h('code', {}, fieldText(missing)), '.'];
 }
 
 /** @type {(remnants: Remnant[], decide: Resolve) => void} */
@@ -71,12 +71,21 @@ function discard(remnants, decide) {
 /** @type {(remnant: Remnant, decide: Resolve) => void} */
 function complete(remnant, decide) {
     const editor = valueEditor(remnant, true);
+    const missing = fieldText(remnant.missing);
+    // The value shows the id in an element's path and the changes of a sum, although neither is a stored member.
+    const member = remnant.missing.slice(remnant.path.length);
+    const shown = textsAlong(remnant.value, member).at(member.split('/').length - 1);
     function save() {
+        if (shown !== undefined && !editor.isEdited()) {
+            return decide({ fields: [{ path: remnant.missing, value: shown }] }, 'Completed.');
+        }
         const edits = fieldEdits(...editor.texts()) ?? [{ path: '', ...editor.read() }];
-        if (!editor.isEdited() || edits.length === 0) throw new Error(`Add \`${remnant.missing}\` to the value.`);
+        if (!editor.isEdited() || edits.length === 0) throw new Error(`Add \`${missing}\` to the value.`);
         const fields = edits.map(({ path, value }) => ({ path: remnant.path + path, value }));
         return decide({ fields }, 'Completed.');
     }
-    dialog('Complete this remnant', 'Complete', save,
-        h('p', {}, summary(remnant), ' Add the missing members, so that reads return it again.'), editor.element);
+    const advice = shown === undefined
+        ? ' Add the missing members, so that reads return it again.'
+        : ' Reads will return it with these values. Add any other missing members.';
+    dialog('Complete this remnant', 'Complete', save, h('p', {}, summary(remnant), advice), editor.element);
 }

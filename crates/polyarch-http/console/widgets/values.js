@@ -4,8 +4,8 @@
 /** @import { Session } from '../lib/session.js' */
 import { overlap } from '../lib/changes.js';
 import { h } from '../lib/dom.js';
-import { jsonText, shortened, timeText, valueText, visible, visibleLines } from '../lib/format.js';
-import { indented, leaves } from '../lib/json.js';
+import { fieldText, jsonText, shortened, timeText, valueText, visible, visibleLines } from '../lib/format.js';
+import { children, formOf, indented, leaves } from '../lib/json.js';
 import { markSaved, savedText } from '../lib/unsaved.js';
 import { button, labelled, messageDialog } from './controls.js';
 import { badge } from './layout.js';
@@ -83,10 +83,25 @@ export function compared(values) {
 export function documentFields(document, marked) {
     const fields = leaves(document.value ?? '');
     if (!fields) return valueBlock(document);
-    return h('dl', { class: 'fields' }, [...fields].map(([path, value]) => {
-        const name = marked.some((other) => overlap(other, path)) ? h('mark', {}, visible(path)) : visible(path);
+    return h('dl', { class: 'fields' }, withElements('', fields, marked).map(([path, value]) => {
+        const name = marked.some((other) => overlap(other, path)) ? h('mark', {}, fieldText(path)) : fieldText(path);
         return h('div', {}, h('dt', {}, name), h('dd', {}, visible(value)));
     }));
+}
+
+/**
+ * Splits each array that contains a marked path into its elements, and each element that does into its fields.
+ * @type {(parent: string, fields: Map<string, string>, marked: string[]) => [string, string][]}
+ */
+function withElements(parent, fields, marked) {
+    return [...fields].flatMap(([name, text]) => {
+        const path = parent + name;
+        const inner = marked.find((other) => other.startsWith(`${path}/`));
+        if (!inner) return [[path, text]];
+        const elements = [...children(text, formOf(inner.slice(path.length + 1)))];
+        if (elements.length === 0) return [[path, text]];
+        return withElements(path, new Map(elements.map(([part, element]) => [`/${part}`, element])), marked);
+    });
 }
 
 /**

@@ -4,9 +4,9 @@
 /** @import { Session } from '../../lib/session.js' */
 /** @import { Target } from './entry.js' */
 import { withQuery } from '../../lib/api.js';
-import { isInRemnant } from '../../lib/changes.js';
+import { isInRemnant, isOfChanges } from '../../lib/changes.js';
 import { h } from '../../lib/dom.js';
-import { counted, visible } from '../../lib/format.js';
+import { counted, fieldText, visible } from '../../lib/format.js';
 import { badge, card, hint, notice, table } from '../../widgets/layout.js';
 import { compared, preview, writer } from '../../widgets/values.js';
 
@@ -25,7 +25,7 @@ export function conflictNotice({ session, keyspace, place }, entry) {
     // The paths of a Redis key are internal.
     const items = keyspace.kind === 'redis' ? [] : open.slice(0, ROWS_MAX).map(({ path, siblings }) =>
         h('li', { class: 'stack', 'data-key': path },
-            path && h('code', {}, h('mark', {}, visible(path))),
+            path && h('code', {}, h('mark', {}, fieldText(path))),
             candidates(session, siblings, isDocument)));
     return open.length > 0 && h('div', { class: 'stack', 'data-key': 'conflicts' },
         notice('warn', `This key has ${subject}.`, review),
@@ -46,11 +46,10 @@ export function explanation(session, entry) {
     const first = fields.some((field) => field.path !== '') ? 0 : 1;
     const values = fields.flatMap((field) => field.siblings.map((sibling) => ({ field, sibling })));
     const rows = values.slice(0, ROWS_MAX).map(({ field, sibling }) => ({
-        key: field.path + sibling.gtid,
+        key: `${field.path} ${field.rule} ${sibling.gtid}`,
         cells: [
-            h('code', {}, visible(field.path)),
-            h('div', { class: 'row' }, preview(sibling),
-                isInRemnant(entry, field.path) ? badge('remnant', 'warn') : outcomeBadge(field, sibling)),
+            h('code', {}, fieldText(field.path)),
+            h('div', { class: 'row' }, preview(sibling), outcomeBadge(entry, field, sibling)),
             writer(session, sibling),
         ].slice(first),
     }));
@@ -58,8 +57,10 @@ export function explanation(session, entry) {
         table(['Field', 'Value', 'Written by'].slice(first), rows));
 }
 
-/** @type {(field: Field, sibling: Sibling) => HTMLElement | false} */
-function outcomeBadge(field, sibling) {
+/** @type {(entry: Entry, field: Field, sibling: Sibling) => HTMLElement | false} */
+function outcomeBadge(entry, field, sibling) {
+    if (isOfChanges(field)) return badge('included in the sum');
+    if (isInRemnant(entry, field.path)) return badge('remnant', 'warn');
     if (field.outcome === 'merged') {
         if (field.rule && field.rule !== 'lww') return badge(`merged by ${visible(field.rule)}`);
         const hasWon = sibling.value === field.value && sibling.value_base64 === field.value_base64;

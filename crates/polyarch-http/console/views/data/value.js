@@ -6,8 +6,8 @@ import { hasStatus, send, writeIfUnchanged } from '../../lib/api.js';
 import { asMember } from '../../lib/bytes.js';
 import { changedFields, fieldEdits, overlap } from '../../lib/changes.js';
 import { h, update } from '../../lib/dom.js';
-import { visible } from '../../lib/format.js';
-import { indented } from '../../lib/json.js';
+import { fieldText } from '../../lib/format.js';
+import { indented, textsAlong } from '../../lib/json.js';
 import { button, dialog, form, input, labelled, submit, toast } from '../../widgets/controls.js';
 import { hint, notice } from '../../widgets/layout.js';
 import { discardedValues } from '../../widgets/remnants.js';
@@ -74,7 +74,17 @@ export function valuePart(target) {
     /** Creating an object discards its remnant, and so does replacing or removing its parent. */
     function discardedRemnants() {
         const own = edits()?.map(({ path }) => path) ?? [''];
-        return (current.remnants ?? []).filter(({ path }) => own.some((mine) => overlap(mine, path)));
+        const touched = (current.remnants ?? []).filter(({ path }) => own.some((mine) => overlap(mine, path)));
+        return touched.filter(({ path }) => !isKeptInArray(path));
+    }
+    /**
+     * An array is sent as one field, of which the node writes only the changed parts.
+     * @param {string} remnant
+     */
+    function isKeptInArray(remnant) {
+        if (!remnant.includes('/~[') || !edits()) return false;
+        const [before, after] = editor.texts().map((text) => textsAlong(text, remnant).length);
+        return before === after;
     }
     function save() {
         if (edits()?.length === 0) return toast('Nothing has changed.');
@@ -138,10 +148,16 @@ export function valuePart(target) {
 function changeList({ siblings, fields = [] }, paths) {
     if (paths.includes('')) return h('div', { class: 'candidates' }, siblings.map((sibling) =>
         h('div', { class: 'candidate' }, hint('Current value'), valueBlock(sibling))));
-    return h('dl', { class: 'fields' }, paths.slice(0, CHANGES_LISTED_MAX).map((path) => {
+    /** @param {string} path */
+    function values(path) {
         const field = fields.find((field) => field.path === path);
-        return h('div', {}, h('dt', {}, visible(path)), h('dd', {}, field?.siblings.map(preview) ?? '(removed)'));
-    }));
+        if (field) return field.siblings.map(preview);
+        // An array that is stored by its elements is no field of the explanation.
+        const value = textsAlong(siblings.at(0)?.value ?? '{}', path).at(path.split('/').length - 1);
+        return value === undefined ? '(removed)' : preview({ value });
+    }
+    return h('dl', { class: 'fields' }, paths.slice(0, CHANGES_LISTED_MAX).map((path) =>
+        h('div', {}, h('dt', {}, fieldText(path)), h('dd', {}, values(path)))));
 }
 
 /** @type {(isDocument: boolean) => Part} */

@@ -10,7 +10,7 @@
  */
 import { ApiError, get, send, sendText, withQuery } from '../../lib/api.js';
 import { h, show } from '../../lib/dom.js';
-import { counted, jsonText, keyText, shortened, visible } from '../../lib/format.js';
+import { counted, fieldText, jsonText, keyText, shortened, visible } from '../../lib/format.js';
 import { leaves } from '../../lib/json.js';
 import { markSaved } from '../../lib/unsaved.js';
 import { button, dialog, form, input, labelled, select, submit } from '../../widgets/controls.js';
@@ -145,7 +145,7 @@ function trialCard(session, { keyspace, conflict: wanted }, run) {
             values.length > 1 && values.every(({ value }) => typeof value === 'string'));
         const labels = conflicts.map((conflict) => {
             const members = conflict.values.map(({ server_id }) => session.nameOf(server_id)).join(', ');
-            return `${shortened(keyText(conflict), 40)} ${shortened(visible(conflict.field), 40)} (${members})`;
+            return `${shortened(keyText(conflict), 40)} ${shortened(fieldText(conflict.field), 40)} (${members})`;
         });
         show(choice, [...labels, 'Other values'].map((label) => h('option', {}, label)));
         fill();
