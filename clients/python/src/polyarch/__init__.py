@@ -1,10 +1,12 @@
 """A client of Polyarch, a multi-master key-value store. Start with `connect` or `connect_async`."""
 
 from ._batch import Batch, Transaction
-from ._client import Client, connect, connect_async
+from ._client import Client, Conversion, connect, connect_async
+from ._core.amounts import Amount
+from ._core.elements import element_path
 from ._core.streams import Change, Event
 from ._core.views import View
-from ._documents import REMOVE, Candidate, Document, Documents, Resolvers
+from ._documents import REMOVE, Candidate, Document, Documents, Remnant, Resolvers
 from ._drivers import Async, Blocking
 from ._errors import (
     ConditionFailed,
@@ -23,6 +25,7 @@ from ._handles import Counters, Handle, Sets, Siblings, Values
 
 __all__ = [
     "REMOVE",
+    "Amount",
     "Async",
     "Batch",
     "Blocking",
@@ -30,6 +33,7 @@ __all__ = [
     "Change",
     "Client",
     "ConditionFailed",
+    "Conversion",
     "Counters",
     "Document",
     "Documents",
@@ -42,6 +46,7 @@ __all__ = [
     "OutcomeUnknown",
     "PartialWrite",
     "Rejected",
+    "Remnant",
     "Resolvers",
     "SessionBehind",
     "Sets",
@@ -53,4 +58,5 @@ __all__ = [
     "View",
     "connect",
     "connect_async",
+    "element_path",
 ]

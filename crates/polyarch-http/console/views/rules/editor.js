@@ -10,11 +10,12 @@
  */
 import { ApiError, get, send, sendText, withQuery } from '../../lib/api.js';
 import { h, show } from '../../lib/dom.js';
-import { counted, jsonText, keyText, shortened, visible } from '../../lib/format.js';
+import { counted, fieldText, jsonText, keyText, shortened, visible } from '../../lib/format.js';
 import { leaves } from '../../lib/json.js';
+import { markSaved } from '../../lib/unsaved.js';
 import { button, dialog, form, input, labelled, select, submit } from '../../widgets/controls.js';
 import { card, failure, hint, message, notice } from '../../widgets/layout.js';
-import { valueBlock, valueEditor } from '../../widgets/values.js';
+import { isOfRemnant, valueBlock, valueEditor } from '../../widgets/values.js';
 
 const CONFLICTS_MAX = 50;
 const EXAMPLE = `local best
@@ -38,6 +39,7 @@ export function ruleEditor(session, rule, options) {
     const outcome = h('div', { 'aria-live': 'polite' });
     const path = () => `/merge-rules/${encodeURIComponent(name.value || 'draft')}`;
     let saved = { name: rule?.name, version: rule?.version };
+    markSaved(samples);
 
     async function check() {
         show(outcome);
@@ -58,8 +60,11 @@ export function ruleEditor(session, rule, options) {
         // Without samples, the node keeps the stored ones, whose large integers this page may have rounded.
         const text = samples.value === storedSamples ? '' : samples.value;
         const body = withValues({ source: source.read().value }, 'samples', text);
+        const sent = { source: source.texts()[1], samples: samples.value };
         /** @type {{ check: RuleCheck, warning: string | null }} */
         const { check, warning } = await send('PUT', path(), body);
+        source.settle(sent.source);
+        markSaved(samples, sent.samples);
         show(outcome, warning ? checkWarning(warning) : checkResult(check));
         return warning;
     }
@@ -77,6 +82,8 @@ export function ruleEditor(session, rule, options) {
     }
     async function remove() {
         await send('DELETE', path());
+        source.settle();
+        markSaved(samples);
         await options.changed('The rule is removed.');
         location.assign('#/rules');
     }
@@ -133,11 +140,12 @@ function trialCard(session, { keyspace, conflict: wanted }, run) {
         /** @type {{ items?: Conflict[], conflicts?: Conflict[] }} */
         const found = keyspace.value ? await get(path) : {};
         wanted = null;
-        conflicts = (found.items ?? found.conflicts ?? []).filter(({ values }) =>
+        const mergeable = (found.items ?? found.conflicts ?? []).filter((conflict) => !isOfRemnant(conflict));
+        conflicts = mergeable.filter(({ values }) =>
             values.length > 1 && values.every(({ value }) => typeof value === 'string'));
         const labels = conflicts.map((conflict) => {
             const members = conflict.values.map(({ server_id }) => session.nameOf(server_id)).join(', ');
-            return `${shortened(keyText(conflict), 40)} ${shortened(visible(conflict.field), 40)} (${members})`;
+            return `${shortened(keyText(conflict), 40)} ${shortened(fieldText(conflict.field), 40)} (${members})`;
         });
         show(choice, [...labels, 'Other values'].map((label) => h('option', {}, label)));
         fill();
