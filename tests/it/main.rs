@@ -19,6 +19,7 @@ mod commands;
 mod convergence;
 mod coordination;
 mod crash;
+mod declarations_cli;
 mod defaults;
 mod diff;
 mod disk_full;

@@ -7,6 +7,7 @@ use polyarch_client::{
     Client, ConflictCause, ConflictOrder, ConflictQuery, ConflictRateView, ConflictState, KeyspaceKind, Owner,
     RangesView, RoutingPolicy,
 };
+use polyarch_crdt::document::elements;
 use polyarch_crdt::merge::PathPattern;
 
 use crate::commands::data::text::is_redis;
@@ -168,7 +169,7 @@ impl Diagnosis {
     /// Clients choose field names, so there is no command for a name that needs escaping or would be read as a pattern.
     fn add_rule(&self) -> Option<String> {
         let is_plain = |field: &&String| escaped(field.as_bytes()) == **field && !field.contains(['\'', '`', '*']);
-        let field = self.field_without_rule.as_ref().filter(is_plain)?;
+        let field = pattern_of(self.field_without_rule.as_ref().filter(is_plain)?);
         let assignment = shell_word(Path::new(&format!("{field}=lww")));
         let keyspace = &self.rate.keyspace;
         Some(format!(
@@ -202,10 +203,17 @@ async fn field_without_rule(client: &Client, rate: &ConflictRateView) -> Option<
             // The cause can be older than the field's rule.
             let rules = client.field_rules(&rate.keyspace).await.ok()?.rules.rules;
             let matches = |pattern: PathPattern| pattern.matches(field);
-            (!rules.iter().any(|rule| rule.pattern.parse().is_ok_and(matches))).then(|| field.as_str().to_owned())
+            let has_rule = rules.iter().any(|rule| !rule.is_declaration() && rule.pattern.parse().is_ok_and(matches));
+            (!has_rule).then(|| field.as_str().to_owned())
         }
         (None, _) => None,
     }
+}
+
+/// A pattern cannot name one element of a list.
+fn pattern_of(field: &str) -> String {
+    let parts = field.split('/').map(|part| if elements::parse(part).is_some() { "*" } else { part });
+    parts.collect::<Vec<_>>().join("/")
 }
 
 fn with_context(kind: KeyspaceKind) -> String {

@@ -168,7 +168,7 @@ impl ErrorObject {
             Refusal::Unreplicated { gtid, copies, have, missing } => {
                 Self::WriteConcernTimeout { gtid: gtid.map(|gtid| gtid.to_string()), copies, have, missing }
             }
-            Refusal::Changed { keyspace, key, dots } => {
+            Refusal::Changed { keyspace, key, dots } | Refusal::Outdated { keyspace, key, dots, .. } => {
                 Self::ConditionFailed { keyspace, key: Key::of(&key), current: gtids(&dots) }
             }
             Refusal::Quiesced { keyspace, remaining_ms } => Self::Quiesced { keyspace, remaining_ms },

@@ -307,6 +307,9 @@ pub(crate) struct ImportLine<'a> {
     _token: Option<IgnoredAny>,
     // They print it for a document, whose only sibling has the latest values.
     conflicts: Option<IgnoredAny>,
+    // They are no part of the document.
+    #[serde(rename = "remnants")]
+    _remnants: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -367,7 +370,7 @@ impl ImportLine<'_> {
     pub(crate) const MAIN_FIELDS: [&'static str; 9] =
         ["key", "Key", "KEY", "key_base64", "value", "Value", "VALUE", "value_base64", "siblings"];
     /// The other fields that a record can have.
-    pub(crate) const OTHER_FIELDS: [&'static str; 3] = ["context", "token", "conflicts"];
+    pub(crate) const OTHER_FIELDS: [&'static str; 4] = ["context", "token", "conflicts", "remnants"];
 
     pub(crate) fn into_entry(self) -> Result<Entry, String> {
         let key = key_of(self.key, self.key_base64)?;

@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use polyarch_client::{Explanation, KeyspaceView, Lifetime, Record, SealedContext, SiblingView, Written};
-use polyarch_http::json::{ConflictsObject, ExplainedFieldObject, SiblingObject};
+use polyarch_client::{Explanation, KeyspaceView, Lifetime, Record, Remnant, SealedContext, SiblingView, Written};
+use polyarch_http::json::{ConflictsObject, ExplainedFieldObject, RemnantObject, SiblingObject};
 pub(super) use polyarch_http::json::{KeyText as Key, ValueText as Value};
 use serde::Serialize;
 
@@ -76,6 +76,8 @@ pub(crate) struct RecordObject {
     context: Option<String>,
     #[serde(skip_serializing_if = "ConflictsObject::is_empty")]
     conflicts: ConflictsObject,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remnants: Vec<RemnantObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
 }
@@ -114,6 +116,11 @@ impl RecordObject {
         Self { context, ..Self::of(key, &view.siblings) }
     }
 
+    /// Adds the parts of a document that its read has omitted.
+    pub(crate) fn with_remnants(self, remnants: &[Remnant]) -> Self {
+        Self { remnants: remnants.iter().map(RemnantObject::from).collect(), ..self }
+    }
+
     /// Adds a deadline to each sibling.
     pub(crate) fn with_deadlines(mut self, deadlines_ms: impl IntoIterator<Item = Option<u64>>) -> Self {
         for (sibling, deadline_ms) in self.siblings.iter_mut().zip(deadlines_ms) {
@@ -125,7 +132,14 @@ impl RecordObject {
     fn of(key: &[u8], siblings: &[SiblingView]) -> Self {
         let siblings =
             siblings.iter().map(|one| TimedSiblingObject { sibling: one.into(), deadline_ms: None }).collect();
-        Self { key: Key::of(key), siblings, context: None, conflicts: ConflictsObject::default(), token: None }
+        Self {
+            key: Key::of(key),
+            siblings,
+            context: None,
+            conflicts: ConflictsObject::default(),
+            remnants: Vec::new(),
+            token: None,
+        }
     }
 }
 
@@ -174,11 +188,20 @@ pub(crate) struct KeyspaceObject<'a> {
     by_name: bool,
     /// `None` if the client is not permitted to know.
     certified: Option<bool>,
+    #[serde(skip_serializing_if = "<[String]>::is_empty")]
+    required: &'a [String],
 }
 
 impl<'a> KeyspaceObject<'a> {
-    pub(crate) fn new(view: &'a KeyspaceView, certified: Option<bool>) -> Self {
-        Self { name: &view.name, kind: view.kind_name(), id: view.id.to_string(), by_name: view.by_name, certified }
+    pub(crate) fn new(view: &'a KeyspaceView, certified: Option<bool>, required: &'a [String]) -> Self {
+        Self {
+            name: &view.name,
+            kind: view.kind_name(),
+            id: view.id.to_string(),
+            by_name: view.by_name,
+            certified,
+            required,
+        }
     }
 }
 

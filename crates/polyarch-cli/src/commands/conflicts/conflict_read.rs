@@ -2,15 +2,18 @@
 
 use bytes::Bytes;
 use polyarch_client::{
-    Action, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, Dot, Error, ExplainedField,
-    Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record, ReviewAction, Session, SiblingView,
-    Supersede, Written,
+    Action, ConflictOrder, ConflictQuery, ConflictState, ConflictValue, ConflictView, DocumentRead, Dot, Error,
+    ExplainedField, Explanation, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, Record, Remnant, ReviewAction,
+    Session, SiblingView, Supersede, Written,
 };
-use polyarch_crdt::document::{self, DocumentError};
+use polyarch_crdt::document::{self, DocumentError, elements, is_within, member_at};
+use polyarch_protocol::conflict::REMNANT_RULE;
+use polyarch_protocol::edit::CHANGES_RULE;
 use polyarch_redis::Component;
 use serde_json::Value;
 
 use super::ConflictId;
+use crate::commands::data::declarations::declarations_of;
 use crate::commands::data::text::{is_redis, parse_document};
 
 /// A read of a key for resolving its conflicts. The resolving write replaces the values of this read. A value that
@@ -20,7 +23,9 @@ pub(crate) struct ConflictRead<'a> {
     id: &'a ConflictId,
     kind: KeyspaceKind,
     is_redis: bool,
+    read: DocumentRead,
     record: Option<Record>,
+    /// Without those of remnants.
     fields: Vec<ExplainedField>,
 }
 
@@ -28,11 +33,12 @@ impl<'a> ConflictRead<'a> {
     pub(crate) async fn of(session: &'a Session, id: &'a ConflictId) -> Result<Self, Error> {
         // A write between the two reads appears in the second, which the reviewer sees, and is not in the context of
         // the first.
-        let record = session.get(&id.keyspace, &id.key).await?;
-        let Explanation { kind, fields, .. } = session.explain(&id.keyspace, &id.key).await?;
+        let read = session.get_with_remnants(&id.keyspace, &id.key).await?;
+        let Explanation { kind, mut fields, .. } = session.explain(&id.keyspace, &id.key).await?;
+        fields.retain(|field| !matches!(field.rule.as_deref(), Some(REMNANT_RULE | CHANGES_RULE)));
         let is_redis = kind == KeyspaceKind::Lww && is_redis(session, &id.keyspace).await?;
         let fields = if is_redis { redis_conflicts(session, id).await? } else { fields };
-        Ok(Self { session, id, kind, is_redis, record, fields })
+        Ok(Self { session, id, kind, is_redis, record: read.record(), read, fields })
     }
 
     /// Whether all conflicts of the key are in the elements of a Redis collection.
@@ -55,7 +61,7 @@ impl<'a> ConflictRead<'a> {
             |field: &ExplainedField| field.siblings.windows(2).any(|pair| !is_same(&pair[0].value, &pair[1].value));
         let has_another_shape = |field: &ExplainedField| {
             let mut others = self.fields.iter().map(|other| &other.path);
-            others.any(|other| other.is_below(&field.path) || field.path.is_below(other))
+            others.any(|other| self.clash(other, &field.path))
         };
         let is_contested =
             |field: &ExplainedField| !adds_up && (self.is_redis || differs(field) || has_another_shape(field));
@@ -63,9 +69,35 @@ impl<'a> ConflictRead<'a> {
         self.fields.iter().filter(|field| is_meant(field) && is_contested(field)).collect()
     }
 
-    /// Whether the key has a conflict that no merge rule resolves.
+    /// Whether two fields cannot both be returned.
+    fn clash(&self, one: &FieldPath, other: &FieldPath) -> bool {
+        if self.is_document() {
+            return elements::clash(one.as_str(), other.as_str());
+        }
+        one.is_below(other) || other.is_below(one)
+    }
+
+    /// The parts of a document that the read has omitted.
+    pub(crate) fn remnants(&self) -> &[Remnant] {
+        self.read.remnants()
+    }
+
+    /// The outermost remnant that contains a field.
+    pub(crate) fn remnant_at(&self, field: &FieldPath) -> Option<&Remnant> {
+        self.remnants().iter().find(|remnant| is_within(field.as_str(), remnant.path.as_str()))
+    }
+
+    /// The edits that discard all remnants, or `only` the one that contains a field.
+    pub(crate) fn discarding(&self, only: Option<&FieldPath>) -> Vec<FieldEdit> {
+        let mut edits = self.read.discarding();
+        edits.retain(|edit| only.is_none_or(|field| is_within(field.as_str(), edit.path.as_str())));
+        edits
+    }
+
+    /// Whether the key has a remnant, or a conflict that no merge rule resolves.
     pub(crate) fn is_open(&self) -> bool {
-        self.contested(None).iter().any(|field| !matches!(field.outcome, FieldOutcome::Merged(_)))
+        !self.remnants().is_empty()
+            || self.contested(None).iter().any(|field| !matches!(field.outcome, FieldOutcome::Merged(_)))
     }
 
     /// The initial text for a manual resolution: the whole document, or else the latest value.
@@ -105,9 +137,22 @@ impl<'a> ConflictRead<'a> {
         self.resolve(action).await
     }
 
+    /// Applies a merge patch. With declarations it is sent as field edits, because a patch with a context would add to a
+    /// sum, and replace a remnant instead of completing it.
+    pub(crate) async fn patch(&self, text: Bytes) -> Result<Written, Error> {
+        if self.is_document()
+            && !declarations_of(self.session, &self.id.keyspace).await?.is_empty()
+            && let Ok(edits) = document::parse(&text).and_then(|patch| patch_edits(&self.document(), &patch))
+        {
+            return self.resolve(Action::SetFields(edits)).await;
+        }
+        self.resolve(Action::Patch(text)).await
+    }
+
     /// Applies an action to the key as the resolution of its conflicts.
-    pub(crate) async fn resolve(&self, action: Action) -> Result<Written, Error> {
-        let supersede = self.record.as_ref().map_or(Supersede::Nothing, Record::shown);
+    async fn resolve(&self, action: Action) -> Result<Written, Error> {
+        let is_absent = self.record.is_none() && self.remnants().is_empty();
+        let supersede = if is_absent { Supersede::Nothing } else { self.read.shown() };
         self.session.review(self.id.review(ReviewAction::Resolve { action, supersede })).await
     }
 }
@@ -148,11 +193,30 @@ fn rewritten<'a>(
     fields: impl Iterator<Item = &'a FieldPath>,
 ) -> Result<Vec<FieldEdit>, DocumentError> {
     let mut edits = document::difference(before, after)?;
-    let leaves = document::leaves(after)?;
-    for path in fields {
-        let is_changed = edits.iter().any(|edit| edit.path == *path);
-        if let Some(value) = leaves.get(path).filter(|_| !is_changed) {
-            edits.push(FieldEdit { path: path.clone(), put: Some(document::text(value)) });
+    let fields: Vec<&FieldPath> = fields.collect();
+    for path in &fields {
+        let overlaps = |edit: &FieldEdit| {
+            edit.path == **path || edit.path.is_below(path) || (path.is_below(&edit.path) && edit.put.is_some())
+        };
+        let Some(value) = member_at(after, path.as_str()).filter(|_| !edits.iter().any(overlaps)) else { continue };
+        // An object that is stored by its members is written with those.
+        let has_members = value.as_object().is_some_and(|members| !members.is_empty());
+        let is_returned_member =
+            |other: &&FieldPath| other.is_below(path) && member_at(after, other.as_str()).is_some();
+        if !(has_members && fields.iter().any(is_returned_member)) {
+            edits.push(FieldEdit { path: (*path).clone(), put: Some(document::text(value)) });
+        }
+    }
+    Ok(edits)
+}
+
+/// The field edits that have the effect of a merge patch on a document.
+fn patch_edits(before: &Value, patch: &Value) -> Result<Vec<FieldEdit>, DocumentError> {
+    let mut edits = Vec::new();
+    for (path, value) in document::leaves(patch)? {
+        let is_unchanged = value.is_object() && member_at(before, path.as_str()).is_some_and(Value::is_object);
+        if !is_unchanged {
+            edits.push(FieldEdit { path, put: (!value.is_null()).then(|| document::text(value)) });
         }
     }
     Ok(edits)

@@ -29,6 +29,9 @@ write sets list the same unresolved conflicts, and a conflict has the same name 
   settled   a later write superseded all values; the ledger retains them for a limited time
   benign    settled, and the values were equal; listed only on request
 
+A remnant is what concurrent edits leave of a deleted object in a keyspace with required members. Each of its fields is \
+listed as a conflict with the rule @required.
+
 With --json, one line per conflict:
   {\"keyspace\", \"key\", \"field\", \"state\", \"rule\", \"values\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}],
    \"claims\": [{\"by\", \"until_ms\"}], \"settled_by\": {\"gtid\", \"hlc\", \"server_id\", \"reviewer\"}}
@@ -179,12 +182,13 @@ fn row(conflict: &ConflictView) -> [String; 5] {
     let shown = conflict.values.iter().take(VALUES_SHOWN).map(|value| described(value, &latest));
     let more = conflict.values.len().saturating_sub(VALUES_SHOWN);
     let more = (more > 0).then(|| format!("{more} more"));
+    let remnant = if conflict.is_remnant() { "remnant: " } else { "" };
     [
         ConflictId::from(conflict).to_string(),
         escaped(conflict.field.as_str().as_bytes()),
         conflict.state.as_str().to_owned(),
         latest.clone(),
-        shown.chain(more).collect::<Vec<_>>().join(", "),
+        format!("{remnant}{}", shown.chain(more).collect::<Vec<_>>().join(", ")),
     ]
 }
 

@@ -28,6 +28,7 @@ pub(crate) use self::conflict_read::{ConflictRead, written_by};
 
 use self::list::List;
 use self::resolve::Resolve;
+use super::data::declarations::check_field;
 use super::print_written;
 use crate::connection::{ConnectionArguments, parse_duration};
 use crate::failure::Failure;
@@ -177,7 +178,7 @@ fn parse_key(text: OsString) -> Result<Bytes, &'static str> {
 fn parse_field(text: &str) -> Result<FieldPath, String> {
     let text = unescaped(text.as_bytes()).and_then(|text| String::from_utf8(text).ok());
     let path = FieldPath::from(text.ok_or("a backslash must be doubled")?.as_str());
-    path.check_pointer().map_err(|error| error.to_string())?;
+    check_field(&path).map_err(|error| error.to_string())?;
     Ok(path)
 }
 

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use polyarch_client::{Action, Client, Dot, ExplainedField, FieldEdit, FieldPath, Written};
+use polyarch_client::{Client, Dot, ExplainedField, FieldEdit, FieldPath, Written};
 use polyarch_crdt::document;
 
 use super::{ConflictRead, Which, parse_field, written_by};
@@ -21,7 +21,11 @@ write is kept and reopens the conflict; in an lww keyspace, reads return the lat
 
 For a document, --value is the whole document, or one field with --field. It is parsed as JSON if possible, and is \
 otherwise a string. For a Redis collection, --value needs --field, and both have the form that `conflicts show` \
-prints.
+prints. An element of a declared set or list is named by its id, as in /items/~[id]\"a\"/qty. A sum is overwritten.
+
+A remnant is what concurrent edits leave of a deleted object in a keyspace with required members. --discard removes all \
+remnants of the key, or the one that contains --field. Setting the missing member brings the object back with the \
+remnant's values. The ledger keeps those values in both cases.
 
 Exit status: 1 if the key has no conflict, 3 if another reviewer has claimed the key.
 
@@ -31,7 +35,9 @@ Examples:
   polyarch conflicts resolve carts/ada --sibling 3-9f2c01ab:42
   polyarch conflicts resolve carts/ada --value '2 apples, 1 pear'
   polyarch conflicts resolve profiles/ada --field /title --value Countess
-  polyarch conflicts resolve profiles/ada --patch '{\"title\": \"Countess\", \"city\": null}'")]
+  polyarch conflicts resolve profiles/ada --patch '{\"title\": \"Countess\", \"city\": null}'
+  polyarch conflicts resolve shop/product/7 --discard
+  polyarch conflicts resolve shop/product/7 --field /name --value Lamp")]
 pub(crate) struct Resolve {
     #[command(flatten)]
     which: Which,
@@ -58,6 +64,9 @@ struct Decision {
     /// Delete the key, or the field
     #[arg(long)]
     delete: bool,
+    /// Remove the remnants of the document, and change nothing that reads return
+    #[arg(long)]
+    discard: bool,
 }
 
 impl Resolve {
@@ -66,8 +75,16 @@ impl Resolve {
         let session = client.session();
         let read = ConflictRead::of(&session, &id).await?;
         let contested = read.contested(field.as_ref());
-        if contested.is_empty() {
-            let within = if field.is_some() { "that field of " } else { "" };
+        let has_remnant = field.as_ref().map_or(!read.remnants().is_empty(), |field| read.remnant_at(field).is_some());
+        let within = if field.is_some() { "that field of " } else { "" };
+        if decision.discard && !has_remnant {
+            return Err(Failure::not_found(format_args!("{within}`{id}` has no remnant on this node")));
+        }
+        if contested.is_empty() && has_remnant && decision.sibling.is_some() {
+            return Err(Failure::usage(format_args!("{within}`{id}` is a remnant, so there is no value to choose"))
+                .hint("remove it with --discard, or set its missing member with --field and --value"));
+        }
+        if contested.is_empty() && !has_remnant {
             return Err(Failure::not_found(format_args!("{within}`{id}` has no unresolved conflict on this node"))
                 .hint(
                     "`polyarch conflicts show` lists resolved conflicts, and `conflicts restore` restores a \
@@ -93,8 +110,9 @@ impl Decision {
     ) -> Result<Written, Failure> {
         let edits = match self {
             Self { sibling: Some(dot), .. } => chosen(contested, dot)?,
+            Self { discard: true, .. } => read.discarding(field.as_ref()),
             Self { patch: Some(patch), .. } => {
-                return Ok(read.resolve(Action::Patch(text::decoded(value_of(&patch)?)?.into())).await?);
+                return Ok(read.patch(text::decoded(value_of(&patch)?)?.into()).await?);
             }
             Self { value: Some(value), .. } => match field {
                 None if read.is_collection() => {

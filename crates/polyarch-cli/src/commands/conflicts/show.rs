@@ -1,11 +1,11 @@
 //! `polyarch conflicts show`: all ledger entries of one key.
 
-use polyarch_client::{Claim, Client, ConflictValue, ConflictView, Settler};
+use polyarch_client::{Claim, Client, ConflictState, ConflictValue, ConflictView, Settler};
 
 use super::{ConflictId, Which, style};
 use crate::failure::Failure;
 use crate::json::ConflictObject;
-use crate::terminal::{Output, escaped, moment};
+use crate::terminal::{Output, escaped, moment, note};
 
 pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(), Failure> {
     let conflicts = client.conflicts_of(&id.keyspace, &id.key).await?;
@@ -17,6 +17,11 @@ pub(super) async fn run(Which { id, json }: &Which, client: &Client) -> Result<(
         }
     }
     output.flush()?;
+    if !json && conflicts.iter().any(|conflict| conflict.is_remnant() && conflict.state < ConflictState::Settled) {
+        note(
+            "`conflicts resolve` removes a remnant with --discard, or sets its missing member with --field and --value",
+        );
+    }
     match conflicts.is_empty() {
         true => Err(id.unknown()),
         false => Ok(()),
@@ -29,7 +34,11 @@ fn described(conflict: &ConflictView) -> Vec<String> {
         "" => String::new(),
         path => format!("  {}", escaped(path.as_bytes())),
     };
-    let rule = conflict.rule.as_ref().map(|rule| format!(" by rule `{rule}`")).unwrap_or_default();
+    let rule = match &conflict.rule {
+        Some(_) if conflict.is_remnant() => ", in a remnant".to_owned(),
+        Some(rule) => format!(" by rule `{rule}`"),
+        None => String::new(),
+    };
     let heading = format!("{}{field}  {style}{state}{style:#}{rule}", ConflictId::from(conflict));
     let claim = |Claim { by, until_ms }: &Claim| format!("  claimed by {by} until {}", moment(*until_ms));
     let values = conflict.values.iter().map(value);
@@ -53,7 +62,7 @@ fn settler(Settler { hlc, dot, reviewer }: &Settler) -> String {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use polyarch_client::{ConflictState, Dot, Hlc, Origin};
+    use polyarch_client::{Dot, Hlc, Origin};
 
     use super::*;
 

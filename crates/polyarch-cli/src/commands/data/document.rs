@@ -5,9 +5,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 use clap::Args;
-use polyarch_client::{ExplainedField, FieldOutcome, KeyspaceKind, SiblingView};
+use polyarch_client::{
+    Action, Edit, ExplainedField, FieldEdit, FieldOutcome, FieldPath, KeyspaceKind, SiblingView, Supersede,
+};
+use polyarch_crdt::document::{self, DocumentError, sums};
+use polyarch_protocol::conflict::REMNANT_RULE;
+use polyarch_protocol::edit::CHANGES_RULE;
+use serde_json::{Number, Value};
 
 use super::conditions::ConditionArguments;
+use super::declarations::check_field;
 use super::open_conflicts::note_unresolved;
 use super::record::{RecordPlace, value_of};
 use super::text::is_redis;
@@ -22,6 +29,7 @@ use crate::terminal::{Output, escaped, moment};
 #[command(after_help = "\
 The patch is a JSON merge patch (RFC 7396): it sets the fields that it contains, and `null` removes a field.
 Without --ttl, the document keeps its deadline.
+A sum is overwritten, as in a stocktake; changes that the node has not received still add to it.
 With --json: {\"gtid\", \"hlc\", \"token\"}; gtid and hlc are null if nothing changed.
 
 Example:
@@ -50,8 +58,11 @@ The outcome of a field is one of:
   agreed      it has one value, or equal values
   merged      a rule combined its values
   kept        all values are kept, and reads return the latest
-  hidden      a later write gave the document another structure
+  hidden      a later write gave the document another structure, or the rule is @required and the field is in a remnant
   not-merged  the rule was not applied, for the given reason
+
+A sum that has changed has a second entry with the rule @sum. Its siblings are what each process has added since the \
+last overwrite.
 
 If the key does not exist, the exit status is 1.
 
@@ -86,17 +97,22 @@ pub(crate) struct Elements {
     write: WriteArguments,
 }
 
-/// Add to a counter
+/// Add to a counter, or to a sum in a document
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each increment counts once, on any node. `polyarch get` prints the total, and `polyarch delete` resets it. The command retries \
 safely if a response is lost. To repeat the command itself safely, pass the same --idempotency-key each time.
+
+With --field, the amount can have decimals, and is added exactly. The field must be declared as @sum (`polyarch merge \
+--help`), and counts as 0 if it is absent. `polyarch patch` sets it. An element of a list is named by its id.
 
 With --json: {\"gtid\", \"hlc\", \"token\"}
 
 Examples:
   polyarch increment visits home
   polyarch increment stock apples -3
+  polyarch increment shop product/7 -1 --field /stock
+  polyarch increment shop order/3 0.5 --field '/items/~[id]\"a\"/qty'
   polyarch increment stock apples -1 --if-value 1
   key=$(polyarch id next --scheme uuid7)
   polyarch increment stock apples -1 --idempotency-key $key")]
@@ -104,8 +120,11 @@ pub(crate) struct Increment {
     #[command(flatten)]
     place: RecordPlace,
     /// The amount to add; a negative number subtracts
-    #[arg(default_value_t = 1, allow_negative_numbers = true)]
-    amount: i64,
+    #[arg(default_value = "1", allow_negative_numbers = true, value_parser = parse_amount)]
+    amount: Number,
+    /// Add to this field of a document, given as a JSON Pointer
+    #[arg(long, value_name = "POINTER", value_parser = parse_sum)]
+    field: Option<FieldPath>,
     #[command(flatten)]
     conditions: ConditionArguments,
     #[command(flatten)]
@@ -156,13 +175,47 @@ impl Elements {
 impl Increment {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         let conditions = self.conditions.parse()?;
+        let action = self.action()?;
         connection.run(async |connection| {
             let (keyspace, key) = (&self.place.keyspace, self.place.key());
-            let batch = self.write.session(&connection.client)?.batch().increment(keyspace, key, self.amount);
+            let edit =
+                Edit { keyspace: keyspace.clone(), key: key.to_vec().into(), action, supersede: Supersede::Held };
+            let batch = self.write.session(&connection.client)?.batch().edit(edit);
             self.write.commit_and_print(conditions.add_to(batch, keyspace, key)).await?;
             Ok(())
         })
     }
+
+    fn action(&self) -> Result<Action, Failure> {
+        if let Some(field) = &self.field {
+            let put = Some(document::text(&self.amount.clone().into()));
+            return Ok(Action::SetFields(vec![FieldEdit { path: sums::totals_field(field.as_str()), put }]));
+        }
+        self.amount.as_i64().map(Action::Increment).ok_or_else(|| {
+            Failure::usage(format_args!("the amount of a counter must be a 64-bit integer, not {}", self.amount))
+                .hint("to add to a sum in a document, name it with --field")
+        })
+    }
+}
+
+fn parse_amount(text: &str) -> Result<Number, &'static str> {
+    if let Ok(integer) = text.parse::<i64>() {
+        return Ok(integer.into());
+    }
+    match document::parse(text.as_bytes()) {
+        Ok(Value::Number(number)) => Ok(number),
+        Err(DocumentError::InexactNumber { .. }) => Err("the number has too many digits to be added exactly"),
+        _ => Err("expected a number, such as 3, -1 or 0.25"),
+    }
+}
+
+fn parse_sum(text: &str) -> Result<FieldPath, String> {
+    if !text.starts_with('/') {
+        return Err("expected a JSON Pointer, such as /stock".to_owned());
+    }
+    let path = FieldPath::from(text);
+    check_field(&path).map_err(|error| error.to_string())?;
+    Ok(path)
 }
 
 impl Explain {
@@ -177,7 +230,9 @@ impl Explain {
                 false => explanation.fields.iter().try_for_each(|field| print_field(field, is_redis, &mut output))?,
             }
             output.flush()?;
-            if explanation.fields.is_empty() { Err(self.place.not_found()) } else { Ok(()) }
+            let is_no_value =
+                |field: &ExplainedField| matches!(field.rule.as_deref(), Some(REMNANT_RULE | CHANGES_RULE));
+            if explanation.fields.iter().all(is_no_value) { Err(self.place.not_found()) } else { Ok(()) }
         })
     }
 }
@@ -190,6 +245,12 @@ fn print_field(field: &ExplainedField, is_redis: bool, output: &mut Output) -> R
     let rule = field.rule.as_deref().unwrap_or("keep");
     let shown = |value: &[u8]| escaped(value);
     let line = match &field.outcome {
+        FieldOutcome::Merged(value) if rule == CHANGES_RULE => {
+            format!("{name} includes changes of {} since its last overwrite", shown(value))
+        }
+        FieldOutcome::Hidden if rule == REMNANT_RULE => {
+            format!("{name} is in a remnant: reads omit it because a required member is missing")
+        }
         FieldOutcome::Agreed(value) => format!("{name} = {}", shown(value)),
         FieldOutcome::Merged(value) => format!("{name} = {}, made by rule `{rule}` of", shown(value)),
         FieldOutcome::Kept(value) => {

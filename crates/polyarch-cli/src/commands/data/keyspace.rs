@@ -5,6 +5,8 @@ use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceStats, KeyspaceView, Refusal, Sequence, Written};
 
 use super::conversion::{Certify, create_certified};
+use super::declarations::if_available;
+use super::required::{self, Require};
 use super::size_limit::Limit;
 use super::text::kind_of;
 use crate::commands::{announce, confirm_deletion, print_written, spinner};
@@ -26,7 +28,8 @@ pub(crate) enum Keyspace {
         polyarch keyspace create accounts --kind lww --certified\n  \
         polyarch keyspace create redis-3 --kind redis --certified\n  \
         polyarch keyspace create tickets --kind lww --id-increment 3\n  \
-        polyarch keyspace create orders --kind doc --id-span 1000000"
+        polyarch keyspace create orders --kind doc --id-span 1000000\n  \
+        polyarch keyspace create shop --kind doc --require /name"
     )]
     Create {
         /// The name: 1 to 128 letters, digits, `_`, `-` and `.`, starting with a letter
@@ -38,9 +41,13 @@ pub(crate) enum Keyspace {
         /// majority of the voters (`polyarch certify`)
         #[arg(long)]
         certified: bool,
+        /// A member that all documents must have, as in `keyspace require`. Needs the kind doc. Can be repeated
+        #[arg(long, value_name = "MEMBER", value_parser = required::parse_member)]
+        require: Vec<String>,
         #[command(flatten)]
         sequence: SequenceArguments,
-        /// Succeed if a keyspace with this name, kind and certification already exists, whatever its id settings
+        /// Succeed if a keyspace with this name, kind, certification and these required members already exists, whatever
+        /// its id settings
         #[arg(long)]
         if_not_exists: bool,
         /// Print one JSON object
@@ -51,7 +58,8 @@ pub(crate) enum Keyspace {
     #[command(
         after_help = "With --json, one line per keyspace: {\"name\", \"kind\", \"id\", \"by_name\", \"certified\"}\n\
         If \"by_name\" is false, another keyspace has the same name, and this one must be addressed by its id. \
-        \"certified\" is null for a user without the role `operate`."
+        \"certified\" is null for a user without the role `operate`. A keyspace with required members also has \
+        \"required\"."
     )]
     List {
         /// Print JSON lines
@@ -77,7 +85,7 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Replace a keyspace with an empty one of the same name, kind, merge rules and ranges
+    /// Replace a keyspace with an empty one of the same name, kind, merge rules, required members and ranges
     #[command(after_help = "\
 The keyspace gets a new id, its sequence ids restart, and its watches end. Writes that a member accepts before it learns of the truncation are \
 deleted too.
@@ -180,6 +188,7 @@ Example:
     },
     Certify(Certify),
     Limit(Limit),
+    Require(Require),
     /// Count the keys and bytes of a keyspace
     #[command(after_help = "\
 Reads the whole keyspace on one node. Bytes are those of keys and values, not the space on disk. Expired keys are \
@@ -251,10 +260,16 @@ impl Kind {
 impl Keyspace {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         match self {
-            Self::Create { name, kind, certified, sequence, if_not_exists, json } => {
+            Self::Create { name, kind, certified, require, sequence, if_not_exists, json } => {
+                if !require.is_empty() {
+                    check_can_require(kind, certified)?;
+                }
                 connection.run(async |connection| {
                     let (client, ids) = (&connection.client, sequence.sequence());
                     let created = match (kind.plain(), ids) {
+                        _ if !require.is_empty() => {
+                            client.create_requiring(&name, ids.unwrap_or_default(), &require).await
+                        }
                         (None, _) if certified => create_certified(client, database(&name, ids)?).await,
                         (None, _) => client.create_database(database(&name, ids)?).await,
                         (Some(kind), _) if certified => {
@@ -265,7 +280,7 @@ impl Keyspace {
                     };
                     let written = match created {
                         Err(Error::Refused(Refusal::KeyspaceExists(_))) if if_not_exists => {
-                            existing(connection, &name, kind, certified).await?
+                            existing(connection, &name, kind, certified, &require).await?
                         }
                         written => written?,
                     };
@@ -283,9 +298,11 @@ impl Keyspace {
                 let mut output = Output::stdout();
                 for keyspace in &keyspaces {
                     let is_certified = certification.as_ref().map(|view| view.keyspaces.contains(&keyspace.id));
-                    match json {
-                        true => output.json(&KeyspaceObject::new(keyspace, is_certified))?,
-                        false => output.line(described(keyspace, is_certified == Some(true)))?,
+                    let required = required_of(&connection.client, keyspace).await?;
+                    if json {
+                        output.json(&KeyspaceObject::new(keyspace, is_certified, &required))?;
+                    } else {
+                        output.line(described(keyspace, is_certified == Some(true), &required))?;
                     }
                 }
                 output.flush()
@@ -316,10 +333,33 @@ impl Keyspace {
             }),
             Self::Certify(certify) => connection.run(async |connection| certify.run(&connection.client).await),
             Self::Limit(limit) => connection.run(async |connection| limit.run(&connection.client).await),
+            Self::Require(require) => connection.run(async |connection| require.run(&connection.bulk_client()).await),
             Self::Stats { name, json } => {
                 connection.run(async |connection| print_stats(&connection.bulk_client(), &name, json).await)
             }
         }
+    }
+}
+
+fn check_can_require(kind: Kind, is_certified: bool) -> Result<(), Failure> {
+    if kind != Kind::Doc {
+        return Err(Failure::usage("--require needs --kind doc, because only documents have members"));
+    }
+    if is_certified {
+        return Err(Failure::usage("--require cannot be combined with --certified")
+            .hint("a certified keyspace has no concurrent writes, so its deletes leave no fields"));
+    }
+    Ok(())
+}
+
+async fn required_of(client: &Client, keyspace: &KeyspaceView) -> Result<Vec<String>, Error> {
+    if keyspace.kind != KeyspaceKind::Doc {
+        return Ok(Vec::new());
+    }
+    match if_available(client.required(&keyspace.id.to_string()).await) {
+        // It was dropped after it was listed.
+        Err(Error::Refused(Refusal::UnknownKeyspace(_))) => Ok(Vec::new()),
+        required => required,
     }
 }
 
@@ -391,7 +431,13 @@ async fn print_alter_plan(client: &Client, name: &str, kind: KeyspaceKind, json:
 }
 
 /// Checks the kind of an existing keyspace, and returns an empty write whose token covers the keyspace's creation.
-async fn existing(connection: &Connection, name: &str, kind: Kind, is_certified: bool) -> Result<Written, Failure> {
+async fn existing(
+    connection: &Connection,
+    name: &str,
+    kind: Kind,
+    is_certified: bool,
+    members: &[String],
+) -> Result<Written, Failure> {
     let session = connection.client.session();
     // The key is irrelevant: every read gives the session the node's token.
     session.get(name, [0]).await?;
@@ -406,14 +452,27 @@ async fn existing(connection: &Connection, name: &str, kind: Kind, is_certified:
             )));
         }
     }
+    if !members.is_empty() {
+        let required = session.required(name).await?;
+        let missing: Vec<String> = members.iter().filter(|member| !required.contains(member)).cloned().collect();
+        if !missing.is_empty() {
+            let missing = required::listed(&missing);
+            return Err(Failure::refused(format_args!(
+                "keyspace `{name}` already exists, and does not require {missing}"
+            ))
+            .hint("`polyarch keyspace require` adds required members"));
+        }
+    }
     if let Some(concern) = connection.write_concern {
         session.await_replication(concern).await?;
     }
     Ok(Written { dot: None, hlc: None, token: session.token() })
 }
 
-fn described(keyspace: &KeyspaceView, is_certified: bool) -> String {
+fn described(keyspace: &KeyspaceView, is_certified: bool, required: &[String]) -> String {
     let how = if keyspace.by_name { "" } else { "\t(addressed by id only)" };
     let certified = if is_certified { "\tcertified" } else { "" };
-    format!("{}\t{}\t{}{certified}{how}", keyspace.name, keyspace.kind_name(), keyspace.id)
+    let requires =
+        if required.is_empty() { String::new() } else { format!("\trequires {}", required::listed(required)) };
+    format!("{}\t{}\t{}{certified}{requires}{how}", keyspace.name, keyspace.kind_name(), keyspace.id)
 }

@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use polyarch_client::{Client, Error, FieldRule, FieldRules, Refusal, Written};
+use polyarch_crdt::document::Form;
 use polyarch_crdt::merge::is_built_in;
+use serde::Serialize;
 
+use super::declarations::if_available;
+use super::forms::{Convert, DECLARATIONS_HELP, note_unconverted};
 use super::lua_rules::{self, CheckRule, DefineRule, ShowRule, TryRule, UndefineRule};
 use crate::commands::print_written;
 use crate::connection::ConnectionArguments;
@@ -15,6 +19,7 @@ use crate::terminal::{Output, escaped, note, warn};
 
 /// Define, assign and check the merge rules of document fields
 #[derive(Debug, Subcommand)]
+#[command(after_help = DECLARATIONS_HELP)]
 pub(crate) enum Merge {
     /// Store or replace a rule in Lua
     Define(DefineRule),
@@ -26,7 +31,7 @@ pub(crate) enum Merge {
     Show(ShowRule),
     /// Remove a stored rule that no keyspace uses
     Undefine(UndefineRule),
-    /// Assign a rule to fields of a document keyspace, and keep the other assignments
+    /// Assign a rule or a declaration, such as @sum, to fields of a document keyspace, and keep the other assignments
     #[command(after_help = "\
 FIELDS is a JSON Pointer in which `*` matches any name and a final `**` matches all nested fields. The assignment replaces \
 one with the same FIELDS, and takes precedence over more general ones. `polyarch merge list KEYSPACE` shows the available \
@@ -50,7 +55,8 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Remove one assignment from a document keyspace
+    Convert(Convert),
+    /// Remove one assignment from a document keyspace. Of a rule and a declaration, the rule is removed first
     #[command(after_help = "With --json: {\"gtid\", \"hlc\", \"token\"}\n\n\
         Example:\n  polyarch merge remove profiles /visits")]
     Remove {
@@ -92,7 +98,7 @@ Example:
     /// Show the assignments of a keyspace and whether all members apply them, or the stored rules
     #[command(after_help = "\
 With --json: {\"rules\": [{\"fields\", \"rule\", \"unlawful\"}], \"version\", \"hash\", \
-\"not_applied\": [{\"rule\", \"members\"}], \"known\", \"merged\"}
+\"not_applied\": [{\"rule\", \"members\"}], \"known\", \"merged\", \"required\"}
 
 Without a keyspace, each line has a stored rule, the write that defined it, and the keyspaces that use it. With --json: \
 {\"name\", \"version\", \"source\", \"samples\", \"keyspaces\"}
@@ -108,10 +114,20 @@ Example:
     },
 }
 
+#[derive(Serialize)]
+struct AssignmentsObject<'a> {
+    #[serde(flatten)]
+    rules: FieldRulesObject,
+    required: &'a [String],
+}
+
 fn parse_rule(text: &str) -> Result<FieldRule, String> {
     let (pattern, rule) = text.rsplit_once('=').ok_or("expected FIELDS=RULE, as in /tags=union")?;
     let _: polyarch_crdt::merge::PathPattern =
         pattern.parse().map_err(|error: polyarch_crdt::merge::PatternError| error.to_string())?;
+    if Form::is_named_by(rule) {
+        rule.parse::<Form>().map_err(|error| error.to_string())?;
+    }
     Ok(FieldRule::new(pattern, rule))
 }
 
@@ -136,6 +152,7 @@ impl Merge {
                 }
                 print_written(&written, json)
             }),
+            Self::Convert(convert) => connection.run(async |connection| convert.run(&connection.bulk_client()).await),
             Self::Remove { keyspace, fields, json } => connection.run(async |connection| {
                 print_written(&connection.client.remove_field_rule(&keyspace, &fields).await?, json)
             }),
@@ -163,7 +180,7 @@ impl Merge {
 
 /// Checks newly assigned rules with the values of their fields.
 async fn print_warnings(client: &Client, keyspace: &str, assignments: &[FieldRule]) {
-    let checked = assignments.iter().filter(|one| !one.is_unlawful && !is_built_in(&one.rule));
+    let checked = assignments.iter().filter(|one| !one.is_unlawful && !one.is_declaration() && !is_built_in(&one.rule));
     for rule in checked.map(|one| &one.rule).collect::<BTreeSet<_>>() {
         // The assignment has succeeded, so another error does not fail the command.
         if let Err(Error::Refused(Refusal::Unlawful(finding))) = client.check_merge_rule(rule, Some(keyspace)).await {
@@ -172,7 +189,8 @@ async fn print_warnings(client: &Client, keyspace: &str, assignments: &[FieldRul
     }
 }
 
-/// Changes the assignments of a keyspace, and also returns those that are gone, as `FIELDS=RULE`.
+/// Changes the assignments of a keyspace, and also returns those that are gone, as `FIELDS=RULE`. After a change of a
+/// declaration, it notes how many documents need converting.
 async fn removed_by(
     client: &Client,
     keyspace: &str,
@@ -183,6 +201,9 @@ async fn removed_by(
     let written = change(&session).await?;
     let after =
         session.field_rules(keyspace).await.map_err(|error| Failure::from(error).after("the write succeeded"))?;
+    if after.rules.missing_from(&before).chain(before.missing_from(&after.rules)).any(FieldRule::is_declaration) {
+        note_unconverted(&session, keyspace).await;
+    }
     let text = |rule: &FieldRule| format!("`{}={}`", escaped(rule.pattern.as_bytes()), rule.rule);
     let removed: Vec<String> = before.missing_from(&after.rules).map(text).collect();
     Ok((written, (!removed.is_empty()).then(|| removed.join(", "))))
@@ -190,15 +211,19 @@ async fn removed_by(
 
 async fn list(client: &Client, keyspace: &str, json: bool) -> Result<(), Failure> {
     let view = client.field_rules(keyspace).await?;
+    let required = if_available(client.required(keyspace).await)?;
     let mut output = Output::stdout();
     if json {
-        output.json(&FieldRulesObject::from(&view))?;
+        output.json(&AssignmentsObject { rules: FieldRulesObject::from(&view), required: &required })?;
         return output.flush();
     }
     for rule in &view.rules.rules {
         let mark = if rule.is_unlawful { "\t(accepted although it fails the rule check)" } else { "" };
         let (pattern, name) = (output.cell(&rule.pattern), output.cell(&rule.rule));
         output.line(format_args!("{pattern}\t{name}{mark}"))?;
+    }
+    if !required.is_empty() {
+        output.line(format_args!("required members: {}", super::required::listed(&required)))?;
     }
     for (rule, members) in &view.disagreements {
         let members: Vec<String> = members.iter().map(u32::to_string).collect();

@@ -1,17 +1,36 @@
 //! Notes on the open conflicts of documents, which their text does not show.
 
 use futures_util::future::join_all;
-use polyarch_client::{Client, KeyspaceKind, Record};
+use polyarch_client::{Client, KeyspaceKind, Record, Remnant};
+use polyarch_crdt::document;
 
-use crate::terminal::{escaped, note};
+use crate::terminal::{counted, escaped, note, shortened};
 
 /// The most fields that a note names.
 const FIELDS_NAMED_MAX: usize = 5;
+/// The longest remnant that a note quotes completely.
+const REMNANT_CHARS_MAX: usize = 200;
 
 /// Notes the conflicts of a document that was printed.
 pub(super) fn note_read(record: &Record) {
     if let Some(fields) = fields_of(record) {
         note(&format!("concurrent values in {fields}; the latest is printed, and --json shows all of them"));
+    }
+}
+
+/// Notes the parts of a document that a read has omitted.
+pub(super) fn note_remnants(remnants: &[Remnant]) {
+    for remnant in remnants.iter().take(FIELDS_NAMED_MAX) {
+        let path = escaped(remnant.path.as_str().as_bytes());
+        note(&format!(
+            "{} is omitted because the required member {} is missing; its remnant is {}",
+            if path.is_empty() { "the document" } else { &path },
+            escaped(remnant.missing.as_str().as_bytes()),
+            shortened(escaped(&document::text(&remnant.value())), REMNANT_CHARS_MAX)
+        ));
+    }
+    if remnants.len() > FIELDS_NAMED_MAX {
+        note(&format!("--json shows {}", counted((remnants.len() - FIELDS_NAMED_MAX) as u64, "more remnant")));
     }
 }
 

@@ -26,11 +26,13 @@ use crate::terminal::{Output, escaped, note, read_bounded, unreadable};
 #[command(after_help = "\
 Prints the exact bytes of the value. On a terminal, control characters are escaped and a newline is added. Conflicting \
 values and the elements of a set are each followed by a newline. A document has the latest value of each conflicting \
-field, and a note names those fields.
+field, and a note names those fields. Another note names each remnant: an object that is omitted because it is missing a \
+required member.
 
 With --json: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}], \"context\", \"token\"}
 Keys and values that are not UTF-8 appear as \"key_base64\" and \"value_base64\".
 A document with open conflicts also has \"conflicts\": {FIELD: [{\"value\", \"server_id\", \"gtid\", \"hlc\"}]}.
+One with remnants has \"remnants\": [{\"path\", \"missing\", \"value\", \"fields\"}], even if the key does not exist.
 
 If the key does not exist, the exit status is 1, and --json prints no siblings and a context that replaces nothing.
 
@@ -59,7 +61,8 @@ The effect depends on the kind of the keyspace:
   counter  sets the counter to the value
 
 In an mv or doc keyspace, --context replaces only the values that an earlier read returned. Concurrent writes remain as \
-siblings. A field of a document that equals that read is not written, so its conflict stays open.
+siblings. A field of a document that equals that read is not written, so its conflict stays open. A changed sum (`polyarch \
+merge --help`) is added to with --context, and overwritten without it.
 
 Without --ttl, the new value does not expire. If a condition does not hold, nothing is written and the exit status is 3. \
 A condition holds across the cluster if the keyspace is certified or the key has an owner (`polyarch ranges`, `polyarch \
@@ -148,19 +151,23 @@ impl Get {
     pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
         connection.run(async |connection| {
             let session = self.session.session(&self.read.client(&connection.client))?;
-            let (record, context) = session.get_with_context(&self.place.keyspace, self.place.key()).await?;
+            let key = self.place.key();
+            let read = session.get_with_remnants(&self.place.keyspace, key).await?;
+            let record = read.record();
             let mut output = Output::stdout();
-            match (&record, self.json) {
-                (Some(record), true) => output.json(&RecordObject::read(self.place.key(), record, &session.token()))?,
-                (None, true) => {
-                    output.json(&RecordObject::absent(self.place.key(), context.as_ref(), &session.token()))?;
-                }
-                (Some(record), false) => print_values(record, &mut output)?,
-                (None, false) => {}
-            }
-            output.flush()?;
-            if let Some(record) = record.as_ref().filter(|_| !self.json) {
-                open_conflicts::note_read(record);
+            if self.json {
+                let object = match (&record, read.shown()) {
+                    (Some(record), _) => RecordObject::read(key, record, &session.token()),
+                    (None, Supersede::Shown(context)) => RecordObject::absent(key, Some(&context), &session.token()),
+                    (None, _) => RecordObject::absent(key, None, &session.token()),
+                };
+                output.json(&object.with_remnants(read.remnants()))?;
+                output.flush()?;
+            } else {
+                record.iter().try_for_each(|record| print_values(record, &mut output))?;
+                output.flush()?;
+                record.iter().for_each(open_conflicts::note_read);
+                open_conflicts::note_remnants(read.remnants());
             }
             record.map(|_| ()).ok_or_else(|| self.place.not_found())
         })

@@ -44,6 +44,7 @@ fn causes(
     match (refusal, action) {
         (
             Refusal::Changed { keyspace: name, key: checked, .. }
+            | Refusal::Outdated { keyspace: name, key: checked, .. }
             | Refusal::ConditionNotLocal { keyspace: name, key: checked },
             _,
         ) => keyspace == name && key == checked && (!checks.is_empty() || *supersede != Supersede::Held),

@@ -28,6 +28,8 @@ Prints one line per change, separated by tabs: GTID, operation, key, and any doc
 With --json, one line per write:
   {\"cursor\", \"gtid\", \"hlc\", \"token\", \"changes\": [{\"key\", \"op\", \"field\", \"value\", \"supersedes\"}]}
 \"op\" is put, delete, add, remove or count. A change is not the merged value; `get --token TOKEN` reads that.
+In a document, count with a field is a change of a sum or a move of an element. The elements of declared sets and lists \
+are fields of their own, such as /items/~[id]\"a\"/qty.
 
 If no node has all changes after the cursor, the line is `reset`, or has \"reset\": true and no changes. Replace any \
 local copy with the result of `scan --token TOKEN`.

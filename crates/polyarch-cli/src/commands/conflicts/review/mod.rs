@@ -5,6 +5,7 @@
 //! are lines, so they can also be piped in.
 
 mod question;
+mod remnant;
 mod siblings;
 
 use std::collections::BTreeSet;
@@ -15,8 +16,8 @@ use std::ops::ControlFlow;
 use clap::Args;
 use clap::builder::styling::Style;
 use polyarch_client::{
-    ConflictOrder, ConflictQuery, ConflictState, Error, FieldEdit, FieldPath, Refusal, ReviewAction, Session,
-    SiblingView,
+    ConflictOrder, ConflictQuery, ConflictState, ConflictView, Error, FieldEdit, FieldPath, Refusal, ReviewAction,
+    Session, SiblingView,
 };
 use tokio::process::Command;
 
@@ -40,6 +41,7 @@ Steps through the conflicts that no merge rule resolves, and claims each conflic
 these and press Enter:
   1, 2..  keep that value
   e       edit the latest value, or the whole document, in $EDITOR
+  d       discard a remnant; e completes it instead
   s       skip the conflict; it stays open
   q       quit; end of input and Ctrl-C also quit
 Only the values shown are superseded. If another value is written in the meantime, the command prompts again.
@@ -125,7 +127,7 @@ impl Reviewer<'_> {
         loop {
             let page = self.session.conflicts(query.clone()).await?;
             for conflict in &page.conflicts {
-                let course = self.claim_and_decide(&ConflictId::from(conflict), &conflict.field).await?;
+                let course = self.claim_and_decide(conflict).await?;
                 if course.is_break() {
                     return Ok(course);
                 }
@@ -137,7 +139,9 @@ impl Reviewer<'_> {
         }
     }
 
-    async fn claim_and_decide(&mut self, id: &ConflictId, path: &FieldPath) -> Result<Course, Failure> {
+    async fn claim_and_decide(&mut self, conflict: &ConflictView) -> Result<Course, Failure> {
+        let id = &ConflictId::from(conflict);
+        let path = &conflict.field;
         let mut places = path.ancestors().chain([path.as_str()]);
         if places.any(|place| self.skipped.contains(&(id.clone(), place.into()))) {
             return Ok(Course::Continue(()));
@@ -151,7 +155,8 @@ impl Reviewer<'_> {
             }
             Err(error) => return Err(error.into()),
         }
-        let decided = self.decide(id, path).await;
+        let decided =
+            if conflict.is_remnant() { self.decide_remnant(id, path).await } else { self.decide(id, path).await };
         // The claim is released after an error too. If that fails, the claim expires.
         let _ = self.session.review(id.review(ReviewAction::Release)).await;
         decided
@@ -164,7 +169,7 @@ impl Reviewer<'_> {
             return Ok(Course::Continue(()));
         };
         let choices = question.choices();
-        self.show(id, question.path, &choices)?;
+        self.show(id, &question.path, &choices)?;
         let mut draft = read.draft(&choices);
         loop {
             let edits = match self.ask(choices.len()).await? {
@@ -179,30 +184,52 @@ impl Reviewer<'_> {
                 }
                 Answer::End(signal) => return Ok(Course::Break(signal)),
             };
-            match read.change(edits).await {
-                Ok(_) => {
-                    self.settled += 1;
-                    return Ok(Course::Continue(()));
-                }
-                Err(error) if error.is_refusal() && !error.is_outcome_unknown() => self.output.line(&error)?,
-                Err(error) => return Err(error.into()),
+            if self.resolve(&read, edits).await? {
+                return Ok(Course::Continue(()));
             }
         }
     }
 
+    /// Returns false, after printing the reason, if the node rejects the edits.
+    async fn resolve(&mut self, read: &ConflictRead<'_>, edits: Vec<FieldEdit>) -> Result<bool, Failure> {
+        match read.change(edits).await {
+            Ok(_) => {
+                self.settled += 1;
+                Ok(true)
+            }
+            Err(error) if error.is_refusal() && !error.is_outcome_unknown() => self.output.line(&error).map(|()| false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     fn show(&mut self, id: &ConflictId, path: &FieldPath, choices: &[SiblingView]) -> Result<(), Failure> {
+        self.show_heading(id, path)?;
+        compared(choices, columns()).iter().try_for_each(|line| self.output.line(line))
+    }
+
+    fn show_heading(&mut self, id: &ConflictId, path: &FieldPath) -> Result<(), Failure> {
         let style = if has_colours(&io::stdout()) { Style::new().bold() } else { Style::new() };
         let path = match path.as_str() {
             "" => String::new(),
             path => format!("  {}", escaped(path.as_bytes())),
         };
-        self.output.styled_line(format_args!("{style}{id}{path}{style:#}"))?;
-        compared(choices, columns()).iter().try_for_each(|line| self.output.line(line))
+        self.output.styled_line(format_args!("{style}{id}{path}{style:#}"))
     }
 
     async fn ask(&mut self, values: usize) -> Result<Answer, Failure> {
+        let prompt = format!("keep 1 to {values}, (e)dit, (s)kip or (q)uit? ");
+        let help = "type the number of a value, or e, s or q, and press Enter";
+        self.ask_for(&prompt, help, |line| Answer::parse(line, values)).await
+    }
+
+    async fn ask_for(
+        &mut self,
+        prompt: &str,
+        help: &str,
+        parse: impl Fn(&str) -> Option<Answer>,
+    ) -> Result<Answer, Failure> {
         loop {
-            self.output.bytes(format!("keep 1 to {values}, (e)dit, (s)kip or (q)uit? ").as_bytes())?;
+            self.output.bytes(prompt.as_bytes())?;
             self.output.flush()?;
             let line = tokio::select! {
                 line = answer() => line?,
@@ -213,10 +240,10 @@ impl Reviewer<'_> {
                 self.output.line("")?;
             }
             let Some(line) = line else { return Ok(Answer::End(None)) };
-            if let Some(answer) = Answer::parse(&line, values) {
+            if let Some(answer) = parse(&line) {
                 return Ok(answer);
             }
-            self.output.line("type the number of a value, or e, s or q, and press Enter")?;
+            self.output.line(help)?;
         }
     }
 

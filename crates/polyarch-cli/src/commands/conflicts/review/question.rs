@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use polyarch_client::{Dot, ExplainedField, FieldOutcome, FieldPath, Hlc, SiblingView};
+use polyarch_crdt::document::elements;
 use polyarch_crdt::{Record, Sibling, document};
 
 use crate::commands::conflicts::written_by;
@@ -11,8 +12,8 @@ use crate::commands::conflicts::written_by;
 /// The values of one field and, in a document, those of all other shapes at its path: `/phone` and `/phone/home`.
 /// Choosing one shape replaces the others, so they are presented together.
 pub(super) struct Question<'a> {
-    /// The outermost of the fields.
-    pub(super) path: &'a FieldPath,
+    /// The outermost of the fields, or the array whose forms they are.
+    pub(super) path: FieldPath,
     pub(super) fields: Vec<&'a ExplainedField>,
 }
 
@@ -20,9 +21,14 @@ impl<'a> Question<'a> {
     /// The question that includes a field, given all conflicting fields; `None` if the field is not among them.
     pub(super) fn about(path: &FieldPath, mut fields: Vec<&'a ExplainedField>) -> Option<Self> {
         let own = &fields.iter().find(|field| field.path == *path)?.path;
-        let above = fields.iter().map(|field| &field.path).filter(|above| own.is_below(above));
-        let path = above.min().unwrap_or(own);
-        fields.retain(|field| field.path == *path || field.path.is_below(path));
+        let others =
+            fields.iter().map(|field| &field.path).filter(|other| elements::clash(own.as_str(), other.as_str()));
+        let common = |other: &FieldPath| {
+            let mut outer = [own.as_str()].into_iter().chain(own.ancestors());
+            outer.find(|outer| document::is_within(other.as_str(), outer)).map(FieldPath::from)
+        };
+        let path = others.filter_map(common).min().unwrap_or_else(|| own.clone());
+        fields.retain(|field| field.path == path || field.path.is_below(&path));
         Some(Self { path, fields })
     }
 
@@ -44,7 +50,7 @@ impl<'a> Question<'a> {
         let taken = written_by(dot, &self.fields);
         let mut record = Record::default();
         for field in &self.fields {
-            if taken.iter().any(|edit| edit.path.is_below(&field.path) || field.path.is_below(&edit.path)) {
+            if taken.iter().any(|edit| elements::clash(edit.path.as_str(), field.path.as_str())) {
                 continue;
             }
             let shown = field.siblings.iter().max_by_key(|sibling| (sibling.dot == dot, sibling.hlc, sibling.dot))?;
@@ -55,6 +61,6 @@ impl<'a> Question<'a> {
             record.add_siblings(&field.path, [Sibling { dot: shown.dot, hlc: shown.hlc, value: value.clone() }]);
         }
         let shown = document::show(&record, |_, siblings| document::latest(siblings))?;
-        shown.value.pointer(self.path.as_str()).map(document::text)
+        document::member_at(&shown.value, self.path.as_str()).map(document::text)
     }
 }

@@ -11,7 +11,9 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
-use polyarch_client::{Client, Error, KeyspaceKind, KeyspaceView, Lifetime, PlacementName, Refusal};
+use polyarch_client::{
+    Client, Error, KeyspaceKind, KeyspaceView, Lifetime, PlacementName, Refusal, Survey, SurveySubject,
+};
 use polyarch_node::{BackupReadError, BackupReader, NodeBuilder};
 use serde::Serialize;
 use tokio::runtime::{Builder, Handle};
@@ -20,6 +22,8 @@ use tokio::time::timeout;
 
 use super::destination::Destination;
 use super::{database, deadlines};
+use crate::commands::data::declarations::if_available;
+use crate::commands::data::forms::survey;
 use crate::commands::data::text::view_of;
 use crate::commands::maintenance::archive;
 use crate::commands::maintenance::backup::chains::{self, StopArguments};
@@ -41,7 +45,8 @@ const STALLED_WAIT: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\", \"deadline_ms\"}], \"context\"}
 Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
-returns it, without the concurrent values of its fields. A set has one line per element. Expired values are \
+returns it, without the concurrent values of its fields and without its remnants. From a node, a note counts the \
+documents with remnants. A set has one line per element. Expired values are \
 omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. From a node, concurrent values \
 all get the latest of their deadlines.
 
@@ -134,7 +139,9 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
     let exported = async {
         // In a session no page is older than the previous one.
         let session = client.session();
-        match view_of(client, keyspace).await {
+        let view = view_of(client, keyspace).await;
+        let has_documents = view.as_ref().is_ok_and(|view| view.kind == KeyspaceKind::Doc);
+        match view {
             Ok(view) if view.id.is_redis() => export_database(&session, &view, &mut exporter).await?,
             Ok(view) => export_records(&session, keyspace, can_expire(client, &view).await, &mut exporter).await?,
             // The scan reports whether an unlisted keyspace is absent or not granted.
@@ -143,12 +150,34 @@ async fn from_node(client: &Client, keyspace: &str, mut exporter: Exporter) -> R
             }
             Err(error) => return Err(error.into()),
         }
-        exporter.finish()
+        exporter.finish()?;
+        if has_documents {
+            note_remnants(&session, keyspace).await;
+        }
+        Ok(())
     };
     let Some(stop_signals) = &mut stop_signals else { return exported.await };
     tokio::select! {
         ended = exported => ended,
         signal = stop_signals.next() => Err(stopped(signal)),
+    }
+}
+
+/// The export is complete, so an error does not fail it.
+async fn note_remnants(client: &Client, keyspace: &str) {
+    let count = async {
+        if client.required(keyspace).await?.is_empty() {
+            return Ok(0);
+        }
+        Ok(survey(client, Survey::new(keyspace, SurveySubject::Remnants)).await?.found)
+    };
+    match if_available(count.await) {
+        Ok(0) => {}
+        Ok(count) => note(&format!(
+            "omitted the remnants of {}; `polyarch conflicts list` shows them",
+            counted(count, "document")
+        )),
+        Err(error) => note(&format!("the omitted remnants were not counted: {error}")),
     }
 }
 

@@ -8,6 +8,7 @@ use encoding_rs::Encoding;
 use indicatif::{ProgressBar, ProgressStyle};
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Error, KeyspaceKind, Refusal};
+use polyarch_crdt::document::Declarations;
 
 use super::format::{Format, ReadOptions};
 use super::from_redis::{self, Options};
@@ -16,6 +17,7 @@ use super::source::{Dialect, Selection};
 use super::summary::Summary;
 use super::target::Target;
 use crate::commands::data::code_page::parse_encoding;
+use crate::commands::data::declarations::declarations_of;
 use crate::commands::data::text::view_of;
 use crate::connection::ConnectionArguments;
 use crate::failure::{Failure, Status};
@@ -57,9 +59,10 @@ For other tables and objects, use --key-field.
 A document is a JSON object, a counter is an integer, and a set is an array or one element per record.
 
 A record is written if its key does not exist. If the key has another value, the record is skipped and reported, \
-unless you use --replace. This includes counters: an import sets a counter and never adds to it. Elements are always \
+unless you use --replace. This includes counters and sums: an import sets them and never adds to them. Elements are always \
 added to a set. A record from `polyarch export` has a context, and never replaces a value written after the export. \
-It keeps its deadline, and is omitted if the deadline has passed.
+It keeps its deadline, and is omitted if the deadline has passed. A document that is missing a required member is \
+rejected and left out.
 
 --merge undoes a delete while applications keep writing. It adds missing keys, fields and members, and changes no \
 value. It names every key that keeps another value than the file has, and counts it as skipped and left out. If it \
@@ -71,11 +74,12 @@ does not count as left out.
 
 With --json: {\"records\", \"put\", \"unchanged\", \"newer\", \"skipped\", \"replaced\", \"invalid_contexts\", \"repeated\", \
 \"dropped\", \"expired\", \"dry_run\"}
-  records           the sum of the next four counts; for a set, they count elements
+  records           the sum of the next five counts; for a set, they count elements
   put               written
   unchanged         the key has this value already
   newer             the key was written after the export
   skipped           the key has another value or deadline
+  rejected          the document is missing a required member; present only if there are any
   replaced          keys whose value was overwritten; with --replace, null except in a dry run
   invalid_contexts  exported elsewhere, and treated as records without a context
   repeated          overwritten by a later record of the file with the same key
@@ -209,8 +213,11 @@ impl Import {
             return Err(Failure::usage(format_args!("--key-field produces documents, but this is a {kind} keyspace"))
                 .hint("select the column or field with the values with --value-field NAME"));
         }
+        let declarations =
+            if kind == KeyspaceKind::Doc { declarations_of(&client, keyspace).await? } else { Declarations::NONE };
         Ok(Target {
             client,
+            declarations,
             keyspace: keyspace.to_owned(),
             kind,
             database,

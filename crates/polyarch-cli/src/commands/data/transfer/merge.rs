@@ -4,10 +4,11 @@
 //! that the key is unchanged since it was read, because applications keep writing meanwhile.
 
 use polyarch_client::{Action, Edit, Error, KeyspaceKind, Record, Refusal, Supersede};
-use polyarch_crdt::document;
+use polyarch_crdt::document::{self, Declarations};
 use serde_json::Value;
 
 use super::target::{Outcome, Target};
+use crate::commands::data::declarations::{is_same, member_path};
 use crate::json::input::InputRecord;
 
 /// A key that changes during this many attempts is left to the operator.
@@ -19,6 +20,7 @@ impl Target {
         for _ in 0..ATTEMPTS_MAX {
             let current = self.client.get(&self.keyspace, &record.key).await?;
             let outcome = match current.filter(|current| !current.siblings().is_empty()) {
+                None if self.missing_member(record).is_some() => Ok(Outcome::Rejected),
                 None => self.create(record).await,
                 Some(current) if self.kind == KeyspaceKind::Doc => self.add_fields(record, &current).await,
                 Some(current) if record.values.iter().all(|old| current.values().any(|value| *value == old.value)) => {
@@ -26,7 +28,7 @@ impl Target {
                 }
                 Some(_) => Ok(Outcome::Skipped),
             };
-            if !matches!(outcome, Err(Error::Refused(Refusal::Changed { .. }))) {
+            if !matches!(outcome, Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. }))) {
                 return outcome;
             }
         }
@@ -48,14 +50,15 @@ impl Target {
         };
         let before = document::read(text);
         let mut after = before.clone();
-        let agrees = fill(&mut after, document::read(&record.values[0].value));
+        let agrees = fill(&self.declarations, "", &mut after, document::read(&record.values[0].value));
         // Together, both documents can exceed the limits of one.
         let Ok(edits) = document::difference(&before, &after) else { return Ok(Outcome::Skipped) };
         let outcome = if edits.is_empty() { Outcome::Unchanged } else { Outcome::Put };
         if outcome == Outcome::Put && !self.is_dry_run {
             let action = Action::SetFields(edits);
-            let edit =
-                Edit { keyspace: self.keyspace.clone(), key: record.key.clone(), action, supersede: current.shown() };
+            // With a context, a missing sum would be added to, and the imports of two sites would count twice.
+            let supersede = if self.declarations.forms.is_empty() { current.shown() } else { Supersede::Held };
+            let edit = Edit { keyspace: self.keyspace.clone(), key: record.key.clone(), action, supersede };
             let batch = self.client.batch().edit(edit).if_unchanged(&self.keyspace, &record.key, context.clone());
             match batch.local().commit().await {
                 Err(Error::Refused(Refusal::Document(_) | Refusal::ValueTooLong { .. })) => {
@@ -69,20 +72,20 @@ impl Target {
 }
 
 /// Adds the members of `old` that `current` is missing, at every level. Returns whether all other fields are equal.
-fn fill(current: &mut Value, old: Value) -> bool {
+fn fill(declarations: &Declarations, path: &str, current: &mut Value, old: Value) -> bool {
     match (current, old) {
         (Value::Object(current), Value::Object(old)) => {
             let mut agrees = true;
             for (name, old) in old {
                 if let Some(value) = current.get_mut(&name) {
-                    agrees &= fill(value, old);
+                    agrees &= fill(declarations, &member_path(path, &name), value, old);
                 } else {
                     current.insert(name, old);
                 }
             }
             agrees
         }
-        (current, old) => *current == old,
+        (current, old) => is_same(declarations, path, current, &old),
     }
 }
 
@@ -96,11 +99,11 @@ mod tests {
     fn missing_fields_are_added_at_every_level_and_no_field_is_replaced() {
         let old = json!({"item": "bike", "to": {"city": "Oslo", "zip": null}, "tags": [1]});
         let mut current = json!({"to": {"city": "Oslo"}, "paid": true});
-        assert!(fill(&mut current, old.clone()));
+        assert!(fill(&Declarations::NONE, "", &mut current, old.clone()));
         assert_eq!(current, json!({"item": "bike", "to": {"city": "Oslo", "zip": null}, "tags": [1], "paid": true}));
 
         let mut current = json!({"to": "pickup", "tags": []});
-        assert!(!fill(&mut current, old));
+        assert!(!fill(&Declarations::NONE, "", &mut current, old));
         assert_eq!(current, json!({"item": "bike", "to": "pickup", "tags": []}));
     }
 }

@@ -302,6 +302,9 @@ impl Pipeline {
     /// Accounts for an earlier record with the same key, which the node does not show to a dry run or to `--replace`.
     fn outcome_if_repeated(&mut self, Job { record, redis, first_line, .. }: &Job) -> Option<Outcome> {
         let Target { kind, replaces, is_dry_run, .. } = *self.target;
+        if self.target.missing_member(record).is_some() {
+            return None;
+        }
         if kind == KeyspaceKind::Set || redis.is_some() || !(replaces || (is_dry_run && record.context.is_none())) {
             return None;
         }

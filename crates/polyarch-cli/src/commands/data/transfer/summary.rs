@@ -31,6 +31,10 @@ impl Cases {
         }
     }
 
+    fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     fn note(&self, noun: &str, text: impl Fn(String) -> String) -> Option<String> {
         let examples: Vec<String> = self.examples.iter().map(|(line, key)| format!("{key} (line {line})")).collect();
         let more = if examples.len() == EXAMPLES_MAX && self.count > EXAMPLES_MAX as u64 { ", ..." } else { "" };
@@ -41,12 +45,15 @@ impl Cases {
 /// The result of an import; also the object that `--json` prints.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Summary {
-    /// The sum of `put`, `unchanged`, `newer` and `skipped`. For a set, these count elements.
+    /// The sum of `put`, `unchanged`, `newer`, `skipped` and `rejected`. For a set, these count elements.
     pub(super) records: u64,
     put: u64,
     unchanged: u64,
     newer: u64,
     skipped: Cases,
+    /// Documents that are missing a required member.
+    #[serde(skip_serializing_if = "Cases::is_empty")]
+    rejected: Cases,
     /// Keys whose value was overwritten. `None` with `--replace` outside a dry run, which writes without reading.
     replaced: Option<Cases>,
     /// Records whose context the node rejected.
@@ -89,6 +96,7 @@ impl Summary {
             Outcome::Unchanged => self.unchanged += records,
             Outcome::Newer => self.newer += records,
             Outcome::Skipped => self.skipped.add(records, line, key),
+            Outcome::Rejected => self.rejected.add(records, line, key),
         }
     }
 
@@ -108,6 +116,9 @@ impl Summary {
         if self.skipped.count > 0 {
             text += &format!(", {} skipped", self.skipped.count);
         }
+        if self.rejected.count > 0 {
+            text += &format!(", {} rejected", self.rejected.count);
+        }
         text
     }
 
@@ -124,6 +135,7 @@ impl Summary {
                     format!("{n} skipped because the key has another value or deadline (--replace overwrites it)")
                 })
                 .filter(|_| !self.merges),
+            self.rejected.note("document", |n| format!("{n} rejected because a required member is missing")),
             self.repeated.note("record", |n| format!("{n} overwritten by a later record with the same key")),
             self.dropped.note("older value", |n| format!("{n} dropped because the keyspace stores one value per key")),
             self.expired.note("value", |n| format!("{n} omitted because the deadline has passed")),
@@ -139,7 +151,8 @@ impl Summary {
             return Err(Failure::incomplete(format_args!("the file and the cluster have different values for {keys}"))
                 .hint("decide for each key named above; its missing fields and members are merged"));
         }
-        if replaces && !allows_partial { check_none_left_out(self.skipped.count, self.dry_run) } else { Ok(()) }
+        let left_out = self.rejected.count + if replaces { self.skipped.count } else { 0 };
+        if allows_partial { Ok(()) } else { check_none_left_out(left_out, self.dry_run) }
     }
 
     /// The prefix of the error of a failed import.

@@ -5,9 +5,11 @@ use polyarch_client::{
     Action, Batch, Client, Edit, Error, FieldEdit, FieldPath, KeyspaceKind, Lifetime, Record, Refusal, SealedContext,
     SiblingView, Supersede,
 };
+use polyarch_crdt::document::{self, Declarations};
 
 use super::database::lines::JoinedKey;
 use super::{database, deadlines};
+use crate::commands::data::declarations::is_same;
 use crate::failure::Failure;
 use crate::json::input::{InputRecord, InputValue};
 
@@ -19,6 +21,7 @@ pub(super) struct Target {
     pub(super) client: Client,
     pub(super) keyspace: String,
     pub(super) kind: KeyspaceKind,
+    pub(super) declarations: Declarations,
     /// The Redis database that the keyspace stores, if any.
     pub(super) database: Option<DatabaseId>,
     pub(super) replaces: bool,
@@ -38,6 +41,8 @@ pub(super) enum Outcome {
     Newer,
     /// The record has no valid context, and the key has another value. Or the key expires before the record.
     Skipped,
+    /// The document is missing a required member.
+    Rejected,
 }
 
 impl Target {
@@ -75,13 +80,16 @@ impl Target {
         if self.merges {
             return Ok((self.add_missing(record).await?, false));
         }
+        if self.missing_member(record).is_some() {
+            return Ok((Outcome::Rejected, false));
+        }
         if self.replaces && !self.is_dry_run {
             return Ok((self.put(record, record.values.iter(), Supersede::Held).await?, false));
         }
         let current = self.client.get(&self.keyspace, &record.key).await?;
         let siblings = current.as_ref().map(Record::siblings).unwrap_or_default();
         if self.replaces {
-            let is_kept = |sibling: &SiblingView| record.values.iter().any(|value| value.value == sibling.value);
+            let is_kept = |sibling: &SiblingView| record.values.iter().any(|value| self.is_equal(value, sibling));
             return Ok((if siblings.iter().all(is_kept) { Outcome::Put } else { Outcome::Replaced }, false));
         }
         let mut is_context_invalid = false;
@@ -89,21 +97,43 @@ impl Target {
             match self.merge(record, context, siblings).await {
                 Err(Error::Refused(Refusal::Context(_))) => is_context_invalid = true,
                 // In a certified keyspace a context is a condition.
-                Err(Error::Refused(Refusal::Changed { .. })) => {}
+                Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => {}
                 merged => return Ok((merged?, false)),
             }
         }
-        let has_bytes = |value: &InputValue| siblings.iter().any(|sibling| sibling.value == value.value);
+        let has_bytes = |value: &InputValue| siblings.iter().any(|sibling| self.is_equal(value, sibling));
         let outcome = match siblings {
             // A value that is written after the read remains as a sibling, where the kind has siblings.
             [] => match self.put(record, record.values.iter(), Supersede::Nothing).await {
-                Err(Error::Refused(Refusal::Changed { .. })) => Outcome::Skipped,
+                Err(Error::Refused(Refusal::Changed { .. } | Refusal::Outdated { .. })) => Outcome::Skipped,
                 outcome => outcome?,
             },
             _ if record.values.iter().all(has_bytes) => Outcome::Unchanged,
             _ => Outcome::Skipped,
         };
         Ok((outcome, is_context_invalid))
+    }
+
+    /// A required member that the record's document does not have.
+    pub(super) fn missing_member(&self, record: &InputRecord) -> Option<FieldPath> {
+        let required = &self.declarations.required;
+        if required.is_empty() {
+            return None;
+        }
+        record.values.iter().find_map(|value| required.missing("", &document::read(&value.value)))
+    }
+
+    /// A read returns a declared set in its own order.
+    fn is_equal(&self, value: &InputValue, sibling: &SiblingView) -> bool {
+        if self.declarations.forms.is_empty() {
+            return value.value == sibling.value;
+        }
+        is_same(&self.declarations, "", &document::read(&value.value), &document::read(&sibling.value))
+    }
+
+    /// Whether the key has the exported write itself, or an equal value from another write.
+    fn is_present(&self, value: &InputValue, siblings: &[SiblingView]) -> bool {
+        siblings.iter().any(|sibling| Some(sibling.dot) == value.gtid || self.is_equal(value, sibling))
     }
 
     /// Imports a key from the export of a Redis database.
@@ -136,7 +166,8 @@ impl Target {
         context: &SealedContext,
         siblings: &[SiblingView],
     ) -> Result<Outcome, Error> {
-        let missing: Vec<&InputValue> = record.values.iter().filter(|value| !is_present(value, siblings)).collect();
+        let missing: Vec<&InputValue> =
+            record.values.iter().filter(|value| !self.is_present(value, siblings)).collect();
         let is_newer = |sibling: &SiblingView| missing.iter().all(|value| Some(sibling.hlc) > value.hlc);
         match self.kind {
             _ if missing.is_empty() => Ok(Outcome::Unchanged),
@@ -157,7 +188,8 @@ impl Target {
         }
     }
 
-    /// Writes all fields of a deleted document. A put with a context would write only the fields that differ from it.
+    /// Writes all fields of a deleted document, as a rewrite. A put with a context would write only the fields that differ
+    /// from it, and add to sums.
     async fn recreate(&self, record: &InputRecord, context: &SealedContext) -> Result<Outcome, Error> {
         if !self.is_dry_run {
             let document = &record.values[0];
@@ -199,9 +231,4 @@ impl Target {
         let Some(deadline_ms) = value.deadline_ms else { return batch };
         batch.expire(&self.keyspace, &record.key, deadlines::remaining(deadline_ms).unwrap_or_default())
     }
-}
-
-/// Whether the key has the exported write itself, or an equal value from another write.
-fn is_present(value: &InputValue, siblings: &[SiblingView]) -> bool {
-    siblings.iter().any(|sibling| Some(sibling.dot) == value.gtid || sibling.value == value.value)
 }

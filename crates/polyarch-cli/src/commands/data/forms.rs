@@ -1,0 +1,112 @@
+//! `polyarch merge convert`, and the count of the documents that need it.
+
+use std::path::Path;
+
+use clap::Args;
+use polyarch_client::{Client, Error, Survey, SurveyPage, SurveySubject};
+use serde::Serialize;
+
+use crate::commands::spinner;
+use crate::failure::Failure;
+use crate::terminal::{Output, counted, note, shell_word};
+
+/// The help of `polyarch merge`.
+pub(super) const DECLARATIONS_HELP: &str = "\
+Instead of a rule, `merge add` can declare how a value is stored. Programs still read and write plain JSON.
+  @whole    an object is one value, so concurrent changes of it conflict instead of mixing
+  @sum      concurrent changes of a number add up; a write without a context overwrites it
+  @set      an array has distinct elements, which are added and removed independently; reads sort it
+  @list:ID  an array has objects with distinct members ID, which are edited, moved and removed independently
+A path can have both a declaration and a rule. `merge convert` rewrites the documents that were written before.
+
+Examples:
+  polyarch merge add shop /stock=@sum
+  polyarch merge add shop /items=@list:id
+  polyarch merge add shop '/items/*/qty=@sum'
+  polyarch merge convert shop";
+
+/// Rewrite the documents that are not stored in their declared form
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Reads return the same documents afterwards, except that sets are sorted. The command also compacts sums that many \
+processes have changed. It can be interrupted and repeated.
+
+Run it at one node, while the keyspace is idle: a rewritten value survives a concurrent delete.
+
+A document is skipped if it has an open conflict or a claim, or changes meanwhile. The exit status is then 6.
+
+With --json: {\"keyspace\", \"examined\", \"converted\", \"skipped\"}
+
+Example:
+  polyarch merge convert shop")]
+pub(crate) struct Convert {
+    /// Keyspace name or id
+    keyspace: String,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Serialize)]
+struct ConvertedObject<'a> {
+    keyspace: &'a str,
+    examined: u64,
+    converted: u64,
+    skipped: u64,
+}
+
+impl Convert {
+    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+        let keyspace = &self.keyspace;
+        let progress = spinner("documents");
+        let mut so_far = 0;
+        let mut report = |sum: polyarch_client::Converted| {
+            so_far = sum.converted;
+            progress.set_position(sum.examined);
+        };
+        let ended = client.session().convert(keyspace, &mut report).await;
+        progress.finish_and_clear();
+        let sum = ended.map_err(|error| {
+            if so_far == 0 {
+                return Failure::from(error);
+            }
+            let stopped = format!("the conversion stopped after {}", counted(so_far, "document"));
+            Failure::from(error).after(stopped).or_hint("the command is safe to repeat")
+        })?;
+        if self.json {
+            let mut output = Output::stdout();
+            let object =
+                ConvertedObject { keyspace, examined: sum.examined, converted: sum.converted, skipped: sum.skipped };
+            output.json(&object)?;
+            output.flush()?;
+        } else {
+            note(&format!("converted {} of {}", sum.converted, counted(sum.examined, "document")));
+        }
+        if sum.skipped == 0 {
+            return Ok(());
+        }
+        let skipped = counted(sum.skipped, "document");
+        Err(Failure::incomplete(format_args!("skipped {skipped} with an open conflict, a claim or a concurrent write"))
+            .hint(format_args!(
+                "resolve what `polyarch conflicts list --keyspace {} --state open,claimed` shows, and repeat the command",
+                shell_word(Path::new(keyspace))
+            )))
+    }
+}
+
+/// Runs a survey, with its progress on a terminal.
+pub(super) async fn survey(client: &Client, survey: Survey) -> Result<SurveyPage, Error> {
+    let progress = spinner("documents");
+    client.survey(survey, &mut |sum| progress.set_position(sum.examined)).await
+}
+
+/// Notes how many documents are not in their declared form. It follows a write, so an error does not fail the command.
+pub(super) async fn note_unconverted(client: &Client, keyspace: &str) {
+    let command = format!("polyarch merge convert {}", shell_word(Path::new(keyspace)));
+    match survey(client, Survey::new(keyspace, SurveySubject::Unconverted)).await.map(|sum| sum.found) {
+        Ok(0) => note("no document needs converting"),
+        Ok(1) => note(&format!("1 document needs converting; run `{command}`")),
+        Ok(count) => note(&format!("{count} documents need converting; run `{command}`")),
+        Err(error) => note(&format!("the documents that need `{command}` were not counted: {error}")),
+    }
+}
