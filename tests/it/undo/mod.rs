@@ -2,6 +2,7 @@
 
 mod clocks;
 mod deadlines;
+mod declared;
 mod history;
 mod keyspaces;
 mod load;

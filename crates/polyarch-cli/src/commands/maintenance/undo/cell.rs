@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_client::{AppliedSet, Dot, FieldPath, Hlc, KeyspaceId, KeyspaceKind};
-use polyarch_crdt::document::EMPTY_OBJECT;
+use polyarch_crdt::document::{EMPTY_OBJECT, sums};
 use polyarch_crdt::{FieldChange, Record, Sibling, counter, expiry, lww};
 use polyarch_protocol::Change;
 use polyarch_redis::{Part, Place, Sum, cell_value, is_new_total};
+
+use super::sums::WantedSums;
 
 /// The timestamp of a value that is older than the history, and of which only the dot is known.
 pub(super) const UNKNOWN: Hlc = Hlc::new(0, 0);
@@ -51,6 +53,8 @@ pub(super) struct Wanted {
     pub(super) record: Record,
     /// It replaces the totals in `record`.
     pub(super) sum: Option<Sum>,
+    /// Those of a document.
+    pub(super) sums: WantedSums,
 }
 
 impl Form {
@@ -69,6 +73,7 @@ impl Form {
     pub(super) fn is_content(self, path: &FieldPath) -> bool {
         match self {
             Self::Redis | Self::Counter => Part::of(path).is_some_and(Part::is_content),
+            Self::Doc => path.is_of_the_application() || sums::number_of_totals(path).is_some(),
             _ => path.is_of_the_application(),
         }
     }
@@ -83,7 +88,8 @@ impl Form {
 
     pub(super) fn values(self, record: &Record) -> Values {
         let value = match self {
-            Self::Doc | Self::Mv => return conflicting_values(record),
+            Self::Doc => return conflicting_values(&sums::folded(record).0),
+            Self::Mv => return conflicting_values(record),
             Self::Lww | Self::Set => lww(record.siblings(&FieldPath::opaque())).map(|latest| latest.value.clone()),
             Self::Counter => counter::value(record).map(|number| number.to_string().into()),
             Self::Redis => cell_value(record),
@@ -108,7 +114,7 @@ impl Cell {
     }
 
     pub(super) fn wanted_values(&self, form: Form) -> Values {
-        let Some(Wanted { record, sum }) = &self.wanted else { return form.values(&self.live) };
+        let Some(Wanted { record, sum, .. }) = &self.wanted else { return form.values(&self.live) };
         let mut record = record.clone();
         record.retain_siblings(|path, _| !is_total(path));
         let values = form.values(&record);
@@ -139,7 +145,11 @@ impl Cell {
     }
 
     pub(super) fn apply_reverted(&mut self, form: Form, stamp: Stamp<'_>, changes: &[&Change]) {
-        self.wanted.get_or_insert_with(|| Wanted { record: self.live.clone(), sum: form.sum(&self.live) });
+        let as_live = || Wanted { record: self.live.clone(), sum: form.sum(&self.live), sums: WantedSums::default() };
+        let wanted = self.wanted.get_or_insert_with(as_live);
+        if form == Form::Doc {
+            wanted.sums.apply_reverted(&mut wanted.record, &self.live, stamp.dot, changes);
+        }
         self.apply_to_live(stamp, changes);
     }
 
@@ -149,6 +159,9 @@ impl Cell {
             self.apply_to_live(stamp, changes);
             return false;
         }
+        if form == Form::Doc {
+            return self.apply_kept_document(stamp, changes);
+        }
         let wanted_before = self.wanted_values(form);
         let live_before = form.values(&self.live);
         let sum_before = form.sum(&self.live).unwrap_or_default();
@@ -156,10 +169,11 @@ impl Cell {
         let Self { live, wanted: Some(wanted), .. } = self else { return false };
         let is_increment = form.is_increment(stamp.dot, changes);
         let is_reset = !is_increment && matches!(form, Form::Counter | Form::Redis);
-        let is_determined = |path: &FieldPath| match form {
-            _ if is_total(path) || (is_reset && form.is_content(path)) => is_reset,
-            Form::Doc => changes.iter().any(|change| replaces(change, path, changes)),
-            _ => changes.iter().any(|change| change.field == *path),
+        let is_determined = |path: &FieldPath| {
+            if is_total(path) || (is_reset && form.is_content(path)) {
+                return is_reset;
+            }
+            changes.iter().any(|change| change.field == *path)
         };
         let is_named =
             |path: &FieldPath, dot| changes.iter().any(|one| one.field == *path && one.supersedes.contains(&dot));
@@ -187,7 +201,7 @@ impl Cell {
         differing(&live_before, &wanted_before).chain(differing(&live_after, &wanted_after)).any(is_replaced)
     }
 
-    fn apply_to_live(&mut self, Stamp { dot, hlc, seen }: Stamp<'_>, changes: &[&Change]) {
+    pub(super) fn apply_to_live(&mut self, Stamp { dot, hlc, seen }: Stamp<'_>, changes: &[&Change]) {
         for Change { field, supersedes, effect, .. } in changes {
             let _ = self.live.apply(dot, hlc, &FieldChange { path: field, supersedes, put: effect.value() }, seen);
         }
@@ -226,16 +240,6 @@ fn conflicting_values(record: &Record) -> Values {
         }
     }
     values
-}
-
-/// Whether a change of a document would have replaced a value at `path`, had its writer seen that value.
-fn replaces(change: &Change, path: &FieldPath, all: &[&Change]) -> bool {
-    let puts = |change: &Change| change.effect.value().is_some();
-    // The first member of an object removes the `{}`, and not the members that a reverted write has removed.
-    let fills_object = || !puts(change) && all.iter().any(|other| puts(other) && other.field.is_below(&change.field));
-    change.field == *path
-        || (path.is_below(&change.field) && !fills_object())
-        || (change.field.is_below(path) && puts(change))
 }
 
 /// The kind `counter` names its fields as the kind `redis` does.

@@ -12,6 +12,7 @@ use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePa
 
 use super::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline};
 use super::deadlines::{DeadlineHistory, has_several_deadlines};
+use super::declared::is_partly_expired;
 use super::selection::Selection;
 
 /// A native write has a time to live, so the deadline that it restores depends on its delay and on the node's clock.
@@ -55,6 +56,8 @@ pub(super) struct KeyHistory {
     /// How many of the missing elements of a list the undo has pushed.
     pub(super) pushed: usize,
     pub(super) has_own_write: bool,
+    /// Whether a selected field is only a part of a whole object that a reverted write has changed.
+    pub(super) has_unselected_members: bool,
     /// Whether the key has expired at a deadline that a reverted write has set.
     has_expired_early: bool,
 }
@@ -67,6 +70,8 @@ pub(super) struct Later {
     pub(super) has_replaced: bool,
     /// They created the key while it was absent.
     pub(super) has_created: bool,
+    /// They wrote a document of which only a part had expired.
+    pub(super) has_partial_expiry: bool,
     /// They removed the last element of a collection while it was missing others. That may or may not have been a delete
     /// of the whole key.
     pub(super) has_emptied: bool,
@@ -93,6 +98,7 @@ impl KeyHistory {
             later: Later::default(),
             pushed: 0,
             has_own_write: false,
+            has_unselected_members: false,
             has_expired_early: false,
         }
     }
@@ -154,6 +160,8 @@ impl KeyHistory {
             self.apply_changes(write, |_| false);
             return;
         }
+        self.later.has_partial_expiry |=
+            self.form == Form::Doc && self.cells.values().any(|cell| is_partly_expired(&cell.live, write.at_ms));
         let before = self.deadline(write.at_ms);
         self.has_expired_early = before.is_none() && (self.has_expired_early || self.has_content());
         // The key had not expired for its writer, so the timestamp may be that of a wrong clock.
@@ -187,6 +195,7 @@ impl KeyHistory {
         let form = self.form;
         let is_own = write.writer == Writer::ThisUndo;
         self.has_own_write |= is_own;
+        self.has_unselected_members |= !is_own && write.changes.iter().any(|change| selection.splits_object(change));
         let is_push =
             |change: &Change| is_own && change.supersedes.is_empty() && self.collection_of(&change.key) == Some(LIST);
         let pushes = write.changes.iter().filter(|change| is_push(change)).count();
@@ -352,6 +361,7 @@ impl KeyHistory {
                 .record
                 .retain_siblings(|path, one| live.siblings(path).contains(one) || !stamp.seen.includes(one.dot));
             wanted.sum = self.form.sum(live);
+            wanted.sums.forget(&mut wanted.record, live, stamp);
         }
     }
 

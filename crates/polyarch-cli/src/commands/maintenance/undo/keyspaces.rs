@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_client::redis::DatabaseId;
 use polyarch_client::{Client, Dot, Error, FieldRules, Hlc, KeyspaceId, KeyspaceKind, Owner, Refusal, RoutingPolicy};
+use polyarch_crdt::document::Declarations;
 use polyarch_crdt::{FieldChange, Record};
 use polyarch_protocol::catalog::{Catalog, keyspace_key};
 use polyarch_protocol::ownership::Ownership;
@@ -12,7 +13,9 @@ use polyarch_protocol::{Change, RecordKey, SnapshotRecord, WriteSet};
 use super::cell::Form;
 use super::history::History;
 use super::selection::Selection;
+use crate::commands::data::declarations::declarations_of;
 use crate::failure::Failure;
+use crate::json::scanner::quoted;
 use crate::terminal::counted;
 
 /// A keyspace by its name. A drop or a truncation ends one *generation* of it, and the next has a new id.
@@ -25,6 +28,8 @@ pub(super) struct Keyspace {
     /// The present generation. `None` until the undo has created it.
     pub(super) id: Option<KeyspaceId>,
     pub(super) missing_settings: Vec<Setting>,
+    /// Those that apply once the missing settings are restored.
+    pub(super) declarations: Declarations,
     /// Whether the present generation has issued sequence ids that a dropped one had issued too.
     pub(super) has_repeated_ids: bool,
 }
@@ -46,6 +51,7 @@ pub(super) struct Dropped {
 pub(super) enum Setting {
     Definition,
     Rules,
+    Required,
     SizeLimit,
     Ranges,
     Policy,
@@ -144,6 +150,9 @@ impl CatalogHistory {
             let absent = || Keyspace::new(drop.name.clone(), kind, drop.id, None);
             keyspaces.entry(drop.name.clone()).or_insert_with(absent).drops.insert(0, drop);
         }
+        for keyspace in keyspaces.values_mut().filter(|keyspace| keyspace.form == Form::Doc && keyspace.id.is_some()) {
+            keyspace.declarations = declarations_of(&history.log.client, &keyspace.name).await?;
+        }
         let catalog = self.catalog();
         for keyspace in keyspaces.values_mut().filter(|keyspace| !keyspace.drops.is_empty()) {
             self.check_generations(keyspace, &catalog)?;
@@ -180,6 +189,8 @@ impl CatalogHistory {
             missing.extend(new.is_none().then_some(Setting::Definition));
             missing
                 .extend(is_missing(|catalog, id| catalog.field_rules_version(id).is_some()).then_some(Setting::Rules));
+            let requires = |catalog: &Catalog, id| !catalog.declarations(id).required.is_empty();
+            missing.extend(is_missing(requires).then_some(Setting::Required));
             missing.extend(is_missing(|catalog, id| catalog.size_limit(id).is_some()).then_some(Setting::SizeLimit));
             missing.extend(
                 is_missing(|catalog, id| catalog.ownership(id).is_some_and(has_owner)).then_some(Setting::Ranges),
@@ -196,6 +207,13 @@ impl CatalogHistory {
             skipped = skipped.max(mark.saturating_sub(reached.unwrap_or(0)));
         }
         missing.extend((skipped > 0).then_some(Setting::Ids(skipped)));
+        for setting in &missing {
+            match setting {
+                Setting::Rules => keyspace.declarations.forms.clone_from(&before.declarations(*old).forms),
+                Setting::Required => keyspace.declarations.required = before.declarations(*old).required.clone(),
+                _ => {}
+            }
+        }
         keyspace.missing_settings = missing;
     }
 
@@ -234,7 +252,16 @@ impl CatalogHistory {
 impl Keyspace {
     fn new(name: String, kind: KeyspaceKind, any_id: KeyspaceId, id: Option<KeyspaceId>) -> Self {
         let form = Form::of(any_id, kind);
-        Self { name, kind, form, drops: Vec::new(), id, missing_settings: Vec::new(), has_repeated_ids: false }
+        Self {
+            name,
+            kind,
+            form,
+            drops: Vec::new(),
+            id,
+            missing_settings: Vec::new(),
+            declarations: Declarations::NONE,
+            has_repeated_ids: false,
+        }
     }
 
     /// The ids of all generations, oldest first.
@@ -243,7 +270,7 @@ impl Keyspace {
     }
 
     /// Restores the missing settings, and the keyspace itself if it is absent.
-    pub(super) async fn restore_settings(&mut self, client: &Client) -> Result<(), Error> {
+    pub(super) async fn restore_settings(&mut self, client: &Client) -> Result<(), Failure> {
         let Some(Dropped { id: old, catalog, .. }) = self.drops.first() else { return Ok(()) };
         let name = &self.name;
         for setting in &self.missing_settings {
@@ -252,6 +279,7 @@ impl Keyspace {
                 Setting::Rules => {
                     client.set_field_rules(name, FieldRules { rules: catalog.field_rules(*old).to_vec() }).await?;
                 }
+                Setting::Required => self.restore_required(client).await?,
                 Setting::SizeLimit => _ = client.set_size_limit(name, catalog.size_limit(*old)).await?,
                 Setting::Ranges => {
                     let Some(ownership) = catalog.ownership(*old) else { continue };
@@ -271,6 +299,21 @@ impl Keyspace {
                 client.keyspaces().await?.iter().find(|view| view.by_name && view.name == *name).map(|view| view.id);
         }
         Ok(())
+    }
+
+    /// Documents that were written since the drop must not disappear unnoticed.
+    async fn restore_required(&self, client: &Client) -> Result<(), Failure> {
+        match client.set_required(&self.name, self.declarations.required.patterns()).await {
+            Ok(_) => Ok(()),
+            Err(Error::Refused(Refusal::DocumentsAffected { count, key })) => Err(Failure::refused(format_args!(
+                "keyspace `{}` now has {} without a member that it required, such as {}",
+                self.name,
+                counted(count, "document"),
+                quoted(&key)
+            ))
+            .hint("complete or delete such documents, or set other members with `polyarch keyspace require`")),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn create(&self, old: KeyspaceId, catalog: &Catalog, client: &Client) -> Result<(), Error> {
@@ -293,6 +336,7 @@ impl Setting {
         match self {
             Self::Definition => "create the keyspace".to_owned(),
             Self::Rules => "restore the merge rules".to_owned(),
+            Self::Required => "restore the required members".to_owned(),
             Self::SizeLimit => "restore the size limit".to_owned(),
             Self::Ranges => "restore the key ranges".to_owned(),
             Self::Policy => "restore the routing policy".to_owned(),

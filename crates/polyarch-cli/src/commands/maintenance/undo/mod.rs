@@ -3,7 +3,9 @@
 //! - `history` has the write sets of a chain of backups and of one node's log.
 //! - `selection`, `keyspaces` and `survey` find the selected keys and the dropped settings in it.
 //! - `replay` computes each `key` twice, `cell` by cell: as it is, and as it would be without the selected writes.
-//! - `plan` turns the difference into ordinary writes, or finds no safe rule. `script` has those of Redis keys.
+//!   `documents` and `sums` have the parts that are specific to documents.
+//! - `plan` turns the difference into ordinary writes, or finds no safe rule. `script` has those of Redis keys, and
+//!   `declared` those of documents with declarations.
 //! - `rounds` runs `write` for each key and replays the new write sets, until no difference is left. The writes have a
 //!   `mark`.
 //! - `report` and `old_values` are the output.
@@ -13,6 +15,8 @@
 
 mod cell;
 mod deadlines;
+mod declared;
+mod documents;
 mod history;
 mod key;
 mod keyspaces;
@@ -24,6 +28,7 @@ mod report;
 mod rounds;
 mod script;
 mod selection;
+mod sums;
 mod survey;
 mod write;
 
@@ -58,7 +63,7 @@ use selection::{Selection, SelectionArguments};
 /// Revert selected writes in a running cluster, and keep the later ones
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A value is reverted only while a selected write still determines it. Selected increments are subtracted, and a dropped \
+A value is reverted only while a selected write still determines it. Selected increments and changes of sums are subtracted, and a dropped \
 or truncated keyspace gets its data and settings back. The command prints its plan and asks. It can be interrupted and \
 repeated, and needs the role admin.
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use polyarch_client::SiblingView;
+use polyarch_crdt::document::{Required, sums};
 use polyarch_crdt::expiry::{self, NEVER};
 use polyarch_crdt::{FieldPath, Record, Sibling, counter, document, lww};
 use polyarch_protocol::client::RecordView;
@@ -46,7 +47,7 @@ pub(super) async fn write(directory: &Path, replay: &Replay, names: &[&KeyName])
             if key.form == Form::Redis {
                 read_redis(key, |page| file.write(&RedisLine::of(page))).await?;
             } else {
-                lines(key).try_for_each(|line| file.write(&line))?;
+                lines(key, &replay.keyspaces[index].declarations.required).try_for_each(|line| file.write(&line))?;
             }
         }
         file.finish()?;
@@ -71,10 +72,10 @@ pub(super) async fn read_redis(
 }
 
 /// A set has a line for each element.
-fn lines(key: &KeyHistory) -> impl Iterator<Item = RecordObject> {
+fn lines(key: &KeyHistory, required: &Required) -> impl Iterator<Item = RecordObject> {
     let at_ms = key.mistake_ms.unwrap_or(0);
     key.cells.iter().filter_map(move |(record_key, cell)| {
-        let siblings = shown(key.form, record_key, &cell.old.visible(at_ms))?;
+        let siblings = shown(key.form, record_key, &cell.old.visible(at_ms), required)?;
         let siblings =
             siblings.into_iter().map(|Sibling { dot, hlc, value }| SiblingView { dot, hlc, value }).collect();
         let deadline_ms = expiry::deadline(&cell.old, at_ms).filter(|deadline_ms| *deadline_ms != NEVER);
@@ -83,14 +84,16 @@ fn lines(key: &KeyHistory) -> impl Iterator<Item = RecordObject> {
     })
 }
 
-fn shown(form: Form, record_key: &[u8], record: &Record) -> Option<Vec<Sibling>> {
+fn shown(form: Form, record_key: &[u8], record: &Record, required: &Required) -> Option<Vec<Sibling>> {
     let siblings = record.siblings(&FieldPath::opaque());
     let sibling = match form {
         Form::Mv => return (!siblings.is_empty()).then(|| siblings.to_vec()),
         Form::Counter => counter::shown(record)?,
         Form::Set => Sibling { value: split_element(record_key)?.1.to_vec().into(), ..lww(siblings)?.clone() },
         Form::Doc => {
-            let shown = document::show(record, |_, siblings| document::latest(siblings))?;
+            let show = |record: &Record| document::show(record, |_, siblings| document::latest(siblings));
+            // A document that was only a remnant has no other old value.
+            let shown = show(&required.split(record).kept).or_else(|| show(&sums::folded(record).0))?;
             Sibling { hlc: shown.last.0, dot: shown.last.1, value: document::text(&shown.value) }
         }
         Form::Lww | Form::Redis => lww(siblings)?.clone(),

@@ -7,6 +7,7 @@ use polyarch_crdt::{Dot, Record, Sibling};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Sum};
 
 use super::cell::{Cell, Form, Values, differing, first};
+use super::declared;
 use super::key::KeyHistory;
 use super::keyspaces::Keyspace;
 use super::script::{self, Script};
@@ -22,6 +23,12 @@ pub(super) enum Revert {
     /// restore conflicting values. `deadline_ms` is `None` if the deadline stays.
     Replace {
         edits: Vec<Action>,
+        deadline_ms: Option<u64>,
+    },
+    /// The same for a document with declarations. If the first edit `overwrites` numbers, it must not have a context.
+    Declared {
+        edits: Vec<Action>,
+        overwrites: bool,
         deadline_ms: Option<u64>,
     },
     /// Edits that need no read.
@@ -50,6 +57,14 @@ pub(super) enum Unsafe {
     RepeatedId,
     #[error("an undo with another selection has changed it since")]
     OtherUndo,
+    #[error("without the selected writes, an object would be missing a required member")]
+    Incomplete,
+    #[error("it had conflicting values of a sum, an array or an object, which cannot be written again")]
+    Conflict,
+    #[error("a part of the document has expired")]
+    PartlyExpired,
+    #[error("--field names a member of an object that is stored whole; select the object")]
+    WholeObject,
 }
 
 /// A record whose live values are not the wanted ones.
@@ -97,6 +112,10 @@ pub(super) fn plan(key: &KeyHistory, keyspace: &Keyspace, now_ms: u64) -> Result
     let is_stream = key.elements(STREAM).next().is_some();
     if !is_stream && !key.cells.values().any(|cell| is_wanted(key, cell)) {
         deadlines.wanted_ms = deadlines.live_ms;
+    }
+    let document = key.cells.values().next().filter(|_| key.form == Form::Doc);
+    if let Some(cell) = document.filter(|cell| declared::applies(cell, &keyspace.declarations)) {
+        return declared::plan(key, cell, &keyspace.declarations, deadlines, now_ms);
     }
     if differences.is_empty() && deadlines.changed().is_none() {
         return Ok(None);

@@ -9,11 +9,13 @@ use std::os::unix::ffi::OsStringExt;
 use bytes::Bytes;
 use clap::Args;
 use polyarch_client::{Dot, FieldPath, Hlc};
+use polyarch_crdt::document::elements;
 use polyarch_protocol::Change;
 use polyarch_redis::{HASH, Place};
 
 use super::cell::Form;
-use super::now_ms;
+use super::{now_ms, sums};
+use crate::commands::data::declarations::check_field;
 use crate::failure::Failure;
 use crate::json::scanner::quoted;
 use crate::terminal::moment;
@@ -67,7 +69,7 @@ impl SelectionArguments {
         }
         let fields: Vec<FieldPath> = self.field.iter().map(|field| pointer(field)).collect();
         for field in &fields {
-            field.check_pointer().map_err(|error| Failure::usage(format_args!("--field: {error}")))?;
+            check_field(field).map_err(|error| Failure::usage(format_args!("--field: {error}")))?;
         }
         let prefix = self.prefix.clone().unwrap_or_default().into_vec().into();
         Ok(Selection {
@@ -102,12 +104,23 @@ impl Selection {
         }
         let covers = |path: &FieldPath| self.fields.iter().any(|field| path == field || path.is_below(field));
         match form {
-            Form::Doc => covers(&change.field),
+            Form::Doc => {
+                let path = sums::number_of(&change.field).or_else(|| elements::element_of_position(&change.field));
+                covers(&path.map_or_else(|| change.field.clone(), FieldPath::from)) || self.splits_object(change)
+            }
             Form::Redis => Place::parse(&change.key)
                 .and_then(|place| place.element)
                 .is_some_and(|(of, name)| of == HASH && covers(&of.path_of(name))),
             _ => false,
         }
+    }
+
+    /// Whether a change writes a whole object of which only members are selected.
+    pub(super) fn splits_object(&self, change: &Change) -> bool {
+        let path = &change.field;
+        self.fields.iter().any(|field| field.is_below(path))
+            && !self.fields.iter().any(|field| path == field || path.is_below(field))
+            && change.effect.value().is_some_and(|value| value.starts_with(b"{\""))
     }
 }
 

@@ -58,6 +58,12 @@ impl KeyWriter<'_> {
     pub(super) async fn write(&mut self, revert: Revert) -> Result<(), Stop> {
         match revert {
             Revert::Replace { edits, deadline_ms } => self.replace(edits, deadline_ms).await,
+            Revert::Declared { edits, overwrites, deadline_ms } => {
+                let read = Supersede::Shown(self.context.clone().ok_or(Stop::Changed)?);
+                let first = if overwrites { Supersede::Held } else { read.clone() };
+                // Without the read, a further value would be missing the required members.
+                self.write_layers(edits, first, read, deadline_ms).await
+            }
             Revert::Edit(actions) => {
                 for action in actions {
                     self.commit(self.edit(action, Supersede::Held)).await?;
@@ -74,14 +80,27 @@ impl KeyWriter<'_> {
     }
 
     async fn replace(&mut self, edits: Vec<Action>, deadline_ms: Option<u64>) -> Result<(), Stop> {
+        let read = Supersede::Shown(self.context.clone().ok_or(Stop::Changed)?);
+        self.write_layers(edits, read, Supersede::Nothing, deadline_ms).await
+    }
+
+    /// The first edit supersedes `first`, and each further one `others`.
+    async fn write_layers(
+        &mut self,
+        edits: Vec<Action>,
+        first: Supersede,
+        others: Supersede,
+        deadline_ms: Option<u64>,
+    ) -> Result<(), Stop> {
         let (name, key) = (&self.keyspace.name, &self.key.key);
         let context = self.context.clone().ok_or(Stop::Changed)?;
+        let allows_changes = self.allows_changes && self.key.form == Form::Doc && first != Supersede::Held;
         let mut edits = edits.into_iter();
         let mut batch = match edits.next() {
-            Some(action) => self.edit(action, Supersede::Shown(context.clone())),
+            Some(action) => self.edit(action, first),
             None => self.client.batch(),
         };
-        if !(self.allows_changes && self.key.form == Form::Doc) {
+        if !allows_changes {
             batch = batch.if_unchanged(name, key, context).local();
         }
         batch = match deadline_ms {
@@ -93,7 +112,7 @@ impl KeyWriter<'_> {
         };
         self.commit(batch).await?;
         for action in edits {
-            self.commit(self.edit(action, Supersede::Nothing)).await?;
+            self.commit(self.edit(action, others.clone())).await?;
         }
         Ok(())
     }

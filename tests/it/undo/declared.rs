@@ -1,0 +1,210 @@
+//! Documents with required members, whole objects, sums, sets and lists.
+
+use serde_json::{Value, json};
+
+use super::{gtid_of, period_of, run, undo};
+use crate::support::{Cluster, EQUAL_MAX};
+
+fn start_shop(nodes: u32) -> Cluster {
+    let cluster = Cluster::start(nodes);
+    cluster.at(1, "keyspace create shop --kind doc --require /name --require /items/*/id").ok();
+    cluster.at(1, "merge set shop /stock=@sum /tags=@set /items=@list:id /items/*/qty=@sum /address=@whole").ok();
+    cluster
+}
+
+fn all(cluster: &Cluster, server_id: u32, lines: &[&str]) {
+    for line in lines {
+        cluster.at(server_id, line).ok();
+    }
+}
+
+fn settle(cluster: &Cluster) {
+    cluster.wait_until_equal(&cluster.server_ids(), EQUAL_MAX);
+}
+
+#[track_caller]
+fn get(cluster: &Cluster, key: &str) -> Value {
+    cluster.at(1, &format!("get shop {key}")).ok().json()
+}
+
+/// Writes a document, and returns the GTID.
+fn put(cluster: &Cluster, key: &str, document: &Value) -> String {
+    gtid_of(cluster.at(1, &format!("put shop {key} {document} --json")))
+}
+
+fn add(cluster: &Cluster, server_id: u32, key: &str, amount: &str) -> String {
+    gtid_of(cluster.at(server_id, &format!("increment shop {key} {amount} --field /stock --json")))
+}
+
+fn order() -> Value {
+    json!({
+        "name": "n",
+        "stock": 10,
+        "tags": ["a", "b"],
+        "address": {"city": "Rome", "street": "Via"},
+        "items": [{"id": "z", "qty": 1}, {"id": "a", "qty": 2, "note": "n"}, {"id": "m", "qty": 3}],
+    })
+}
+
+fn with(member: &str, value: Value) -> Value {
+    let mut document = order();
+    document[member] = value;
+    document
+}
+
+fn items(ids: &str) -> Value {
+    ids.chars().map(|id| json!({"id": id.to_string()})).collect()
+}
+
+#[test]
+fn a_bad_change_of_a_sum_is_subtracted_once_and_later_ones_stay() {
+    let cluster = start_shop(2);
+    let keys = ["changed", "counted", "recounted"];
+    for key in keys {
+        put(&cluster, key, &order());
+        add(&cluster, 1, key, "-1");
+        settle(&cluster);
+        add(&cluster, 2, key, "-0.1");
+    }
+    settle(&cluster);
+    let bad = [
+        add(&cluster, 1, "changed", "100.2"),
+        gtid_of(cluster.at(1, r#"patch shop counted {"stock":0} --json"#)),
+        add(&cluster, 1, "recounted", "100"),
+    ]
+    .join(" ");
+    cluster.at(1, r#"patch shop recounted {"stock":50}"#).ok();
+    settle(&cluster);
+    for key in keys {
+        add(&cluster, 1, key, "-2");
+        add(&cluster, 2, key, "-3");
+    }
+    let stocks = || keys.map(|key| get(&cluster, key)["stock"].clone());
+
+    assert_eq!(undo(&cluster, &bad, 0), ["kept shop recounted"]);
+    assert_eq!(stocks(), [json!(3.9), json!(3.9), json!(45)]);
+    // A repetition knows only the log, as one after an interruption does.
+    for key in keys {
+        add(&cluster, 1, key, "1");
+    }
+    run(&cluster, &format!("undo {bad} --yes")).ok().says("reverted 0 keys");
+    assert_eq!(stocks(), [json!(4.9), json!(4.9), json!(46)]);
+
+    let other = add(&cluster, 1, "changed", "7");
+    assert_eq!(undo(&cluster, &format!("{bad} {other} --prefix changed"), 6), ["unresolved shop changed"]);
+    assert_eq!(get(&cluster, "changed")["stock"], 11.9);
+    let old = std::fs::read_to_string(cluster.directory().join("old/shop.jsonl")).unwrap();
+    assert!(old.contains(r#"\"stock\":8.9"#), "{old}");
+    assert!(undo(&cluster, &format!("{other} --field stock"), 0).is_empty());
+    assert_eq!(get(&cluster, "changed")["stock"], 4.9);
+}
+
+#[test]
+fn deleted_and_expired_documents_return_with_concurrent_changes() {
+    let cluster = start_shop(2);
+    let keys = ["deleted", "expired", "sold"];
+    for key in keys {
+        put(&cluster, key, &order());
+        settle(&cluster);
+        add(&cluster, 2, key, "-1");
+    }
+    put(&cluster, "reset", &order());
+    settle(&cluster);
+    cluster.cut(1, 2);
+    let period = period_of(|| {
+        all(&cluster, 1, &["delete shop deleted", "expire shop expired 1ms", "delete shop sold"]);
+        add(&cluster, 1, "reset", "100");
+    });
+    add(&cluster, 2, "sold", "-2");
+    cluster.at(2, r#"patch shop reset {"stock":50}"#).ok();
+    cluster.mend(1, 2);
+    settle(&cluster);
+    cluster.at(1, "get shop sold").exits(1).says("remnant");
+
+    undo(&cluster, &period, 0);
+    for (key, stock) in [("deleted", 9), ("expired", 9), ("sold", 7), ("reset", 50)] {
+        assert_eq!(get(&cluster, key), with("stock", json!(stock)), "{key}");
+    }
+    assert!(cluster.at(1, "conflicts list --state open --json").ok().text().is_empty());
+    run(&cluster, &format!("undo {period} --yes")).ok().says("reverted 0 keys");
+}
+
+#[test]
+fn sets_lists_and_whole_objects_are_reverted_or_reported() {
+    let cluster = start_shop(1);
+    for key in ["address", "lines", "moved", "tags"] {
+        put(&cluster, key, &order());
+    }
+    put(&cluster, "order", &with("items", items("abc")));
+    let mut lines = order()["items"].clone();
+    let period = period_of(|| {
+        put(&cluster, "tags", &with("tags", json!(["b", "bad"])));
+        put(&cluster, "order", &with("items", items("cab")));
+        put(&cluster, "lines", &with("items", json!([{"id": "a", "qty": 2}, {"id": "m", "qty": 30}])));
+        all(
+            &cluster,
+            1,
+            &[r#"patch shop address {"address":{"city":"bad"}}"#, r#"patch shop moved {"address":{"city":"bad"}}"#],
+        );
+        put(&cluster, "new", &json!({"name": "bad"}));
+    });
+    put(&cluster, "tags", &with("tags", json!(["b", "bad", "later"])));
+    put(&cluster, "lines", &with("items", json!([{"id": "m", "qty": 30}, {"id": "later"}])));
+    all(&cluster, 1, &[r#"increment shop lines 1 --field /items/~[id]"m"/qty"#, r#"patch shop new {"price":1}"#]);
+    cluster.at(1, r#"patch shop moved {"address":{"street":"later"}}"#).ok();
+
+    let member = format!("{period} --field /address/city --prefix address");
+    assert_eq!(undo(&cluster, &member, 6), ["unresolved shop address"]);
+    let listed = ["kept shop lines", "kept shop moved", "unresolved shop new", "merged shop tags"];
+    assert_eq!(undo(&cluster, &period, 6), listed);
+    lines.as_array_mut().unwrap().splice(1.., [json!({"id": "m", "qty": 4}), json!({"id": "later"})]);
+    assert_eq!(get(&cluster, "lines"), with("items", lines));
+    assert_eq!(get(&cluster, "tags"), with("tags", json!(["a", "b", "later"])));
+    assert_eq!(get(&cluster, "order"), with("items", items("abc")));
+    assert_eq!(get(&cluster, "address"), order());
+    assert_eq!(get(&cluster, "moved")["address"], json!({"city": "bad", "street": "later"}));
+    assert_eq!(get(&cluster, "new"), json!({"name": "bad", "price": 1}));
+
+    put(&cluster, "order", &with("items", items("abxc")));
+    run(&cluster, &format!("undo {period} --yes --prefix order")).ok().says("reverted 0 keys");
+    assert_eq!(get(&cluster, "order"), with("items", items("abxc")));
+}
+
+#[test]
+fn a_dropped_or_truncated_keyspace_returns_with_its_declarations_and_conflicts() {
+    let cluster = start_shop(2);
+    cluster.at(1, "merge remove shop /address").ok();
+    put(&cluster, "unconverted", &order());
+    cluster.at(1, "merge add shop /address=@whole").ok();
+    put(&cluster, "a", &order());
+    settle(&cluster);
+    cluster.cut(1, 2);
+    for server_id in [1, 2] {
+        cluster
+            .at(server_id, &format!(r#"patch shop a {{"price":{server_id},"address":{{"city":"c{server_id}"}}}}"#))
+            .ok();
+        add(&cluster, server_id, "a", "-1");
+    }
+    cluster.mend(1, 2);
+    settle(&cluster);
+    let state = || {
+        let settings = cluster.at(1, "merge list shop --json").ok().json();
+        let conflicts = cluster.at(1, "get shop a --json").ok().json()["conflicts"].clone();
+        let counts = ["/address", "/price"].map(|field| conflicts[field].as_array().map(Vec::len));
+        (
+            settings["rules"].clone(),
+            settings["required"].clone(),
+            ["a", "unconverted"].map(|key| get(&cluster, key)),
+            counts,
+        )
+    };
+    let before = state();
+    assert_eq!((&before.2[0]["stock"], before.3), (&json!(8), [Some(2); 2]));
+
+    for verb in ["truncate", "drop"] {
+        let mistake = gtid_of(cluster.at(1, &format!("keyspace {verb} shop --yes --json")));
+        assert!(undo(&cluster, &mistake, 0).is_empty());
+        assert_eq!(state(), before, "{verb}");
+        run(&cluster, &format!("undo {mistake}")).ok().says("reverted 0 keys");
+    }
+}
