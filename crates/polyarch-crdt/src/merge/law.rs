@@ -23,6 +23,8 @@ use crate::{Dot, Hlc, Origin};
 const RANDOM_SETS: usize = 2_000;
 /// The most sample values that are tried.
 pub const SAMPLES_MAX: usize = 24;
+/// The samples with which every property is tried first.
+const FIRST_SAMPLES: usize = 6;
 /// The seed of the random sets.
 const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
@@ -161,6 +163,11 @@ pub fn search_samples_first(rule: &dyn FieldMerge, path: &str, samples: &[Value]
     let samples = samples_beyond(&[], samples);
     let pool = joined(&samples, &simple_values());
     let checked = Checked { rule, path };
+    // The caller can end the search of an expensive rule before all pairs are tried.
+    if samples.len() > FIRST_SAMPLES {
+        checked.pairs(&samples[..FIRST_SAMPLES])?;
+        checked.triples(&samples[..FIRST_SAMPLES])?;
+    }
     checked.pairs(&pool)?;
     checked.triples(&joined(&samples, &[json!(1), json!("a"), json!(null)]))?;
     checked.triples(&simple_values())?;
