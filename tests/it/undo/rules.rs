@@ -192,3 +192,17 @@ fn a_write_that_was_concurrent_with_a_revert_wins_in_the_end_and_old_conflicts_r
     let siblings = cluster.at(2, "get mv a --json").json()["siblings"].clone();
     assert_eq!([&siblings[0]["value"], &siblings[1]["value"]], ["one", "two"]);
 }
+
+#[test]
+fn a_field_that_had_two_shapes_is_unresolved_in_the_plan_too() {
+    let cluster = Cluster::start(1);
+    all(
+        &cluster,
+        1,
+        &["keyspace create d --kind doc", r#"put d k {"b":1}"#, r#"put d k {"b":{"c":2}} --nothing-seen"#],
+    );
+    let mistake = gtid_of(cluster.at(1, "delete d k --json"));
+    run(&cluster, &format!("undo {mistake} --dry-run")).says("cannot revert `k`");
+    assert_eq!(undo(&cluster, &mistake, 6), ["unresolved d k"]);
+    assert!(std::fs::read_to_string(cluster.directory().join("old/d.jsonl")).unwrap().contains(r#""c":2"#));
+}

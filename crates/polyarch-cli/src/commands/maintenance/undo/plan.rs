@@ -42,6 +42,8 @@ pub(super) enum Unsafe {
     List,
     #[error("the stream has changed")]
     Stream,
+    #[error("a field had two conflicting shapes, which one write cannot restore")]
+    Shapes,
     #[error("a later or concurrent write has given it another type")]
     Type,
     #[error("it was emptied later, which may or may not have been a delete of the whole key")]
@@ -102,6 +104,7 @@ pub(super) fn plan(key: &KeyHistory, keyspace: &Keyspace, now_ms: u64) -> Result
         return Ok(None);
     }
     let revert = match key.form {
+        Form::Doc if differences.iter().any(Difference::has_two_shapes) => Err(Unsafe::Shapes),
         Form::Lww | Form::Mv | Form::Doc => Ok(replace(key.form, differences.first(), deadlines)),
         Form::Set => Ok(set(&differences)),
         Form::Counter => counter(key, &differences[0]),
@@ -134,6 +137,15 @@ impl Deadlines {
 }
 
 impl Difference<'_> {
+    /// Whether a differing field is wanted both as a value and as an object. A write of one would remove the other.
+    fn has_two_shapes(&self) -> bool {
+        let parents = self.wanted.keys().flat_map(FieldPath::ancestors).map(FieldPath::from);
+        parents.filter(|parent| self.wanted.contains_key(parent)).any(|parent| {
+            let is_related = |path: &FieldPath| *path == parent || path.is_below(&parent) || parent.is_below(path);
+            differing(&self.live, &self.wanted).any(is_related)
+        })
+    }
+
     /// The amount to add, if the record has increments. Unlike a new value, it needs no condition.
     pub(super) fn increment(&self, form: Form) -> Option<Bytes> {
         form.sum(&self.cell.live)?;
