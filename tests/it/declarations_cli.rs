@@ -136,6 +136,10 @@ fn remnants_are_shown_discarded_and_completed() {
         .says(r#"the document is omitted because the required member /name is missing; its remnant is {"price":2}"#);
     let read = run("get shop a --json").exits(1).json();
     assert_eq!((&read["siblings"], &read["remnants"][0]["value"]), (&json!([]), &json!({"price": 2})));
+    let backup = cluster.directory().join("backup").display().to_string();
+    run(&format!("backup {backup}")).ok();
+    let exported = cluster.polyarch(["export", "shop", "--from-backup", &backup]).ok();
+    assert_eq!(exported.says("omitted the remnants of 5 documents").json_lines().len(), 1);
     assert!(run("explain shop a").exits(1).text().contains("/price is in a remnant"));
     assert!(run("conflicts list --state open").ok().text().contains("remnant: 2 (server 2"));
     assert!(run("conflicts show shop/a").ok().says("--discard").text().contains("/price  open, in a remnant"));

@@ -186,6 +186,25 @@ impl BackupReader {
         Ok(())
     }
 
+    /// The number of documents of which a scan omits all or a part, because a required member is missing.
+    ///
+    /// # Errors
+    /// As for [`scan`](Self::scan).
+    pub fn count_remnants(&self, keyspace: &str) -> Result<u64, BackupReadError> {
+        let keyspace = self.renderer(keyspace)?.keyspace;
+        let required = &self.catalog.declarations(keyspace).required;
+        if required.is_empty() {
+            return Ok(0);
+        }
+        let now_ms = now_ms();
+        let mut count = 0;
+        for entry in self.store.reader().iter(ScanRange::prefix(keyspace, b""), PAGE) {
+            let (_, record) = entry.map_err(BackupReadError::State)?;
+            count += u64::from(!required.split(&record.visible(now_ms)).remnants.is_empty());
+        }
+        Ok(count)
+    }
+
     /// Whether the backup has a keyspace of kind `redis` with this name or id.
     pub fn is_redis(&self, keyspace: &str) -> bool {
         self.catalog.keyspace(keyspace).is_some_and(|(id, _)| id.is_redis())

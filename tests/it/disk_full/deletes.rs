@@ -125,6 +125,20 @@ fn deletes_continue_although_their_log_is_larger_than_the_free_space() {
     });
 }
 
+#[test]
+#[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
+fn a_disk_that_the_active_segment_fills_is_freed_without_deletes() {
+    let test = "disk_full::deletes::a_disk_that_the_active_segment_fills_is_freed_without_deletes";
+    run_isolated_on_each_backend(test, async || {
+        let (_, mut rng) = Rng::from_environment();
+        let (_disk, cluster) = start("[storage]\nsegment_mib = 128\ndisk_reserve_mib = 64\n");
+        let mut redis = cluster.redis(1);
+        for _ in 0..(DISK_MIB << 20) / FILLER_BYTES as u64 / 2 {
+            await_reply(&mut redis, &format!("SET key {}", noise(&mut rng)), "OK");
+        }
+    });
+}
+
 /// The node accepts writes throughout, but a compaction does not fit next to the reserve.
 #[test]
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]

@@ -18,6 +18,8 @@ use crate::config::{LogRetention, StorageConfig};
 const REMOVE_LOG_EVERY: Duration = Duration::from_secs(1);
 /// Under an age limit, the active segment is closed this many times within the limit.
 const CLOSES_PER_AGE_MAX: u32 = 16;
+/// On a full disk, the active segment is closed once it has this size.
+const FULL_DISK_SEGMENT_BYTES_MAX: u64 = 2 << 20;
 
 /// Removes log segments as the policy allows, and reports the members that then need a snapshot.
 pub(super) struct LogPruner {
@@ -74,13 +76,16 @@ impl LogPruner {
     }
 
     /// The active segment is never removed, so with few writes it would outlast an age limit. A start closes it too,
-    /// because the age of its first write set is unknown.
+    /// because the age of its first write set is unknown. On a full disk, its space can be what writes are waiting for.
     fn close_segment_if_due(&mut self, committer: &mut Committer) {
-        let Some(age_max) = self.policy.age_max() else { return };
-        if committer.failed || self.closed.is_some_and(|at| at.elapsed() < age_max / CLOSES_PER_AGE_MAX) {
-            return;
+        let is_old = |age_max| self.closed.is_none_or(|at| at.elapsed() >= age_max / CLOSES_PER_AGE_MAX);
+        let is_large = |active: &SegmentSummary| active.end.offset >= FULL_DISK_SEGMENT_BYTES_MAX;
+        let takes_space = committer.replica.is_full()
+            && self.may_free_log()
+            && committer.replica.storage().segments().last().is_some_and(is_large);
+        if !committer.failed && (takes_space || self.policy.age_max().is_some_and(is_old)) {
+            self.close_segment(committer);
         }
-        self.close_segment(committer);
     }
 
     /// Closes the active segment, so that it can be removed.
@@ -105,12 +110,13 @@ impl LogPruner {
     }
 
     /// A segment is removed only after two checkpoints. One that has expired does not wait for the writes that cause
-    /// them. Neither does one before `floor` that takes the space of a rebuild, because a damaged state store accepts no
-    /// checkpoints.
+    /// them. Neither does one before `floor` that is on a full disk, or that takes the space of a rebuild, because a
+    /// damaged state store accepts no checkpoints.
     fn request_checkpoints(&mut self, committer: &mut Committer, segments: &[Segment], floor: LogPosition) {
         let Some((_, closed)) = segments.split_last().filter(|(_, closed)| !closed.is_empty()) else { return };
         let store = committer.replica.storage();
-        let is_short = self.history.exceeds_its_space(store.free_bytes(), store.rebuild_bytes());
+        let is_short =
+            committer.replica.is_full() || self.history.exceeds_its_space(store.free_bytes(), store.rebuild_bytes());
         let is_urgent = |segment: &&Segment| self.policy.is_too_old(segment) || (is_short && segment.end <= floor);
         let urgent = closed.iter().take_while(is_urgent).last();
         if let Some(segment) = urgent.filter(|segment| segment.end > self.checkpointed_for) {

@@ -45,7 +45,7 @@ const STALLED_WAIT: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Each line is a record: {\"key\", \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\", \"deadline_ms\"}], \"context\"}
 Keys and values that are not UTF-8 are written as \"key_base64\" and \"value_base64\". A document is exported as a read \
-returns it, without the concurrent values of its fields and without its remnants. From a node, a note counts the \
+returns it, without the concurrent values of its fields and without its remnants. A note counts the \
 documents with remnants. A set has one line per element. Expired values are \
 omitted, and only a value that expires has a \"deadline_ms\", in Unix milliseconds. From a node, concurrent values \
 all get the latest of their deadlines.
@@ -240,7 +240,12 @@ fn export_backup(
     reader.scan_with_deadlines(keyspace, |key, record, deadlines_ms| {
         check_running()?;
         exporter.write(key, &RecordObject::exported_view(key, record).with_deadlines(deadlines_ms.iter().copied()))
-    })
+    })?;
+    let count = reader.count_remnants(keyspace)?;
+    if count > 0 {
+        note(&format!("omitted the remnants of {}; a restore keeps them", counted(count, "document")));
+    }
+    Ok(())
 }
 
 fn from_backup(
