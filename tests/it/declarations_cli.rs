@@ -73,7 +73,7 @@ fn a_declaration_counts_its_documents_and_a_conversion_reports_those_that_it_ski
     run("merge add shop /tags=@bag").exits(2).says("is not a declaration");
     run("merge add shop /n=@whole").ok().says("no document needs converting");
     run("merge add shop /tags=@set").ok().says("2 documents need converting; run `polyarch merge convert shop`");
-    let converted = run("merge convert shop --json").exits(6).says("skipped 1 document").json();
+    let converted = run("merge convert shop --json").exits(6).says("skipped 1 document").says("such as `b`").json();
     assert_eq!(converted, json!({"keyspace": "shop", "examined": 3, "converted": 1, "skipped": 1}));
     assert_eq!(get(&cluster, "a"), json!({"tags": ["x", "y"]}));
     run("conflicts resolve shop/b --field /n --value 3").ok();

@@ -155,7 +155,8 @@ fn declarations_wait_for_an_upgrade_from_0_5_0_and_then_serve_its_clients() {
         cluster.at(1, "keyspace require d /name").exits(3).says("upgrade finish");
         cluster.at(1, "increment d k 1 --field /stock").exits(3);
         let context = cluster.at(1, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
-        cluster.at(2, &format!(r#"patch d k {{"seen":true}} --context {context} --write-concern all"#)).ok();
+        let document = format!(r#"{{"name":"tea","seen":{server_id},"stock":10,"tags":["a"]}}"#);
+        cluster.at(2, &format!("put d k {document} --context {context} --write-concern all")).ok();
     }
     cluster.at(1, "upgrade finish").ok();
     for line in ["merge set d /stock=@sum /tags=@set", "keyspace require d /name", "merge convert d"] {

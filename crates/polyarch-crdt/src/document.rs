@@ -30,7 +30,7 @@ pub use self::declarations::{Declarations, Form, FormError};
 pub use self::draft::{Basis, Draft, Edits, Operation, WritingNode};
 pub use self::elements::ArrayForm;
 use self::pointer::below;
-pub use self::pointer::{is_within, member_at};
+pub use self::pointer::{is_within, member_at, printable};
 pub use self::required::{REQUIRED_MAX, Remnant, Required, RequiredError, Split};
 pub use self::tree::{ShownDocument, StoredForm, show};
 pub use crate::duplicates::duplicate_name;
@@ -101,7 +101,7 @@ pub enum DocumentError {
         name: String,
     },
     /// The result of the write does not have a member that the keyspace requires.
-    #[error("the required member `{}` is missing, so nothing was written", path.escape_debug())]
+    #[error("the required member `{}` is missing, so nothing was written", printable(path))]
     MissingMember {
         /// The JSON Pointer of the member.
         path: String,
@@ -110,7 +110,7 @@ pub enum DocumentError {
     #[error(
         "element {index} of the list `{}` must be an object whose member `{}` is a string or a number that no other \
          element has; nothing was written",
-        path.escape_debug(),
+        printable(path),
         id.escape_debug()
     )]
     ElementId {
@@ -122,7 +122,11 @@ pub enum DocumentError {
         id: String,
     },
     /// A field edit names an element that the document does not have, or would change its identity.
-    #[error("`{}` is not a member of an element that the document has; write the whole array instead", path.escape_debug())]
+    #[error(
+        "`{}` is not a member of an element that the document has, or its array needs `polyarch merge convert`; write \
+         the whole array instead",
+        printable(path)
+    )]
     NoElement {
         /// The path of the edit.
         path: String,
@@ -131,24 +135,22 @@ pub enum DocumentError {
     #[error(
         "`{}` is inside an array, whose elements have no index; name an element by its id, as in `/items/~[id]\"a\"/qty`, \
          or write the whole array",
-        path.escape_debug()
+        printable(path)
     )]
     ArrayIndex {
         /// The path of the edit.
         path: String,
     },
     /// An addition is not possible at a path.
-    #[error(
-        "cannot add to `{}`: that needs a number as the amount, a field that is absent or a number, and the declaration \
-         `@sum` outside whole objects",
-        path.escape_debug()
-    )]
+    #[error("cannot add to `{}`: {cause}", printable(path))]
     NotASum {
         /// The JSON Pointer of the field.
         path: String,
+        /// The reason.
+        cause: &'static str,
     },
     /// The write changes a part of an object that the node no longer returns as the writer read it.
-    #[error("the object at `{}` has changed since it was read", path.escape_debug())]
+    #[error("the object at `{}` has changed since it was read", printable(path))]
     Outdated {
         /// The JSON Pointer of the object.
         path: String,

@@ -14,7 +14,8 @@ fn a_placement_has_its_own_declarations_and_a_certified_keyspace_rejects_them() 
     placed(1, r#"put d k {"name":"tea","stock":10} --write-concern all"#).ok();
     let context = placed(1, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
     for server_id in [1, 2] {
-        placed(server_id, &format!(r#"patch d k {{"stock":9}} --context {context} --write-concern all"#)).ok();
+        placed(server_id, &format!(r#"put d k {{"name":"tea","stock":9}} --context {context} --write-concern all"#))
+            .ok();
     }
     assert_eq!(placed(1, "get d k").ok().text().trim_end(), r#"{"name":"tea","stock":8}"#);
     placed(2, "put d k {}").exits(3).says("/name");
@@ -51,8 +52,8 @@ fn sums_and_the_order_of_a_list_do_not_depend_on_clocks() {
         for server_id in [2, 1] {
             items.push(format!(r#"{{"id":{}}}"#, 9 - items.len()));
             let context = cluster.at(server_id, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
-            let patch = format!(r#"{{"stock":{},"items":[{}]}}"#, items.len(), items.join(","));
-            cluster.at(server_id, &format!("patch d k {patch} --context {context} --write-concern all")).ok();
+            let document = format!(r#"{{"name":"tea","stock":{},"items":[{}]}}"#, items.len(), items.join(","));
+            cluster.at(server_id, &format!("put d k {document} --context {context} --write-concern all")).ok();
         }
     }
     let expected = format!(r#"{{"items":[{}],"name":"tea","stock":6}}"#, items.join(","));

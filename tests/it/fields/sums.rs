@@ -103,6 +103,15 @@ fn additions_are_exact_decimals_and_only_for_declared_numbers() {
 }
 
 #[test]
+fn changes_of_a_number_that_was_stored_as_a_string_add_up() {
+    let shop = Shop::start(&["/stock=@sum"], &[]);
+    shop.fill(&["k"], &json!({"stock": "12"}));
+    shop.sites.partition(|| [1, 2].into_iter().for_each(|site| shop.change(site, "k", |all| all["stock"] = json!(11))));
+    assert_eq!(shop.document("k"), json!({"stock": 10}));
+    assert!(shop.conflicts("k", "open").is_empty());
+}
+
+#[test]
 fn a_batch_cannot_change_one_sum_twice() {
     let shop = Shop::start(&["/stock=@sum"], &[]);
     shop.fill(&["k"], &json!({"stock": 10}));

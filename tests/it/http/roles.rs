@@ -31,6 +31,7 @@ gnrwoa 204 DELETE /login
 --rw-a 200 GET /keyspaces/{keyspace}/keys/{key}
 --rw-a 422 GET /keyspaces/{keyspace}/keys/{key}/elements
 --rw-a 200 GET /keyspaces/{keyspace}/rules
+--rw-a 200 GET /keyspaces/{keyspace}/required
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
 --rw-a 200 POST /read {"keys":[{"keyspace":"doc","key":"k"}]}
 --rw-a 200 POST /describe {"keys":[{"keyspace":"doc","key":"k"},{"keyspace":"redis-0","key":"k"}]}
@@ -51,6 +52,8 @@ gnrwoa 204 DELETE /login
 ----oa 200 GET /load
 -----a 200 PUT /voters {"voters":[1]}
 -----a 200 PUT /keyspaces/{keyspace}/rules {"rules":[{"fields":"/a","rule":"max"}]}
+-----a 200 PUT /keyspaces/{keyspace}/required {"members":[]}
+--rw-a 200 POST /keyspaces/{keyspace}/convert {}
 -----a 200 PUT /merge-rules/{rule} {"source":"return(1)"}
 -----a 200 GET /merge-rules
 -----a 200 GET /merge-rules/{rule}

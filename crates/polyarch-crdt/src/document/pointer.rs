@@ -19,6 +19,11 @@ pub(super) fn unescaped(part: &str) -> String {
     part.replace("~1", "/").replace("~0", "~")
 }
 
+/// A path for a message. Control characters are escaped, and the quotes of an id are not.
+pub fn printable(path: &str) -> String {
+    path.split('"').map(|piece| piece.escape_debug().to_string()).collect::<Vec<_>>().join("\"")
+}
+
 /// The escaped names of a path.
 pub(super) fn parts(path: &str) -> impl Iterator<Item = &str> {
     path.split('/').skip(1)

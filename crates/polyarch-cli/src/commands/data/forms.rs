@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::commands::spinner;
 use crate::failure::Failure;
-use crate::terminal::{Output, counted, note, shell_word};
+use crate::terminal::{Output, counted, escaped, note, shell_word};
 
 /// The help of `polyarch merge`.
 pub(super) const DECLARATIONS_HELP: &str = "\
@@ -33,7 +33,8 @@ processes have changed. It can be interrupted and repeated.
 
 Run it at one node, while the keyspace is idle: a rewritten value survives a concurrent delete.
 
-A document is skipped if it has an open conflict or a claim, or changes meanwhile. The exit status is then 6.
+A document is skipped if it has an open conflict, a claim or a list without distinct ids, or if it changes meanwhile. \
+The exit status is then 6.
 
 With --json: {\"keyspace\", \"examined\", \"converted\", \"skipped\"}
 
@@ -86,11 +87,17 @@ impl Convert {
             return Ok(());
         }
         let skipped = counted(sum.skipped, "document");
-        Err(Failure::incomplete(format_args!("skipped {skipped} with an open conflict, a claim or a concurrent write"))
-            .hint(format_args!(
-                "resolve what `polyarch conflicts list --keyspace {} --state open,claimed` shows, and repeat the command",
-                shell_word(Path::new(keyspace))
-            )))
+        let first =
+            survey(client, Survey::new(keyspace, SurveySubject::Unconverted)).await.ok().and_then(|sum| sum.first);
+        let example = first.map(|key| format!(", such as `{}`", escaped(&key))).unwrap_or_default();
+        Err(Failure::incomplete(format_args!(
+            "skipped {skipped} with an open conflict, a claim, a list without distinct ids or a concurrent write{example}"
+        ))
+        .hint(format_args!(
+            "correct the lists, resolve what `polyarch conflicts list --keyspace {} --state open,claimed` shows, and \
+             repeat the command",
+            shell_word(Path::new(keyspace))
+        )))
     }
 }
 

@@ -94,6 +94,10 @@ impl Comparison<'_> {
         let mut amount = Decimal::of_json(new);
         if let Some(read) = self.read.number(path) {
             amount = amount.minus(read);
+        } else if let Some(read) = self.number_in_string(path) {
+            // Two sites that both overwrote "12" with 11 would lose a change without a conflict.
+            amount = amount.minus(&Decimal::of_json(&read));
+            self.put(path, text(&Value::Number(read)));
         } else if self.read.shows(path) || !self.node.declarations.is_sum(path) {
             return false;
         } else if !seeded_bug("no-first-zero") {
@@ -104,6 +108,16 @@ impl Comparison<'_> {
             self.edits.amounts.insert(path.into(), amount);
         }
         true
+    }
+
+    /// The number that the writer read as a string at the path of a sum, as an import of CSV stores it.
+    fn number_in_string(&self, path: &str) -> Option<Number> {
+        if !self.node.declarations.is_sum(path) {
+            return None;
+        }
+        let field = FieldPath::from(path);
+        let mut values = self.record.siblings(&field).iter().map(value_of);
+        values.find(|value| self.read.has_shown(&field, value))?.as_str()?.trim().parse().ok()
     }
 
     /// The form in which an array is stored, unless it is one value. An array that has elements keeps its form, because

@@ -11,7 +11,7 @@ use super::{Basis, Draft, Edits, is_addition};
 use crate::decimal::Decimal;
 use crate::document::pointer::{self, is_within, member_at, outer_paths, parts};
 use crate::document::{
-    ArrayForm, DocumentError, FieldEdit, checked_with, elements, normalized, parse, read, sums, text,
+    ArrayForm, DocumentError, FieldEdit, checked_with, elements, normalized, parse, patch_edits, read, sums, text,
 };
 use crate::{CausalContext, Field, FieldPath, seeded_bug};
 
@@ -38,6 +38,18 @@ impl Draft<'_> {
             pointer::set(&mut target, path.as_str(), value);
         }
         Ok(Cow::Owned(target))
+    }
+
+    /// The leaves of a reviewer's patch, which also applies to the remnants.
+    pub(super) fn patch_with_remnants(&self, patch: &Value) -> Result<Edits, DocumentError> {
+        let mut target = self.patch_target(patch)?.into_owned();
+        for remnant in &self.held.remnants {
+            let path = remnant.path.as_str();
+            if !self.context.shows(path) && !elements::is_in_array(path) {
+                pointer::set(&mut target, path, remnant.value());
+            }
+        }
+        Ok(Edits::new(patch_edits(&target, patch)?))
     }
 
     /// The leaves and the additions of an application's field edits.
@@ -67,14 +79,20 @@ impl Draft<'_> {
 
     fn amount(&self, number: &str, text: Option<&Bytes>) -> Result<Decimal, DocumentError> {
         let declarations = self.node.declarations;
-        let is_sum = declarations.is_sum(number)
-            && (self.context.number(number).is_some() || !self.context.shows(number))
-            && outer_paths(number).all(|outer| !declarations.is_whole(outer) && !self.context.is_whole(outer))
-            && self.replaced_values(number).all(|value| self.is_array(value));
-        match text.map(|text| parse(text)).transpose()? {
-            Some(Value::Number(amount)) if is_sum => Ok(Decimal::of_json(&amount)),
-            _ => Err(DocumentError::NotASum { path: number.to_owned() }),
-        }
+        let cause = if !declarations.is_sum(number) {
+            "it is not declared as `@sum`"
+        } else if outer_paths(number).any(|outer| declarations.is_whole(outer) || self.context.is_whole(outer)) {
+            "it is inside a whole object"
+        } else if self.context.shows(number) && self.context.number(number).is_none() {
+            "its value is not a number"
+        } else if self.replaced_values(number).any(|value| !self.is_array(value)) {
+            "it is inside a value that is not an object"
+        } else if let Some(Value::Number(amount)) = text.map(|text| parse(text)).transpose()? {
+            return Ok(Decimal::of_json(&amount));
+        } else {
+            "the amount is not a number"
+        };
+        Err(DocumentError::NotASum { path: number.to_owned(), cause })
     }
 
     /// The leaves of a resolution. The edits inside a remnant that the writer has read become a rewrite of it.

@@ -190,7 +190,9 @@ impl<'a> Draft<'a> {
             }
             Operation::Patch(patch) | Operation::ResolveByPatch(patch) if self.is_plain => self.patch(patch)?,
             Operation::Patch(patch) => self.stored(self.patch(patch)?, has_rule, false)?,
-            Operation::ResolveByPatch(patch) => self.stored(self.resolution(self.patch(patch)?)?, has_rule, true)?,
+            Operation::ResolveByPatch(patch) => {
+                self.stored(self.resolution(self.patch_with_remnants(patch)?)?, has_rule, true)?
+            }
             Operation::Fields(edits) | Operation::Resolve(edits) if self.is_plain && !edits.iter().any(is_addition) => {
                 Edits::new(checked(edits)?)
             }

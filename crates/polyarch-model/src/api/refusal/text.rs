@@ -1,6 +1,7 @@
 //! The parts of error messages that depend on the fields of an error.
 
 use polyarch_crdt::Dot;
+use polyarch_crdt::document::printable;
 
 use super::Refusal;
 use crate::cluster::catalog::MemberStatus;
@@ -29,7 +30,7 @@ pub(super) fn not_local(keyspace: &str, key: &[u8], opt_in: &str) -> String {
 }
 
 pub(super) fn outdated(keyspace: &str, key: &[u8], path: &str) -> String {
-    let part = if path.is_empty() { String::new() } else { format!("the object `{}` of ", path.escape_debug()) };
+    let part = if path.is_empty() { String::new() } else { format!("the object `{}` of ", printable(path)) };
     format!(
         "{part}document `{}` in keyspace `{keyspace}` was deleted, has expired or was changed by another write, so \
          nothing was written; read the key again, and write with that context",
