@@ -204,5 +204,6 @@ fn a_field_that_had_two_shapes_is_unresolved_in_the_plan_too() {
     let mistake = gtid_of(cluster.at(1, "delete d k --json"));
     run(&cluster, &format!("undo {mistake} --dry-run")).says("cannot revert `k`");
     assert_eq!(undo(&cluster, &mistake, 6), ["unresolved d k"]);
-    assert!(std::fs::read_to_string(cluster.directory().join("old/d.jsonl")).unwrap().contains(r#""c":2"#));
+    let old = std::fs::read_to_string(cluster.directory().join("old/d.jsonl")).unwrap();
+    assert!(old.contains(r#"{\"b\":{\"c\":2}}"#), "{old}");
 }

@@ -14,6 +14,7 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "keyspace-drop",
     "keyspace-limit",
     "keyspace-rename",
+    "keyspace-require",
     "keyspace-skip-ids",
     "keyspace-truncate",
     "link-cut",
