@@ -110,8 +110,8 @@ impl Fixture {
     fn fit(&mut self, keys: &[RecordKey], sizes: &[usize], value: fn(usize, usize) -> Vec<u8>) {
         let mut lens: BTreeMap<usize, usize> = sizes.iter().copied().enumerate().collect();
         for attempt in 0..100 {
-            // One more byte can add two on disk, so some sizes need another ending.
-            let value = |at, len| [value(at, len), vec![b' '; attempt / 3]].concat();
+            // One more byte can add two on disk, so some sizes need another ending, or other bytes.
+            let value = |at, len| [value(at + attempt / 25 * keys.len(), len), vec![b' '; attempt / 3]].concat();
             self.write(lens.iter().map(|(at, len)| (keys[*at].clone(), Some(record(value(*at, *len))))));
             let leaves = self.leaves(keys.iter().map(|key| LAYOUT.place(key)));
             lens.retain(|at, len| {
