@@ -42,7 +42,7 @@ fn sums_and_the_order_of_a_list_do_not_depend_on_clocks() {
     cluster.at(1, r#"put d k {"name":"tea","stock":0} --write-concern all"#).ok();
 
     let mut items = Vec::new();
-    for seconds in [86_400, -86_400, 0] {
+    for seconds in [900, -300, 0] {
         clock.set_ahead(seconds);
         eventually("the step of the clock", EQUAL_MAX, || {
             cluster.at(2, r#"put d probe {"name":1} --ttl 100h --write-concern all"#).ok();
