@@ -28,14 +28,14 @@ export function elementScenarios(scenario, cluster) {
     }
 
     scenario('resolves a conflict inside a list element, and explains and edits a sum', async (open) => {
-        const key = { keyspace: 'orders', key: 'one' };
+        const key = { keyspace: 'deliveries', key: 'one' };
         const other = { id: markup('id'), note: '' };
         const edits = (note, add) => [{ path: '/items/~[id]"a~1b"/note', value: note }, { path: '/stock', add }];
         await diverge(key, { stock: 10, items: [{ id: 'a/b', note: '' }, other] },
             edits('"gift"', -1), edits('"rush"', -2.5));
-        const page = await open(1, 'conflicts?keyspace=orders');
+        const page = await open(1, 'conflicts?keyspace=deliveries');
         await see(page, '/items[id="a/b"]/note');
-        await link(page, 'orders/one').click();
+        await link(page, 'deliveries/one').click();
         const marks = () => region(page, 'Document').locator('mark').allTextContents();
         await eventually(marks, ['/items[id="a/b"]/note']);
         await look(page, 'review-element');
@@ -51,7 +51,7 @@ export function elementScenarios(scenario, cluster) {
         await eventually(async () => (await changes.locator('pre').allTextContents()).sort(), ['-1.5', '-2.5']);
 
         await link(page, 'Review').click();
-        await link(page, 'orders/one').click();
+        await link(page, 'deliveries/one').click();
         await choose(region(page, 'Field /items[id="a/b"]/note'), 'gift');
         await button(page, 'Resolve').click();
         const items = [{ id: 'a/b', note: 'gift' }, { ...other, note: 'wrap' }];
