@@ -130,7 +130,7 @@ fn a_batch_cannot_change_one_sum_twice() {
 fn a_patch_in_a_resolution_overwrites_a_sum() {
     let shop = Shop::start(&["/stock=@sum"], &[]);
     shop.sites.partition(|| {
-        [1, 2].into_iter().for_each(|site| _ = shop.edit(site, "k", json!({"patch": {"stock": site}})).ok())
+        [1, 2].into_iter().for_each(|site| _ = shop.edit(site, "k", json!({"patch": {"stock": site}})).ok());
     });
     shop.resolve("k", json!({"patch": {"stock": 7}})).ok();
     assert_eq!(shop.document("k"), json!({"stock": 7}));
