@@ -7,7 +7,7 @@
 //! =-1/stock    never stored: a write that resets changes which no read returned names their value for the ledger
 //! ```
 //!
-//! Reads first [fold](folded) the [totals](crate::totals) into the numbers, and then treat those like any other values.
+//! Reads first [fold](folded) the [totals] into the numbers, and then treat those like any other values.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
