@@ -65,6 +65,7 @@ class Cluster:
         self.options = {"timeout": DEADLINE_SECONDS}
         self.processes = {}
         self.clients = []
+        self.unconfirmed = {1, 2, 3}
 
     def run(self, *arguments, check=True):
         profile = ["--profile", self.directory / "client.toml", "--timeout", f"{DEADLINE_SECONDS}s"]
@@ -81,6 +82,13 @@ class Cluster:
 
     def start(self, node):
         self.spawn(node, ["serve", "--config", self.directory / f"node-{node}.toml"], "listening on")
+        self.unconfirmed.add(node)
+
+    def confirm(self):
+        """Waits for the nodes that have started since the last call. Only a confirmed node decides a retry alone."""
+        while self.unconfirmed:
+            address = f"127.0.0.1:{self.base_port + self.unconfirmed.pop() - 1}"
+            self.run("confirm", "--node", address)
 
     def kill(self, node):
         self.processes[node].kill()
@@ -107,6 +115,7 @@ class Cluster:
 
     @contextlib.contextmanager
     def cut_off(self, node):
+        self.confirm()
         admin = self.connect(self.urls[node - 1], token=self.admin_token)
         others = {1, 2, 3} - {node}
         for member in others:

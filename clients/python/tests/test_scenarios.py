@@ -181,6 +181,7 @@ class Run:
         self.cluster.processes[node].send_signal(signal.SIGCONT)
 
     def cut(self, node):
+        self.cluster.confirm()
         self.cuts.append(node)
         for other in set(NODES) - {node}:
             self.admin(node).cut_link(other)
