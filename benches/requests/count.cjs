@@ -1,9 +1,10 @@
-// Counts the instructions that a node spends on Redis requests. See docs/internals/profiling.md.
+// Counts the instructions that a node spends on Redis requests and on documents. See docs/internals/profiling.md.
 
 const fs = require('node:fs');
 const path = require('node:path');
 const { parseArgs } = require('node:util');
 
+const { DOCUMENT_CASES, documentLoad } = require('./documents.cjs');
 const { recordJobs } = require('./jobs.cjs');
 const { profile, withNode } = require('./node.cjs');
 const { send } = require('./resp.cjs');
@@ -12,9 +13,11 @@ const USAGE = `Usage: node benches/requests/count.cjs [OPTION...] BINARY...
 
 Prints the instructions per operation of each polyarch binary, and their change from the first. Needs valgrind.
 
-  --case NAME         set, lpush, zadd or job; can be repeated (default: all). A job needs BullMQ in NODE_PATH.
+  --case NAME         set, lpush, zadd, job, doc-list, doc-list-values, doc-get, doc-patch or doc-put; can be
+                      repeated (default: all). A job needs BullMQ in NODE_PATH.
   --commands NUMBER   the commands that are counted (default: 10240)
   --jobs NUMBER       the jobs that are counted (default: 200)
+  --documents NUMBER  the documents that are counted (default: 600)
   --profiles DIR      keeps callgrind's profiles in DIR, as CASE.N.out for the Nth binary`;
 
 const CONNECTIONS = 16;
@@ -26,15 +29,9 @@ const COMMANDS = {
     lpush: () => ['LPUSH', 'list', VALUE],
     zadd: (name, number) => ['ZADD', 'sorted', (number * 7919) % 100_000, `element:${name}`],
 };
-const CASES = [...Object.keys(COMMANDS), 'job'];
+const CASES = [...Object.keys(COMMANDS), 'job', ...DOCUMENT_CASES];
 
-/**
- * The requests of a case: a first round that warms the node up, and a second that is counted.
- * @typedef {object} Load
- * @property {number} operations
- * @property {(port: number) => Promise<void>} prepare
- * @property {(port: number) => Promise<void>} measured
- */
+/** @typedef {import('./node.cjs').Load} Load */
 
 /**
  * Half of the counted commands have a new key or member.
@@ -44,13 +41,13 @@ const CASES = [...Object.keys(COMMANDS), 'job'];
  */
 function commandLoad(name, operations) {
     const members = Math.ceil(1.5 * operations);
-    const round = (first) => async (port) => {
+    const round = (first) => async (node) => {
         const shares = Array.from({ length: CONNECTIONS }, () => []);
         for (let number = first; number < first + operations; number++) {
             const member = String(number % members).padStart(12, '0');
             shares[number % CONNECTIONS].push(COMMANDS[name](member, number));
         }
-        await Promise.all(shares.map((requests) => send(port, requests, BATCH)));
+        await Promise.all(shares.map((requests) => send(node.redisPort, requests, BATCH)));
     };
     return { operations, prepare: round(0), measured: round(operations) };
 }
@@ -62,12 +59,12 @@ function commandLoad(name, operations) {
  */
 function jobLoad(binary, operations) {
     return withNode(binary, [], async (node) => {
-        const first = await recordJobs(node.port, Math.ceil(operations / 10));
-        const second = await recordJobs(node.port, operations);
+        const first = await recordJobs(node.redisPort, Math.ceil(operations / 10));
+        const second = await recordJobs(node.redisPort, operations);
         return {
             operations,
-            prepare: (port) => send(port, [...first.loads, ...second.loads, ...first.calls], BATCH),
-            measured: (port) => send(port, second.calls, BATCH),
+            prepare: ({ redisPort }) => send(redisPort, [...first.loads, ...second.loads, ...first.calls], BATCH),
+            measured: ({ redisPort }) => send(redisPort, second.calls, BATCH),
         };
     });
 }
@@ -99,6 +96,7 @@ async function main() {
             case: { type: 'string', multiple: true, default: CASES },
             commands: { type: 'string', default: '10240' },
             jobs: { type: 'string', default: '200' },
+            documents: { type: 'string', default: '600' },
             profiles: { type: 'string' },
             help: { type: 'boolean', short: 'h' },
         },
@@ -109,15 +107,21 @@ async function main() {
     if (unknown !== undefined) throw new Error(`there is no case \`${unknown}\`; the cases are ${CASES.join(', ')}`);
     const commands = positive('--commands', values.commands);
     const jobs = positive('--jobs', values.jobs);
+    const documents = positive('--documents', values.documents);
     const binaries = positionals.map((binary) => fs.realpathSync(binary));
     if (values.profiles !== undefined) fs.mkdirSync(values.profiles, { recursive: true });
 
+    const loadOf = async (name) => {
+        if (name === 'job') return jobLoad(binaries[0], jobs);
+        return DOCUMENT_CASES.includes(name) ? documentLoad(name, documents) : commandLoad(name, commands);
+    };
+
     console.log(`| case | ${positionals.join(' | ')} |\n|---|${'---:|'.repeat(binaries.length)}`);
     for (const name of values.case) {
-        const load = name === 'job' ? await jobLoad(binaries[0], jobs) : commandLoad(name, commands);
+        const load = await loadOf(name);
         const counts = [];
         for (const binary of binaries) {
-            const text = await profile(binary, load.prepare, load.measured);
+            const text = await profile(binary, load);
             const total = /^(?:summary|totals): (\d+)/m.exec(text);
             if (total === null) throw new Error("callgrind's profile has no total");
             counts.push(Math.round(Number(total[1]) / load.operations));

@@ -1,4 +1,4 @@
-// A new node with a Redis gateway, which can run under callgrind.
+// A new node with both gateways, which can run under callgrind.
 
 const { execFileSync, spawn } = require('node:child_process');
 const dgram = require('node:dgram');
@@ -9,9 +9,24 @@ const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 
 const START_MS_MAX = 300_000;
-const GATEWAY = '[redis]\nlisten = "127.0.0.1:0"\nanonymous_role = "write"\n';
+const GATEWAY = 'listen = "127.0.0.1:0"\nanonymous_role = "write"\n';
 
-/** @typedef {{ port: number, pid: number, directory: string }} Node */
+/**
+ * @typedef {object} Node
+ * @property {number} redisPort
+ * @property {number} httpPort
+ * @property {number} pid
+ * @property {string} directory
+ * @property {(...words: string[]) => void} command Runs a command of the binary as an administrator.
+ */
+
+/**
+ * The requests of a case: a first round that warms the node up, and a second that is counted.
+ * @typedef {object} Load
+ * @property {number} operations
+ * @property {(node: Node) => Promise<void>} prepare
+ * @property {(node: Node) => Promise<void>} measured
+ */
 
 /** @returns {Promise<number>} */
 async function freeUdpPort() {
@@ -25,13 +40,14 @@ async function freeUdpPort() {
 /**
  * @param {import('node:child_process').ChildProcess} server
  * @param {string} log
+ * @param {'redis' | 'http'} gateway
  * @returns {Promise<number>} The gateway's port, once the node has logged it.
  */
-async function gatewayPort(server, log) {
+async function gatewayPort(server, log, gateway) {
     const deadline = Date.now() + START_MS_MAX;
     for (;;) {
         const text = fs.readFileSync(log, 'utf8');
-        const port = /gateway=redis address=127\.0\.0\.1:(\d+)\s/.exec(text)?.[1];
+        const port = new RegExp(`gateway=${gateway} address=127\\.0\\.0\\.1:(\\d+)\\s`).exec(text)?.[1];
         if (port !== undefined) return Number(port);
         const hasEnded = server.exitCode !== null || server.signalCode !== null;
         if (hasEnded || Date.now() > deadline) throw new Error(`the node did not start:\n${text}`);
@@ -54,7 +70,7 @@ async function withNode(binary, wrapper, use) {
     const port = String(await freeUdpPort());
     try {
         execFileSync(binary, ['certs', 'dev', '--nodes', '1', '--base-port', port, '--dir', '.'], options);
-        fs.appendFileSync(path.join(directory, 'node-1.toml'), GATEWAY);
+        fs.appendFileSync(path.join(directory, 'node-1.toml'), `[redis]\n${GATEWAY}[http]\n${GATEWAY}`);
         execFileSync(binary, ['init', ...config], options);
         const log = path.join(directory, 'node.log');
         const output = fs.openSync(log, 'w');
@@ -64,7 +80,13 @@ async function withNode(binary, wrapper, use) {
         await once(server, 'spawn');
         const ended = once(server, 'exit');
         try {
-            return await use({ port: await gatewayPort(server, log), pid: server.pid, directory });
+            return await use({
+                redisPort: await gatewayPort(server, log, 'redis'),
+                httpPort: await gatewayPort(server, log, 'http'),
+                pid: server.pid,
+                directory,
+                command: (...words) => execFileSync(binary, [...words, '--profile', 'client.toml'], options),
+            });
         } finally {
             server.kill();
             await ended;
@@ -75,23 +97,22 @@ async function withNode(binary, wrapper, use) {
 }
 
 /**
- * Runs `prepare` and then `measured` against a new node under callgrind.
+ * Runs a load against a new node under callgrind.
  * @param {string} binary
- * @param {(port: number) => Promise<void>} prepare
- * @param {(port: number) => Promise<void>} measured
+ * @param {Load} load
  * @returns {Promise<string>} Callgrind's profile of all threads during `measured`.
  */
-function profile(binary, prepare, measured) {
+function profile(binary, { prepare, measured }) {
     const callgrind = ['valgrind', '--tool=callgrind', '--callgrind-out-file=callgrind.out'];
-    return withNode(binary, callgrind, async ({ port, pid, directory }) => {
+    return withNode(binary, callgrind, async (node) => {
         // The node's timers wake it soon, so vgdb needs no permission to trace it.
-        const target = [`--pid=${pid}`, '--max-invoke-ms=0'];
+        const target = [`--pid=${node.pid}`, '--max-invoke-ms=0'];
         const control = (command) => execFileSync('vgdb', [...target, command], { stdio: 'pipe' });
-        await prepare(port);
+        await prepare(node);
         control('zero');
-        await measured(port);
+        await measured(node);
         control('dump');
-        const dumped = fs.readFileSync(path.join(directory, 'callgrind.out.1'), 'utf8');
+        const dumped = fs.readFileSync(path.join(node.directory, 'callgrind.out.1'), 'utf8');
         // A call that began before `zero` has a count of 0, and callgrind_annotate would add its cost to the caller's own.
         return dumped.replaceAll(/^calls=0 /gm, 'calls=1 ');
     });
