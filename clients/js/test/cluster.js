@@ -20,6 +20,8 @@ export const run = promisify(execFile);
 export class Cluster {
     /** The process of `polyarch dev` under 0, or of each node under its server id. */
     #processes = new Map();
+    /** The nodes that have started since the last `confirm`. */
+    #unconfirmed = new Set();
 
     #portRange;
     #ids;
@@ -40,15 +42,30 @@ export class Cluster {
         this.urls = line.match(/http:\S+/g);
         await this.cli('user', 'add', 'owner', '--role', 'admin');
         this.token = await this.cli('user', 'token', 'owner', '--write-concern', 'all');
+        this.#unconfirmed = new Set(this.#ids);
+        await this.confirm();
     }
 
     /** Replaces `polyarch dev` with one process per node, which a test can kill. */
     async separate() {
         await this.kill(0, 'SIGTERM');
         await Promise.all(this.#ids.map((id) => this.serve(id)));
+        await this.confirm();
+    }
+
+    /**
+     * Confirms the processes that have started, for which all nodes must be reachable. Until then, a process that is
+     * cut off cannot decide the retry of a write.
+     */
+    async confirm() {
+        for (const id of this.#unconfirmed) {
+            await this.cli('confirm', '--node', `127.0.0.1:${this.basePort + id - 1}`);
+            this.#unconfirmed.delete(id);
+        }
     }
 
     serve(id) {
+        this.#unconfirmed.add(id);
         return this.#spawn(id, ['serve', '--config', join(this.directory, `node-${id}.toml`)], /listening on/);
     }
 
@@ -74,8 +91,9 @@ export class Cluster {
         return (await run(BINARY, [...words, ...options])).stdout.trim();
     }
 
-    /** Cuts or heals all links of a node, and waits until that has taken effect. */
+    /** Cuts or heals all links of a node, and waits until that has taken effect. A cut begins with `confirm`. */
     async setLinks(id, verb) {
+        if (verb === 'cut') await this.confirm();
         const others = IDS.filter((other) => other !== id);
         for (const other of others) assert.equal((await this.#api(id, 'POST', `/links/${other}/${verb}`)).status, 204);
         await this.expectLinks(id, verb === 'cut' ? 0 : others.length);

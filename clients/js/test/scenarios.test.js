@@ -54,6 +54,7 @@ class Run {
         await Promise.all(IDS.filter((id) => !this.#cluster.isRunning(id)).map((node) => this.start({ node })));
         for (const node of this.#cut) await this.#cluster.setLinks(node, 'heal');
         for (const node of IDS) await this.#cluster.expectLinks(node, IDS.length - 1);
+        await this.#cluster.confirm();
     }
 
     async increment({ times = 1 }) {
