@@ -2,6 +2,9 @@
 
 import type { KeyText, ValueText } from './wire.js';
 
+/** How many arguments a call can have without a risk to the stack. */
+const ARGUMENTS_MAX = 8_192;
+
 /** A key or a value. A string is stored as UTF-8, and a read returns a key as a string if it is UTF-8. */
 export type Data = string | Uint8Array;
 
@@ -28,11 +31,19 @@ export function identity({ key, key_base64: base64 = '' }: KeyText): string {
 }
 
 export function toBase64(data: Data): string {
-    return btoa(Array.from(toBytes(data), (byte) => String.fromCharCode(byte)).join(''));
+    const bytes = toBytes(data);
+    let binary = '';
+    for (let at = 0; at < bytes.length; at += ARGUMENTS_MAX) {
+        binary += Reflect.apply(String.fromCharCode, undefined, bytes.subarray(at, at + ARGUMENTS_MAX));
+    }
+    return btoa(binary);
 }
 
 export function fromBase64(text: string): Uint8Array {
-    return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+    const binary = atob(text);
+    const bytes = new Uint8Array(binary.length);
+    for (let at = 0; at < binary.length; at++) bytes[at] = binary.charCodeAt(at);
+    return bytes;
 }
 
 export function keyText(key: Data): KeyText {

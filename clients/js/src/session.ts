@@ -81,12 +81,17 @@ function decode(token: string): Seen {
 }
 
 function encode(seen: Seen): string {
-    const ordered = [...seen].sort(([one], [other]) => (one < other ? -1 : 1));
-    const numbers = ordered.flatMap(([origin, sequence]) => [origin >> 32n, origin & 0xffffffffn, sequence]);
     const bytes = [TOKEN_VERSION];
-    for (let number of [BigInt(seen.size), ...numbers]) {
-        for (; number >= 0x80n; number >>= 7n) bytes.push(Number(number & 0x7fn) | 0x80);
-        bytes.push(Number(number));
+    append(bytes, BigInt(seen.size));
+    for (const origin of [...seen.keys()].sort((one, other) => (one < other ? -1 : 1))) {
+        append(bytes, origin >> 32n);
+        append(bytes, origin & 0xffffffffn);
+        append(bytes, seen.get(origin)!);
     }
-    return toBase64(Uint8Array.from(bytes));
+    return toBase64(new Uint8Array(bytes));
+}
+
+function append(bytes: number[], number: bigint): void {
+    for (; number >= 0x80n; number >>= 7n) bytes.push(Number(number & 0x7fn) | 0x80);
+    bytes.push(Number(number));
 }
