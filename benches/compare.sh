@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Compares Polyarch with Redis, Valkey, Kvrocks, CouchDB, MariaDB Galera and etcd on this machine. All systems get the same
-# number of connections and the same durability. They take turns for each load, so that a slow period affects all.
+# Compares Polyarch with Redis, Valkey, Kvrocks, CouchDB, MongoDB, PostgreSQL, MariaDB Galera and etcd on this machine.
+# All systems get the same number of connections and the same durability. They take turns for each load, so that a slow
+# period affects all.
 set -euo pipefail
 export LC_ALL=C PATH="$PATH:/usr/sbin"
 
@@ -18,14 +19,17 @@ Usage: benches/compare.sh [OPTIONS]
   --load LOAD        operation, clients and pipeline, such as 'set 64 1', each number at
                      most 256; can be repeated
                      [default: set and get, each with '1 1', '16 1', '64 1' and '16 16';
-                     lpush, zadd and script with '64 1'; 'jobs 16 1'; 'documents 64 1']
-  --system NAME      compare Redis only with this system; can be repeated
+                     lpush, zadd and script with '64 1'; 'jobs 16 1'; 'documents 64 1';
+                     'orders 32 1']
+  --orders N         the documents of the operation orders, in whole thousands [default: 100000]
+  --system NAME      compare the baseline only with this system; can be repeated
   --durability MODE  sync (appendfsync always) or interval (everysec) [default: sync]
   --polyarch FILE    the binary [default: target/dist/polyarch]
+  --before FILE      an earlier binary, which repeats each measurement of Polyarch
   --results FILE     also append each measurement to this file, as a line of JSON
   --install          first install the missing programs, and build the default binary with
                      deploy/build-dist.sh; needs root on Debian, and micromamba for Kvrocks,
-                     CouchDB and Valkey
+                     CouchDB, MongoDB, PostgreSQL and Valkey
   --install-only     install the missing programs, and exit
 
 Operations:
@@ -37,9 +41,15 @@ Operations:
   jobs         BullMQ, with as many producers and concurrent jobs as clients; no pipeline
   documents    new JSON documents over HTTP; no pipeline. CouchDB takes the place of Redis, and
                only polyarch and polyarch-3 are compared with it
+  orders       seven loads of JSON documents, under each system's Node.js client: inserts in
+               batches and alone, gets, changes of one field, reading all, and a query without
+               and with an index; no pipeline, and only with sync. MongoDB takes the place of
+               Redis, and only postgresql and polyarch are compared with it, all with their
+               default checkpoints
 
 Systems:
 
+  postgresql   one PostgreSQL; runs only orders
   valkey       one Valkey
   kvrocks      one Kvrocks; runs no jobs
   polyarch     one node, under redis-benchmark
@@ -77,6 +87,8 @@ checkpoints_min=1
 durability=sync
 polyarch_default=${CARGO_TARGET_DIR:-$here/../target}/dist/polyarch
 polyarch=$polyarch_default
+polyarch_before=
+orders=100000
 installs=
 results=
 loads=()
@@ -87,6 +99,8 @@ declare -A labels=(
     [valkey]='Valkey'
     [kvrocks]='Kvrocks'
     [couchdb]='CouchDB with 2 replicas'
+    [mongodb]='MongoDB'
+    [postgresql]='PostgreSQL'
     [polyarch]='Polyarch, 1 node'
     [redis-3]='Redis with 2 replicas'
     [polyarch-3]='Polyarch, 3 nodes'
@@ -106,6 +120,7 @@ declare -A labels=(
     source "$here/compare/servers.sh"
     source "$here/compare/resp.sh"
     source "$here/compare/documents.sh"
+    source "$here/compare/orders.sh"
     source "$here/compare/galera.sh"
     source "$here/compare/etcd.sh"
 }
@@ -235,12 +250,16 @@ load_native() {
 
 # applies SYSTEM OPERATION CLIENTS PIPELINE
 applies() {
+    if [ "$2" = orders ]; then
+        [[ $durability == sync && ($1 == mongodb || $1 == postgresql || $1 == polyarch) ]]
+        return
+    fi
     if [ "$2" = documents ]; then
         [[ $1 == couchdb || $1 == polyarch || $1 == polyarch-3 ]]
         return
     fi
     case $1 in
-        couchdb) false ;;
+        couchdb | mongodb | postgresql) false ;;
         kvrocks) [ "$2" != jobs ] ;;
         certified-3) [ "$durability" = sync ] ;;
         native) [[ $2 == [gs]et ]] ;;
@@ -250,12 +269,47 @@ applies() {
     esac
 }
 
-# measure SYSTEM OPERATION CLIENTS PIPELINE: the baseline, Redis or CouchDB, must come first.
+# has_load SYSTEM
+has_load() {
+    local load words
+    for load in "${loads[@]}"; do
+        read -ra words <<< "$load"
+        ! applies "$1" "${words[@]}" || return 0
+    done
+    return 1
+}
+
+# Keeps the systems that run a load. With --before, each system of Polyarch is followed by SYSTEM-before.
+select_systems() {
+    local system selected=()
+    for system in "${systems[@]}"; do
+        has_load "$system" || continue
+        selected+=("$system")
+        if [[ -n $polyarch_before && ${labels[$system]} == Polyarch* ]]; then
+            selected+=("$system-before")
+            labels[$system-before]="${labels[$system]}, before"
+        fi
+    done
+    systems=("${selected[@]}")
+}
+
+# check_binary FILE REMEDY
+check_binary() {
+    [ -e "$1" ] || fail "'$1' does not exist; $2"
+    [[ $("$1" --version 2> /dev/null) == 'polyarch '* ]] || fail "'$1' is not a Polyarch binary; $2"
+}
+
+# measure SYSTEM OPERATION CLIENTS PIPELINE: the baseline, Redis, CouchDB or MongoDB, must come first.
 measure() {
-    local ratio
-    case $1 in
-        redis | valkey | kvrocks | polyarch) measure_servers "$1" 1 "${@:2}" ;;
-        redis-3 | polyarch-3 | certified-3 | couchdb | galera | etcd) measure_servers "${1%-3}" 3 "${@:2}" ;;
+    local ratio name=${1%-before} polyarch=$polyarch
+    [ "$name" = "$1" ] || polyarch=$polyarch_before
+    if [ "$2" = orders ]; then
+        measure_orders "$1" "$3"
+        return
+    fi
+    case $name in
+        redis | valkey | kvrocks | polyarch) measure_servers "$name" 1 "${@:2}" ;;
+        redis-3 | polyarch-3 | certified-3 | couchdb | galera | etcd) measure_servers "${name%-3}" 3 "${@:2}" ;;
         native) measure_native "${2/set/put}" "$3" "$4" "$3" ;;
         multiplexed) measure_native "${2/set/put}" "$3" "$4" "$((($3 + 15) / 16))" ;;
         certified) measure_native certified "$3" "$4" "$3" ;;
@@ -328,22 +382,28 @@ while [ $# -gt 0 ]; do
             checkpoints_min=$2
             shift
             ;;
+        --orders)
+            [[ ${2-} =~ ^[1-9][0-9]{0,3}000$ ]] || fail '--orders takes whole thousands from 1000 to 9999000'
+            orders=$2
+            shift
+            ;;
         --sustained)
             checkpoints_min=2
             seconds=60
             ;;
         --load)
-            [[ ${2-} =~ ^(set|get|lpush|zadd|script|jobs|documents)( [1-9][0-9]{0,3}){2}$ ]] \
-                || fail "--load takes set, get, lpush, zadd, script, jobs or documents and two numbers, such as 'set 64 1'"
+            [[ ${2-} =~ ^(set|get|lpush|zadd|script|jobs|documents|orders)( [1-9][0-9]{0,3}){2}$ ]] \
+                || fail "--load takes an operation that --help lists and two numbers, such as 'set 64 1'"
             read -ra words <<< "$2"
             ((words[1] <= 256 && words[2] <= 256)) || fail '--load takes at most 256 clients and a pipeline of 256'
-            [[ ! $2 =~ ^(jobs|documents) || ${words[2]} == 1 ]] \
+            [[ ! $2 =~ ^(jobs|documents|orders) || ${words[2]} == 1 ]] \
                 || fail "${words[0]} has no pipeline, so its last number must be 1"
+            [[ $2 != orders* || ${loads[*]} != *orders* ]] || fail 'a run can have only one load of orders'
             [[ " ${loads[*]} " == *" $2 "* ]] || loads+=("$2")
             shift
             ;;
         --system)
-            [[ ${2-} =~ ^[a-z3-]+$ && $2 != redis && $2 != couchdb && -v labels[$2] ]] \
+            [[ ${2-} =~ ^[a-z3-]+$ && ! $2 =~ ^(redis|couchdb|mongodb)$ && -v labels[$2] ]] \
                 || fail '--system takes a name that --help lists'
             [[ " ${systems[*]} " == *" $2 "* ]] || systems+=("$2")
             shift
@@ -356,6 +416,11 @@ while [ $# -gt 0 ]; do
         --polyarch)
             [ -n "${2-}" ] || fail '--polyarch takes a file'
             polyarch=$(realpath --canonicalize-missing -- "$2")
+            shift
+            ;;
+        --before)
+            [ -n "${2-}" ] || fail '--before takes a file'
+            polyarch_before=$(realpath --canonicalize-missing -- "$2")
             shift
             ;;
         --results)
@@ -374,11 +439,15 @@ while [ $# -gt 0 ]; do
     shift
 done
 
+[[ $durability == sync || ${loads[*]} != *orders* ]] || fail 'the operation orders runs only with --durability sync'
+
 default_loads=({set,get}' '{'1 1','16 1','64 1','16 16'} {lpush,zadd,script}' 64 1' 'jobs 16 1' 'documents 64 1')
-default_systems=(valkey kvrocks polyarch redis-3 polyarch-3 certified-3 native multiplexed certified galera etcd)
+[ "$durability" != sync ] || default_loads+=('orders 32 1')
+default_systems=(valkey kvrocks postgresql polyarch redis-3 polyarch-3 certified-3 native multiplexed certified galera etcd)
 if [ -n "$installs" ]; then
     wanted=("${loads[@]:-${default_loads[@]}}")
     [[ ${wanted[*]} != *documents* ]] || install_missing couchdb
+    [[ ${wanted[*]} != *orders* ]] || install_missing mongodb
     install_missing redis "${systems[@]:-${default_systems[@]}}" "${wanted[@]%% *}"
     [ "$installs" != only ] || exit 0
     if [ "$polyarch" = "$polyarch_default" ]; then "$here/../deploy/build-dist.sh" > /dev/null; fi
@@ -390,17 +459,18 @@ if [ ${#loads[@]} -eq 0 ]; then
 fi
 if [ ${#systems[@]} -eq 0 ]; then
     for system in "${default_systems[@]}"; do
+        has_load "$system" || continue
         if is_installed "$system"; then systems+=("$system"); else echo "skipping $system: not installed" >&2; fi
     done
 fi
-[[ ${loads[*]} != *documents* ]] || systems=(couchdb "${systems[@]}")
-systems=(redis "${systems[@]}")
+systems=(redis couchdb mongodb "${systems[@]}")
+select_systems
+have jq || fail 'jq is missing; pass --install, or install jq'
 for name in "${systems[@]}" "${loads[@]%% *}"; do
     is_installed "$name" || fail "the programs for $name are missing; pass --install, or install ${packages[$name]}"
 done
-[ -e "$polyarch" ] || fail "'$polyarch' does not exist; run deploy/build-dist.sh, or pass --polyarch"
-[[ $("$polyarch" --version 2> /dev/null) == 'polyarch '* ]] \
-    || fail "'$polyarch' is not a Polyarch binary; run deploy/build-dist.sh"
+check_binary "$polyarch" 'run deploy/build-dist.sh, or pass --polyarch'
+[ -z "$polyarch_before" ] || check_binary "$polyarch_before" 'pass another file to --before'
 
 directory=$(mktemp -d -t polyarch-compare-XXXXXX)
 data=$directory/data
@@ -408,20 +478,25 @@ trap cleanup EXIT
 trap 'exit 129' HUP
 trap 'exit 130' INT
 trap 'exit 143' TERM
-# MariaDB runs under its own account.
+# MariaDB and PostgreSQL run under other accounts.
 chmod 711 "$directory"
 if [[ $(stat --file-system --format %T "$directory") =~ ^(tmpfs|ramfs)$ ]]; then
     echo "warning: $directory is in memory, where a sync costs nothing; set TMPDIR to a directory on a disk" >&2
 fi
 
 [ -z "$results" ] || record_versions
+[[ ${loads[*]} != *orders* ]] || compile_client
 for ((round = 1; round <= rounds; round++)); do
     printf 'round %d of %d\n' "$round" "$rounds" >&2
     for load in "${loads[@]}"; do
         read -ra words <<< "$load"
         for system in "${systems[@]}"; do
-            if applies "$system" "${words[@]}"; then measure "$system" "${words[@]}"; fi
+            if applies "${system%-before}" "${words[@]}"; then measure "$system" "${words[@]}"; fi
         done
     done
 done
-table
+[[ ${#loads[@]} -eq 1 && ${loads[0]} == orders* ]] || table
+if [[ ${loads[*]} == *orders* ]]; then
+    echo
+    orders_table
+fi
