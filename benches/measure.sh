@@ -18,14 +18,14 @@ Usage: benches/measure.sh [OPTIONS] [SECTION...]
 
 Sections, all by default:
 
-  writes commands queues documents    the comparisons with other systems
-  lag recovery growth sites links     Polyarch alone
+  orders documents writes commands queues    the comparisons with other systems
+  lag recovery growth sites links            Polyarch alone
 
 Each finished round is kept in target/benchmarks, under the binary's hash, so the same command
-continues an interrupted run. When all sections have results, the script writes
-benches/results.jsonl, and runs benches/report.
+continues an interrupted run. At the end, the script replaces the files of the given sections in
+benches/results, and runs benches/report. The other sections keep their results, builds and dates.
 
-Allow 70 minutes on two cores, during which nothing else should run. The sections recovery, sites
+Allow 80 minutes on two cores, during which nothing else should run. The sections recovery, sites
 and links also compile the test harness; their nodes run the given binary. The data is stored in
 TMPDIR, which must be on a disk. Needs jq, redis-benchmark and Python 3.11 or newer.
 END
@@ -33,7 +33,7 @@ END
 
 here=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$here/../target}")
-all_sections=(writes commands queues documents lag recovery growth sites links)
+all_sections=(orders documents writes commands queues lag recovery growth sites links)
 polyarch=$target/dist/polyarch
 build=
 rounds=
@@ -54,8 +54,10 @@ describe_build() {
     [ ! -f "$polyarch.build" ] || sed -n "s/^$hash //p" "$polyarch.build"
 }
 
+# describe_setup SECTION
 describe_setup() {
-    jq --null-input --compact-output --arg version "${version#polyarch }" --arg build "$build" --arg date "$(date -u +%F)" \
+    jq --null-input --compact-output --arg version "${version#polyarch }" --arg build "$build" \
+        --arg date "$(date --utc --reference "$kept/$1.1.jsonl" +%F)" \
         --arg cores "$(nproc)" --arg cpu "$(sed -n '/^model name/ { s/.*: //p; q }' /proc/cpuinfo)" \
         --arg memory_gib "$(awk '/^MemTotal/ { printf "%.0f", $2 / 2 ^ 20 }' /proc/meminfo)" \
         --arg file_system "$file_system" \
@@ -78,15 +80,10 @@ measure_section() {
 }
 
 publish() {
-    local section missing=()
-    for section in "${all_sections[@]}"; do
-        [ -e "$kept/$section.1.jsonl" ] || missing+=("$section")
+    local section
+    for section in "${sections[@]}"; do
+        describe_setup "$section" | cat - "$kept/$section".*.jsonl > "$here/results/$section.jsonl"
     done
-    if [ ${#missing[@]} -gt 0 ]; then
-        echo "The results are in $kept. The pages are unchanged, because these sections have none: ${missing[*]}"
-        return
-    fi
-    cat "$kept"/*.jsonl > "$here/results.jsonl"
     python3 -B "$here/report"
 }
 
@@ -142,7 +139,6 @@ file_system=$(df --output=fstype "${TMPDIR:-/tmp}" | tail -n 1)
 
 kept=$target/benchmarks/${hash:0:16}
 mkdir -p "$kept"
-describe_setup > "$kept/setup.jsonl"
 if [ -n "$repeats" ]; then
     for section in "${sections[@]}"; do rm -f "$kept/$section".*.jsonl; done
 fi

@@ -23,6 +23,10 @@ harness() {
     grep -o '{.*"table":.*}$' "$log" || fail "these tests printed no result: ${*:2}"
 }
 
+section_orders() {
+    compare orders 4 --load 'orders 32 1' --system postgresql --system polyarch
+}
+
 section_writes() {
     compare writes 3 --load 'set 64 1' --system valkey --system kvrocks --system polyarch --system redis-3 \
         --system polyarch-3 --system native --system certified-3 --system certified --system etcd --system galera

@@ -20,11 +20,11 @@ def render_files(results: Results) -> dict[str, str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python3 -B benches/report", description=__doc__)
-    default = ROOT / "benches/results.jsonl"
-    parser.add_argument("results", nargs="?", type=Path, default=default, help="default: benches/results.jsonl")
+    default = ROOT / "benches/results"
+    parser.add_argument("results", nargs="?", type=Path, default=default, help="default: benches/results")
     path = parser.parse_args().results
     try:
-        files = render_files(Results(path.read_text(encoding="utf-8")))
+        files = render_files(Results.read(path))
     except (OSError, ValueError) as error:
         sys.exit(f"error: {path}: {error}; no file was changed")
     for name, text in files.items():

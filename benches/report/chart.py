@@ -11,17 +11,28 @@ class Panel:
     title: str
     table: str
     load: str
+    baseline: str
+
+    def rows(self, results: Results) -> list[Row]:
+        return [row for row in results.rows(self.table) if row.names[0] == self.load]
 
 
 COLUMNS = [
     [
-        Panel("SET, 64 clients (Redis = 1)", "writes", "set 64 1"),
-        Panel("New JSON documents over HTTP (CouchDB = 1)", "documents", "documents 64 1"),
+        Panel("Documents: get", "orders", "get", "MongoDB"),
+        Panel("Documents: insert one", "orders", "insert one", "MongoDB"),
+        Panel("Documents: change one field", "orders", "change one field", "MongoDB"),
+        Panel("Documents: insert, 200 at a time", "orders", "insert, 200 at a time", "MongoDB"),
+        Panel("Documents: read all", "orders", "read all", "MongoDB"),
+        Panel("Documents: find with an index", "orders", "find with an index", "MongoDB"),
+        Panel("Documents: find without an index", "orders", "find without an index", "MongoDB"),
     ],
     [
-        Panel("BullMQ jobs (Redis = 1)", "queues", "jobs 16 1"),
-        Panel("SET, 16 clients with pipelines of 16 (Redis = 1)", "commands", "set 16 16"),
-        Panel("GET, 64 clients (Redis = 1)", "commands", "get 64 1"),
+        Panel("New documents at three sites", "documents", "documents 64 1", "CouchDB"),
+        Panel("SET, 64 clients", "writes", "set 64 1", "Redis"),
+        Panel("BullMQ jobs", "queues", "jobs 16 1", "Redis"),
+        Panel("SET, 16 clients with pipelines of 16", "commands", "set 16 16", "Redis"),
+        Panel("GET, 64 clients", "commands", "get 64 1", "Redis"),
     ],
 ]
 
@@ -48,21 +59,46 @@ rect.other { fill: #8c959f }
 """
 
 
+def measured_columns(results: Results) -> list[list[Panel]]:
+    columns = [[panel for panel in column if panel.rows(results)] for column in COLUMNS]
+    if not any(columns):
+        raise ValueError("there are no results for the chart")
+    return [column for column in columns if column]
+
+
+def describe_chart(results: Results) -> str:
+    baselines = dict.fromkeys(panel.baseline for column in measured_columns(results) for panel in column)
+    return f"Throughput of Polyarch relative to {', '.join(baselines)}"
+
+
+def mark_builds(panels: list[Panel], results: Results) -> dict[str, str]:
+    """The footnote mark of each build, which is empty if there is only one."""
+    builds = dict.fromkeys((results.setup(panel.table).build for panel in panels), "")
+    if len(builds) == 1:
+        return builds
+    return {build: f"[{number}]" for number, build in enumerate(builds, start=1)}
+
+
 def render_chart(results: Results) -> str:
+    columns = measured_columns(results)
+    marks = mark_builds([panel for column in columns for panel in column], results)
     elements = []
     bottom = 0
-    for index, panels in enumerate(COLUMNS):
+    for index, panels in enumerate(columns):
         left = MARGIN + index * COLUMN_WIDTH
         top = MARGIN
         for panel in panels:
-            rows = [row for row in results.rows(panel.table) if row.names[0] == panel.load]
-            elements += render_panel(panel, rows, left, top)
+            rows = panel.rows(results)
+            title = f"{panel.title} ({panel.baseline} = 1) {marks[results.setup(panel.table).build]}"
+            elements += render_panel(title.strip(), rows, left, top)
             top += (len(rows) + 2) * LINE
         bottom = max(bottom, top)
-    caption = f"{results.describe_build()}. Longer is faster; each load has its own scale."
-    elements.append(render_text(caption, MARGIN, bottom - LINE // 2, 'class="caption"'))
-    width = 2 * MARGIN + len(COLUMNS) * COLUMN_WIDTH
-    height = bottom + LINE
+    captions = [f"{mark} {build}.".strip() for build, mark in marks.items()]
+    captions.append("Longer is faster; each load has its own scale.")
+    for index, caption in enumerate(captions):
+        elements.append(render_text(caption, MARGIN, bottom - LINE // 2 + index * LINE, 'class="caption"'))
+    width = 2 * MARGIN + len(columns) * COLUMN_WIDTH
+    height = bottom + len(captions) * LINE
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" role="img">',
         "<title>Throughput of Polyarch and other systems</title>",
@@ -74,13 +110,11 @@ def render_chart(results: Results) -> str:
     return "\n".join(lines)
 
 
-def render_panel(panel: Panel, rows: list[Row], left: int, top: int) -> list[str]:
-    if not rows:
-        raise ValueError(f"there are no results for the load `{panel.load}`")
+def render_panel(title: str, rows: list[Row], left: int, top: int) -> list[str]:
     rows = sorted(rows, key=lambda row: row.median("ratio"), reverse=True)
     scale = BAR_WIDTH_MAX / rows[0].median("ratio")
     axis = left + LABEL_WIDTH
-    elements = [render_text(panel.title, left, top, 'class="title"')]
+    elements = [render_text(title, left, top, 'class="title"')]
     for index, row in enumerate(rows, start=1):
         system = row.names[1]
         ratio = row.median("ratio")

@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass
 
+from chart import describe_chart
 from results import Results, Row
 
 
@@ -12,6 +13,8 @@ class Column:
     header: str
     decimals: int = 0
     shows_range: bool = False
+    small_decimals: int = 0
+    """The least number of decimals of a median below 100, in a column that also has large numbers."""
 
 
 @dataclass(frozen=True)
@@ -34,6 +37,15 @@ COMPARISON = Table(
 )
 
 TABLES = {
+    "orders": Table(
+        ["load", "system"],
+        [
+            Column("per_s", "operations/s", small_decimals=1),
+            Column("ratio", "relative rate", 2, shows_range=True),
+            Column("cpu_us", "server CPU, µs", small_decimals=1),
+            Column("client_cpu_us", "client CPU, µs", small_decimals=1),
+        ],
+    ),
     "writes": COMPARISON,
     "commands": COMPARISON,
     "queues": COMPARISON,
@@ -106,17 +118,26 @@ def render_block(name: str, results: Results) -> str:
     if name == "setup":
         return render_setup(results)
     if name == "chart":
-        return f"![Throughput relative to Redis and CouchDB: {results.describe_build()}](docs/benchmarks.svg)"
-    return render_table(TABLES[name], results.rows(name))
+        return f"![{describe_chart(results)}](docs/benchmarks.svg)"
+    table = TABLES[name]
+    rows = results.rows(name)
+    if not rows:
+        return "This table has no published results."
+    text = render_table(table, rows)
+    setup = results.setup(name)
+    if setup != results.usual_setup():
+        rounds = max(len(samples) for row in rows for samples in row.samples.values())
+        text += f"\n\n**Build:** {setup.build}, measured on {setup.date}. **Rounds:** {rounds}."
+        text += f" **Machine:** {setup.machine}."
+    return text
 
 
 def render_setup(results: Results) -> str:
-    setup = results.setup()
-    machine = f"{setup['cores']} cores ({setup['cpu']}), {setup['memory_gib']} GiB of memory and {setup['file_system']}"
-    versions = ", ".join(sorted((row.names[0] for row in results.rows("versions")), key=str.lower))
+    setup = results.usual_setup()
+    versions = ", ".join(sorted(results.versions, key=str.lower))
     lines = [
-        f"- **Build:** {results.describe_build()}, measured on {setup['date']}.",
-        f"- **Machine:** {machine}.",
+        f"- **Build:** {setup.build}, measured on {setup.date}.",
+        f"- **Machine:** {setup.machine}.",
         f"- **Other systems:** {versions}.",
     ]
     return "\n".join(lines)
@@ -125,6 +146,9 @@ def render_setup(results: Results) -> str:
 def render_table(table: Table, rows: list[Row]) -> str:
     if table.is_sorted:
         rows = sorted(rows, key=lambda row: row.names)
+    # One system can run all its loads before the next.
+    groups = list(dict.fromkeys(row.names[0] for row in rows))
+    rows = sorted(rows, key=lambda row: groups.index(row.names[0]))
     lines = [
         render_line(table.name_headers + [column.header for column in table.columns]),
         "|" + "---|" * len(table.name_headers) + "---:|" * len(table.columns),
@@ -143,7 +167,10 @@ def render_cell(column: Column, row: Row) -> str:
     samples = row.samples[column.key]
     if not samples:
         return "n/a"
-    spec = f",.{column.decimals}f"
+    decimals = column.decimals
+    if row.median(column.key) < 100:
+        decimals = max(decimals, column.small_decimals)
+    spec = f",.{decimals}f"
     median = format(row.median(column.key), spec)
     least = format(min(samples), spec)
     greatest = format(max(samples), spec)
