@@ -283,6 +283,11 @@ impl<F: Files, S: StateStore> Store<F, S> {
         self.staged_records.keys()
     }
 
+    /// Whether [`Store::publish_staged`] will replace all records with those of a snapshot.
+    pub fn has_staged_snapshot(&self) -> bool {
+        self.staged_records.has_adopted()
+    }
+
     /// The end of the durable log.
     pub fn durable_end(&self) -> LogPosition {
         self.log.durable_end()
@@ -377,7 +382,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
         match self.checkpointer.is_due() {
             true => self.begin_checkpoint_now(frontier),
             false if self.is_all_durable() => {
-                let purpose = || Purpose::Current(self.data.clone(), self.pins.clone(), self.space.budget().cloned());
+                let purpose = || Purpose::Current(self.data.clone(), self.pins.clone(), self.space.checkpoint_budget());
                 self.checkpointer.begin_spill(purpose, frontier)
             }
             false => None,
@@ -387,7 +392,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     /// Begins a checkpoint even if none is due, for example before a shutdown, to shorten the next start. Otherwise as
     /// [`Store::begin_checkpoint`].
     pub fn begin_checkpoint_now(&mut self, frontier: &Frontier) -> Option<CheckpointJob<F, S>> {
-        let purpose = Purpose::Current(self.data.clone(), self.pins.clone(), self.space.budget().cloned());
+        let purpose = Purpose::Current(self.data.clone(), self.pins.clone(), self.space.checkpoint_budget());
         match self.is_all_durable() {
             true => self.checkpointer.begin(purpose, frontier, self.log.durable_end()),
             false => None,
@@ -568,6 +573,10 @@ impl<F: Files, S: StateStore> Records for Store<F, S> {
 impl<F: Files, S: StateStore> Storage for Store<F, S> {
     fn record(&mut self, key: &RecordKey) -> Result<Record, StorageError> {
         Ok(Arc::unwrap_or_clone(self.staged_record(key)?))
+    }
+
+    fn shared_record(&mut self, key: &RecordKey) -> Result<Arc<Record>, StorageError> {
+        self.staged_record(key)
     }
 
     fn append(&mut self, write_set: &Bytes, before: &ChainHeads) -> Result<LogPosition, StorageError> {

@@ -115,6 +115,11 @@ impl<S: StateStore> StagedRecords<S> {
         self.len() == 0 && self.adopted.is_none()
     }
 
+    /// Whether a state store replaces all published data at the next publication.
+    pub(crate) fn has_adopted(&self) -> bool {
+        self.adopted.is_some()
+    }
+
     /// The number of unpublished records.
     pub(crate) fn len(&self) -> usize {
         self.staged + self.notes.settled.len()

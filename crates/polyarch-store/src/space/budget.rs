@@ -15,6 +15,8 @@ pub(crate) struct Budget {
     pub(crate) reserve_bytes: u64,
     /// See [`Space::is_waived`](super::Space::is_waived).
     pub(crate) is_waived: bool,
+    /// Whether a rewrite will be tried if a checkpoint is rejected, even if its estimated need exceeds the space.
+    pub(crate) is_rewrite_untried: bool,
 }
 
 /// A claim that was rejected.
@@ -34,6 +36,11 @@ impl Budget {
         self.reserve_bytes > 0 && self.disk.available_bytes() >= self.disk.needed_bytes()
     }
 
+    /// See [`Space::may_rewrite_fit`](super::Space::may_rewrite_fit).
+    pub(crate) fn may_rewrite_fit(&self) -> bool {
+        self.is_rewrite_untried || self.can_rewrite()
+    }
+
     /// The free space that checkpoints leave to deletes. On a very full disk, that is half of it.
     fn kept_bytes(&self) -> u64 {
         (self.reserve_bytes / 4).min(self.disk.available_bytes() / 2)
@@ -47,7 +54,7 @@ impl Budget {
     /// Claims the space for writing a batch, with `record_bytes` of records, into the current state store.
     ///
     /// # Errors
-    /// If it does not fit, or if a rewrite fits now and would not fit afterwards.
+    /// If it does not fit, or if a rewrite may fit now and would not fit afterwards.
     pub(crate) fn claim_in_place(
         &self,
         state: &impl StateStore,
@@ -68,7 +75,7 @@ impl Budget {
             Some(bytes) if is_ample(bytes) => bytes,
             _ => state.moved_bytes(batch).ok().or(most_bytes).unwrap_or(free_bytes),
         };
-        if moved_bytes > 0 && self.can_rewrite() {
+        if moved_bytes > 0 && self.may_rewrite_fit() {
             // A checkpoint must not be the reason why clients' writes are rejected.
             let accepting_bytes = Some(self.floor_bytes(ReserveUse::Nothing)).filter(|floor| free_bytes >= *floor);
             let kept_bytes = accepting_bytes.unwrap_or(0).max(self.disk.needed_bytes());
@@ -112,7 +119,40 @@ pub(super) fn floor_bytes(purpose: ReserveUse, reserve_bytes: u64, needed_bytes:
 
 #[cfg(test)]
 mod tests {
+    use polyarch_crdt::{Dot, FieldPath, Hlc, Origin, Record, Sibling};
+    use polyarch_model::{KeyspaceId, RecordKey};
+
     use super::*;
+    use crate::space::Space;
+    use crate::state::{Checkpoint, StateBackend, StateConfig, StateDirectory, StateOpener as _};
+
+    #[test]
+    fn a_checkpoint_leaves_the_space_to_a_rewrite_until_that_was_seen_not_to_fit() {
+        let data = tempfile::tempdir().unwrap();
+        let config = StateConfig { backend: Some(StateBackend::Sled), ..StateConfig::default() };
+        let state = StateDirectory::on_disk(data.path(), config).open().unwrap();
+        let key = RecordKey::new(KeyspaceId::SYSTEM, b"k");
+        let mut record = Record::default();
+        let sibling = Sibling { dot: Dot::new(Origin::new(1, 1), 1), hlc: Hlc::default(), value: "1".into() };
+        record.add_siblings(&FieldPath::opaque(), [sibling]);
+        state
+            .apply_sorted(vec![(key.clone(), Some(std::sync::Arc::new(record).into()))], &Checkpoint::default())
+            .unwrap();
+        state.flush().unwrap();
+
+        let disk = Disk::unshared(data.path());
+        disk.mark_copy_reserved().unwrap();
+        let estimated_bytes = 2 * disk.available_bytes();
+        let mut space = Space::new(Some(disk), 1 << 20);
+        space.set_copy_bytes(&state, estimated_bytes);
+        let is_rejected = |space: &Space| {
+            space.checkpoint_budget().unwrap().claim_in_place(&state, &[(key.clone(), None)], 0).is_err()
+        };
+        space.note_rewrite_begun(0);
+        assert!(space.may_rewrite_fit() && is_rejected(&space));
+        space.note_rewrite_too_large(estimated_bytes);
+        assert!(!space.may_rewrite_fit() && !is_rejected(&space));
+    }
 
     #[test]
     fn clients_stop_before_replication_and_both_before_the_space_for_the_copies() {

@@ -70,6 +70,12 @@ impl Disk {
         devices.all(|part| part == own).then_some(disk)
     }
 
+    /// A file system that the other tests of the process do not share.
+    #[cfg(test)]
+    pub(crate) fn unshared(path: &Path) -> Self {
+        Self { directory: Directory::unopened(path), shared: Arc::default() }
+    }
+
     pub(crate) fn free_bytes(&self) -> u64 {
         self.directory.free_bytes().unwrap_or(u64::MAX)
     }

@@ -73,7 +73,7 @@ impl Space {
         let account = |disk: Disk| Account {
             need: disk.need(),
             requirement: disk.requirement(),
-            budget: Budget { is_waived: !disk.is_copy_reserved(), disk, reserve_bytes },
+            budget: Budget { is_waived: !disk.is_copy_reserved(), is_rewrite_untried: false, disk, reserve_bytes },
         };
         Self {
             reserve_bytes,
@@ -243,8 +243,13 @@ impl Space {
     /// Whether a rewrite fits, or has not been seen to fail. The need is only an upper bound, and writes into the log's
     /// preallocated space can exceed it slightly.
     pub(crate) fn may_rewrite_fit(&self) -> bool {
-        let is_untried = self.reserve_bytes > 0 && self.retry_bytes.is_none();
-        self.budget().is_some_and(|budget| is_untried || budget.can_rewrite())
+        self.checkpoint_budget().is_some_and(|budget| budget.may_rewrite_fit())
+    }
+
+    /// The budget of a checkpoint that begins now.
+    pub(crate) fn checkpoint_budget(&self) -> Option<Budget> {
+        let is_rewrite_untried = self.reserve_bytes > 0 && self.retry_bytes.is_none();
+        self.budget().map(|budget| Budget { is_rewrite_untried, ..budget.clone() })
     }
 
     /// Whether a rewrite may return enough space to be worth its cost. `is_stuck`: whether the disk is too full for
