@@ -1,4 +1,5 @@
 mod compact;
+mod printed;
 pub(crate) mod structure;
 
 use std::collections::BTreeMap;
@@ -6,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::printed::DocumentRead;
 use self::structure::Structure;
 use crate::document::{self, DocumentError, elements, sums};
 use crate::{Dot, FieldPath, Record};
@@ -156,18 +158,14 @@ impl CausalContext {
         } else {
             DOTS
         };
-        let mut bytes = vec![version];
-        bytes.extend_from_slice(&key.id.to_le_bytes());
+        let bytes = key.header(version);
         let bytes = match version {
             DOTS => postcard::to_extend(&self.fields, bytes),
             DOCUMENT => postcard::to_extend(self, bytes),
             RENEWED => postcard::to_extend(&(self, &self.renewals), bytes),
             _ => postcard::to_extend(&compact::Compact::of(self), bytes),
         };
-        let mut bytes = bytes.expect("a Vec takes all that is written");
-        let mac = key.mac(scope, &bytes);
-        bytes.extend_from_slice(&mac);
-        SealedContext(bytes)
+        key.signed(scope, bytes.expect("a Vec takes all that is written"))
     }
 }
 
@@ -286,6 +284,16 @@ pub struct ClusterKey {
 }
 
 impl ClusterKey {
+    fn header(&self, version: u8) -> Vec<u8> {
+        [&[version][..], &self.id.to_le_bytes()].concat()
+    }
+
+    fn signed(&self, scope: &[&[u8]], mut bytes: Vec<u8>) -> SealedContext {
+        let mac = self.mac(scope, &bytes);
+        bytes.extend_from_slice(&mac);
+        SealedContext(bytes)
+    }
+
     fn mac(&self, scope: &[&[u8]], signed: &[u8]) -> [u8; MAC_BYTES] {
         let mut hasher = blake3::Hasher::new_keyed(&self.secret);
         for part in scope.iter().chain([&signed]) {

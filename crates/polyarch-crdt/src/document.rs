@@ -15,9 +15,12 @@
 mod declarations;
 mod draft;
 pub mod elements;
+mod parsed;
 mod pointer;
+pub(crate) mod print;
 mod required;
 pub mod sums;
+mod text;
 mod tree;
 
 use std::borrow::Cow;
@@ -27,15 +30,20 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 pub use self::declarations::{Declarations, Form, FormError};
-pub use self::draft::{Basis, Draft, Edits, Operation, WritingNode};
+pub use self::draft::{Basis, Draft, Edits, Operation, WritingNode, excerpt};
 pub use self::elements::ArrayForm;
+pub use self::parsed::{ParsedWrite, parse};
 use self::pointer::below;
+pub(crate) use self::pointer::unescaped;
 pub use self::pointer::{is_within, member_at, printable};
+pub use self::print::{Printed, print};
 pub use self::required::{REQUIRED_MAX, Remnant, Required, RequiredError, Split};
+pub use self::text::text;
+pub(crate) use self::tree::show_fields;
 pub use self::tree::{ShownDocument, StoredForm, show};
 pub use crate::duplicates::duplicate_name;
 pub use crate::number::{have_one_value, is_same_text, is_same_value, normalized};
-use crate::{CausalContext, Dot, Field, FieldPath, Record, Sibling, number, seeded_bug};
+use crate::{CausalContext, Dot, Field, FieldPath, Record, Sibling, seeded_bug};
 
 /// The greatest nesting depth of a document, which is the JSON parser's limit.
 pub const DOCUMENT_DEPTH_MAX: usize = 127;
@@ -175,58 +183,6 @@ pub struct FieldWrite {
     pub supersedes: Vec<Dot>,
     /// The new value; `None` deletes.
     pub put: Option<Bytes>,
-}
-
-/// Reads JSON text.
-///
-/// # Errors
-/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], and [`DocumentError::InexactNumber`] for a number whose
-/// value would change.
-pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
-    let parsed = serde_json::from_slice(text);
-    // A number that is out of range fails the first parse only.
-    let is_json = parsed.is_ok() || serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
-    if is_json && let Some(found) = number::first_inexact(text) {
-        let number = found.text.chars().take(48).collect();
-        return Err(DocumentError::InexactNumber { field: found.pointer, number });
-    }
-    if is_json && let Some(name) = duplicate_name(text) {
-        return Err(DocumentError::DuplicateName { name: name.chars().take(48).collect() });
-    }
-    parsed.map_err(|error| DocumentError::NotJson(error.to_string()))
-}
-
-/// The stored form of a value: JSON text with members sorted by name and no spaces.
-pub fn text(value: &Value) -> Bytes {
-    let mut text = String::new();
-    write_text(value, &mut text);
-    text.into()
-}
-
-/// Sorts members regardless of the order in which this build of `serde_json` keeps them.
-fn write_text(value: &Value, text: &mut String) {
-    let mut write_all = |open: char, close: char, items: &mut dyn Iterator<Item = (Option<&String>, &Value)>| {
-        text.push(open);
-        for (at, (name, item)) in items.enumerate() {
-            if at > 0 {
-                text.push(',');
-            }
-            if let Some(name) = name {
-                text.push_str(&Value::from(name.as_str()).to_string());
-                text.push(':');
-            }
-            write_text(item, text);
-        }
-        text.push(close);
-    };
-    match value {
-        Value::Array(items) => write_all('[', ']', &mut items.iter().map(|item| (None, item))),
-        Value::Object(members) => {
-            let members: BTreeMap<&String, &Value> = members.iter().collect();
-            write_all('{', '}', &mut members.into_iter().map(|(name, member)| (Some(name), member)));
-        }
-        scalar => text.push_str(&scalar.to_string()),
-    }
 }
 
 /// The leaves of a document by their paths.

@@ -29,6 +29,7 @@ pub mod lifetime;
 pub mod merge;
 mod number;
 pub mod position;
+pub mod query;
 mod record;
 mod seeded;
 mod token;
@@ -37,7 +38,7 @@ mod view;
 
 pub use applied_set::AppliedSet;
 pub use base::{Base, BaseError, ClosedEpoch};
-pub use context::{CausalContext, ClusterKey, ClusterKeys, ContextError, SealedContext};
+pub use context::{CausalContext, ClusterKey, ClusterKeys, ContextError, DocumentRead, SealedContext};
 pub use dot::{Dot, Origin, ParseDotError};
 pub use encoding::append_encoded;
 pub use hlc::{Hlc, HlcClock, Observed};

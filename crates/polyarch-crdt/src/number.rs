@@ -71,7 +71,7 @@ fn is_same_number(one: &Number, other: &Number) -> bool {
     one == other || as_integer(one).as_ref() == Some(other) || as_integer(other).as_ref() == Some(one)
 }
 
-fn as_integer(number: &Number) -> Option<Number> {
+pub(crate) fn as_integer(number: &Number) -> Option<Number> {
     let float = number.as_f64().filter(|float| number.is_f64() && float.fract() == 0.0)?;
     // A cast would return the binary value, which differs from the printed digits above 2^53.
     Number::from_i128(float.to_string().parse().ok()?)
@@ -94,6 +94,9 @@ enum Step<'a> {
 
 /// Finds the first inexact number in valid JSON text. The parser cannot do this: it rounds before it reports a number.
 pub(crate) fn first_inexact(json: &[u8]) -> Option<Inexact<'_>> {
+    if !has_long_number(json) {
+        return None;
+    }
     let (mut path, mut rest) = (Vec::new(), json);
     while let Some(first) = rest.first() {
         let (token, after) = rest.split_at(token_len(rest));
@@ -114,6 +117,16 @@ pub(crate) fn first_inexact(json: &[u8]) -> Option<Inexact<'_>> {
         rest = after;
     }
     None
+}
+
+/// Whether a text, including its strings, has anything like a number with an exponent or more than 15 characters.
+fn has_long_number(json: &[u8]) -> bool {
+    let mut len = 0;
+    json.iter().any(|byte| {
+        let is_exponent = len > 0 && matches!(byte, b'e' | b'E');
+        len = if matches!(byte, b'-'..=b'9') { len + 1 } else { 0 };
+        is_exponent || len > 15
+    })
 }
 
 /// The length of the string or number at the start of `json`; 1 for anything else.

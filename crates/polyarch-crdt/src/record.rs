@@ -65,7 +65,7 @@ impl FieldPath {
 
     /// The fields that contain this field, nearest first.
     pub fn ancestors(&self) -> impl Iterator<Item = &str> {
-        self.0.rmatch_indices('/').map(|(at, _)| &self.0[..at])
+        self.0.bytes().enumerate().rev().filter(|(_, byte)| *byte == b'/').map(|(at, _)| &self.0[..at])
     }
 
     /// Whether another field contains this field.
@@ -366,6 +366,9 @@ impl Record {
     /// The fields whose paths begin with a prefix, in order.
     pub fn fields_from<'a>(&'a self, prefix: &str) -> &'a [Field] {
         let rest = &self.fields[self.fields.partition_point(|field| field.path.as_str() < prefix)..];
+        if !rest.first().is_some_and(|first| first.path.as_str().starts_with(prefix)) {
+            return &[];
+        }
         &rest[..rest.partition_point(|field| field.path.as_str().starts_with(prefix))]
     }
 
@@ -458,8 +461,18 @@ impl Record {
         }
     }
 
+    /// A copy of some fields of one record, which can be in any order and repeated.
+    pub(crate) fn of_fields(mut fields: Vec<&Field>) -> Self {
+        fields.sort_unstable_by_key(|field| &field.path);
+        fields.dedup_by_key(|field| &field.path);
+        Self { fields: fields.into_iter().cloned().collect() }
+    }
+
     fn field_index(&mut self, path: &FieldPath) -> usize {
-        match self.fields.binary_search_by(|f| f.path.cmp(path)) {
+        // A new document gets its fields in order.
+        let is_last = self.fields.len() > 1 && self.fields.last().is_some_and(|last| last.path < *path);
+        let found = if is_last { Err(self.fields.len()) } else { self.fields.binary_search_by(|f| f.path.cmp(path)) };
+        match found {
             Ok(at) => at,
             Err(at) => {
                 self.fields.insert(at, Field { path: path.clone(), ..Field::default() });

@@ -75,7 +75,7 @@ impl Declarations {
 
     /// The declared form of a path.
     pub fn form(&self, path: &str) -> Option<&Form> {
-        self.forms.iter().find(|(pattern, _)| pattern.matches(&path.into())).map(|(_, form)| form)
+        self.forms.iter().find(|(pattern, _)| pattern.matches_text(path)).map(|(_, form)| form)
     }
 
     pub(super) fn is_whole(&self, path: &str) -> bool {

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::pointer::{escaped, parts, unescaped};
+use super::pointer::{escaped, outer_paths, parts, unescaped};
 use super::{DocumentError, FieldWrite, fields_below, normalized, sums, text};
 use crate::{Field, FieldPath, Record, Sibling, lww};
 
@@ -87,7 +87,7 @@ pub fn is_anchor(path: &str) -> bool {
 
 /// Whether a path names an element or an anchor, or is inside one.
 pub fn is_in_array(path: &str) -> bool {
-    path.contains(SEPARATOR)
+    path.bytes().any(|byte| byte == b'~') && path.contains(SEPARATOR)
 }
 
 /// The path of the outermost array whose elements contain a path.
@@ -110,12 +110,16 @@ pub fn clash(one: &str, other: &str) -> bool {
 
 /// Each object or array that contains a path, with the form of the path's next part.
 pub fn containers(path: &str) -> impl Iterator<Item = (&str, &str)> {
-    super::pointer::outer_paths(path).zip(parts(path).map(form_of))
+    outer_paths(path).zip(parts(path).map(form_of))
 }
 
 /// Whether an object or array that contains a field also has values in another form.
 pub(crate) fn has_another_form(record: &Record, path: &FieldPath, counts: &dyn Fn(&Sibling) -> bool) -> bool {
     let is_live = |fields: &[Field]| fields.iter().any(|field| field.siblings().iter().any(counts));
+    // Most fields are members of objects only.
+    if !is_in_array(path.as_str()) {
+        return outer_paths(path.as_str()).any(|outer| is_live(record.fields_from(&[outer, SEPARATOR].concat())));
+    }
     // The field of a sum's totals has a prefix.
     let mut start = path.as_str().find('/').unwrap_or(0);
     for part in parts(path.as_str()) {

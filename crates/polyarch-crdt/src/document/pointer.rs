@@ -6,7 +6,20 @@ use super::elements::{self, ArrayForm};
 
 /// The path of a member.
 pub(super) fn below(path: &str, name: &str) -> String {
-    format!("{path}/{}", escaped(name))
+    let mut below = String::with_capacity(path.len() + 1 + name.len());
+    below.push_str(path);
+    push_name(&mut below, name);
+    below
+}
+
+/// Makes a path that of one of its members.
+pub(super) fn push_name(path: &mut String, name: &str) {
+    path.push('/');
+    if name.bytes().any(|byte| matches!(byte, b'~' | b'/')) {
+        path.push_str(&escaped(name));
+    } else {
+        path.push_str(name);
+    }
 }
 
 /// The part of a path that stands for a name.
@@ -15,8 +28,8 @@ pub(super) fn escaped(name: &str) -> String {
 }
 
 /// The name of a member, given its part of a path.
-pub(super) fn unescaped(part: &str) -> String {
-    part.replace("~1", "/").replace("~0", "~")
+pub(crate) fn unescaped(part: &str) -> String {
+    if part.contains('~') { part.replace("~1", "/").replace("~0", "~") } else { part.to_owned() }
 }
 
 /// A path for a message. Control characters are escaped, and the quotes of an id are not.
@@ -31,7 +44,8 @@ pub(super) fn parts(path: &str) -> impl Iterator<Item = &str> {
 
 /// The paths that contain a path, outermost first.
 pub(super) fn outer_paths(path: &str) -> impl Iterator<Item = &str> + Clone {
-    path.match_indices('/').map(|(end, _)| &path[..end])
+    // Paths are too short for a string searcher to pay.
+    path.bytes().enumerate().filter(|(_, byte)| *byte == b'/').map(|(end, _)| &path[..end])
 }
 
 /// Whether `path` is `outer` or below it.

@@ -112,6 +112,13 @@ impl Required {
         Some(FieldPath::from(&*format!("{path}{missing}")))
     }
 
+    /// The members of the object at a path that patterns lead through, each with whether the pattern ends there. A name is
+    /// escaped, and can be `*`.
+    pub(super) fn constraints<'a>(&'a self, path: &'a str) -> impl Iterator<Item = (&'a str, bool)> {
+        let next = self.patterns.iter().filter_map(move |pattern| split_first(rest_of(pattern, path)?));
+        next.map(|(name, rest)| (name, rest.is_empty()))
+    }
+
     /// Prepares a record without expired values for a read: adds up its sums, and separates its remnants.
     pub fn split<'a>(&self, record: &'a Record) -> Split<'a> {
         let (kept, only_changes) = sums::folded(record);

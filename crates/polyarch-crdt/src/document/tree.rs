@@ -8,7 +8,7 @@ use super::elements::{self, ArrayForm, form_of};
 use super::pointer::{below, unescaped};
 use super::{DOCUMENT_DEPTH_MAX, contenders, has_whole_object};
 use crate::merge::order::compare;
-use crate::{Dot, FieldPath, Hlc, Record, Sibling, seeded_bug};
+use crate::{Dot, Field, FieldPath, Hlc, Record, Sibling, seeded_bug};
 
 /// A document as a read returns it.
 #[derive(Debug, Clone, PartialEq)]
@@ -58,9 +58,18 @@ impl ShownDocument {
 
 /// Assembles a document from a [`Split::kept`](super::Split::kept) record. `merge` returns a field's value, given its
 /// siblings, of which there is at least one. Returns `None` if no value is live.
-pub fn show(record: &Record, mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Value) -> Option<ShownDocument> {
+pub fn show(record: &Record, merge: impl FnMut(&FieldPath, &[Sibling]) -> Value) -> Option<ShownDocument> {
+    show_fields(record, record.fields().iter(), merge)
+}
+
+/// Like [`show`], with only some of the record's fields.
+pub(crate) fn show_fields<'a>(
+    record: &'a Record,
+    fields: impl Iterator<Item = &'a Field>,
+    mut merge: impl FnMut(&FieldPath, &[Sibling]) -> Value,
+) -> Option<ShownDocument> {
     let mut root = TreeNode::default();
-    for field in record.fields().iter().filter(|field| field.path().is_of_the_application()) {
+    for field in fields.filter(|field| field.path().is_of_the_application()) {
         let Some(last) = field.siblings().iter().map(|sibling| (sibling.hlc, sibling.dot)).max() else { continue };
         let is_whole = has_whole_object(field.siblings()) && !seeded_bug("leaves-hide-whole");
         let value = merge(field.path(), &contenders(field.siblings()));

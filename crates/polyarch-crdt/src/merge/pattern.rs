@@ -20,7 +20,11 @@ pub struct PatternError(String);
 impl PathPattern {
     /// Whether the pattern matches a field.
     pub fn matches(&self, path: &FieldPath) -> bool {
-        let mut names = path.as_str().split('/').skip(1);
+        self.matches_text(path.as_str())
+    }
+
+    pub(crate) fn matches_text(&self, path: &str) -> bool {
+        let mut names = path.split('/').skip(1);
         for part in self.0.split('/').skip(1) {
             match (part, names.next()) {
                 ("**", _) => return true,

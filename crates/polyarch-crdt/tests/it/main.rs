@@ -16,4 +16,5 @@ mod outcomes;
 mod permutations;
 mod pieces;
 mod second_oracle;
+mod shortcuts;
 mod views;

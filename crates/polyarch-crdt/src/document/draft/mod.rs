@@ -5,6 +5,7 @@
 //! node now returns. The edits then become writes, which supersede what the writer read.
 
 mod comparison;
+mod excerpt;
 mod fields;
 mod writes;
 
@@ -16,10 +17,12 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use self::comparison::Comparison;
+pub use self::excerpt::excerpt;
 use super::pointer::{member_at, outer_paths};
 use super::{
-    Declarations, DocumentError, FieldEdit, ShownDocument, Split, StoredForm, checked, conflicting, elements,
-    has_whole_object, latest, patch_edits, replacing_held, replacing_shown, show, sums, value_of,
+    Declarations, DocumentError, FieldEdit, FieldWrite, ParsedWrite, ShownDocument, Split, StoredForm, checked,
+    conflicting, elements, has_whole_object, latest, patch_edits, replacing_held, replacing_shown, show, sums,
+    value_of,
 };
 use crate::decimal::Decimal;
 use crate::{AppliedSet, CausalContext, Dot, Field, FieldPath, Record, Sibling, seeded_bug};
@@ -137,6 +140,15 @@ impl Edits {
 impl<'a> Draft<'a> {
     /// A write at a node that has `record`, without its expired values.
     pub fn new(node: WritingNode<'a>, record: &'a Record, basis: Basis<'a>) -> Self {
+        Self::of_part(node, record, record, basis)
+    }
+
+    /// Like [`Draft::new`] with [`Basis::Held`], for the operation of which `excerpt` is the [`excerpt`] of `record`.
+    pub fn on_excerpt(node: WritingNode<'a>, record: &Record, excerpt: &'a Record) -> Self {
+        Self::of_part(node, record, excerpt, Basis::Held)
+    }
+
+    fn of_part(node: WritingNode<'a>, whole: &Record, record: &'a Record, basis: Basis<'a>) -> Self {
         let held = node.declarations.required.split(record);
         let is_leaf = |field: &Field| {
             let path = field.path();
@@ -144,7 +156,7 @@ impl<'a> Draft<'a> {
         };
         let is_plain = node.declarations.is_empty()
             && !matches!(basis, Basis::Context(context) if !context.is_plain())
-            && record.fields().iter().all(is_leaf);
+            && whole.fields().iter().all(is_leaf);
         let context = match basis {
             Basis::Context(context) => Cow::Borrowed(context),
             Basis::Nothing => Cow::Owned(CausalContext::empty()),
@@ -156,6 +168,17 @@ impl<'a> Draft<'a> {
             }
         };
         Self { node, record, held, basis, context, is_plain, document: OnceCell::new() }
+    }
+
+    /// Whether a put writes all its leaves and supersedes nothing, so that [`Draft::creation`] has its writes.
+    pub fn creates(&self) -> bool {
+        self.is_plain && self.record.is_empty() && self.context.is_empty()
+    }
+
+    /// The complete writes of a put that [creates](Self::creates) its document. `None` for any other put, and for one
+    /// that was parsed without its [leaves](ParsedWrite::with_leaves).
+    pub fn creation(&self, put: &mut ParsedWrite) -> Option<Vec<FieldWrite>> {
+        put.leaves.take_if(|_| self.creates())
     }
 
     /// What the writer has read.

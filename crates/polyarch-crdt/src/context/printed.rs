@@ -1,0 +1,89 @@
+//! The context of a [printed](Printed) document.
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+
+use super::structure::Part;
+use super::{CausalContext, ClusterKey, DOCUMENT, SealedContext, ShownHash, shown_hash};
+use crate::decimal::Decimal;
+use crate::document::print::Leaf;
+use crate::document::{self, Declarations, Printed, Split, sums};
+use crate::{Dot, Record, Sibling, append_encoded};
+
+/// The read of a document.
+#[derive(Debug, Clone, Copy)]
+pub struct DocumentRead<'a> {
+    /// The keyspace's declarations.
+    pub declarations: &'a Declarations,
+    /// The record without its expired values.
+    pub record: &'a Record,
+    /// Its split.
+    pub split: &'a Split<'a>,
+    /// The write sets of its deadlines, for [`CausalContext::with_expiries`].
+    pub expiry_dots: &'a [Dot],
+    /// Whether the hashes are those of [normalized](document::normalized) values.
+    pub is_normalized: bool,
+}
+
+impl DocumentRead<'_> {
+    /// The context for a document that was [assembled](document::show) from the split.
+    pub fn context(&self, mut shown: Option<document::ShownDocument>) -> CausalContext {
+        if let Some(shown) = shown.as_mut().filter(|_| self.is_normalized) {
+            shown.value = document::normalized(shown.value.take());
+        }
+        let context = CausalContext::of(self.record).with_expiries(self.expiry_dots);
+        context.with_read(self.declarations, self.record, self.split, shown.as_ref())
+    }
+
+    /// The same context, [sealed](CausalContext::seal), for a document that was printed from the split.
+    pub fn seal(&self, printed: &Printed<'_>, key: &ClusterKey, scope: &[&[u8]]) -> SealedContext {
+        let mut hashes: Vec<(&str, ShownHash)> = Vec::with_capacity(printed.leaves.len());
+        let mut parts = Vec::new();
+        for leaf in &printed.leaves {
+            let text = printed.text_of(leaf, self.is_normalized);
+            hashes.push((leaf.path, shown_hash(&text)));
+            parts.extend(self.part(leaf, &text).map(|part| (leaf.path.into(), part)));
+        }
+        let fields = self.record.fields();
+        let has_only_leaves = parts.is_empty()
+            && self.split.remnants.is_empty()
+            && fields.iter().all(|field| field.path().is_of_the_application());
+        if !has_only_leaves || !self.expiry_dots.is_empty() {
+            let mut context = self.context(None);
+            context.shown = hashes.into_iter().map(|(path, hash)| (path.into(), hash)).collect();
+            context.structure.parts.extend(parts);
+            return context.seal(key, scope);
+        }
+        // A sequence of pairs has the encoding of a map.
+        let mut dots = Vec::with_capacity(fields.len());
+        for field in fields.iter().filter(|field| !field.siblings().is_empty()) {
+            debug_assert!(sums::number_of_marks(field.path()).is_none());
+            dots.push((field.path(), Dots(field.siblings())));
+        }
+        let mut bytes = key.header(DOCUMENT);
+        bytes.reserve(2 * printed.text.len().min(4 << 10) + 32 * hashes.len());
+        append_encoded(&(dots, hashes), &mut bytes);
+        key.signed(scope, bytes)
+    }
+
+    fn part(&self, leaf: &Leaf<'_>, text: &[u8]) -> Option<Part> {
+        match (&leaf.form, text) {
+            (Some(form), _) => Some(Part::Array(form.clone())),
+            (None, [b'{', b'"', ..]) => Some(Part::Whole),
+            (None, [b'-' | b'0'..=b'9', ..]) if self.declarations.is_sum(leaf.path) => {
+                let Value::Number(number) = document::read(text) else { return None };
+                Some(Part::Number(Decimal::of_json(&number)))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Serializes as a list of the siblings' dots.
+struct Dots<'a>(&'a [Sibling]);
+
+impl Serialize for Dots<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(|sibling| sibling.dot))
+    }
+}

@@ -1,0 +1,171 @@
+//! The parsing of a client's JSON text.
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+
+use super::pointer::push_name;
+use super::text::write_text;
+use super::{DocumentError, FIELD_BYTES_MAX, FieldWrite, PATHS_BYTES_MAX, duplicate_name};
+use crate::number;
+
+/// Reads JSON text.
+///
+/// # Errors
+/// [`DocumentError::NotJson`], [`DocumentError::DuplicateName`], and [`DocumentError::InexactNumber`] for a number whose
+/// value would change.
+pub fn parse(text: &[u8]) -> Result<Value, DocumentError> {
+    if let Ok(Distinct(value)) = serde_json::from_slice(text)
+        && number::first_inexact(text).is_none()
+    {
+        return Ok(value);
+    }
+    let parsed = serde_json::from_slice(text);
+    // A number that is out of range fails the first parse only.
+    let is_json = parsed.is_ok() || serde_json::from_slice::<serde::de::IgnoredAny>(text).is_ok();
+    if is_json && let Some(found) = number::first_inexact(text) {
+        let number = found.text.chars().take(48).collect();
+        return Err(DocumentError::InexactNumber { field: found.pointer, number });
+    }
+    if is_json && let Some(name) = duplicate_name(text) {
+        return Err(DocumentError::DuplicateName { name: name.chars().take(48).collect() });
+    }
+    parsed.map_err(|error| DocumentError::NotJson(error.to_string()))
+}
+
+/// The work on a put or a patch that depends on its text alone, so that any thread can do it.
+#[derive(Debug)]
+pub struct ParsedWrite {
+    text: Bytes,
+    value: Value,
+    /// For a put within the limits: its leaves, in the order of their paths.
+    pub(super) leaves: Option<Vec<FieldWrite>>,
+}
+
+impl ParsedWrite {
+    /// Parses a patch, or a put that will be compared with a read.
+    ///
+    /// # Errors
+    /// As [`parse`].
+    pub fn new(text: &Bytes) -> Result<Self, DocumentError> {
+        Ok(Self { text: text.clone(), value: parse(text)?, leaves: None })
+    }
+
+    /// Adds the leaves, which a put needs if it creates its document.
+    #[must_use]
+    pub fn with_leaves(mut self) -> Self {
+        if self.leaves.is_none() {
+            let mut flattening = Flattening::default();
+            self.leaves = flattening.add(&self.value).map(|()| flattening.leaves);
+            self.leaves.iter_mut().for_each(|leaves| leaves.sort_unstable_by(|one, other| one.path.cmp(&other.path)));
+        }
+        self
+    }
+
+    /// The text that was parsed.
+    pub fn text(&self) -> &Bytes {
+        &self.text
+    }
+
+    /// Its value.
+    pub fn value(&self) -> &Value {
+        &self.value
+    }
+}
+
+#[derive(Default)]
+struct Flattening {
+    path: String,
+    text: Vec<u8>,
+    paths_bytes: usize,
+    leaves: Vec<FieldWrite>,
+}
+
+impl Flattening {
+    /// Returns `None` beyond a limit. The parser has checked the depth.
+    fn add(&mut self, value: &Value) -> Option<()> {
+        let Some(members) = value.as_object().filter(|members| !members.is_empty()) else {
+            self.text.clear();
+            write_text(value, &mut self.text);
+            let put = Some(Bytes::copy_from_slice(&self.text));
+            self.leaves.push(FieldWrite { path: self.path.as_str().into(), supersedes: Vec::new(), put });
+            return Some(());
+        };
+        self.leaves.reserve(members.len());
+        let len = self.path.len();
+        for (name, member) in members {
+            push_name(&mut self.path, name);
+            self.paths_bytes += self.path.len();
+            if self.path.len() > FIELD_BYTES_MAX || self.paths_bytes > PATHS_BYTES_MAX {
+                return None;
+            }
+            self.add(member)?;
+            self.path.truncate(len);
+        }
+        Some(())
+    }
+}
+
+/// A value in which the names of each object are distinct.
+struct Distinct(Value);
+
+impl<'de> Deserialize<'de> for Distinct {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(DistinctVisitor).map(Self)
+    }
+}
+
+struct DistinctVisitor;
+
+impl<'de> Visitor<'de> for DistinctVisitor {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
+        let mut members = Map::new();
+        while let Some((name, Distinct(member))) = map.next_entry::<String, _>()? {
+            // With some of its features, the parser presents a number as an object with such a name.
+            if name.starts_with("$serde_json") || members.insert(name, member).is_some() {
+                return Err(A::Error::custom("a name needs the full check"));
+            }
+        }
+        Ok(Value::Object(members))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(Distinct(item)) = sequence.next_element()? {
+            items.push(item);
+        }
+        Ok(Value::Array(items))
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
+        Ok(value.into())
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
+        Ok(value.into())
+    }
+}

@@ -1,0 +1,108 @@
+//! The values at a path of a document, without assembling the rest of it.
+
+use serde_json::Value;
+
+use super::QueryError;
+use crate::document::{self, DOCUMENT_DEPTH_MAX, FIELD_BYTES_MAX, unescaped};
+use crate::{Field, FieldPath, Record, Sibling};
+
+/// Any element or member.
+const ANY: &str = "*";
+
+/// A stored document as reads see it.
+#[derive(Clone, Copy)]
+pub struct Document<'a> {
+    /// The [kept](document::Split::kept) part of the record, without expired values.
+    pub kept: &'a Record,
+    /// As for [`document::show`].
+    pub merge: &'a dyn Fn(&FieldPath, &[Sibling]) -> Value,
+}
+
+/// A JSON Pointer in which `*` stands for any element or member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueryPath {
+    text: String,
+    names: Vec<String>,
+    /// The document and each member on the way to the first `*`.
+    stems: Vec<Stem>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Stem {
+    path: FieldPath,
+    /// What the fields of its members or elements begin with, and what those of its elements begin with.
+    below: String,
+    elements: String,
+}
+
+impl QueryPath {
+    /// # Errors
+    /// [`QueryError::Path`] if the text is not such a path.
+    pub fn parse(text: &str) -> Result<Self, QueryError> {
+        let parts = || text.split('/').skip(1);
+        let is_valid = text.len() <= FIELD_BYTES_MAX
+            && FieldPath::from(text).check_pointer().is_ok()
+            && parts().count() <= DOCUMENT_DEPTH_MAX
+            && parts().all(|part| part != "**");
+        if !is_valid {
+            return Err(QueryError::Path(text.chars().take(200).collect()));
+        }
+        let stem = |path: &str| Stem { path: path.into(), below: format!("{path}/"), elements: format!("{path}/~[") };
+        let mut stems = vec![stem("")];
+        let mut len = 0;
+        for part in parts().take_while(|part| *part != ANY) {
+            len += 1 + part.len();
+            stems.push(stem(&text[..len]));
+        }
+        Ok(Self { text: text.to_owned(), names: parts().map(unescaped).collect(), stems })
+    }
+
+    /// The path as it was given.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Whether it has a `*`, so that a document can have several values at it.
+    pub fn has_wildcard(&self) -> bool {
+        self.stems.len() <= self.names.len()
+    }
+
+    /// The values that a read of the document has at this path.
+    pub fn values(&self, document: Document<'_>) -> Vec<Value> {
+        let Document { kept, merge } = document;
+        let is_live = |fields: &[Field]| fields.iter().any(|field| !field.siblings().is_empty());
+        // Above this, the document has only objects that are stored by their members.
+        let is_other_shape =
+            |stem: &Stem| !kept.siblings(&stem.path).is_empty() || is_live(kept.fields_from(&stem.elements));
+        let last = self.stems.len() - 1;
+        let depth = self.stems[..last].iter().position(is_other_shape).unwrap_or(last);
+        let stem = &self.stems[depth];
+        let value = match (kept.siblings(&stem.path), kept.fields_from(&stem.below)) {
+            ([], []) => None,
+            ([only], []) => Some(document::value_of(only)),
+            (_, below) => {
+                let shown = document::show_fields(kept, kept.field(&stem.path).into_iter().chain(below), merge);
+                shown.and_then(|mut shown| shown.value.pointer_mut(stem.path.as_str()).map(Value::take))
+            }
+        };
+        let mut values: Vec<Value> = value.into_iter().collect();
+        for name in &self.names[depth..] {
+            values = values.into_iter().flat_map(|value| members(value, name)).collect();
+        }
+        values
+    }
+}
+
+/// The members or elements that a name selects.
+fn members(value: Value, name: &str) -> Vec<Value> {
+    match value {
+        Value::Array(items) if name == ANY => items,
+        Value::Object(members) if name == ANY => members.into_values().collect(),
+        Value::Array(items) => {
+            let index = name.parse().ok().filter(|index: &usize| index.to_string() == name);
+            index.and_then(|index| items.into_iter().nth(index)).into_iter().collect()
+        }
+        Value::Object(mut members) => members.remove(name).into_iter().collect(),
+        _ => Vec::new(),
+    }
+}

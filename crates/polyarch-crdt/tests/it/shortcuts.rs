@@ -1,0 +1,247 @@
+//! The fast forms of reads, writes and conditions, each compared with the plain one that works on a whole tree.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use polyarch_crdt::document::{
+    self, Basis, Declarations, DocumentError, Draft, FieldEdit, FieldWrite, Operation, ParsedWrite, Required,
+    WritingNode, sums,
+};
+use polyarch_crdt::query::{Document, QueryPath};
+use polyarch_crdt::{
+    AppliedSet, CausalContext, ClusterKey, DocumentRead, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling,
+};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+use serde_json::{Value, json};
+
+/// The order of their paths differs from that of the names.
+const ODD_NAMES: [&str; 9] = ["a-b", "a b", "", "~", "a/", "é", "\"\\", "\n", "a~"];
+const FORMS: [(&str, &str); 7] = [
+    ("/a", "@sum"),
+    ("/b", "@list:id"),
+    ("/b/*/a", "@sum"),
+    ("/c/a", "@whole"),
+    ("/c", "@set"),
+    ("/*/b", "@list:id"),
+    ("/*/c", "@sum"),
+];
+const REQUIRED: [&str; 6] = ["/a", "/c/a", "/b/*/id", "/a/b", "/*/c", "/c/b/a"];
+
+fn name() -> impl Strategy<Value = &'static str> {
+    prop_oneof![5 => select(&["a", "b", "c"][..]), 1 => select(&ODD_NAMES[..])]
+}
+
+fn value() -> impl Strategy<Value = Value> {
+    let scalars = json!([null, true, 1, 2, 2.0, -0.5, 1e-7, 1e19, u64::MAX, "x", "\u{1}\"é", [], {}, [3, "x", 1.0]]);
+    select(scalars.as_array().unwrap().clone()).prop_recursive(3, 24, 4, |inner| {
+        let object = vec((name(), inner), 1..4).prop_map(Value::from_iter).boxed();
+        let items = subsequence(vec![json!(1), json!("x/"), json!("y")], 1..3).prop_shuffle();
+        let list = (items, object.clone()).prop_map(|(ids, mut item)| {
+            let with_id = |id| {
+                item["id"] = id;
+                item.clone()
+            };
+            ids.into_iter().map(with_id).collect()
+        });
+        prop_oneof![3 => object, 1 => list]
+    })
+}
+
+fn object() -> impl Strategy<Value = Value> {
+    vec((name(), value()), 0..5).prop_map(Value::from_iter)
+}
+
+fn path() -> impl Strategy<Value = String> {
+    let elements = ["~[]", "~[]1", "~[]2.0", "~[id]", "~[id]1", "~[id]\"y\"", "id", "~x"];
+    let escaped = name().prop_map(|name| name.replace('~', "~0").replace('/', "~1"));
+    let part = prop_oneof![6 => escaped, 1 => select(elements.to_vec()).prop_map(str::to_owned)];
+    vec(part, 1..4).prop_map(|parts| format!("/{}", parts.join("/")))
+}
+
+fn declarations() -> impl Strategy<Value = Declarations> {
+    let declared = (subsequence(&FORMS[..], 0..5), subsequence(&REQUIRED[..], 0..3)).prop_map(|(forms, required)| {
+        let mut declarations = Declarations::NONE;
+        declarations.required = required.into_iter().map(str::to_owned).collect::<Required>();
+        declarations.forms = forms.iter().map(|(path, form)| (path.parse().unwrap(), form.parse().unwrap())).collect();
+        declarations
+    });
+    prop_oneof![1 => Just(Declarations::NONE), 2 => declared]
+}
+
+/// A record, and all that was written to it.
+#[derive(Debug, Clone, Default)]
+struct History {
+    declarations: Declarations,
+    record: Record,
+    applied: AppliedSet,
+}
+
+impl History {
+    fn node(&self, server_id: u32) -> WritingNode<'_> {
+        let origin = Origin::new(server_id, 1);
+        let dot = Dot::new(origin, self.applied.seq(origin) + 1);
+        WritingNode { declarations: &self.declarations, applied: &self.applied, dot, now_ms: 1 }
+    }
+
+    fn apply(&mut self, dot: Dot, writes: &[FieldWrite]) {
+        for FieldWrite { path, supersedes, put } in writes {
+            let change = FieldChange { path, supersedes, put: put.as_ref() };
+            let _ = self.record.apply(dot, Hlc::new(dot.seq, 0), &change, &self.applied);
+        }
+        self.applied.reach(dot);
+    }
+
+    fn context(&self) -> CausalContext {
+        let split = self.declarations.required.split(&self.record);
+        self.read(&split, true).context(document::show(&split.kept, merge))
+    }
+
+    fn read<'a>(&'a self, split: &'a document::Split<'a>, is_normalized: bool) -> DocumentRead<'a> {
+        DocumentRead { declarations: &self.declarations, record: &self.record, split, expiry_dots: &[], is_normalized }
+    }
+}
+
+fn merge(_: &FieldPath, siblings: &[Sibling]) -> Value {
+    document::latest(siblings)
+}
+
+fn writes(draft: &Draft<'_>, operation: Operation<'_>) -> Result<Vec<FieldWrite>, DocumentError> {
+    let edits = draft.edits(operation, &|_| false)?;
+    Ok(draft.complete(&edits, draft.field_writes(&edits)))
+}
+
+/// Rounds in which up to two sites write concurrently. The declarations change after the first.
+fn history() -> impl Strategy<Value = History> {
+    let round = vec((object(), any::<bool>()), 1..3);
+    (declarations(), declarations(), vec(round, 1..4), any::<bool>()).prop_map(|(first, later, rounds, changes)| {
+        let mut history = History { declarations: first, ..History::default() };
+        for round in rounds {
+            let before = history.clone();
+            let context = before.context();
+            for (server_id, (value, is_patch)) in (1..).zip(round) {
+                let draft = Draft::new(before.node(server_id), &before.record, Basis::Context(&context));
+                let operation = if is_patch { Operation::Patch(&value) } else { Operation::Put(&value) };
+                history.apply(before.node(server_id).dot, &writes(&draft, operation).unwrap_or_default());
+            }
+            if changes {
+                history.declarations = later.clone();
+            }
+        }
+        history
+    })
+}
+
+/// Also with fields that only a faulty peer writes.
+fn damaged_history() -> impl Strategy<Value = History> {
+    let texts = [&b"1"[..], b"{}", br#"{"b":1,"a":2}"#, br#"{"id":1}"#, b"[1, 2]", b"not JSON", b"\"\xff\"", b"1.50"];
+    let field = (prop_oneof![9 => path(), 1 => Just(String::new())], select(texts.to_vec()));
+    (history(), vec(field, 0..4)).prop_map(|(mut history, fields)| {
+        for (path, text) in fields {
+            let write = FieldWrite { path: path.as_str().into(), supersedes: Vec::new(), put: Some(text.into()) };
+            history.apply(history.node(3).dot, &[write]);
+        }
+        history
+    })
+}
+
+fn field_edit() -> impl Strategy<Value = FieldEdit> {
+    (path(), proptest::option::of(value()), 0..4).prop_map(|(path, value, kind)| match kind {
+        0 => FieldEdit { path: sums::totals_field(&path), put: Some(Bytes::from_static(b"1")) },
+        _ => FieldEdit { path: path.as_str().into(), put: value.as_ref().map(document::text) },
+    })
+}
+
+fn values_at<'a>(value: &'a Value, names: &[&str]) -> Vec<&'a Value> {
+    let Some((name, rest)) = names.split_first() else { return vec![value] };
+    let members: Vec<&Value> = match value {
+        Value::Array(items) if *name == "*" => items.iter().collect(),
+        Value::Object(members) if *name == "*" => members.values().collect(),
+        _ => value.pointer(&format!("/{name}")).into_iter().collect(),
+    };
+    members.into_iter().flat_map(|member| values_at(member, rest)).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(1_000.max(ProptestConfig::default().cases)))]
+
+    #[test]
+    fn a_printed_document_has_the_text_context_and_conflicts_of_the_assembled_one(
+        history in damaged_history(),
+        is_normalized in any::<bool>(),
+    ) {
+        let split = history.declarations.required.split(&history.record);
+        let Some(printed) = document::print(&split.kept, merge) else { return Ok(()) };
+        let shown = document::show(&split.kept, merge).unwrap();
+        prop_assert_eq!((Bytes::from(printed.text.clone()), printed.last), (document::text(&shown.value), shown.last));
+
+        let key = ClusterKey { id: 1, secret: [7; 32] };
+        let read = history.read(&split, is_normalized);
+        prop_assert_eq!(read.seal(&printed, &key, &[b"k"]), read.context(Some(shown)).seal(&key, &[b"k"]));
+        prop_assert!(document::conflicting(&split.kept).all(|field| printed.may_conflict(field)));
+    }
+
+    #[test]
+    fn a_document_without_conflicts_is_printed_and_no_field_is_merged(declarations in declarations(), put in object()) {
+        let mut history = History { declarations, ..History::default() };
+        let written = writes(&Draft::new(history.node(1), &history.record, Basis::Held), Operation::Put(&put));
+        let Ok(written) = written else { return Ok(()) };
+        history.apply(history.node(1).dot, &written);
+        let printed = document::print(&history.record, |path, _| panic!("{path:?} was merged")).unwrap();
+        prop_assert!(!history.record.fields().iter().any(|field| printed.may_conflict(field)));
+    }
+
+    #[test]
+    fn an_excerpt_yields_the_writes_of_the_whole_record(
+        history in history(),
+        patch in object(),
+        edits in vec(field_edit(), 1..3),
+    ) {
+        let History { declarations, record, .. } = &history;
+        for operation in [Operation::Patch(&patch), Operation::Fields(&edits)] {
+            let Some(excerpt) = document::excerpt(declarations, record, operation) else { continue };
+            let whole = Draft::new(history.node(1), record, Basis::Held);
+            let part = Draft::on_excerpt(history.node(1), record, &excerpt);
+            let expected = writes(&whole, operation);
+            prop_assert_eq!(&writes(&part, operation), &expected, "{:?} on {:?}", operation, excerpt);
+            let written = expected.iter().flatten().map(|write| &write.path);
+            prop_assert_eq!(whole.remnants_of(written), BTreeSet::new());
+        }
+    }
+
+    #[test]
+    fn a_creation_has_the_writes_of_a_put(put in value()) {
+        let history = History::default();
+        let draft = Draft::new(history.node(1), &history.record, Basis::Held);
+        let mut parsed = ParsedWrite::new(&put.to_string().into()).unwrap().with_leaves();
+        prop_assert_eq!(parsed.value(), &put);
+        prop_assert_eq!(draft.creation(&mut parsed), Some(writes(&draft, Operation::Put(&put)).unwrap()));
+    }
+
+    #[test]
+    fn a_query_path_has_the_values_of_the_assembled_document(
+        history in history(),
+        names in vec(select(&["a", "b", "c", "*", "*", "0", "id", "a~1", ""][..]), 0..4),
+    ) {
+        let kept = history.declarations.required.split(&history.record).kept;
+        let path = QueryPath::parse(&names.iter().flat_map(|name| ["/", name]).collect::<String>()).unwrap();
+        let shown = document::show(&kept, merge);
+        let expected: Vec<Value> = shown.iter().flat_map(|shown| values_at(&shown.value, &names)).cloned().collect();
+        prop_assert_eq!(path.values(Document { kept: &kept, merge: &merge }), expected);
+    }
+}
+
+#[test]
+fn the_excerpt_of_a_patch_does_not_grow_with_the_document() {
+    let wide: Value = (0..4_000).map(|number| (format!("field-{number}"), json!(number))).collect();
+    let mut history = History::default();
+    history.declarations.required = Required::from_iter(["/name".to_owned()]);
+    let put = json!({"data": wide, "name": "x"});
+    let written = writes(&Draft::new(history.node(1), &history.record, Basis::Held), Operation::Put(&put)).unwrap();
+    history.apply(history.node(1).dot, &written);
+    let patch = json!({"data": {"field-7": 0, "field-8": null}});
+    let excerpt = document::excerpt(&history.declarations, &history.record, Operation::Patch(&patch)).unwrap();
+    let paths: Vec<&str> = excerpt.fields().iter().map(|field| field.path().as_str()).collect();
+    assert_eq!(paths, ["/data/field-0", "/data/field-7", "/data/field-8", "/name"]);
+}
