@@ -131,9 +131,12 @@ impl Frontier {
         let (mut summary, mut in_conflict) = (ApplySummary::default(), SmallVec::<[RecordKey; 1]>::new());
         let mut settled_shapes = ledger::settled_shapes(&write_set.changes);
         settled_shapes.extend(ledger::remnants::marked(&write_set.changes));
+        let mut previous: Option<RecordKey> = None;
         for (at, change) in write_set.changes.iter().enumerate() {
-            let key = change.record_key();
-            let record = records.record_mut(&key)?;
+            // The fields of a document share their key.
+            let shared = previous.take().filter(|key| key.key() == change.key && key.keyspace() == change.keyspace);
+            let key = &*previous.insert(shared.unwrap_or_else(|| change.record_key()));
+            let record = records.record_mut(key)?;
             let field_change =
                 FieldChange { path: &change.field, supersedes: &change.supersedes, put: change.effect.value() };
             let is_redis = change.keyspace.is_redis();
@@ -144,7 +147,7 @@ impl Frontier {
             summary.conflicts += usize::from(hides_increments && !hid_increments && outcome.added);
             summary.conflicts += usize::from(outcome.is_conflict() && can_differ(change));
             if outcome.is_conflict() && change.keyspace.is_of_clients() {
-                summary.contested.extend(ContestedField::of(&key, change, record.siblings(&change.field)));
+                summary.contested.extend(ContestedField::of(key, change, record.siblings(&change.field)));
             }
             if outcome.added && outcome.siblings == SIBLINGS_WARNING && can_differ(change) {
                 summary.many_siblings = Some(key.clone());
@@ -159,9 +162,9 @@ impl Frontier {
             };
             summary.absorbed += usize::from(outcome.absorbed);
             summary.system_changed |= change.keyspace == KeyspaceId::SYSTEM;
-            self.digest_change(&key, &field_change, &outcome, write_set);
+            self.digest_change(key, &field_change, &outcome, write_set);
             let applied_change = AppliedChange {
-                key: &key,
+                key,
                 write_set,
                 change,
                 outcome: &outcome,
@@ -175,9 +178,9 @@ impl Frontier {
             if records
                 .ledger()
                 .is_some_and(|notes| applied_change.write(notes, &mut keeps_lone_value) || has_increments)
-                && in_conflict.last() != Some(&key)
+                && in_conflict.last() != Some(key)
             {
-                in_conflict.push(key);
+                in_conflict.push(key.clone());
             }
         }
         // Once per record, not per change: a write may change thousands of fields of one document.

@@ -33,6 +33,7 @@ pub use api::event::{Event, LostEpoch};
 pub use api::health as condition;
 pub use api::history;
 pub use api::placements;
+pub use api::query;
 pub use api::ranges;
 pub use api::redis;
 pub use api::redis_limit::RedisLimit;

@@ -107,6 +107,14 @@ pub trait Storage: Records {
     /// When it cannot be read.
     fn record(&mut self, key: &RecordKey) -> Result<Record, StorageError>;
 
+    /// Like [`Storage::record`], without a copy if the storage can share its own.
+    ///
+    /// # Errors
+    /// As [`Storage::record`].
+    fn shared_record(&mut self, key: &RecordKey) -> Result<Arc<Record>, StorageError> {
+        self.record(key).map(Arc::new)
+    }
+
     /// Stages a write set at the end of the log and returns its end position. The write set is durable once the log is
     /// synced to that position. `before` is the state of the log before the write set.
     ///
@@ -228,4 +236,12 @@ pub trait LogSource {
     /// # Errors
     /// When that part of the log is gone, damaged or unreadable.
     fn read(&self, from: LogPosition, bytes_max: usize) -> Result<LogBatch, LogReadError>;
+
+    /// Decodes the write set `dot` of a batch. A log with many readers can share the result among them.
+    ///
+    /// # Errors
+    /// As [`WriteSet::decode`](crate::WriteSet::decode).
+    fn decode(&self, _dot: polyarch_crdt::Dot, bytes: &Bytes) -> Result<Arc<crate::WriteSet>, crate::WriteSetError> {
+        crate::WriteSet::decode(bytes).map(Arc::new)
+    }
 }

@@ -98,6 +98,20 @@ impl Watcher {
         self.next
     }
 
+    /// Whether the watcher has passed these write sets.
+    pub fn has_passed(&self, applied: &AppliedSet) -> bool {
+        self.passed.includes_all(applied)
+    }
+
+    /// Continues at a `position` of the log, before which it has the write sets `applied`. The caller knows that none of
+    /// those that the watcher has yet to pass matches. A watcher that is ahead of them stays where it is.
+    pub fn skip_to(&mut self, applied: &AppliedSet, position: LogPosition) {
+        if applied.includes_all(&self.passed) {
+            self.passed.clone_from(applied);
+            self.next = Some(position);
+        }
+    }
+
     /// A response with these events and the current position.
     pub fn page(&self, events: Vec<WriteEvent>) -> WatchPage {
         WatchPage { events, cursor: self.cursor() }
@@ -122,7 +136,7 @@ impl Watcher {
         let mut events = Vec::new();
         let mut cursor_dots = 0;
         let has_more = self.advance(log, applied, &mut |watcher, write_set| {
-            let changes = watcher.changes(write_set.changes, kind);
+            let changes = watcher.changes(&write_set.changes, kind);
             if !changes.is_empty() {
                 cursor_dots += watcher.passed.len_beyond_base();
                 events.push(WriteEvent { cursor: watcher.cursor(), gtid: write_set.dot, hlc: write_set.hlc, changes });
@@ -168,7 +182,7 @@ impl Watcher {
         &mut self,
         log: &impl LogSource,
         applied: &AppliedSet,
-        visit: &mut dyn FnMut(&Self, WriteSet) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(&Self, &WriteSet) -> ControlFlow<()>,
     ) -> Result<bool, Refusal> {
         if self.passed.includes_all(applied) {
             return Ok(false);
@@ -191,12 +205,12 @@ impl Watcher {
             if !applied.includes(dot) {
                 return Ok(false);
             }
-            let write_set = WriteSet::decode(bytes).map_err(unreadable)?;
+            let write_set = log.decode(dot, bytes).map_err(unreadable)?;
             if !self.is_next(&write_set) {
                 return Err(Refusal::WatchGap);
             }
             self.passed.reach(dot);
-            if visit(self, write_set).is_break() {
+            if visit(self, &write_set).is_break() {
                 return Ok(true);
             }
         }
@@ -222,8 +236,8 @@ impl Watcher {
         (follows && self.passed.includes_all(write_set.dependencies.applied())) || seeded_bug("watch-across-a-snapshot")
     }
 
-    fn changes(&self, changes: Vec<Change>, kind: KeyspaceKind) -> Vec<KeyChange> {
-        let watched = changes.into_iter().filter(|change| change.keyspace == self.keyspace);
+    fn changes(&self, changes: &[Change], kind: KeyspaceKind) -> Vec<KeyChange> {
+        let watched = changes.iter().filter(|change| change.keyspace == self.keyspace).cloned();
         let mut changes: Vec<KeyChange> = watched.filter_map(|change| key_change(change, kind)).collect();
         changes.retain(|change| change.key.starts_with(&self.prefix));
         // A counter is stored in several fields.

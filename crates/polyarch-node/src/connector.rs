@@ -321,6 +321,14 @@ impl Connector {
         })
     }
 
+    /// The kind of the keyspace with this name, and whether its keys can have deadlines.
+    #[doc(hidden)]
+    pub fn kind_and_expiry(&self, keyspace: &str) -> Option<(KeyspaceKind, bool)> {
+        let catalog = self.scope.catalog.borrow();
+        let (id, definition) = catalog.keyspace(keyspace)?;
+        Some((definition.kind, id.is_redis() || catalog.schema().expiring().contains(&id)))
+    }
+
     /// Whether a put or a patch would add to a sum, so that its repetition would count twice.
     #[doc(hidden)]
     pub fn adds_to_sum(&self, edit: &polyarch_protocol::edit::Edit) -> bool {

@@ -15,6 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use crate::Reader;
 use crate::availability::{Availability, SharedAvailability};
 use crate::blocking::Waiters;
+use crate::index_backlog::IndexBacklog;
+use crate::listeners::{Listeners, Mark};
 use crate::rejections::Rejections;
 use crate::stalls::Stalls;
 
@@ -35,6 +37,10 @@ impl Published {
         let token = SessionToken { seen: applied.beyond_base() }.to_bytes().into();
         Self { applied: Arc::new(applied), token, catalog, position }
     }
+
+    fn mark(&self) -> Mark {
+        Mark { applied: self.applied.clone(), position: self.position }
+    }
 }
 
 /// The published state, which the driver writes and all readers share.
@@ -45,6 +51,8 @@ pub(crate) struct View {
     pub(crate) records: Reader,
     pub(crate) availability: SharedAvailability,
     pub(crate) waiters: Waiters,
+    pub(crate) listeners: Listeners,
+    pub(crate) index_backlog: IndexBacklog,
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) rejections: Rejections,
     /// See [`Replica::is_voter_ready`](polyarch_protocol::Replica::is_voter_ready).
@@ -90,6 +98,8 @@ impl View {
             records,
             availability: SharedAvailability::new(availability),
             waiters: Waiters::default(),
+            listeners: Listeners::new(published.mark()),
+            index_backlog: IndexBacklog::default(),
             stalls: Arc::new(Stalls::new()),
             rejections: Rejections::default(),
             is_voter_ready: AtomicBool::new(false),
@@ -157,14 +167,16 @@ impl View {
     }
 
     /// Calls `publish` to publish records, and stores the metadata that it returns.
-    pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) {
+    pub(crate) fn advance(&self, publish: impl FnOnce() -> Published) -> Mark {
         let mut published = self.published.write();
         let before = std::mem::replace(&mut *published, publish());
         if !Arc::ptr_eq(&before.catalog, &published.catalog) {
             self.catalog.send_replace(published.catalog.clone());
         }
         self.routes_writes.store(published.catalog.routes_writes(), Ordering::Relaxed);
+        let mark = published.mark();
         drop(published);
         self.wake();
+        mark
     }
 }

@@ -215,6 +215,22 @@ pub enum Command {
         #[serde(deserialize_with = "codec::changes")]
         members: Vec<String>,
     },
+    /// Adds an index to a document keyspace, unless it has that index.
+    AddIndex {
+        /// The keyspace.
+        keyspace: String,
+        /// One to four JSON Pointers, of which one can have `*`.
+        #[serde(deserialize_with = "codec::changes")]
+        paths: Vec<String>,
+    },
+    /// Removes an index.
+    RemoveIndex {
+        /// The keyspace.
+        keyspace: String,
+        /// As in [`Command::AddIndex`].
+        #[serde(deserialize_with = "codec::changes")]
+        paths: Vec<String>,
+    },
 }
 
 impl Command {

@@ -145,7 +145,10 @@ impl RequestClass {
             // The rule is checked first.
             Command::DefineRule { .. } | Command::AssignRule { .. } => class(3, Execution::Deferred).write(),
             Command::UndefineRule { .. } | Command::UnassignRule { .. } => class(3, Execution::Direct).write(),
-            Command::Require { .. } | Command::CreateRequiring { .. } => class(4, Execution::Direct).write(),
+            Command::Require { .. }
+            | Command::CreateRequiring { .. }
+            | Command::AddIndex { .. }
+            | Command::RemoveIndex { .. } => class(4, Execution::Direct).write(),
             Command::FinishUpgrade
             | Command::Confirm { .. }
             | Command::Drop { .. }
@@ -266,7 +269,10 @@ impl RequestV3 {
             Self::Placements => RequestClass::PLACEMENTS,
             Self::SizeLimit { .. } => RequestClass::SIZE_LIMIT,
             Self::Rules(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred),
-            Self::State(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
+            Self::State(state) => {
+                RequestClass::new(if state.conditions.is_empty() { 3 } else { 4 }, Verb::Read, Execution::Deferred)
+                    .bulk()
+            }
             Self::FindWrites(_) => RequestClass::new(3, Verb::Read, Execution::Deferred).bulk(),
             Self::Audit(_) => RequestClass::new(3, Verb::Administer, Execution::Deferred).bulk().operation(),
             Self::ReverseScan { is_stale, .. } => RequestClass {
@@ -277,7 +283,11 @@ impl RequestV3 {
             Self::AuditedCommit(audited) => {
                 RequestClass { verb: Verb::Administer, ..RequestClass::of_commit(4, &audited.commit) }
             }
-            Self::Required { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),
+            Self::Query(query) => RequestClass {
+                is_stale: query.is_stale,
+                ..RequestClass::new(4, Verb::Read, Execution::Published).values().bulk()
+            },
+            Self::Required { .. } | Self::Indexes { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),
             Self::Survey(_) => RequestClass::new(4, Verb::Read, Execution::Deferred).bulk(),
             Self::LogStart | Self::AuditUndo(_) => RequestClass::new(4, Verb::Administer, Execution::Deferred),
         }

@@ -17,6 +17,7 @@ pub mod health;
 pub mod history;
 mod parts;
 pub mod placements;
+pub mod query;
 pub mod ranges;
 pub mod redis;
 pub mod redis_limit;

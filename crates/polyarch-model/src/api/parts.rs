@@ -22,6 +22,8 @@ impl RequestV3 {
             | Self::LogStart
             | Self::Required { .. }
             | Self::Survey(_)
+            | Self::Query(_)
+            | Self::Indexes { .. }
             | Self::AuditUndo(_)
             | Self::ReverseScan { .. } => None,
         }
@@ -42,6 +44,8 @@ impl RequestV3 {
             | Self::LogStart
             | Self::Required { .. }
             | Self::Survey(_)
+            | Self::Query(_)
+            | Self::Indexes { .. }
             | Self::AuditUndo(_)
             | Self::ReverseScan { .. } => None,
         }
@@ -52,6 +56,7 @@ impl RequestV3 {
         match self {
             Self::Frozen(Request::Get { keyspace, .. } | Request::Lifetime { keyspace, .. }) => Some(keyspace),
             Self::Frozen(Request::Scan(scan)) | Self::ReverseScan { scan, is_stale: false } => Some(&scan.keyspace),
+            Self::Query(query) if !query.is_stale => Some(&query.keyspace),
             Self::Frozen(_)
             | Self::Placements
             | Self::SizeLimit { .. }
@@ -62,6 +67,8 @@ impl RequestV3 {
             | Self::LogStart
             | Self::Required { .. }
             | Self::Survey(_)
+            | Self::Query(_)
+            | Self::Indexes { .. }
             | Self::AuditUndo(_)
             | Self::ReverseScan { .. }
             | Self::AuditedCommit(_) => None,

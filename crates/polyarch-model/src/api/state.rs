@@ -5,6 +5,7 @@ use polyarch_crdt::AppliedSet;
 use serde::{Deserialize, Serialize};
 
 use crate::api::documents::RecordRead;
+use crate::api::query::Condition;
 use crate::api::watch::{Cursor, decode_cursor, encode_cursor};
 use crate::model::keyspace::KeyspaceId;
 
@@ -26,6 +27,9 @@ pub struct StateRequest {
     pub previous: Option<(u32, u64)>,
     /// How long the node may wait for a change, in milliseconds; at most a minute.
     pub wait_ms: u32,
+    /// Only documents for which all of these hold. They need client protocol 4, which encodes them separately.
+    #[serde(skip)]
+    pub conditions: Vec<Condition>,
 }
 
 impl StateRequest {
@@ -83,7 +87,7 @@ pub struct StateCursor {
     log: Cursor,
     /// Later write sets that the copy may include, because a read returns the latest value.
     ahead: AppliedSet,
-    /// A hash of the keyspace, the readable prefixes and the merge rules.
+    /// A hash of the keyspace, the readable prefixes, the conditions and the merge rules.
     selection: u64,
     /// The time at which deadlines were evaluated, in Unix milliseconds.
     clock_ms: u64,

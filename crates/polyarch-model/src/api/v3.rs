@@ -15,6 +15,7 @@ use crate::api::commit::AuditedCommit;
 use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::placements::PlacementView;
+use crate::api::query::{Condition, IndexReport, Query, QueryPage};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StatePage, StateRequest};
@@ -64,6 +65,13 @@ pub enum RequestV3 {
     },
     /// Examines the next part of a keyspace's documents.
     Survey(Box<Survey>),
+    /// Reads the next page of a query.
+    Query(Box<Query>),
+    /// Lists the node's indexes.
+    Indexes {
+        /// The keyspace's name, or its id as text. `None` means all keyspaces.
+        keyspace: Option<String>,
+    },
 }
 
 /// A response of client protocol 3 or later.
@@ -96,6 +104,10 @@ pub enum ResponseV3 {
     Required(Vec<String>),
     /// To [`RequestV3::Survey`].
     Survey(Box<SurveyPage>),
+    /// To [`RequestV3::Query`].
+    Query(Box<QueryPage>),
+    /// To [`RequestV3::Indexes`].
+    Indexes(IndexReport),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -114,6 +126,9 @@ enum EncodedRequest<'a> {
     AuditUndo(Cow<'a, str>),
     Required(Cow<'a, str>),
     Survey(Box<Survey>),
+    Query(Cow<'a, Query>),
+    Indexes(Option<String>),
+    FilteredState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -141,6 +156,8 @@ enum EncodedResponse {
     ),
     Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
     Survey(Box<SurveyPage>),
+    Query(Box<QueryPage>),
+    Indexes(IndexReport),
 }
 
 impl RequestV3 {
@@ -215,6 +232,11 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         RequestV3::Frozen(frozen) => encode_frozen_request(request, frozen),
         RequestV3::Placements => frame(Kind::RequestV3, request, &EncodedRequest::Placements),
         RequestV3::Rules(query) => frame(Kind::RequestV3, request, &EncodedRequest::Rules(Cow::Borrowed(query))),
+        RequestV3::State(state) if !state.conditions.is_empty() => {
+            frame(Kind::RequestV3, request, &EncodedRequest::FilteredState(state.clone(), state.conditions.clone()))
+        }
+        RequestV3::Query(query) => frame(Kind::RequestV3, request, &EncodedRequest::Query(Cow::Borrowed(query))),
+        RequestV3::Indexes { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Indexes(keyspace.clone())),
         RequestV3::State(state) => frame(Kind::RequestV3, request, &EncodedRequest::State(state.clone())),
         RequestV3::FindWrites(query) => frame(Kind::RequestV3, request, &EncodedRequest::FindWrites(query.clone())),
         RequestV3::Audit(query) => frame(Kind::RequestV3, request, &EncodedRequest::Audit(query.clone())),
@@ -262,6 +284,11 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),
         EncodedRequest::Required(keyspace) => RequestV3::Required { keyspace: keyspace.into_owned() },
         EncodedRequest::Survey(survey) => RequestV3::Survey(survey),
+        EncodedRequest::Query(query) => RequestV3::Query(Box::new(query.into_owned())),
+        EncodedRequest::Indexes(keyspace) => RequestV3::Indexes { keyspace },
+        EncodedRequest::FilteredState(state, conditions) => {
+            RequestV3::State(Box::new(StateRequest { conditions, ..*state }))
+        }
         EncodedRequest::Invocations(mode, invocations) => {
             RequestV3::Frozen(Request::Commands(Commands::of(mode, invocations.into_owned())))
         }
@@ -280,6 +307,8 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Remnants(record, conflicts, remnants) => EncodedResponse::Remnants(record, conflicts, remnants),
         ResponseV3::Required(members) => EncodedResponse::Required(members),
         ResponseV3::Survey(page) => EncodedResponse::Survey(page),
+        ResponseV3::Query(page) => EncodedResponse::Query(page),
+        ResponseV3::Indexes(report) => EncodedResponse::Indexes(report),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
             EncodedResponse::Values { values: values.iter().map(codec::encode_unframed).collect(), is_aborted, written }
         }
@@ -313,6 +342,8 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::Remnants(record, conflicts, remnants) => ResponseV3::Remnants(record, conflicts, remnants),
         EncodedResponse::Required(members) => ResponseV3::Required(members),
         EncodedResponse::Survey(page) => ResponseV3::Survey(page),
+        EncodedResponse::Query(page) => ResponseV3::Query(page),
+        EncodedResponse::Indexes(report) => ResponseV3::Indexes(report),
         EncodedResponse::Values { values, is_aborted, written } => {
             let values = values.iter().map(|bytes| decode_value(bytes)).collect();
             ResponseV3::Frozen(Response::Replies(Replies { is_aborted, ..Replies::of_values(values, written) }))

@@ -131,6 +131,8 @@ pub enum Feature {
     RuleStringWork,
     /// No call of a merge rule for `20` and `20.0`. An older member would return the rule's result.
     AgreeingNumbers,
+    /// The definitions of indexes, which an older member could not read.
+    Indexes,
 }
 
 impl Feature {
@@ -183,6 +185,7 @@ impl Feature {
             Self::OutdatedErrors => (Level::V6, "the path in the error of an outdated write"),
             Self::PreferRules => (Level::V6, "a `prefer` merge rule"),
             Self::RuleStringWork => (Level::V6, "charging a merge rule only for the strings that it processes"),
+            Self::Indexes => (Level::V6, "an index"),
             Self::AgreeingNumbers => (Level::V6, "merging equal numbers without their rule"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

@@ -213,6 +213,17 @@ pub fn has_duplicate_field(changes: &[Change]) -> bool {
     if changes.len() < 2 {
         return false;
     }
+    // The changes of a document are adjacent and in order, so only their keys need sorting.
+    let mut records = Vec::new();
+    let mut has_sorted_fields = true;
+    for run in changes.chunk_by(|one, next| one.key == next.key && one.keyspace == next.keyspace) {
+        has_sorted_fields &= run.is_sorted_by(|one, next| one.field < next.field);
+        records.push((run[0].keyspace, &run[0].key));
+    }
+    records.sort_unstable();
+    if has_sorted_fields && records.is_sorted_by(|one, next| one < next) {
+        return false;
+    }
     let mut places: Vec<_> = changes.iter().map(|change| (change.keyspace, &change.key, &change.field)).collect();
     places.sort_unstable();
     places.windows(2).any(|pair| pair[0] == pair[1])

@@ -47,6 +47,8 @@ impl Action {
             | RequestV3::LogStart
             | RequestV3::Required { .. }
             | RequestV3::Survey(_)
+            | RequestV3::Query(_)
+            | RequestV3::Indexes { .. }
             | RequestV3::SizeLimit { .. }
             | RequestV3::Rules(_)
             | RequestV3::State(_)
@@ -142,6 +144,12 @@ fn of_command(command: &Command) -> Option<Action> {
         }
         Command::Require { keyspace, members } => {
             action!("keyspace-require", "{keyspace:?}{}", each(members, |member, f| write!(f, " {member:?}")))
+        }
+        Command::AddIndex { keyspace, paths } => {
+            action!("index-add", "{keyspace:?}{}", each(paths, |path, f| write!(f, " {path:?}")))
+        }
+        Command::RemoveIndex { keyspace, paths } => {
+            action!("index-remove", "{keyspace:?}{}", each(paths, |path, f| write!(f, " {path:?}")))
         }
         Command::SetRanges { keyspace, ranges } => {
             let owners = each(ranges, |(range, owner), f| write!(f, " {:?}={owner}", range.to_string()));

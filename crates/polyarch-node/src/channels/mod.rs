@@ -24,6 +24,8 @@ pub(crate) enum ToDriver {
     Input(Box<Input>),
     /// Requests that arrived together on a client's stream, in order.
     Requests(Vec<Input>),
+    /// The same, if some of their documents are parsed.
+    ParsedRequests(Vec<Input>, Box<Parsed>),
     /// A new client stream, and the channel for its responses.
     OpenClient(u64, tokio_mpsc::UnboundedSender<Vec<Answer>>),
     CloseClient(u64),
@@ -71,10 +73,18 @@ impl ToDriver {
     /// The number of inputs that it counts as in a group.
     pub(crate) fn inputs(&self) -> usize {
         match self {
-            Self::Requests(inputs) => inputs.len(),
+            Self::Requests(inputs) | Self::ParsedRequests(inputs, _) => inputs.len(),
             _ => 1,
         }
     }
+}
+
+/// Documents that were parsed for the driver, in the order of their edits.
+#[derive(Debug, Default)]
+pub(crate) struct Parsed {
+    pub(crate) writes: Vec<polyarch_crdt::document::ParsedWrite>,
+    /// Their parts of the memory for such documents.
+    pub(crate) permits: Vec<tokio::sync::OwnedSemaphorePermit>,
 }
 
 /// The state from which a snapshot scan starts, and which it retains.

@@ -8,6 +8,7 @@ use polyarch_store::DiskStore;
 
 use crate::channels::ToDriverSender;
 use crate::events::EventLog;
+use crate::index_backlog::IndexBacklog;
 use crate::latency::Latencies;
 use crate::lifecycle::markers::Markers;
 use crate::view::{Published, View};
@@ -110,16 +111,30 @@ impl Committer {
     }
 
     pub(super) fn publish(&mut self) {
-        let (view, replica) = (self.view.clone(), &mut self.replica);
-        let is_large = replica.storage_mut().prepare_publication();
+        let is_durable = !self.is_staged();
+        let view = self.view.clone();
+        let replica = &mut self.replica;
         let old_catalog = view.published().catalog;
         let has_new_catalog = !Arc::ptr_eq(&old_catalog, replica.catalog());
+        let has_snapshot = replica.storage().has_staged_snapshot();
+        let concerned = if has_new_catalog || has_snapshot {
+            view.listeners.all()
+        } else {
+            view.listeners.concerned_by(replica.storage().staged_keys())
+        };
+        let indexed = IndexBacklog::select(replica.storage().staged_keys(), replica.catalog());
+        let is_large = replica.storage_mut().prepare_publication();
         let mut paused = view.waiters.wake(&replica.storage().staged_keys(), replica.catalog());
         if is_large || has_new_catalog {
             paused.wake_every_key();
         }
-        view.advance(|| {
+        let published = view.advance(|| {
             replica.storage_mut().publish_staged();
+            view.index_backlog.push(indexed);
+            if has_new_catalog || has_snapshot {
+                let is_indexed = |id| !old_catalog.indexes(id).is_empty() && !replica.catalog().indexes(id).is_empty();
+                view.index_backlog.end_unless(|keyspace| is_indexed(keyspace) && !has_snapshot);
+            }
             let applied = match self.durability {
                 Durability::Sync => replica.durable_applied(),
                 Durability::Interval => replica.frontier().heads.applied(),
@@ -127,6 +142,7 @@ impl Committer {
             Published::new(applied.clone(), replica.catalog().clone(), replica.storage().staged_end())
         });
         drop(paused);
+        view.listeners.note_published(concerned, published, is_durable);
         if has_new_catalog {
             view.waiters.follow_users(&old_catalog, replica.catalog());
         }

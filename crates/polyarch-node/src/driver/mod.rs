@@ -308,6 +308,11 @@ impl Driver {
         match message {
             ToDriver::Input(input) => self.committer.handle(*input),
             ToDriver::Requests(inputs) => self.committer.handle_all(inputs),
+            ToDriver::ParsedRequests(inputs, parsed) => {
+                self.committer.replica.set_parsed(parsed.writes);
+                self.committer.handle_all(inputs);
+                self.committer.replica.set_parsed(Vec::new());
+            }
             ToDriver::OpenClient(stream, answers) => self.outbox.open(stream, answers),
             ToDriver::CloseClient(stream) => self.outbox.close(stream),
             ToDriver::OpenLink(link, handle) => self.links.insert(link, handle),
@@ -373,6 +378,7 @@ impl Driver {
                     self.committer.synced.elapsed() >= self.sync_interval || self.committer.replica.is_sync_requested();
                 if self.committer.is_staged() && is_due && self.committer.sync() {
                     // Watchers read only the durable log.
+                    self.committer.view.listeners.note_durable();
                     self.committer.view.wake();
                 }
             }
@@ -393,6 +399,7 @@ impl Driver {
             view.availability.set(availability);
             // Waiting watches and blocked commands must move to another node.
             view.wake();
+            view.listeners.wake_all();
             view.waiters.wake_all();
         }
     }

@@ -42,6 +42,7 @@ pub(crate) struct Process {
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) scan_permits: Arc<Semaphore>,
+    pub(crate) index_memory: Arc<crate::service::query::IndexMemory>,
     pub(crate) rules: MergeRules,
     pub(crate) restart: RestartVotes,
     pub(crate) dropped_log_lines: Option<LineCounter>,

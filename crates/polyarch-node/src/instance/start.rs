@@ -135,6 +135,8 @@ impl Instance {
             contested_reads: AtomicU64::new(0),
             waiting_watches: AtomicUsize::new(0),
             read_barrier: Default::default(),
+            indexes: crate::service::query::Indexes::new(process.index_memory.clone()),
+            scans: Default::default(),
         });
         let collector =
             config.metrics.listen.map(|_| Arc::new(Collector::new(service.clone(), process.cluster.clone(), alarms)));
@@ -145,6 +147,7 @@ impl Instance {
             tokio::spawn(broker.deliver_held()),
             tokio::spawn(watchdog.in_current_span()),
             tokio::spawn(service.audit.clone().maintain()),
+            tokio::spawn(service.clone().maintain_indexes().in_current_span()),
         ];
         if process.settings.http.listen.is_some() {
             tasks.push(tokio::spawn(service.clone().sample_load()));

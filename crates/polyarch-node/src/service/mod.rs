@@ -14,6 +14,7 @@ pub(crate) mod lua_rules;
 pub(crate) mod merge;
 mod pipeline;
 pub(crate) mod placements;
+pub(crate) mod query;
 mod quic;
 pub(crate) mod read_barrier;
 mod reads;
@@ -81,6 +82,8 @@ pub(crate) struct Service {
     /// Watch requests that are waiting for a change.
     pub(crate) waiting_watches: AtomicUsize,
     pub(crate) read_barrier: read_barrier::ReadBarrier,
+    pub(crate) indexes: query::Indexes,
+    pub(crate) scans: query::Scans,
 }
 
 /// Runs work on a blocking thread.

@@ -35,7 +35,7 @@ pub(super) const PAGE_RECORDS_MAX: usize = 1_000;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 /// Maximum size of a response with several records. It leaves room for the record that crosses [`PAGE_BYTES`], which would
 /// otherwise be read again for the next page.
-const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
+pub(super) const RESPONSE_BYTES_MAX: usize = 2 * PAGE_BYTES;
 /// Bytes of siblings that fit a frame, with room for their context.
 pub(crate) const RECORD_BYTES_MAX: usize = wire::FRAME_BYTES_MAX - (512 << 10);
 /// The maximum number of a set's elements in one response.
@@ -80,6 +80,8 @@ impl Service {
             | RequestV3::LogStart
             | RequestV3::Required { .. }
             | RequestV3::Survey(_)
+            | RequestV3::Query(_)
+            | RequestV3::Indexes { .. }
             | RequestV3::AuditUndo(_)
             | RequestV3::AuditedCommit(_) => Err(not_a_read()),
             _ => Err(not_a_read()),

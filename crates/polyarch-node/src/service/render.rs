@@ -1,13 +1,17 @@
 //! Renders records as responses, for each kind of keyspace.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash};
 
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::document::{ShownDocument, Split, sums};
 use polyarch_crdt::merge::Merged;
 use polyarch_crdt::totals::Amount;
-use polyarch_crdt::{CausalContext, Dot, FieldPath, Hlc, Record, Sibling, counter, document, lww, mv};
+use polyarch_crdt::{
+    CausalContext, ClusterKey, DocumentRead, Dot, Field, FieldPath, Hlc, Record, SealedContext, Sibling, counter,
+    document, lww, mv,
+};
 use polyarch_protocol::Feature;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::client::{OpenConflict, RecordRead, RecordView, SiblingView};
@@ -32,7 +36,7 @@ impl Renderer<'_> {
     /// Like [`Renderer::record`], with the open conflicts of a document.
     pub(crate) fn read(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
         match self.kind {
-            KeyspaceKind::Doc => self.document(record_key, record, expiry_dots),
+            KeyspaceKind::Doc => self.document(record_key, record, Some(expiry_dots)),
             _ => self.record(record_key, record, expiry_dots).into(),
         }
     }
@@ -44,61 +48,75 @@ impl Renderer<'_> {
         let shown: Vec<Sibling> = match self.kind {
             KeyspaceKind::Lww => lww(siblings).into_iter().cloned().collect(),
             KeyspaceKind::Mv | KeyspaceKind::Set => mv(siblings).to_vec(),
-            KeyspaceKind::Doc => return self.document(record_key, record, expiry_dots).view,
+            KeyspaceKind::Doc => return self.document(record_key, record, Some(expiry_dots)).view,
             KeyspaceKind::Counter => return counted(record),
         };
-        let context = self.sealed(record_key, &self.context(record, expiry_dots));
+        let context = CausalContext::of(record).with_expiries(self.renewable(expiry_dots));
+        let context = self.sealed(record_key, |key, scope| context.seal(key, scope));
         RecordView { siblings: shown.into_iter().map(view).collect(), context }
     }
 
-    fn context(&self, record: &Record, expiry_dots: &[Dot]) -> CausalContext {
-        let context = CausalContext::of(record);
-        // An older release cannot open a context with renewals.
-        if self.catalog.schema().supports(Feature::LifetimeConditions) {
-            context.with_expiries(expiry_dots)
-        } else {
-            context
-        }
+    /// An older release cannot open a context with renewals.
+    fn renewable<'d>(&self, expiry_dots: &'d [Dot]) -> &'d [Dot] {
+        if self.catalog.schema().supports(Feature::LifetimeConditions) { expiry_dots } else { &[] }
     }
 
-    fn sealed(&self, record_key: &RecordKey, context: &CausalContext) -> Option<polyarch_crdt::SealedContext> {
+    fn sealed(
+        &self,
+        record_key: &RecordKey,
+        seal: impl FnOnce(&ClusterKey, &[&[u8]]) -> SealedContext,
+    ) -> Option<SealedContext> {
         let cluster_id = self.cluster_id.to_bytes();
-        let scope = context_scope(&cluster_id, record_key);
-        self.catalog.cluster_keys().sealing().map(|key| context.seal(key, &scope))
+        self.catalog.cluster_keys().sealing().map(|key| seal(key, &context_scope(&cluster_id, record_key)))
+    }
+
+    /// The value of a field. If no rule has merged its different values, it is added to `unmerged`.
+    fn merge(&self, path: &FieldPath, siblings: &[Sibling], unmerged: &mut BTreeSet<FieldPath>) -> Value {
+        let merged = self.merging.field(self.catalog, self.keyspace, path, siblings).merged;
+        if matches!(merged, Merged::Kept(_)) {
+            unmerged.insert(path.clone());
+        }
+        merged.into_value()
     }
 
     /// A document, and the fields whose different values no rule has merged.
     pub(super) fn shown(&self, record: &Record) -> (Option<ShownDocument>, BTreeSet<FieldPath>) {
         let mut unmerged = BTreeSet::new();
-        let merge = |path: &FieldPath, siblings: &[Sibling]| {
-            let merged = self.merging.field(self.catalog, self.keyspace, path, siblings).merged;
-            if matches!(merged, Merged::Kept(_)) {
-                unmerged.insert(path.clone());
-            }
-            merged.into_value()
-        };
-        let shown = document::show(record, merge);
+        let shown = document::show(record, |path, siblings| self.merge(path, siblings, &mut unmerged));
         (shown, unmerged)
     }
 
-    fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: &[Dot]) -> RecordRead {
+    /// Renders a document. It has a context only if `expiry_dots` are given.
+    pub(super) fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: Option<&[Dot]>) -> RecordRead {
         let split = self.split(record);
-        let mut siblings = Vec::new();
-        let (mut shown, unmerged) = self.shown(&split.kept);
-        if let Some(ShownDocument { value, last, .. }) = &mut shown {
+        let read = expiry_dots.map(|expiry_dots| DocumentRead {
+            declarations: self.catalog.declarations(self.keyspace),
+            record,
+            split: &split,
+            expiry_dots: self.renewable(expiry_dots),
+            is_normalized: self.catalog.schema().supports(Feature::NumbersByValue),
+        });
+        let sibling = |text: Bytes, last: (Hlc, Dot)| {
             // A change of a sum or of an order is a write too.
-            let totals = record.fields_from("+/").iter();
-            let internal = totals.chain(split.kept.fields_from("@/")).flat_map(polyarch_crdt::Field::siblings);
-            let (hlc, dot) = internal.map(|sibling| (sibling.hlc, sibling.dot)).fold(*last, Ord::max);
-            siblings.push(SiblingView { dot, hlc, value: document::text(value) });
-            if self.catalog.schema().supports(Feature::NumbersByValue) {
-                *value = document::normalized(value.take());
-            }
-        }
-        let declarations = self.catalog.declarations(self.keyspace);
-        let context = self.context(record, expiry_dots).with_read(declarations, record, &split, shown.as_ref());
-        let view = RecordView { siblings, context: self.sealed(record_key, &context) };
-        RecordRead::document(view, open_conflicts(&split.kept, &unmerged)).with_remnants(split.remnants)
+            let internal =
+                record.fields_from("+/").iter().chain(split.kept.fields_from("@/")).flat_map(Field::siblings);
+            let (hlc, dot) = internal.map(|sibling| (sibling.hlc, sibling.dot)).fold(last, Ord::max);
+            SiblingView { dot, hlc, value: text }
+        };
+        let mut unmerged = BTreeSet::new();
+        let printed = document::print(&split.kept, |path, siblings| self.merge(path, siblings, &mut unmerged));
+        let (view, conflicts) = if let Some(printed) = printed {
+            let context = read.and_then(|read| self.sealed(record_key, |key, scope| read.seal(&printed, key, scope)));
+            let conflicts = open_conflicts(&split.kept, &unmerged, |field| printed.may_conflict(field));
+            (RecordView { siblings: vec![sibling(printed.text.into(), printed.last)], context }, conflicts)
+        } else {
+            let (shown, unmerged) = self.shown(&split.kept);
+            let siblings = shown.iter().map(|shown| sibling(document::text(&shown.value), shown.last)).collect();
+            let context =
+                read.and_then(|read| self.sealed(record_key, |key, scope| read.context(shown).seal(key, scope)));
+            (RecordView { siblings, context }, open_conflicts(&split.kept, &unmerged, |_| true))
+        };
+        RecordRead::document(view, conflicts).with_remnants(split.remnants)
     }
 
     fn split<'r>(&self, record: &'r Record) -> Split<'r> {
@@ -125,14 +143,14 @@ impl Renderer<'_> {
         };
         let leaves = document.as_ref().map(ShownDocument::leaves).unwrap_or_default();
         // An empty object that has members again is neither a value of the document nor a conflict.
-        let has_yielded = |field: &polyarch_crdt::Field| {
+        let has_yielded = |field: &Field| {
             document.is_some()
                 && !leaves.contains_key(field.path())
                 && field.siblings().iter().all(|sibling| sibling.value == document::EMPTY_OBJECT)
                 && !document::has_conflicting_shape(record, field.path())
         };
         // Positions and anchors are no values either.
-        let is_structure = |field: &polyarch_crdt::Field| {
+        let is_structure = |field: &Field| {
             let name = field.path().as_str().rsplit('/').next();
             let is_anchor = matches!(name.and_then(document::elements::parse), Some((_, None)));
             !field.path().is_of_the_application()
@@ -140,7 +158,7 @@ impl Renderer<'_> {
         };
         let fields = record.fields().iter().filter(|field| !field.siblings().is_empty() && !has_yielded(field));
         let fields = fields.filter(|field| !is_structure(field));
-        let explained = |field: &polyarch_crdt::Field| {
+        let explained = |field: &Field| {
             let (rule, outcome) = match (&document, self.kind) {
                 (Some(_), _) => self.field_outcome(leaves.get(field.path()).copied(), field),
                 (None, KeyspaceKind::Lww) => (Some("lww".to_owned()), opaque_outcome(field, true)),
@@ -153,7 +171,7 @@ impl Renderer<'_> {
     }
 
     /// `shown`: the document's value at this field.
-    fn field_outcome(&self, shown: Option<&Value>, field: &polyarch_crdt::Field) -> (Option<String>, FieldOutcome) {
+    fn field_outcome(&self, shown: Option<&Value>, field: &Field) -> (Option<String>, FieldOutcome) {
         let merged = self.merging.field(self.catalog, self.keyspace, field.path(), field.siblings());
         let text = |value: &Value| document::text(value);
         let outcome = match (&merged.merged, merged.obstacle) {
@@ -170,15 +188,38 @@ impl Renderer<'_> {
     }
 }
 
+/// Hashes the parts of the catalog with which a keyspace's records are rendered.
+pub(super) fn hash_rendering(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
+    // Both determine the contexts.
+    catalog.schema().level().number().hash(hasher);
+    catalog.cluster_keys().sealing().map(|key| key.id).hash(hasher);
+    for member in catalog.declarations(keyspace).required.patterns() {
+        member.hash(hasher);
+    }
+    for assignment in catalog.field_rules(keyspace) {
+        let rule = assignment.rule.as_str();
+        let version = catalog.present().into_iter().filter_map(|member| catalog.member_rule(member, rule)).max();
+        let definition = catalog.stored_rule(rule).map(|stored| stored.version);
+        (&assignment.pattern, rule, definition, version, catalog.members_without(rule).is_empty()).hash(hasher);
+    }
+}
+
 /// The `unmerged` fields of a document, and those that conflict with another shape, which no rule merges.
-fn open_conflicts(record: &Record, unmerged: &BTreeSet<FieldPath>) -> Vec<OpenConflict> {
+fn open_conflicts(
+    record: &Record,
+    unmerged: &BTreeSet<FieldPath>,
+    may_conflict: impl Fn(&Field) -> bool,
+) -> Vec<OpenConflict> {
     let is_open = |path: &FieldPath| unmerged.contains(path) || document::has_conflicting_shape(record, path);
     let json = |sibling: &Sibling| SiblingView {
         dot: sibling.dot,
         hlc: sibling.hlc,
         value: document::text(&document::value_of(sibling)),
     };
-    let open = record.fields().iter().filter(|field| !field.siblings().is_empty() && is_open(field.path()));
+    let open = record
+        .fields()
+        .iter()
+        .filter(|field| !field.siblings().is_empty() && may_conflict(field) && is_open(field.path()));
     open.map(|field| OpenConflict::new(field.path().clone(), field.siblings().iter().map(json).collect())).collect()
 }
 
@@ -197,7 +238,7 @@ fn explained_changes(record: &Record, totals: &FieldPath) -> Option<ExplainedFie
     })
 }
 
-fn explained_remnant(field: &polyarch_crdt::Field) -> ExplainedField {
+fn explained_remnant(field: &Field) -> ExplainedField {
     ExplainedField {
         path: field.path().clone(),
         siblings: field.siblings().iter().cloned().map(view).collect(),
@@ -230,7 +271,7 @@ pub(crate) fn explained_set(set: RecordView) -> Vec<ExplainedField> {
 }
 
 /// The outcome of a value that is not a document.
-fn opaque_outcome(field: &polyarch_crdt::Field, is_lww: bool) -> FieldOutcome {
+fn opaque_outcome(field: &Field, is_lww: bool) -> FieldOutcome {
     let siblings = field.siblings();
     let latest = lww(siblings).map_or_else(Bytes::new, |latest| latest.value.clone());
     match siblings.windows(2).all(|pair| pair[0].value == pair[1].value) {

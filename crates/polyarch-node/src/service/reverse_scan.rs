@@ -66,7 +66,7 @@ impl Service {
 
     /// The last records of a range that are before a key, in descending order. It passes over deleted keys, as a forward
     /// scan does.
-    fn last_records(
+    pub(super) fn last_records(
         &self,
         range: &ScanRange,
         mut before: Option<RecordKey>,

@@ -5,18 +5,42 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use polyarch_protocol::client::{Refusal, Response, WatchRequest};
+use polyarch_protocol::catalog::Catalog;
+use polyarch_protocol::client::{Cursor, Refusal, Response, WatchRequest};
+use polyarch_protocol::users::Access;
 use polyarch_protocol::{WatchStep, Watcher};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
 
 use super::Service;
+use super::access::permissions::Permissions;
 use super::access::principal::CachedPermissions;
+use super::query::within;
+use crate::listeners::Subscription;
 use crate::long_work::work_on_log;
+use crate::view::Published;
 
 /// The longest that a request may wait for a change.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// A connection's position in the log after its last watch request.
+pub(super) struct Watch {
+    watcher: Watcher,
+    subscription: Option<Subscription>,
+}
+
+impl Watch {
+    /// Follows the keys of a request that the client may read.
+    fn subscribe(&mut self, service: &Service, request: &WatchRequest, catalog: &Catalog, permissions: &Permissions) {
+        let Some(keyspace) = request.after.as_ref().map(Cursor::keyspace) else { return };
+        let prefixes = within(permissions.prefixes(&keyspace.to_string(), Access::Read), &request.prefix);
+        if !self.subscription.as_ref().is_some_and(|subscription| subscription.follows(&prefixes)) {
+            self.subscription =
+                catalog.kind(keyspace).map(|kind| service.view.listeners.subscribe(keyspace, kind, prefixes));
+        }
+    }
+}
 
 impl Service {
     /// Responds with the next changes, or without any when the wait ends. `kept` is the watcher of the connection's last
@@ -24,25 +48,34 @@ impl Service {
     pub(super) async fn watch(
         &self,
         request: &WatchRequest,
-        kept: &mut Option<Watcher>,
+        kept: &mut Option<Box<Watch>>,
         permissions: &mut CachedPermissions,
     ) -> Result<Response, Refusal> {
         let _counted = Counted::new(&self.waiting_watches);
         let until = Instant::now() + Duration::from_millis(u64::from(request.wait_ms)).min(WAIT_MAX);
         let mut advanced = self.view.advanced();
         let published = self.view.published();
-        let mut watcher = match kept.take().filter(|watcher| watcher.continues(request)) {
-            Some(watcher) => watcher,
-            None => Watcher::new(request, self.cluster_id, &published.catalog, &published.applied)?,
+        let mut watch = match kept.take().filter(|watch| watch.watcher.continues(request)) {
+            Some(watch) => watch,
+            None => {
+                let watcher = Watcher::new(request, self.cluster_id, &published.catalog, &published.applied)?;
+                Box::new(Watch { watcher, subscription: None })
+            }
         };
         let mut events = Vec::new();
         while request.after.is_some() {
-            let published = self.view.published();
+            let Published { catalog, applied, .. } = self.view.published();
+            watch.subscribe(self, request, &catalog, permissions.current());
+            let Watch { watcher, subscription } = &mut *watch;
             let log = &self.donor.log;
-            match work_on_log(log, watcher.position(), || watcher.poll(log, &published.catalog, &published.applied))? {
-                WatchStep::Events(found) => events = found,
-                WatchStep::Again => yield_now().await,
-                WatchStep::Idle => _ = timeout_at(until, advanced.changed()).await,
+            let shared = self.view.listeners.log(log);
+            subscription.as_ref().inspect(|subscription| _ = subscription.skip(watcher));
+            match (work_on_log(log, watcher.position(), || watcher.poll(&shared, &catalog, &applied))?, subscription) {
+                (WatchStep::Events(found), _) => events = found,
+                (WatchStep::Idle, Some(subscription)) => {
+                    _ = timeout_at(until, subscription.changed(watcher, &mut advanced)).await
+                }
+                (WatchStep::Again | WatchStep::Idle, _) => yield_now().await,
             }
             if let Some(refusal) = self.view.availability.get().refusal() {
                 return Err(refusal);
@@ -57,7 +90,7 @@ impl Service {
             // Other users' changes must not keep the thread busy.
             consume_budget().await;
         }
-        Ok(Response::Changes(Box::new(kept.insert(watcher).page(events))))
+        Ok(Response::Changes(Box::new(kept.insert(watch).watcher.page(events))))
     }
 }
 

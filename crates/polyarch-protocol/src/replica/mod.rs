@@ -80,6 +80,7 @@ pub struct Replica<S> {
     faults: Faults,
     counters: CountersView,
     conflicts: Conflicts,
+    parsed: write::edits::ParsedWrites,
     /// The subscribers that `PUBLISH` counts in a transaction.
     audience: Option<Arc<dyn polyarch_redis::Audience>>,
     coordination: Coordination,
@@ -122,6 +123,7 @@ impl<S: Storage> Replica<S> {
             counters: CountersView::default(),
             audience: None,
             conflicts: Conflicts::new(now),
+            parsed: write::edits::ParsedWrites::default(),
             watches: Watches::default(),
             indexes: IndexCache::default(),
             scripting: Scripting::default(),
@@ -135,6 +137,12 @@ impl<S: Storage> Replica<S> {
             replica.event(alarm);
         }
         Ok(replica)
+    }
+
+    /// Takes the documents of the next inputs, which another thread has parsed, and discards the earlier ones. They change
+    /// no result.
+    pub fn set_parsed(&mut self, writes: Vec<polyarch_crdt::document::ParsedWrite>) {
+        self.parsed = write::edits::ParsedWrites::new(writes);
     }
 
     /// Handles one input. [`Replica::poll_output`] returns the resulting outputs.

@@ -26,7 +26,7 @@ impl RequestV3 {
             Self::Frozen(request) => return Some(request),
             Self::Placements => Command::ListPlacements,
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
-            Self::Rules(_) | Self::State(_) => return None,
+            Self::Rules(_) | Self::State(_) | Self::Query(_) | Self::Indexes { .. } => return None,
             Self::FindWrites(_) | Self::Audit(_) | Self::LogStart | Self::AuditUndo(_) => return None,
             Self::ReverseScan { .. } | Self::AuditedCommit(_) | Self::Required { .. } | Self::Survey(_) => return None,
         };
@@ -48,7 +48,9 @@ impl ResponseV3 {
             }
             // No request of protocol 2 has this response.
             Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Survey(_) => Response::Done,
-            Self::FoundWrites(_) | Self::Audit(_) | Self::LogStart(_) => Response::Done,
+            Self::FoundWrites(_) | Self::Audit(_) | Self::LogStart(_) | Self::Query(_) | Self::Indexes(_) => {
+                Response::Done
+            }
         }
     }
 
@@ -63,7 +65,10 @@ impl ResponseV3 {
             (RequestV3::SizeLimit { .. } | RequestV3::Rules(_) | RequestV3::State(_), _) => None,
             (RequestV3::FindWrites(_) | RequestV3::Audit(_) | RequestV3::LogStart | RequestV3::AuditUndo(_), _) => None,
             (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
-            (RequestV3::Required { .. } | RequestV3::Survey(_), _) => None,
+            (
+                RequestV3::Required { .. } | RequestV3::Survey(_) | RequestV3::Query(_) | RequestV3::Indexes { .. },
+                _,
+            ) => None,
         }
     }
 }

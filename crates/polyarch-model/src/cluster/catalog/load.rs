@@ -132,6 +132,11 @@ impl Catalog {
                         catalog.declarations.entry(id).or_default().required = required(siblings).collect();
                     }
                 }
+                Ok(SystemRecord::Index(paths)) if let Some(id) = indexed_by(key, &paths) => {
+                    if catalog.kind(id) == Some(super::KeyspaceKind::Doc) {
+                        catalog.indexes.entry(id).or_default().insert(paths);
+                    }
+                }
                 Ok(SystemRecord::MemberRules(held)) if key.key() == member_rules_key(held.server_id) => {
                     catalog.member_rules.insert(held.server_id, held.rules.into_iter().collect());
                 }
@@ -245,6 +250,12 @@ fn required(siblings: &[Sibling]) -> impl Iterator<Item = String> {
         Ok(SystemRecord::Required(members)) => members,
         _ => Vec::new(),
     })
+}
+
+/// The keyspace of an index, if the definition is valid and has this key.
+fn indexed_by(key: &RecordKey, paths: &[String]) -> Option<KeyspaceId> {
+    let id = named_by::<String>(key, "query-index/")?.rsplit_once('/')?.0.parse().ok()?;
+    (key.key() == super::index_key(id, paths) && crate::query::index_paths(paths).is_ok()).then_some(id)
 }
 
 /// All topologies among these siblings that can be read.

@@ -30,7 +30,7 @@ use crate::model::sequence::Sequence;
 pub use keyspace::{KeyspaceDefinition, KeyspaceKind, is_keyspace_name};
 pub use member::{Member, MemberChange, MemberStatus};
 pub use record::{
-    BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, keyspace_key, member_key,
+    BaseDefinition, SystemRecord, base_key, cluster_key_key, field_rules_key, index_key, keyspace_key, member_key,
     member_rules_key, required_key, size_limit_key, stored_level, stored_rule_key, topology_key,
 };
 pub use rules::{FieldRule, FieldRules, MemberRules, RuleDefinition, StoredRule};
@@ -59,6 +59,7 @@ pub struct Catalog {
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     /// The required members of each keyspace, and the declarations among its rules.
     declarations: BTreeMap<KeyspaceId, Declarations>,
+    indexes: BTreeMap<KeyspaceId, BTreeSet<Vec<String>>>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,
     restores: RestoreMarks,
@@ -209,6 +210,17 @@ impl Catalog {
     pub fn declarations(&self, keyspace: KeyspaceId) -> &Declarations {
         static NONE: Declarations = Declarations::NONE;
         self.declarations.get(&keyspace).unwrap_or(&NONE)
+    }
+
+    /// The paths of each index of a keyspace.
+    pub fn indexes(&self, keyspace: KeyspaceId) -> &BTreeSet<Vec<String>> {
+        static NONE: BTreeSet<Vec<String>> = BTreeSet::new();
+        self.indexes.get(&keyspace).unwrap_or(&NONE)
+    }
+
+    /// The keyspaces that have indexes.
+    pub fn indexed_keyspaces(&self) -> impl Iterator<Item = KeyspaceId> {
+        self.indexes.keys().copied()
     }
 
     /// The merge rule that applies to a field, if any.

@@ -77,6 +77,8 @@ pub enum SystemRecord {
     Restore,
     /// The required members of a document keyspace.
     Required(#[serde(deserialize_with = "codec::changes")] Vec<String>),
+    /// The paths of an index of a document keyspace.
+    Index(#[serde(deserialize_with = "codec::changes")] Vec<String>),
 }
 
 /// A published base, as the difference from its parent.
@@ -127,6 +129,11 @@ pub fn field_rules_key(id: KeyspaceId) -> Bytes {
 /// The key of a keyspace's required members.
 pub fn required_key(id: KeyspaceId) -> Bytes {
     format!("required/{id}").into()
+}
+
+/// The key of an index's definition.
+pub fn index_key(id: KeyspaceId, paths: &[String]) -> Bytes {
+    format!("query-index/{id}/{:032x}", xxhash_rust::xxh3::xxh3_128(&codec::encode_unframed(&paths))).into()
 }
 
 /// The key of a stored merge rule.

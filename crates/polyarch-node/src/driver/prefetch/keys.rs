@@ -24,7 +24,9 @@ pub(super) fn of_group(group: &[ToDriver], catalog: &Catalog) -> Vec<RecordKey> 
     for message in group {
         match message {
             ToDriver::Input(input) => keys.add_input(input),
-            ToDriver::Requests(inputs) => inputs.iter().for_each(|input| keys.add_input(input)),
+            ToDriver::Requests(inputs) | ToDriver::ParsedRequests(inputs, _) => {
+                inputs.iter().for_each(|input| keys.add_input(input))
+            }
             _ => {}
         }
     }

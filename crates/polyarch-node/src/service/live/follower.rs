@@ -12,6 +12,8 @@ use super::page::Draft;
 use super::reader::KeyReader;
 use super::schedule::Schedule;
 use super::selection::Selection;
+use super::sent::SentKeys;
+use crate::listeners::Subscription;
 use crate::long_work::work_on_log;
 use crate::service::Service;
 
@@ -31,6 +33,8 @@ pub(in crate::service) struct Follower {
     selection: u64,
     phase: Phase,
     watcher: Watcher,
+    subscription: Subscription,
+    sent: SentKeys,
     /// Whether the last poll of the log stopped before its end.
     is_behind: bool,
     changed: ChangedKeys,
@@ -73,7 +77,8 @@ impl Scan {
 impl Follower {
     /// Begins with a listing. Its position in the log precedes the listing, so that no write is missed.
     pub(super) fn start(service: &Service, selection: &Selection) -> Result<Self, Refusal> {
-        Self::new(service, selection, None)
+        let sent = if selection.filter.is_some() { SentKeys::none() } else { SentKeys::default() };
+        Ok(Self { sent, ..Self::new(service, selection, None)? })
     }
 
     /// Continues the copy at a cursor that this node has reached. Returns `None` if the copy is of another selection.
@@ -94,6 +99,12 @@ impl Follower {
             selection: selection.hash,
             phase: Phase::Reset,
             watcher: Watcher::new(&request, service.cluster_id, &selection.found.catalog, &selection.applied)?,
+            subscription: service.view.listeners.subscribe(
+                selection.found.keyspace,
+                selection.found.kind,
+                selection.granted.clone(),
+            ),
+            sent: SentKeys::default(),
             is_behind: false,
             changed: ChangedKeys::default(),
             draft: None,
@@ -117,9 +128,19 @@ impl Follower {
         self.is_behind && !self.changed.is_full()
     }
 
+    /// Whether the last page had a cursor.
+    pub(super) fn is_synced(&self) -> bool {
+        self.phase == Phase::Synced && self.draft.is_none()
+    }
+
+    /// Waits until the log may have a change of a selected key.
+    pub(super) async fn changed(&mut self, advanced: &mut tokio::sync::watch::Receiver<u64>) {
+        self.subscription.changed(&mut self.watcher, advanced).await;
+    }
+
     /// How long the copy stays current if nothing is written.
     pub(super) fn idle_time(&self, now_ms: u64) -> Duration {
-        if self.phase == Phase::Synced && self.changed.is_empty() && self.draft.is_none() {
+        if self.is_synced() && self.changed.is_empty() {
             Duration::from_millis(self.schedule.next_ms().saturating_sub(now_ms))
         } else {
             Duration::ZERO
@@ -142,8 +163,11 @@ impl Follower {
             return Ok(batched);
         }
         let log = &service.donor.log;
-        let KeyStep { write_sets, has_more } =
-            work_on_log(log, self.watcher.position(), || self.watcher.poll_keys(log, selection.found.kind, applied))?;
+        let shared = service.view.listeners.log(log);
+        self.subscription.skip(&mut self.watcher);
+        let KeyStep { write_sets, has_more } = work_on_log(log, self.watcher.position(), || {
+            self.watcher.poll_keys(&shared, selection.found.kind, applied)
+        })?;
         self.is_behind = has_more;
         for mut keys in write_sets {
             keys.retain(|key| selection.contains(key));
@@ -166,7 +190,7 @@ impl Follower {
             Some(draft) => draft,
             None => self.draft_page(&reader)?,
         };
-        if draft.render(&reader, self.clock_ms)? {
+        if draft.render(&reader, &mut self.sent, self.clock_ms)? {
             return Ok(draft.page);
         }
         Ok(self.draft.insert(draft).take_partial_page())

@@ -9,6 +9,7 @@ mod page;
 mod reader;
 mod schedule;
 mod selection;
+mod sent;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -103,6 +104,7 @@ impl Service {
             }
             let is_late = Instant::now() >= until;
             let mut page = StatePage::default();
+            let was_synced = follower.is_synced();
             let idle_time = follower.idle_time(selection.now_ms);
             if follower.is_catching_up() {
                 yield_now().await;
@@ -117,9 +119,9 @@ impl Service {
                 }
             } else {
                 let wait = idle_time.min(until.saturating_duration_since(Instant::now()));
-                let _ = timeout(wait, advanced.changed()).await;
+                let _ = timeout(wait, follower.changed(&mut advanced)).await;
             }
-            if is_late || page.is_reset || page.cursor.is_some() || !page.keys.is_empty() {
+            if is_late || page.is_reset || (page.cursor.is_some() && !was_synced) || !page.keys.is_empty() {
                 return Ok((follower, page));
             }
             current = Some(follower);

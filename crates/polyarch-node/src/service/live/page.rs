@@ -8,6 +8,7 @@ use polyarch_protocol::client::{Refusal, StatePage};
 
 use super::changed::{Cause, memory_bytes};
 use super::reader::{Fetched, KeyReader};
+use super::sent::SentKeys;
 use crate::service::lua_rules::RuleBudget;
 
 /// The size of a page without the key that crosses it.
@@ -42,15 +43,18 @@ impl Draft {
     }
 
     /// Moves keys to the page, and returns whether it is complete. It stops early if merge rules are slow.
-    pub(super) fn render(&mut self, reader: &KeyReader<'_>, now_ms: u64) -> Result<bool, Refusal> {
+    pub(super) fn render(&mut self, reader: &KeyReader<'_>, sent: &mut SentKeys, now_ms: u64) -> Result<bool, Refusal> {
         let rules = RuleBudget::start();
         while !rules.is_spent()
             && let Some((key, (fetched, cause))) = self.keys.pop_first()
         {
-            let read = reader.render(&key, fetched, now_ms)?;
-            if cause == Cause::Changed || !read.view.siblings.is_empty() {
-                self.page.keys.push((key, read));
+            let read = reader.render(&key, fetched, cause, now_ms)?;
+            if !read.view.siblings.is_empty() {
+                sent.insert(&key);
+            } else if cause == Cause::Listed || !sent.remove(&key) {
+                continue;
             }
+            self.page.keys.push((key, read));
         }
         Ok(self.keys.is_empty())
     }

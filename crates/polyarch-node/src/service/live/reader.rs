@@ -10,13 +10,17 @@ use polyarch_protocol::{RecordKey, client_key, sets_prefix};
 use polyarch_redis::Place;
 use polyarch_store::state::{ScanBudget, ScanRange};
 
+use super::changed::Cause;
 use super::selection::Selection;
+use crate::listeners::Rendering;
 use crate::service::Service;
+use crate::service::query::Documents;
 use crate::service::reads::{Found, PAGE_BYTES, bytes_of, check_fits, too_long};
 use crate::service::render::VIEW_BYTES;
 
 /// The records that one step of a scan reads.
-const SCAN_BUDGET: ScanBudget = ScanBudget::new(1_000, PAGE_BYTES);
+const SCAN_KEYS_MAX: usize = 1_000;
+const SCAN_BUDGET: ScanBudget = ScanBudget::new(SCAN_KEYS_MAX, PAGE_BYTES);
 
 /// A key as it was read.
 pub(super) enum Fetched {
@@ -43,8 +47,14 @@ pub(super) struct KeyReader<'a> {
 }
 
 impl KeyReader<'_> {
-    /// The next keys that have records, and whether more may follow.
-    pub(super) fn keys(&self, prefix: &[u8], after: Option<&[u8]>) -> Result<(Vec<Bytes>, bool), Refusal> {
+    /// The next keys that have records and may match at any time, and whether more may follow.
+    pub(super) fn keys(&self, prefix: &Bytes, after: Option<&[u8]>) -> Result<(Vec<Bytes>, bool), Refusal> {
+        let Selection { found, filter, .. } = self.selection;
+        if let Some(filter) = filter
+            && let Some(keys) = self.service.indexed_keys(found, filter, (prefix, after), SCAN_KEYS_MAX)
+        {
+            return Ok(keys);
+        }
         let Found { keyspace, kind, .. } = self.selection.found;
         let range = if keyspace.is_redis() {
             ScanRange::prefix_after(keyspace, &Place::head(prefix), after.map(Place::head).as_deref())
@@ -78,18 +88,36 @@ impl KeyReader<'_> {
         Ok((Fetched::Rendered(record), deadline_ms))
     }
 
-    /// The key as a listing has it at `now_ms`.
-    pub(super) fn render(&self, key: &[u8], fetched: Fetched, now_ms: u64) -> Result<RecordRead, Refusal> {
+    /// The key as a listing has it at `now_ms`. A document that does not match is absent.
+    pub(super) fn render(
+        &self,
+        key: &[u8],
+        fetched: Fetched,
+        cause: Cause,
+        now_ms: u64,
+    ) -> Result<RecordRead, Refusal> {
         let record = match fetched {
             Fetched::Stored(record) => record,
             Fetched::Rendered(view) => return Ok(view.into()),
         };
-        let record_key = RecordKey::new(self.selection.found.keyspace, key);
+        let Selection { found, filter, .. } = self.selection;
         let visible = record.visible(now_ms);
+        let documents = Documents { merging: &self.service.merging, found };
+        if filter.as_ref().is_some_and(|filter| !documents.inspect(&visible, |document| filter.matches(document))) {
+            return Ok(RecordRead::document(RecordView::default(), Vec::new()));
+        }
+        let record_key = RecordKey::new(found.keyspace, key);
         let len = bytes_of(&visible);
         check_fits(len).map_err(|_| too_long(&record_key, len))?;
-        let read = self.service.renderer(&self.selection.found).read(&record_key, &visible, &record.expiry_dots());
-        Ok(read.with_remnants(Vec::new()))
+        let render = || {
+            self.service.renderer(found).read(&record_key, &visible, &record.expiry_dots()).with_remnants(Vec::new())
+        };
+        if cause == Cause::Listed || found.kind != KeyspaceKind::Doc {
+            return Ok(render());
+        }
+        let deadline_ms = expiry::next_deadline(&record, now_ms);
+        let rendering = Rendering { record: record.clone(), catalog: found.catalog.clone(), deadline_ms };
+        Ok(self.service.view.listeners.render(&record_key, rendering, len, render))
     }
 
     /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use polyarch_crdt::AppliedSet;
+use polyarch_crdt::query::Filter;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::client::{Refusal, StateRequest};
@@ -12,7 +13,9 @@ use polyarch_protocol::users::Access;
 
 use crate::service::Service;
 use crate::service::access::principal::CachedPermissions;
+use crate::service::query::{parse_filter, within};
 use crate::service::reads::Found;
+use crate::service::render::hash_rendering;
 use crate::view::Published;
 
 /// What a request selects at one moment.
@@ -22,6 +25,8 @@ pub(super) struct Selection {
     pub(super) prefix: Bytes,
     /// The parts of that prefix that the client may read, in order and without overlaps.
     pub(super) granted: Vec<Bytes>,
+    /// The conditions of the request, if it has any.
+    pub(super) filter: Option<Filter>,
     /// It changes if any read may have changed without a write to its key or a deadline. Releases can compute different
     /// hashes, which costs a reset.
     pub(super) hash: u64,
@@ -54,9 +59,15 @@ impl Selection {
         let mut hasher = DefaultHasher::new();
         (keyspace, &granted).hash(&mut hasher);
         hash_rendering(&catalog, keyspace, &mut hasher);
-        let kind = definition.kind;
+        let found = Found { keyspace, kind: definition.kind, catalog };
+        let mut filter = None;
+        if !request.conditions.is_empty() {
+            request.conditions.hash(&mut hasher);
+            filter = Some(parse_filter(&found, &request.keyspace, &request.conditions)?);
+        }
         Ok(Self {
-            found: Found { keyspace, kind, catalog },
+            found,
+            filter,
             prefix: request.prefix.clone(),
             granted,
             hash: hasher.finish(),
@@ -75,48 +86,10 @@ impl Selection {
     }
 }
 
-/// Hashes the parts of the catalog with which a keyspace's records are rendered.
-fn hash_rendering(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
-    // Both determine the contexts.
-    catalog.schema().level().number().hash(hasher);
-    catalog.cluster_keys().sealing().map(|key| key.id).hash(hasher);
-    for member in catalog.declarations(keyspace).required.patterns() {
-        member.hash(hasher);
-    }
-    for assignment in catalog.field_rules(keyspace) {
-        let rule = assignment.rule.as_str();
-        let version = catalog.present().into_iter().filter_map(|member| catalog.member_rule(member, rule)).max();
-        let definition = catalog.stored_rule(rule).map(|stored| stored.version);
-        (&assignment.pattern, rule, definition, version, catalog.members_without(rule).is_empty()).hash(hasher);
-    }
-}
-
-/// The intersections of prefixes with one other prefix.
-fn within(prefixes: Vec<Bytes>, other: &Bytes) -> Vec<Bytes> {
-    if prefixes.iter().any(|prefix| other.starts_with(prefix)) {
-        return vec![other.clone()];
-    }
-    prefixes.into_iter().filter(|prefix| prefix.starts_with(other)).collect()
-}
-
 fn missing_keyspace(catalog: &Catalog, name: &str, followed: Option<KeyspaceId>) -> Refusal {
     match followed {
         None => Refusal::UnknownKeyspace(name.to_owned()),
         Some(id) if catalog.schema().dropped_name(id).is_some() => Refusal::KeyspaceDropped(name.to_owned()),
         Some(id) => Refusal::Behind { missing: format!("the creation of keyspace {id}") },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_keys_that_are_both_granted_and_requested_are_selected() {
-        let selected = |prefix: &'static str| within(vec!["a/1".into(), "a/2".into(), "b".into()], &prefix.into());
-        assert_eq!(selected(""), ["a/1", "a/2", "b"]);
-        assert_eq!(selected("a"), ["a/1", "a/2"]);
-        assert_eq!(selected("b/7"), ["b/7"]);
-        assert!(selected("c").is_empty());
     }
 }

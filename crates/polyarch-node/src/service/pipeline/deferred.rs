@@ -62,6 +62,11 @@ impl<T: Transport> Pipeline<T> {
             RequestV3::Frozen(Request::Commands(commands)) => {
                 self.read_commands(commands).await.map(ResponseV3::Frozen)
             }
+            RequestV3::Query(query) => {
+                self.transport.flush().await?;
+                let permissions = self.permissions.current().clone();
+                self.service.clone().query(*query, &permissions).await.map(|page| ResponseV3::Query(Box::new(page)))
+            }
             request => match self.service.read_v3(request) {
                 Ok(Read::Done(response)) => Ok(response),
                 Ok(Read::Range(read)) => {
@@ -111,10 +116,15 @@ impl<T: Transport> Pipeline<T> {
                 let page = blocking(move || service.survey(&survey)).await?;
                 Ok(ResponseV3::Survey(Box::new(page)))
             }
+            RequestV3::Indexes { keyspace } => {
+                self.service.index_report(keyspace.as_deref(), self.permissions.current()).map(ResponseV3::Indexes)
+            }
             // Its entry in the audit trail is its only effect.
             RequestV3::AuditUndo(_) => Ok(ResponseV3::Frozen(Response::Done)),
             // Their classes lead to other handlers.
-            RequestV3::State(_) | RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_) => Err(unsupported()),
+            RequestV3::State(_) | RequestV3::Query(_) | RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_) => {
+                Err(unsupported())
+            }
             _ => Err(unsupported()),
         }
     }
@@ -187,6 +197,8 @@ impl<T: Transport> Pipeline<T> {
             | Command::UndefineRule { .. }
             | Command::UnassignRule { .. }
             | Command::Require { .. }
+            | Command::AddIndex { .. }
+            | Command::RemoveIndex { .. }
             | Command::CreateRequiring { .. }
             | Command::FinishUpgrade
             | Command::Confirm { .. }

@@ -4,6 +4,7 @@ mod audits;
 mod commands;
 mod deferred;
 mod order;
+mod parsing;
 mod pending_reads;
 mod submission;
 mod transport;
@@ -17,7 +18,7 @@ use polyarch_crdt::{AppliedSet, Dot, SessionToken};
 use polyarch_protocol::client::{
     ClientRequest, ClientResponse, Execution, Refusal, Request, RequestClass, RequestV3, ResponseV3,
 };
-use polyarch_protocol::{Input, RequestTag, Watcher};
+use polyarch_protocol::{Input, RequestTag};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -25,8 +26,9 @@ use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, RequestPermit};
 use super::live::Follower;
-use crate::channels::ToDriver;
+use super::watch::Watch;
 use crate::channels::answers::Answer;
+use crate::channels::{Parsed, ToDriver};
 use crate::long_work::work_on;
 use audits::Audits;
 use order::{Deferred, Due, Order, Sent, Start};
@@ -50,13 +52,15 @@ pub(super) struct Pipeline<T> {
     answers: mpsc::UnboundedReceiver<Vec<Answer>>,
     /// Requests that go to the driver together, before this pipeline waits for anything.
     unsent: Vec<Input>,
+    /// Those of their documents that are parsed.
+    parsed: Parsed,
     order: Order,
     next_tag: u64,
     /// A request that cannot start yet. No later request is received meanwhile.
     held: Option<Held>,
     advanced: watch::Receiver<u64>,
     /// The position of the last watch request in the log.
-    watcher: Option<Watcher>,
+    watcher: Option<Box<Watch>>,
     /// The client's copy after the last request for live state.
     follower: Option<Box<Follower>>,
     /// The forwarded writes of this connection that later reads wait for.
@@ -87,6 +91,7 @@ impl<T: Transport> Pipeline<T> {
             number,
             answers,
             unsent: Vec::new(),
+            parsed: Parsed::default(),
             order: Order::default(),
             next_tag: 0,
             held: None,
@@ -225,6 +230,7 @@ impl<T: Transport> Pipeline<T> {
                 let is_read = class.verb == super::authorize::Verb::Read;
                 self.order.push_sent(Sent { tag: tag.request, id, written_since, is_read, _permit: permit });
                 self.audits.send(tag.request, &request.request);
+                parsing::parse_ahead(&self.service.view, &request.request, &mut self.parsed);
                 self.unsent.push(submission::input(tag, request, &self.client.name, routes_writes));
             }
         }
@@ -242,8 +248,14 @@ impl<T: Transport> Pipeline<T> {
             if self.rejected_at.take().is_some_and(|at| at.elapsed() < BACKLOG_TIME) {
                 self.unsent.push(Input::StopRetries(self.number));
             }
+            let inputs = std::mem::take(&mut self.unsent);
+            let message = if self.parsed.writes.is_empty() {
+                ToDriver::Requests(inputs)
+            } else {
+                ToDriver::ParsedRequests(inputs, Box::new(std::mem::take(&mut self.parsed)))
+            };
             // If the driver has ended, the closed channel reports that.
-            let _ = self.service.driver.send(ToDriver::Requests(std::mem::take(&mut self.unsent)));
+            let _ = self.service.driver.send(message);
         }
     }
 

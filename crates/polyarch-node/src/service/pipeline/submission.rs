@@ -35,6 +35,8 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest<RequestV3>, client: 
         | RequestV3::LogStart
         | RequestV3::Required { .. }
         | RequestV3::Survey(_)
+        | RequestV3::Query(_)
+        | RequestV3::Indexes { .. }
         | RequestV3::AuditUndo(_)
         | RequestV3::ReverseScan { .. } => unreachable!("the request is deferred"),
         _ => unreachable!("Clippy reports a request that has no arm"),

@@ -122,6 +122,12 @@ impl<S: Storage> Replica<S> {
             Command::Require { keyspace, members } => {
                 self.change_catalog(now, |editor| editor.set_required(&keyspace, &members)).map(Some)
             }
+            Command::AddIndex { keyspace, paths } => {
+                self.change_catalog(now, |editor| editor.add_index(&keyspace, paths)).map(Some)
+            }
+            Command::RemoveIndex { keyspace, paths } => {
+                self.change_catalog(now, |editor| editor.remove_index(&keyspace, &paths)).map(Some)
+            }
             Command::Revoke(revocation) => self.revoke(revocation, now).map(Some),
             Command::Release(release) => self.release(&release, now).map(Some),
             Command::Barrier { keyspace } => waits(self.report_members(tag, keyspace.as_deref(), deadline_ms, now)),

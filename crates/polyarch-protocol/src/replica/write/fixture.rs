@@ -87,6 +87,7 @@ pub(super) struct Node {
     pub(super) peers: Peers,
     pub(super) redis_limits: RequestLimits,
     conflicts: Conflicts,
+    parsed: super::edits::ParsedWrites,
 }
 
 impl Node {
@@ -119,6 +120,7 @@ impl Node {
             peers,
             redis_limits: RequestLimits::default(),
             conflicts: Conflicts::new(at(0)),
+            parsed: super::edits::ParsedWrites::default(),
         };
         node.write(changes);
         for &(name, kind) in keyspaces {
@@ -147,7 +149,12 @@ impl Node {
 
     pub(super) fn editor(&mut self) -> Editor<'_, Memory> {
         let view = WriteView::new(&self.state, &self.config, &self.catalog, &self.frontier, &self.redis_limits);
-        Editor { view, staged: Staged { storage: &mut self.storage, proposals: None }, conflicts: &self.conflicts }
+        Editor {
+            view,
+            staged: Staged { storage: &mut self.storage, proposals: None },
+            conflicts: &self.conflicts,
+            parsed: &mut self.parsed,
+        }
     }
 
     pub(super) fn catalog_editor(&mut self) -> CatalogEditor<'_, Memory> {

@@ -1,5 +1,7 @@
 //! The records that a write is based on.
 
+use std::sync::Arc;
+
 use polyarch_crdt::{Dot, FieldPath, Record};
 
 use crate::api::Refusal;
@@ -21,6 +23,14 @@ impl<S: Storage> Staged<'_, S> {
         match self.proposals.and_then(|proposals| proposals.record(key)) {
             Some(record) => Ok(record.clone()),
             None => self.stored(key),
+        }
+    }
+
+    /// Like [`Staged::record`], for a record that may be too large to copy.
+    pub(super) fn shared_record(&mut self, key: &RecordKey) -> Result<Arc<Record>, Refusal> {
+        match self.proposals.and_then(|proposals| proposals.record(key)) {
+            Some(record) => Ok(Arc::new(record.clone())),
+            None => self.storage.shared_record(key).map_err(unreadable),
         }
     }
 

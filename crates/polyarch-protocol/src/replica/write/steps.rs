@@ -70,6 +70,7 @@ impl<S: Storage> Replica<S> {
             view: WriteView::new(&self.writes, &self.config, &self.catalog, &self.frontier, &self.redis_limits),
             staged: Staged { storage: &mut self.storage, proposals: self.coordination.proposals() },
             conflicts: &self.conflicts,
+            parsed: &mut self.parsed,
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub(in crate::replica) mod databases;
 mod directory;
+mod indexes;
 pub(in crate::replica) mod ranges;
 mod required;
 pub(in crate::replica) mod rules;

@@ -126,6 +126,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
             catalog::size_limit_key(id),
             catalog::required_key(id),
         ]))?;
+        changes.extend(self.index_deletes(id)?);
         changes.push(dropped);
         Ok(changes)
     }
@@ -167,6 +168,7 @@ impl<S: Storage> CatalogEditor<'_, S> {
         if !required.is_empty() {
             changes.push(system_change(catalog::required_key(new), Vec::new(), &SystemRecord::Required(required)));
         }
+        changes.extend(self.index_copies(old, new));
         self.view.check_length(&changes)?;
         Ok(changes)
     }

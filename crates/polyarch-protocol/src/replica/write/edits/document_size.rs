@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::document::{elements, sums};
-use polyarch_crdt::{Field, FieldPath, Sibling};
+use polyarch_crdt::{Field, FieldPath, Record, Sibling};
 
 use super::Editor;
+use super::documents::Documents;
 use crate::api::Refusal;
 use crate::model::keyspace::RecordKey;
 use crate::model::write_set::Change;
@@ -14,17 +15,41 @@ use crate::replica::write::sizes::{CHANGE_BYTES, DOT_BYTES};
 use crate::storage::Storage;
 
 impl<S: Storage> Editor<'_, S> {
-    /// Rejects a write after which one write could no longer delete or replace the document. `changes` are all changes
-    /// of the write, of any key.
-    pub(super) fn check_document(&mut self, key: &RecordKey, changes: &[Change]) -> Result<(), Refusal> {
-        let record = self.staged.record(key)?;
+    /// Rejects a write after which one write could no longer delete or replace one of its documents.
+    pub(super) fn check_documents(&mut self, documents: &Documents, changes: &[Change]) -> Result<(), Refusal> {
+        if documents.is_empty() {
+            return Ok(());
+        }
+        let mut runs: BTreeMap<RecordKey, Vec<&[Change]>> = BTreeMap::new();
+        for run in changes.chunk_by(|one, next| one.key == next.key && one.keyspace == next.keyspace) {
+            runs.entry(run[0].record_key()).or_default().push(run);
+        }
+        for (key, runs) in runs.iter().filter(|(key, _)| documents.contains_key(key)) {
+            let record = self.staged.shared_record(key)?;
+            let changes = runs.iter().copied().flatten();
+            let held =
+                record.fields().iter().flat_map(|field| field.siblings().iter().map(|one| (field.path(), &one.value)));
+            let put = changes.clone().filter_map(|change| Some((&change.field, change.effect.value()?)));
+            // Most documents are far from every limit.
+            if self.exceeded_limit(&DocumentSize::default(), &DocumentSize::at_most(key, held.chain(put))).is_some() {
+                self.check_document(key, &record, changes)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_document<'c>(
+        &self,
+        key: &RecordKey,
+        record: &'c Record,
+        changes: impl Iterator<Item = &'c Change>,
+    ) -> Result<(), Refusal> {
         let bytes = |field: &Field| ValueBytes::of(field.siblings().iter().map(|sibling| &sibling.value));
         let live = record.fields().iter().filter(|field| !field.siblings().is_empty());
         let live = live.filter(|field| changes_to_delete(field.path()) > 0);
         let held = live.map(|field| (field.path(), bytes(field)));
         let mut fields: BTreeMap<&FieldPath, ValueBytes> = held.collect();
         let before = DocumentSize::of(key, &fields);
-        let changes = changes.iter().filter(|change| change.keyspace == key.keyspace() && change.key == key.key());
         for change in changes.filter(|change| changes_to_delete(&change.field) > 0) {
             let is_kept = |held: &&Sibling| change.supersedes.binary_search(&held.dot).is_err();
             let kept = record.siblings(&change.field).iter().filter(is_kept);
@@ -34,7 +59,14 @@ impl<S: Storage> Editor<'_, S> {
                 Some(_) => _ = fields.insert(&change.field, ValueBytes::of(values)),
             }
         }
-        let after = DocumentSize::of(key, &fields);
+        match self.exceeded_limit(&before, &DocumentSize::of(key, &fields)) {
+            None => Ok(()),
+            Some((max, what)) => Err(Refusal::Document(format!("a document can have at most {max} {what}; split it"))),
+        }
+    }
+
+    /// A limit beyond which a document grows, and its unit.
+    fn exceeded_limit(&self, before: &DocumentSize, after: &DocumentSize) -> Option<(usize, &'static str)> {
         let limits = &self.view.config.limits;
         let bounds = [
             (before.fields, after.fields, limits.changes_max, "fields"),
@@ -47,12 +79,8 @@ impl<S: Storage> Editor<'_, S> {
                 "bytes, including the path of each field",
             ),
         ];
-        match bounds.into_iter().find(|(before, after, max, _)| after > before && after > max) {
-            None => Ok(()),
-            Some((.., max, what)) => {
-                Err(Refusal::Document(format!("a document can have at most {max} {what}; split it")))
-            }
-        }
+        let exceeded = bounds.into_iter().find(|(before, after, max, _)| after > before && after > max);
+        exceeded.map(|(.., max, what)| (max, what))
     }
 }
 
@@ -81,6 +109,7 @@ impl ValueBytes {
 }
 
 /// The size of a document.
+#[derive(Default)]
 struct DocumentSize {
     fields: usize,
     /// The approximate length of its JSON text.
@@ -90,8 +119,19 @@ struct DocumentSize {
 }
 
 impl DocumentSize {
+    /// An upper bound for a document with any of these values.
+    fn at_most<'a>(key: &RecordKey, values: impl Iterator<Item = (&'a FieldPath, &'a Bytes)>) -> Self {
+        let mut size = Self::default();
+        for (path, value) in values {
+            size.fields += 1;
+            size.text_bytes += path.as_str().len() + value.len();
+        }
+        size.write_bytes = 2 * (size.fields * (CHANGE_BYTES + DOT_BYTES + key.key().len()) + size.text_bytes);
+        size
+    }
+
     fn of(key: &RecordKey, fields: &BTreeMap<&FieldPath, ValueBytes>) -> Self {
-        let mut size = Self { fields: 0, text_bytes: 0, write_bytes: 0 };
+        let mut size = Self::default();
         let mut last = "";
         for (path, values) in fields {
             let change_bytes = CHANGE_BYTES + DOT_BYTES + key.key().len() + path.as_str().len() + values.all;

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use polyarch_crdt::document::{self, Basis, DocumentError, Draft, FieldWrite, Operation, WritingNode, sums};
+use polyarch_crdt::document::{
+    self, Basis, DocumentError, Draft, FieldWrite, Operation, ParsedWrite, WritingNode, sums,
+};
 use polyarch_crdt::{FieldPath, Record};
 
 use super::conditions::current_dots;
@@ -35,7 +37,8 @@ impl<S: Storage> Editor<'_, S> {
         writer: Writer,
         changes: &mut Vec<Change>,
     ) -> Result<BTreeSet<FieldPath>, Refusal> {
-        let record = self.visible_record(target)?;
+        let stored = self.staged.shared_record(&target.record_key)?;
+        let record = stored.visible(self.view.state.wall_ms());
         let context = match supersede {
             // Each field can have siblings. A context that no node sealed is rejected whatever its length.
             Supersede::Shown(context) => Some(self.view.open_context(context, &target.record_key, usize::MAX)?),
@@ -52,9 +55,31 @@ impl<S: Storage> Editor<'_, S> {
             dot: self.view.next_dot(),
             now_ms: self.view.state.wall_ms(),
         };
-        let draft = Draft::new(node, &record, basis);
+        let mut parsed = match action {
+            Action::Put(text) | Action::Patch(text) => Some(self.parsed.take(text)?),
+            _ => None,
+        };
+        let excerpt = match basis {
+            Basis::Held => document::excerpt(node.declarations, &record, operation(action, parsed.as_ref(), writer)),
+            _ => None,
+        };
+        let draft = match &excerpt {
+            Some(excerpt) => Draft::on_excerpt(node, &record, excerpt),
+            None => Draft::new(node, &record, basis),
+        };
+        if draft.creates() && matches!(action, Action::Put(_)) {
+            parsed = parsed.map(ParsedWrite::with_leaves);
+            if let Some(writes) = parsed.as_mut().and_then(|put| draft.creation(put)) {
+                self.view.check_count(writes.len())?;
+                changes.extend(writes.into_iter().map(|write| target.change(write.path, Vec::new(), write.put)));
+                return Ok(BTreeSet::new());
+            }
+        }
+        let operation = operation(action, parsed.as_ref(), writer);
         let first = changes.len();
-        for FieldWrite { path, mut supersedes, put } in self.document_writes(&draft, target, action, writer)? {
+        for FieldWrite { path, mut supersedes, put } in
+            self.document_writes(&draft, target, &record, operation, writer)?
+        {
             // A sum has a total for each process, and internal fields have no conflicts.
             if path.is_of_the_application() {
                 supersedes = self.superseding(supersedes, draft.context(), target, &record, &path);
@@ -72,31 +97,18 @@ impl<S: Storage> Editor<'_, S> {
         &self,
         draft: &Draft<'_>,
         target: &EditTarget,
-        action: &Action,
+        record: &Record,
+        operation: Operation<'_>,
         writer: Writer,
     ) -> Result<Vec<FieldWrite>, Refusal> {
         let catalog = self.view.catalog;
         let rule = |path: &FieldPath| catalog.field_rule(target.keyspace, path).map(|rule| rule.rule.as_str());
         let has_rule = |path: &FieldPath| rule(path).is_some_and(|rule| !RULES_OF_THE_LATEST.contains(&rule));
-        let parsed;
-        let operation = match action {
-            Action::Put(text) => {
-                parsed = document::parse(text)?;
-                if writer == Writer::Reviewer { Operation::ResolveByPut(&parsed) } else { Operation::Put(&parsed) }
-            }
-            Action::Patch(text) => {
-                parsed = document::parse(text)?;
-                if writer == Writer::Reviewer { Operation::ResolveByPatch(&parsed) } else { Operation::Patch(&parsed) }
-            }
-            Action::SetFields(edits) if writer == Writer::Reviewer => Operation::Resolve(edits),
-            Action::SetFields(edits) => Operation::Fields(edits),
-            _ => Operation::Delete,
-        };
-        let edits = draft.edits(operation, &has_rule).map_err(|error| self.refusal(error, target, draft.kept()))?;
+        let edits = draft.edits(operation, &has_rule).map_err(|error| self.refusal(error, target, record))?;
         self.view.check_count(edits.put_count())?;
         let mut writes = draft.field_writes(&edits);
         let has_review = catalog.field_rules(target.keyspace).iter().any(|rule| rule.rule == REVIEW);
-        if has_review && writer == Writer::Application && *action != Action::Delete {
+        if has_review && writer == Writer::Application && !matches!(operation, Operation::Delete) {
             keep_conflicts_open(&mut writes, draft.kept(), draft.context(), |path| rule(path) == Some(REVIEW))?;
         }
         Ok(draft.complete(&edits, writes))
@@ -106,12 +118,26 @@ impl<S: Storage> Editor<'_, S> {
         let DocumentError::Outdated { path } = error else { return error.into() };
         let keyspace = self.view.catalog.name_of(target.keyspace);
         let key = target.key.clone();
-        let dots = current_dots(record, KeyspaceKind::Doc);
+        let split = self.view.catalog.declarations(target.keyspace).required.split(record);
+        let dots = current_dots(&split.kept, KeyspaceKind::Doc);
         if self.view.catalog.schema().supports(Feature::OutdatedErrors) {
             Refusal::Outdated { keyspace, key, path, dots }
         } else {
             Refusal::Changed { keyspace, key, dots }
         }
+    }
+}
+
+/// `parsed` is the text of a put or a patch.
+fn operation<'a>(action: &'a Action, parsed: Option<&'a ParsedWrite>, writer: Writer) -> Operation<'a> {
+    match (action, parsed.map(ParsedWrite::value), writer) {
+        (Action::Put(_), Some(document), Writer::Reviewer) => Operation::ResolveByPut(document),
+        (Action::Put(_), Some(document), _) => Operation::Put(document),
+        (_, Some(patch), Writer::Reviewer) => Operation::ResolveByPatch(patch),
+        (_, Some(patch), _) => Operation::Patch(patch),
+        (Action::SetFields(edits), None, Writer::Reviewer) => Operation::Resolve(edits),
+        (Action::SetFields(edits), None, _) => Operation::Fields(edits),
+        _ => Operation::Delete,
     }
 }
 

@@ -4,6 +4,7 @@ mod conditions;
 mod deadlines;
 mod document_size;
 mod documents;
+mod parsed;
 mod resolve;
 mod review;
 #[cfg(test)]
@@ -11,6 +12,7 @@ mod tests;
 mod under_review;
 
 use self::documents::Documents;
+pub(in crate::replica) use self::parsed::ParsedWrites;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
@@ -38,6 +40,7 @@ pub(super) struct Editor<'a, S> {
     pub(super) view: WriteView<'a>,
     pub(super) staged: Staged<'a, S>,
     pub(super) conflicts: &'a Conflicts,
+    pub(super) parsed: &'a mut ParsedWrites,
 }
 
 impl<S: Storage> Editor<'_, S> {
@@ -72,7 +75,7 @@ impl<S: Storage> Editor<'_, S> {
         if !documents.is_empty() {
             self.enable_sweeps(&mut changes);
         }
-        documents.keys().try_for_each(|document| self.check_document(document, &changes))?;
+        self.check_documents(&documents, &changes)?;
         self.view.check_length(&changes)?;
         // A delete that supersedes nothing has no effect on any node.
         changes.retain(|change| change.effect.value().is_some() || !change.supersedes.is_empty());

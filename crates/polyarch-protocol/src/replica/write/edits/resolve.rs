@@ -103,7 +103,7 @@ impl<S: Storage> Editor<'_, S> {
     }
 
     /// The staged record without its expired values.
-    pub(super) fn visible_record(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
+    fn visible_record(&mut self, target: &EditTarget) -> Result<Record, Refusal> {
         let record = self.staged.record(&target.record_key)?;
         Ok(self.view.visible_part(record))
     }

@@ -1,0 +1,244 @@
+//! Queries of documents by their content, and the indexes that serve them.
+
+use bytes::Bytes;
+use polyarch_crdt::query::QueryPath;
+pub use polyarch_crdt::query::{Condition, Operator};
+use serde::{Deserialize, Serialize};
+
+use crate::api::Refusal;
+use crate::api::documents::RecordRead;
+use crate::codec;
+
+/// The most documents of a page.
+pub const PAGE_DOCUMENTS_MAX: u32 = 1_000;
+/// The most paths of an index.
+pub const INDEX_PATHS_MAX: usize = 4;
+/// The most indexes that can be added to a keyspace.
+pub const INDEXES_MAX: usize = 32;
+
+/// A request for the next page of a query.
+///
+/// A node works on one request for about a second at most. A page can therefore be short or empty before the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Query {
+    /// The keyspace's name, or its id as text.
+    pub keyspace: String,
+    /// All of them must hold.
+    #[serde(deserialize_with = "codec::changes")]
+    pub conditions: Vec<Condition>,
+    /// Only keys that begin with this.
+    pub prefix: Bytes,
+    /// Only keys from this one on.
+    pub start: Bytes,
+    /// Only keys before this one.
+    pub end: Option<Bytes>,
+    /// The path whose values order the documents, without `*`. Keys order ties, and all documents if there is no path.
+    pub sort: Option<String>,
+    /// Whether the order is descending.
+    pub is_reverse: bool,
+    /// The most documents of the page, from 1 to [`PAGE_DOCUMENTS_MAX`].
+    pub limit: u32,
+    /// Whether the documents have their contexts, which a write of them needs.
+    pub has_contexts: bool,
+    /// Asks for totals instead of documents.
+    pub totals: Option<Totals>,
+    /// [`QueryPage::next`] of the previous page. Without `sort` and `totals`, it is a key.
+    pub after: Option<Bytes>,
+    /// Whether a certified keyspace is read without contacting the leader.
+    pub is_stale: bool,
+}
+
+impl Query {
+    /// The first page of all documents, with their contexts.
+    pub fn new(keyspace: impl Into<String>) -> Self {
+        Self {
+            keyspace: keyspace.into(),
+            conditions: Vec::new(),
+            prefix: Bytes::new(),
+            start: Bytes::new(),
+            end: None,
+            sort: None,
+            is_reverse: false,
+            limit: PAGE_DOCUMENTS_MAX,
+            has_contexts: true,
+            totals: None,
+            after: None,
+            is_stale: false,
+        }
+    }
+}
+
+/// What a query adds up in addition to the count of its documents. At most one of the paths has a `*`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Totals {
+    /// The path whose numbers are added.
+    pub sum: Option<String>,
+    /// The path whose values divide the documents into groups.
+    pub by: Option<String>,
+}
+
+impl Totals {
+    /// The count, with this sum and these groups.
+    pub fn new(sum: Option<String>, by: Option<String>) -> Self {
+        Self { sum, by }
+    }
+}
+
+/// The response to a [`Query`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueryPage {
+    /// The documents with their keys, in the query's order.
+    #[serde(deserialize_with = "codec::large_items")]
+    pub documents: Vec<(Bytes, RecordRead)>,
+    /// On the last page of a query for totals: the totals of all pages, in the order of their groups. Without
+    /// [`Totals::by`] there is exactly one.
+    #[serde(deserialize_with = "codec::large_items")]
+    pub totals: Vec<Total>,
+    /// The position of the next page, which is valid on every node; `None` at the end.
+    pub next: Option<Bytes>,
+    /// The paths of the index that was used, if any.
+    pub index: Option<Vec<String>>,
+    /// The number of records that were read for this page.
+    pub examined: u64,
+    /// A session token for reads that must include this page.
+    pub token: Bytes,
+}
+
+/// The totals of one group.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Total {
+    /// The JSON text of the group's value. `None` if its documents have none, or there are no groups.
+    pub group: Option<Bytes>,
+    /// The number of documents.
+    pub count: u64,
+    /// The exact sum as a decimal number, if it was requested.
+    pub sum: Option<String>,
+}
+
+/// The indexes of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct IndexReport {
+    /// The defined indexes.
+    #[serde(deserialize_with = "codec::large_items")]
+    pub indexes: Vec<IndexView>,
+    /// In a report of all keyspaces: the missing indexes for which queries have scanned, with the most expensive first.
+    #[serde(deserialize_with = "codec::large_items")]
+    pub suggestions: Vec<IndexSuggestion>,
+}
+
+/// An index on one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct IndexView {
+    /// The keyspace's name, or its id if another keyspace has the name.
+    pub keyspace: String,
+    /// The indexed paths.
+    #[serde(deserialize_with = "codec::changes")]
+    pub paths: Vec<String>,
+    /// Whether queries use it.
+    pub state: IndexState,
+    /// Its entries, unless the client may not read all keys. A document has several under `*`.
+    pub entries: Option<u64>,
+    /// Its approximate memory use in bytes, under the same condition.
+    pub bytes: Option<u64>,
+}
+
+/// Whether a node's queries use an index. Variants are appended only.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum IndexState {
+    /// The node is reading the keyspace. Queries scan meanwhile.
+    #[default]
+    Building,
+    /// Queries use it.
+    Ready,
+    /// It exceeded the node's memory limit for indexes.
+    Dropped,
+}
+
+impl IndexState {
+    /// Its name in output.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Building => "building",
+            Self::Ready => "ready",
+            Self::Dropped => "dropped",
+        }
+    }
+}
+
+/// An index that would have spared a node long scans since it started.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct IndexSuggestion {
+    /// As in [`IndexView`].
+    pub keyspace: String,
+    /// The paths to index.
+    #[serde(deserialize_with = "codec::changes")]
+    pub paths: Vec<String>,
+    /// The number of requests that scanned.
+    pub requests: u64,
+    /// The records that they read.
+    pub examined: u64,
+}
+
+/// Parses the paths of an index.
+///
+/// # Errors
+/// [`Refusal::Malformed`] with the cause.
+pub fn index_paths(paths: &[String]) -> Result<Vec<QueryPath>, Refusal> {
+    if !(1..=INDEX_PATHS_MAX).contains(&paths.len()) {
+        return Err(Refusal::Malformed(format!("an index has 1 to {INDEX_PATHS_MAX} paths, not {}", paths.len())));
+    }
+    let parsed: Result<Vec<QueryPath>, _> = paths.iter().map(|path| QueryPath::parse(path)).collect();
+    let parsed = parsed.map_err(|error| Refusal::Malformed(error.to_string()))?;
+    if parsed.iter().filter(|path| path.has_wildcard()).count() > 1 {
+        return Err(Refusal::Malformed("at most one path of an index can have `*`".to_owned()));
+    }
+    if paths.iter().enumerate().any(|(at, path)| paths[..at].contains(path)) {
+        return Err(Refusal::Malformed("an index has each path once".to_owned()));
+    }
+    Ok(parsed)
+}
+
+/// The shell command that adds an index.
+pub fn index_command(keyspace: &str, paths: &[String]) -> String {
+    let mut command = "polyarch index add".to_owned();
+    for word in std::iter::once(keyspace).chain(paths.iter().map(String::as_str)) {
+        let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '/' | '_' | '-' | '.' | ':');
+        if !word.is_empty() && word.chars().all(is_plain) {
+            command += &format!(" {word}");
+        } else {
+            command += &format!(" '{}'", crate::one_line(word).replace('\'', r"'\''"));
+        }
+    }
+    command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn owned(paths: &[&str]) -> Vec<String> {
+        paths.iter().map(|path| (*path).to_owned()).collect()
+    }
+
+    #[test]
+    fn an_index_has_up_to_four_distinct_paths_and_one_wildcard() {
+        assert!(index_paths(&owned(&["/a", "/b/*/c/*", "/d", "/e"])).is_ok());
+        for paths in [&[][..], &["a"], &["/a", "/a"], &["/a/*", "/b/*"], &["/**"], &["/a", "/b", "/c", "/d", "/e"]] {
+            assert!(index_paths(&owned(paths)).is_err(), "{paths:?}");
+        }
+    }
+
+    #[test]
+    fn the_command_quotes_what_a_shell_would_expand() {
+        let command = index_command("orders", &owned(&["/customer", "/tags/*", "/it's $(x)"]));
+        assert_eq!(command, r"polyarch index add orders /customer '/tags/*' '/it'\''s $(x)'");
+    }
+}

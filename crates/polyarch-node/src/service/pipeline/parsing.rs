@@ -1,0 +1,52 @@
+//! The parsing of written documents on the connection's thread, which spares the driver that work.
+
+use std::sync::{Arc, LazyLock};
+
+use polyarch_crdt::document::ParsedWrite;
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::{Request, RequestV3, Supersede};
+use polyarch_protocol::edit::{Action, Edit};
+use tokio::sync::Semaphore;
+
+use crate::channels::Parsed;
+use crate::view::View;
+
+/// The bytes of text whose values may wait for the drivers of a process. A value can take a hundred times the memory of
+/// its text. The driver parses the rest itself.
+static BUDGET: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(1 << 20)));
+/// Shorter texts cost less to parse than to hand over.
+const TEXT_BYTES_MIN: usize = 64;
+
+/// Parses the documents of a write that this node will run itself.
+pub(super) fn parse_ahead(view: &View, request: &RequestV3, parsed: &mut Parsed) {
+    let edits: &[Edit] = match (request.frozen(), request.commit()) {
+        (Some(Request::Edit(request)), _) => &request.edits,
+        (_, Some(commit)) => &commit.edits,
+        _ => return,
+    };
+    let mut catalog = None;
+    for Edit { keyspace, action, supersede, .. } in edits {
+        let (Action::Put(text) | Action::Patch(text)) = action else { continue };
+        if text.len() < TEXT_BYTES_MIN || !text.starts_with(b"{") {
+            continue;
+        }
+        let catalog = catalog.get_or_insert_with(|| view.published().catalog);
+        let Some((id, definition)) = catalog.keyspace(keyspace) else { continue };
+        if definition.kind != KeyspaceKind::Doc
+            || catalog.certification().certifies(id)
+            || catalog.ownership(id).is_some()
+        {
+            continue;
+        }
+        let Ok(permit) = BUDGET.clone().try_acquire_many_owned(u32::try_from(text.len()).unwrap_or(u32::MAX)) else {
+            return;
+        };
+        // The driver reports an error.
+        let Ok(write) = ParsedWrite::new(text) else { return };
+        let may_create = matches!(action, Action::Put(_))
+            && !matches!(supersede, Supersede::Shown(_))
+            && catalog.declarations(id).is_empty();
+        parsed.writes.push(if may_create { write.with_leaves() } else { write });
+        parsed.permits.push(permit);
+    }
+}

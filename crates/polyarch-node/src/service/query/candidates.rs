@@ -1,0 +1,105 @@
+//! The records that a query examines, in the order of their keys: those that an index proposes, or else all.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::Record;
+use polyarch_protocol::RecordKey;
+use polyarch_store::state::{ScanBudget, ScanRange, StateError};
+
+use super::plan::Plan;
+use super::selection::Selection;
+use crate::service::Service;
+use crate::service::reads::PAGE_BYTES;
+
+/// The most records that a scan reads at a time.
+const SCANNED_MAX: usize = 256;
+/// The most keys that are taken from an index at a time. Each time can visit all entries of a range.
+const PROPOSED_MAX: usize = 16_384;
+
+/// One pass over the candidates.
+pub(super) struct Candidates {
+    /// For [`Plan::keys`].
+    window: Option<Vec<u8>>,
+    is_reverse: bool,
+    /// The keys that are not returned yet. Those of a scan have their records.
+    next: VecDeque<(Bytes, Option<Arc<Record>>)>,
+    /// The last key that was added to them.
+    after: Option<Bytes>,
+    has_more: bool,
+    /// How many are added the next time.
+    batch: usize,
+}
+
+impl Candidates {
+    /// `expected`: how many the caller will probably need.
+    pub(super) fn new(window: Option<Vec<u8>>, after: Option<Bytes>, is_reverse: bool, expected: usize) -> Self {
+        Self {
+            window,
+            is_reverse,
+            next: VecDeque::new(),
+            after,
+            has_more: true,
+            batch: expected.clamp(1, PROPOSED_MAX),
+        }
+    }
+
+    /// Whether all are known to have been returned.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.next.is_empty() && !self.has_more
+    }
+
+    pub(super) fn next(
+        &mut self,
+        service: &Service,
+        selection: &Selection,
+        plan: Option<&Plan>,
+    ) -> Result<Option<(Bytes, Arc<Record>)>, StateError> {
+        if self.next.is_empty() && self.has_more {
+            match plan {
+                Some(plan) => {
+                    let position = (self.after.as_deref(), self.is_reverse);
+                    let keys = plan.keys(self.window.as_deref(), &selection.range, position, self.batch);
+                    self.has_more = keys.len() == self.batch;
+                    self.next.extend(keys.into_iter().map(|key| (key, None)));
+                }
+                None => self.scan(service, selection)?,
+            }
+            self.after = self.next.back().map(|(key, _)| key.clone());
+            self.batch = (4 * self.batch).min(PROPOSED_MAX);
+        }
+        let Some((key, record)) = self.next.pop_front() else { return Ok(None) };
+        let read = || service.view.records.get(&RecordKey::new(selection.found.keyspace, &key));
+        let record = record.map_or_else(read, Ok)?;
+        Ok(Some((key, record)))
+    }
+
+    /// Reads from the first prefix that has records left. No other key is read.
+    fn scan(&mut self, service: &Service, selection: &Selection) -> Result<(), StateError> {
+        let Selection { found, range, .. } = selection;
+        let record_key = |key: &Bytes| RecordKey::new(found.keyspace, key);
+        let budget = ScanBudget::new(self.batch.min(SCANNED_MAX), PAGE_BYTES);
+        let mut prefixes = range.prefixes.iter();
+        while let Some(prefix) = if self.is_reverse { prefixes.next_back() } else { prefixes.next() } {
+            let all = ScanRange::prefix(found.keyspace, prefix);
+            let page = if self.is_reverse {
+                service.last_records(&all, self.after.iter().chain(&range.end).min().map(record_key), budget)?
+            } else if let Some(after) = self.after.as_ref().filter(|after| **after >= range.start) {
+                service.view.records.scan(&all.after(record_key(after)), budget)?
+            } else {
+                service.view.records.scan(&all.from(record_key(&range.start)), budget)?
+            };
+            let len = page.records.len();
+            let is_last = !page.is_full() && prefixes.len() == 0;
+            let records = page.records.into_iter().take_while(|(key, _)| range.contains(key.key()));
+            self.next.extend(records.map(|(key, record)| (key.key_bytes(), Some(record))));
+            if len > 0 {
+                self.has_more = self.next.len() == len && !is_last;
+                return Ok(());
+            }
+        }
+        self.has_more = false;
+        Ok(())
+    }
+}

@@ -1,0 +1,146 @@
+//! Queries of documents, and the indexes that the node derives for them.
+//!
+//! **Architecture Invariant:** an index only proposes keys. A query reads each of them and applies all conditions, so an
+//! index changes the cost of a query and never its result.
+
+mod candidates;
+mod cursor;
+mod index;
+mod indexes;
+mod plan;
+mod run;
+mod scans;
+mod selection;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use polyarch_crdt::query::Filter;
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::query::{IndexReport, Query, QueryPage};
+use polyarch_protocol::users::Access;
+
+use super::access::permissions::Permissions;
+use super::lua_rules::{RuleBudget, ScanPermit};
+use super::reads::Found;
+use super::{Service, blocking};
+pub(crate) use indexes::{IndexMemory, Indexes};
+use plan::Plan;
+use run::Run;
+pub(crate) use scans::Scans;
+pub(super) use selection::{Documents, parse_filter, within};
+use selection::{KeyRange, Selection};
+
+/// How long a query or the update of indexes holds a scan permit at a time.
+const SLICE: Duration = Duration::from_millis(10);
+/// How long the node works on one request. Its cursor then has the rest, so no work outlasts a client by more.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The time of one slice of work on a blocking thread.
+struct Slice {
+    end: Instant,
+    rules: RuleBudget,
+}
+
+impl Slice {
+    fn start() -> Self {
+        Self { end: Instant::now() + SLICE, rules: RuleBudget::start() }
+    }
+
+    fn is_over(&self) -> bool {
+        Instant::now() >= self.end || self.rules.is_spent()
+    }
+}
+
+impl Service {
+    /// Responds with the next page of a query.
+    pub(super) async fn query(self: Arc<Self>, query: Query, permissions: &Permissions) -> Result<QueryPage, Refusal> {
+        let until = Instant::now() + REQUEST_TIME_MAX;
+        let found = self.resolve(&query.keyspace)?;
+        let granted = within(permissions.prefixes(&query.keyspace, Access::Read), &query.prefix);
+        let mut run = Box::new(Run::new(Selection::new(found, &query, granted)?, query)?);
+        loop {
+            let service = self.clone();
+            let is_done;
+            (run, is_done) =
+                self.in_slice(move |slice| run.advance(&service, slice).map(|is_done| (run, is_done))).await?;
+            if is_done || (Instant::now() >= until && run.has_begun()) {
+                let mut page = run.into_page(&self.scans);
+                page.token = self.view.published().token;
+                return Ok(page);
+            }
+        }
+    }
+
+    /// The first keys after `after` that an index proposes for a filter, and whether more may follow. `None` if no index
+    /// serves the filter now. It blocks.
+    pub(super) fn indexed_keys(
+        &self,
+        found: &Found,
+        filter: &Filter,
+        (prefix, after): (&Bytes, Option<&[u8]>),
+        limit: usize,
+    ) -> Option<(Vec<Bytes>, bool)> {
+        let indexes = self.indexes.current(self, found, &mut None, &Slice::start())?;
+        let plan = Plan::best(indexes, filter, None)?;
+        let range = KeyRange { prefixes: vec![prefix.clone()], start: Bytes::new(), end: None };
+        let keys = plan.keys(None, &range, (after, false), limit);
+        let has_more = keys.len() == limit;
+        Some((keys, has_more))
+    }
+
+    /// The indexes of one keyspace, or of all.
+    pub(crate) fn index_report(
+        &self,
+        keyspace: Option<&str>,
+        permissions: &Permissions,
+    ) -> Result<IndexReport, Refusal> {
+        let catalog = self.view.published().catalog;
+        let only = keyspace.map(|name| self.resolve(name)).transpose()?.map(|found| found.keyspace);
+        let mut report = IndexReport::default();
+        for keyspace in catalog.indexed_keyspaces().filter(|id| only.is_none_or(|only| only == *id)) {
+            report.indexes.extend(self.indexes.views(&catalog, keyspace));
+        }
+        for view in &mut report.indexes {
+            if !permissions.may_inspect() && !permissions.allows(&view.keyspace, b"", Access::Read) {
+                view.entries = None;
+                view.bytes = None;
+            }
+        }
+        if only.is_none() {
+            report.suggestions = self.scans.suggestions(&catalog);
+        }
+        Ok(report)
+    }
+
+    /// Builds and updates the indexes until the node stops.
+    pub(crate) async fn maintain_indexes(self: Arc<Self>) {
+        /// Changes that arrive within this time are applied together. A query applies them itself.
+        const PAUSE: Duration = Duration::from_millis(50);
+        loop {
+            let service = self.clone();
+            let has_work = self.indexes.is_in_use(&self.view.published().catalog)
+                && self.in_slice(move |slice| Ok(service.indexes.maintain(&service, slice))).await.unwrap_or(false);
+            if !has_work {
+                self.view.index_backlog.changed.notified().await;
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Runs work on a blocking thread, after the scans that are already waiting.
+    async fn in_slice<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Slice) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, Refusal> {
+        let permit = self.view.scan_permit().await;
+        let working = blocking(move || {
+            let _permit = ScanPermit::hold(permit);
+            work(&Slice::start())
+        });
+        working.await
+    }
+}

@@ -1,0 +1,187 @@
+//! The choice of an index for a query, and the parts of it that the query reads.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use polyarch_crdt::query::{Filter, QueryPath, Test, key_len, successor};
+use polyarch_protocol::query::INDEX_PATHS_MAX;
+
+use super::index::{COLUMN_BYTES_MAX, Entry, Index, column};
+use super::selection::KeyRange;
+
+/// The most combinations of values that are looked up.
+const PREFIXES_MAX: usize = 1_000;
+/// A range with every column.
+const ALL: Range<u8> = 0..u8::MAX;
+
+/// How a query uses an index: equalities on its first paths, and then a range or the sort.
+pub(super) struct Plan {
+    pub(super) index: Arc<Index>,
+    equalities: usize,
+    /// The columns of each combination of their values.
+    prefixes: Vec<Vec<u8>>,
+    /// The range of the next column, if conditions restrict it.
+    range: Option<Range<Vec<u8>>>,
+    /// Whether the next column is that of the sort.
+    pub(super) is_sorted: bool,
+}
+
+impl Plan {
+    /// The plan with the most equalities, if any index helps.
+    pub(super) fn best(indexes: Vec<Arc<Index>>, filter: &Filter, sort: Option<&QueryPath>) -> Option<Self> {
+        let plans = indexes.into_iter().map(|index| Self::new(index, filter, sort));
+        let useful = plans.filter(|plan| plan.equalities > 0 || plan.is_sorted || plan.range.is_some());
+        let rank = |plan: &Self| {
+            let unused_paths = plan.index.paths.len() - plan.equalities;
+            (plan.equalities, plan.is_sorted, plan.range.is_some(), std::cmp::Reverse(unused_paths))
+        };
+        useful.max_by_key(rank)
+    }
+
+    fn new(index: Arc<Index>, filter: &Filter, sort: Option<&QueryPath>) -> Self {
+        let mut prefixes = vec![Vec::new()];
+        let mut equalities = 0;
+        for path in index.paths.iter().take_while(|path| Some(*path) != sort) {
+            let Some(keys) = equal_keys(filter, path).filter(|keys| keys.len() * prefixes.len() <= PREFIXES_MAX) else {
+                break;
+            };
+            prefixes =
+                prefixes.iter().flat_map(|prefix| keys.iter().map(|key| [prefix, column(key)].concat())).collect();
+            prefixes.dedup();
+            equalities += 1;
+        }
+        let next = index.paths.get(equalities);
+        let range = next.and_then(|path| column_range(filter, path));
+        let is_sorted = next.is_some() && next == sort;
+        Self { index, equalities, prefixes, range, is_sorted }
+    }
+
+    /// The first `limit` distinct keys that follow `after` in a direction. With a `window`, they are those that have this
+    /// column for the sort.
+    pub(super) fn keys(
+        &self,
+        window: Option<&[u8]>,
+        allowed: &KeyRange,
+        (after, is_reverse): (Option<&[u8]>, bool),
+        limit: usize,
+    ) -> Vec<Bytes> {
+        let window = window.filter(|_| self.is_sorted);
+        let has_all_columns = self.equalities + usize::from(window.is_some()) == self.index.paths.len();
+        let follows = |key: &[u8], other: &[u8]| if is_reverse { key < other } else { key > other };
+        // The lock is held throughout, so that a document whose entry moves is not missed.
+        let entries = self.index.entries.read();
+        let mut keys: Vec<&[u8]> = Vec::new();
+        let mut cutoff = None;
+        for prefix in &self.prefixes {
+            let mut span = match window {
+                Some(window) => starting_with([prefix, window].concat()),
+                None if has_all_columns => starting_with(prefix.clone()),
+                None => self.span(prefix),
+            };
+            // Entries with the same columns are in the order of their keys.
+            if let Some(after) = after.filter(|_| has_all_columns) {
+                let position = [&span.start, after].concat();
+                span = if is_reverse { span.start..position } else { position..span.end };
+            }
+            let found = entries.range(&span, is_reverse).map(Entry::key);
+            let found = found.filter(|key| after.is_none_or(|after| follows(key, after)) && allowed.contains(key));
+            for key in found.take(if has_all_columns { limit } else { usize::MAX }) {
+                if cutoff.is_none_or(|cutoff| follows(cutoff, key)) {
+                    keys.push(key);
+                }
+                if keys.len() >= 2 * limit {
+                    keep_first(&mut keys, limit, is_reverse);
+                    cutoff = keys.get(limit - 1).copied();
+                }
+            }
+        }
+        keep_first(&mut keys, limit, is_reverse);
+        keys.into_iter().map(Bytes::copy_from_slice).collect()
+    }
+
+    /// The first column of the sort that an allowed key has, from a column on. `includes`: whether that one counts.
+    pub(super) fn next_window(
+        &self,
+        from: Option<(&[u8], bool)>,
+        allowed: &KeyRange,
+        is_reverse: bool,
+    ) -> Option<Vec<u8>> {
+        let entries = self.index.entries.read();
+        let windows = self.prefixes.iter().filter_map(|prefix| {
+            let mut span = self.span(prefix);
+            if let Some((from, includes)) = from {
+                let Range { start, end } = starting_with([prefix, from].concat());
+                if is_reverse {
+                    span.end = span.end.min(if includes { end } else { start });
+                } else {
+                    span.start = span.start.max(if includes { start } else { end });
+                }
+            }
+            let entry = entries.range(&span, is_reverse).find(|entry| allowed.contains(entry.key()))?;
+            let rest = column(&entry.columns()[prefix.len()..]);
+            Some(&rest[..key_len(rest)])
+        });
+        (if is_reverse { windows.max() } else { windows.min() }).map(<[u8]>::to_vec)
+    }
+
+    /// The entries with a prefix whose next column is in the range.
+    fn span(&self, prefix: &[u8]) -> Range<Vec<u8>> {
+        match &self.range {
+            Some(range) => [prefix, &range.start].concat()..[prefix, &range.end].concat(),
+            None => [prefix, &[ALL.start]].concat()..[prefix, &[ALL.end]].concat(),
+        }
+    }
+}
+
+fn starting_with(prefix: Vec<u8>) -> Range<Vec<u8>> {
+    let end = successor(&prefix);
+    prefix..end
+}
+
+fn keep_first(keys: &mut Vec<&[u8]>, limit: usize, is_reverse: bool) {
+    keys.sort_by(|one, other| if is_reverse { other.cmp(one) } else { one.cmp(other) });
+    keys.dedup();
+    keys.truncate(limit);
+}
+
+fn tests_of<'a>(filter: &'a Filter, path: &'a QueryPath) -> impl Iterator<Item = &'a Test> {
+    filter.tests().iter().filter(|(other, _)| other.as_str() == path.as_str()).map(|(_, test)| test)
+}
+
+/// The shortest list of keys of which a matching document has one at a path.
+fn equal_keys<'a>(filter: &'a Filter, path: &'a QueryPath) -> Option<&'a Vec<Vec<u8>>> {
+    let lists = tests_of(filter, path).filter_map(|test| if let Test::OneOf(keys) = test { Some(keys) } else { None });
+    lists.min_by_key(|keys| keys.len())
+}
+
+/// A range in which a matching document has a column for a path.
+fn column_range(filter: &Filter, path: &QueryPath) -> Option<Range<Vec<u8>>> {
+    let ranges = tests_of(filter, path).filter_map(|test| match test {
+        Test::Within(range) => Some(range.clone()),
+        Test::OneOf(keys) => Some(keys.first()?.clone()..successor(keys.last()?)),
+        _ => None,
+    });
+    // Under `*`, each condition can hold for another value.
+    let ranges = ranges.take(if path.has_wildcard() { 1 } else { usize::MAX });
+    let Range { start, end } = ranges.reduce(|one, other| one.start.max(other.start)..one.end.min(other.end))?;
+    let end = if end.len() > COLUMN_BYTES_MAX { successor(column(&end)) } else { end };
+    Some(column(&start).to_vec()..end)
+}
+
+/// The paths of the index that would serve a query best.
+pub(super) fn ideal_index(filter: &Filter, sort: Option<&QueryPath>) -> Vec<String> {
+    let tested = || filter.tests().iter().map(|(path, _)| path);
+    let mut equal: Vec<&QueryPath> = tested().filter(|path| equal_keys(filter, path).is_some()).collect();
+    equal.sort_by_key(|path| path.as_str());
+    let last = sort.or_else(|| tested().find(|path| !equal.contains(path) && column_range(filter, path).is_some()));
+    let mut paths: Vec<&QueryPath> = Vec::new();
+    let equal =
+        equal.into_iter().filter(|path| Some(*path) != sort).take(INDEX_PATHS_MAX - usize::from(last.is_some()));
+    for path in equal.chain(last) {
+        if !paths.iter().any(|other| *other == path || (other.has_wildcard() && path.has_wildcard())) {
+            paths.push(path);
+        }
+    }
+    paths.into_iter().map(|path| path.as_str().to_owned()).collect()
+}

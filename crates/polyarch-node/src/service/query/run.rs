@@ -1,0 +1,325 @@
+//! The work on one request of a query, one record at a time.
+//!
+//! Candidates come in the order of their keys. That is the order of a query without a sort, and of the documents with one
+//! sort value, whose values an index supplies in order. Any other order needs a [`Ranking`] of all candidates.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use polyarch_crdt::decimal::Decimal;
+use polyarch_crdt::query::{ABSENT, Document, order_key};
+use polyarch_crdt::totals::Amount as _;
+use polyarch_crdt::{Record, document};
+use polyarch_protocol::RecordKey;
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::query::{PAGE_DOCUMENTS_MAX, Query, QueryPage, index_command};
+use polyarch_store::state::StateError;
+use serde_json::Value;
+
+use super::candidates::Candidates;
+use super::cursor::{Cursor, Position, Ranking};
+use super::index::{COLUMN_BYTES_MAX, column};
+use super::plan::{Plan, ideal_index};
+use super::scans::Scans;
+use super::selection::Selection;
+use super::{Documents, Slice};
+use crate::service::Service;
+use crate::service::reads::{PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, check_fits, too_long};
+
+/// The most results of a sort without an index. Each page of those reads all candidates.
+const RANKED_MAX: u32 = 10_000;
+
+pub(super) struct Run {
+    selection: Selection,
+    query: Query,
+    /// For [`Indexes::current`](super::Indexes::current), until the query is planned.
+    backlog_target: Option<u64>,
+    is_planned: bool,
+    plan: Option<Plan>,
+    cursor: Cursor,
+    /// The current pass, and for one that is not a ranking the sort value of its documents.
+    pass: Option<(Candidates, Vec<u8>)>,
+    page: QueryPage,
+    page_bytes: usize,
+    matches: u64,
+    is_finished: bool,
+}
+
+/// Whether a request continues after a step.
+#[derive(PartialEq)]
+enum Flow {
+    Continue,
+    Respond,
+}
+
+impl Run {
+    pub(super) fn new(selection: Selection, query: Query) -> Result<Self, Refusal> {
+        if !(1..=PAGE_DOCUMENTS_MAX).contains(&query.limit) {
+            return Err(Refusal::Malformed(format!("the limit of a page is from 1 to {PAGE_DOCUMENTS_MAX}")));
+        }
+        Ok(Self {
+            cursor: Cursor::of(&query)?,
+            selection,
+            query,
+            backlog_target: None,
+            is_planned: false,
+            plan: None,
+            pass: None,
+            page: QueryPage::default(),
+            page_bytes: 0,
+            matches: 0,
+            is_finished: false,
+        })
+    }
+
+    /// Whether a response now would bring the query closer to its end.
+    pub(super) fn has_begun(&self) -> bool {
+        self.page.examined > 0
+    }
+
+    /// Works for one slice, and returns whether the page is complete. It blocks.
+    pub(super) fn advance(&mut self, service: &Service, slice: &Slice) -> Result<bool, Refusal> {
+        if !self.is_planned {
+            let Selection { found, filter, sort, .. } = &self.selection;
+            if !filter.tests().is_empty() || sort.is_some() {
+                let Some(indexes) = service.indexes.current(service, found, &mut self.backlog_target, slice) else {
+                    return Ok(false);
+                };
+                self.plan = Plan::best(indexes, filter, sort.as_ref());
+            }
+            self.is_planned = true;
+        }
+        while self.step(service)? == Flow::Continue {
+            if slice.is_over() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    pub(super) fn into_page(self, scans: &Scans) -> QueryPage {
+        let Self { selection, query, plan, cursor, mut page, .. } = self;
+        let is_wasteful = selection.sort.is_some() || page.examined >= 10 * self.matches;
+        if is_wasteful && plan.as_ref().is_none_or(|plan| selection.sort.is_some() && !plan.is_sorted) {
+            scans.note(selection.found.keyspace, page.examined, || {
+                ideal_index(&selection.filter, selection.sort.as_ref())
+            });
+        }
+        page.index = plan.map(|plan| plan.index.paths.iter().map(|path| path.as_str().to_owned()).collect());
+        if !self.is_finished {
+            page.next = Some(cursor.into_bytes(&query));
+        } else if query.totals.is_some() {
+            page.totals = cursor.groups.into_totals(selection.by.is_some(), selection.sum.is_some());
+        }
+        page
+    }
+
+    fn step(&mut self, service: &Service) -> Result<Flow, Refusal> {
+        let is_reverse = self.query.is_reverse;
+        // These need no read, and let a full page report the end.
+        match &self.cursor.ranking {
+            Some(ranking) if ranking.is_complete && ranking.peek(is_reverse).is_none() => return Ok(self.end_ranking()),
+            None if self.pass.as_ref().is_some_and(|(candidates, _)| candidates.is_exhausted()) => {
+                return Ok(self.end_pass());
+            }
+            _ => {}
+        }
+        if self.missing() == 0 || self.page_bytes >= PAGE_BYTES {
+            return Ok(Flow::Respond);
+        }
+        match &self.cursor.ranking {
+            Some(ranking) if ranking.is_complete => self.return_ranked(service),
+            Some(_) => self.rank(service),
+            None if self.pass.is_some() => self.examine(service),
+            None => self.begin_pass(),
+        }
+    }
+
+    /// The documents that the page still has space for.
+    fn missing(&self) -> usize {
+        self.query.limit as usize - self.page.documents.len()
+    }
+
+    fn begin_pass(&mut self) -> Result<Flow, Refusal> {
+        let Selection { filter, sort, range, found, .. } = &self.selection;
+        let is_reverse = self.query.is_reverse;
+        let after = self.cursor.after.as_ref();
+        let window = match &self.plan {
+            _ if sort.is_none() => Vec::new(),
+            Some(plan) if plan.is_sorted => {
+                let from = [
+                    self.cursor.finished.as_deref().map(|done| (done, false)),
+                    after.map(|at| (column(&at.value), true)),
+                ];
+                let order = |one: &(&[u8], bool), other: &(&[u8], bool)| {
+                    (if is_reverse { other.0.cmp(one.0) } else { one.0.cmp(other.0) }).then(other.1.cmp(&one.1))
+                };
+                let Some(window) = plan.next_window(from.into_iter().flatten().max_by(order), range, is_reverse) else {
+                    self.is_finished = true;
+                    return Ok(Flow::Respond);
+                };
+                window
+            }
+            _ if self.cursor.ranked < RANKED_MAX => {
+                self.cursor.ranking = Some(Ranking::new(None));
+                return Ok(Flow::Continue);
+            }
+            _ if !self.page.documents.is_empty() => return Ok(Flow::Respond),
+            _ => {
+                let command =
+                    index_command(&found.catalog.name_of(found.keyspace), &ideal_index(filter, sort.as_ref()));
+                return Err(Refusal::Malformed(format!(
+                    "a sort without a ready index returns at most {RANKED_MAX} documents; run `{command}`, and continue \
+                     when `polyarch index list` shows it as ready"
+                )));
+            }
+        };
+        if window.len() == COLUMN_BYTES_MAX {
+            self.cursor.ranking = Some(Ranking::new(Some(window)));
+            return Ok(Flow::Continue);
+        }
+        let after = after.filter(|after| after.value == window).map(|after| after.key.clone());
+        let expected = if self.query.totals.is_some() { usize::MAX } else { self.missing() };
+        let candidates = Candidates::new(sort.as_ref().map(|_| window.clone()), after, is_reverse, expected);
+        self.pass = Some((candidates, window));
+        Ok(Flow::Continue)
+    }
+
+    /// Returns or counts the next candidate, if it matches and belongs to this pass.
+    fn examine(&mut self, service: &Service) -> Result<Flow, Refusal> {
+        let (candidates, value) = self.pass.as_mut().expect("a pass has begun");
+        let next = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?;
+        let Some((key, record)) = next else { return Ok(self.end_pass()) };
+        let position = Position { value: value.clone(), key };
+        if self.query.totals.is_none() {
+            return self.offer(service, position, &record);
+        }
+        let documents = Documents { merging: &service.merging, found: &self.selection.found };
+        let is_counted = documents.inspect(&record.visible(service.view.expiry_clock()), |document| {
+            count(&self.selection, document, &mut self.cursor)
+        });
+        self.matches += u64::from(is_counted?);
+        self.page.examined += 1;
+        self.cursor.after = Some(position);
+        Ok(Flow::Continue)
+    }
+
+    fn end_pass(&mut self) -> Flow {
+        let window = self.pass.take().map(|(_, window)| window);
+        self.finish_window(window.filter(|_| self.selection.sort.is_some()))
+    }
+
+    /// `window`: the column whose documents were all returned, or `None` if all documents were.
+    fn finish_window(&mut self, window: Option<Vec<u8>>) -> Flow {
+        self.is_finished = window.is_none();
+        self.cursor.finished = window;
+        if self.is_finished { Flow::Respond } else { Flow::Continue }
+    }
+
+    /// Adds the next candidate to the ranking.
+    fn rank(&mut self, service: &Service) -> Result<Flow, Refusal> {
+        let limit = self.missing();
+        let is_reverse = self.query.is_reverse;
+        let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
+        let new = || (Candidates::new(ranking.window.clone(), ranking.after.clone(), false, usize::MAX), Vec::new());
+        let (candidates, _) = self.pass.get_or_insert_with(new);
+        let Some((key, record)) = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?
+        else {
+            ranking.is_complete = true;
+            self.pass = None;
+            return Ok(Flow::Continue);
+        };
+        self.page.examined += 1;
+        ranking.after = Some(key.clone());
+        let documents = Documents { merging: &service.merging, found: &self.selection.found };
+        let visible = record.visible(service.view.expiry_clock());
+        if let Some(value) = documents.inspect(&visible, |document| self.selection.sort_value(document)) {
+            let position = Position { value, key };
+            let is_in_window = ranking.window.as_ref().is_none_or(|window| window == column(&position.value));
+            if is_in_window && self.cursor.after.as_ref().is_none_or(|after| position.follows(after, is_reverse)) {
+                ranking.add(position, limit, is_reverse);
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Reads the first document of a complete ranking again.
+    fn return_ranked(&mut self, service: &Service) -> Result<Flow, Refusal> {
+        let is_reverse = self.query.is_reverse;
+        let ranking = self.cursor.ranking.as_ref().expect("a ranking has begun");
+        let position = ranking.peek(is_reverse).expect("an empty ranking has ended").clone();
+        // The client has had the cursor, and its grants can have changed.
+        if self.selection.range.contains(&position.key) {
+            let record = service.view.records.get(&RecordKey::new(self.selection.found.keyspace, &position.key));
+            if self.offer(service, position, &*record.map_err(unreadable)?)? == Flow::Respond {
+                return Ok(Flow::Respond);
+            }
+        }
+        let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
+        ranking.pop(is_reverse);
+        self.cursor.ranked = self.cursor.ranked.saturating_add(u32::from(ranking.window.is_none()));
+        Ok(Flow::Continue)
+    }
+
+    fn end_ranking(&mut self) -> Flow {
+        match self.cursor.ranking.take() {
+            Some(Ranking { cutoff: None, window, .. }) => self.finish_window(window),
+            _ => Flow::Continue,
+        }
+    }
+
+    /// Adds a document to the page if it matches and has this position, and advances the cursor. If the page has no space
+    /// for it, the cursor stays.
+    fn offer(&mut self, service: &Service, position: Position, record: &Record) -> Result<Flow, Refusal> {
+        let Selection { found, filter, sort, .. } = &self.selection;
+        let visible = record.visible(service.view.expiry_clock());
+        let documents = Documents { merging: &service.merging, found };
+        let is_listing = filter.tests().is_empty() && sort.is_none();
+        if is_listing
+            || documents.inspect(&visible, |document| self.selection.sort_value(document)).as_ref()
+                == Some(&position.value)
+        {
+            let len = bytes_of(&visible);
+            if self.page_bytes + len > RESPONSE_BYTES_MAX && !self.page.documents.is_empty() {
+                return Ok(Flow::Respond);
+            }
+            let record_key = RecordKey::new(found.keyspace, &position.key);
+            check_fits(len).map_err(|_| too_long(&record_key, len))?;
+            let expiry_dots = self.query.has_contexts.then(|| record.expiry_dots());
+            let read = service.renderer(found).document(&record_key, &visible, expiry_dots.as_deref());
+            if let Some(shown) = read.view.siblings.first() {
+                let context = read.view.context.as_ref().map_or(0, |context| context.as_bytes().len());
+                let bytes = if read.open_conflicts().is_empty() { shown.value.len() + context } else { len };
+                self.page_bytes += position.key.len() + bytes;
+                self.page.documents.push((position.key.clone(), read.with_remnants(Vec::new())));
+                self.matches += 1;
+            }
+        }
+        self.page.examined += 1;
+        self.cursor.after = Some(position);
+        Ok(Flow::Continue)
+    }
+}
+
+/// Adds a document to its groups, and returns whether it matches.
+fn count(selection: &Selection, document: Document<'_>, cursor: &mut Cursor) -> Result<bool, Refusal> {
+    if !selection.filter.matches(document) {
+        return Ok(false);
+    }
+    let summed: Vec<Value> = selection.sum.iter().flat_map(|path| path.values(document)).collect();
+    let sum = summed.iter().filter_map(Value::as_number).map(Decimal::of_json).reduce(|sum, next| sum.plus(&next));
+    let values = selection.by.iter().flat_map(|path| path.values(document));
+    let groups: BTreeMap<Vec<u8>, Value> = values.map(|value| (order_key(&value), value)).collect();
+    if groups.is_empty() {
+        cursor.groups.add(ABSENT.to_vec(), || None::<Bytes>, sum.as_ref())?;
+    }
+    for (key, value) in groups {
+        cursor.groups.add(key, || Some(document::text(&document::normalized(value))), sum.as_ref())?;
+    }
+    Ok(true)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is the argument of `map_err`")]
+fn unreadable(error: StateError) -> Refusal {
+    Refusal::Unreadable(error.to_string())
+}

@@ -1,0 +1,106 @@
+//! The documents that a query selects.
+
+use bytes::Bytes;
+use polyarch_crdt::query::{ABSENT, Condition, Document, Filter, QueryPath, order_key};
+use polyarch_crdt::{FieldPath, Record, Sibling};
+use polyarch_protocol::catalog::KeyspaceKind;
+use polyarch_protocol::client::Refusal;
+use polyarch_protocol::query::Query;
+
+use crate::service::merge::Merging;
+use crate::service::reads::Found;
+
+/// A checked query.
+pub(super) struct Selection {
+    pub(super) found: Found,
+    pub(super) range: KeyRange,
+    pub(super) filter: Filter,
+    pub(super) sort: Option<QueryPath>,
+    pub(super) sum: Option<QueryPath>,
+    pub(super) by: Option<QueryPath>,
+}
+
+/// The keys that a query names and its client may read.
+pub(super) struct KeyRange {
+    /// In order, and without overlaps.
+    pub(super) prefixes: Vec<Bytes>,
+    pub(super) start: Bytes,
+    pub(super) end: Option<Bytes>,
+}
+
+impl KeyRange {
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let last = self.prefixes.partition_point(|prefix| **prefix <= *key).checked_sub(1);
+        last.is_some_and(|last| key.starts_with(&self.prefixes[last]))
+            && *self.start <= *key
+            && self.end.as_deref().is_none_or(|end| key < end)
+    }
+}
+
+impl Selection {
+    pub(super) fn new(found: Found, query: &Query, prefixes: Vec<Bytes>) -> Result<Self, Refusal> {
+        let filter = parse_filter(&found, &query.keyspace, &query.conditions)?;
+        let path = |text: Option<&String>| {
+            let parsed = text.map(|text| QueryPath::parse(text)).transpose();
+            parsed.map_err(|error| Refusal::Malformed(error.to_string()))
+        };
+        let sort = path(query.sort.as_ref())?;
+        let sum = path(query.totals.as_ref().and_then(|totals| totals.sum.as_ref()))?;
+        let by = path(query.totals.as_ref().and_then(|totals| totals.by.as_ref()))?;
+        let has_wildcard = |path: &Option<QueryPath>| path.as_ref().is_some_and(QueryPath::has_wildcard);
+        let fault = if has_wildcard(&sort) {
+            "the path of a sort cannot have `*`, because a document needs one value to be sorted by"
+        } else if has_wildcard(&sum) && has_wildcard(&by) {
+            "the paths of a sum and of its groups cannot both have `*`, because each group would get the whole sum"
+        } else if query.totals.is_some() && (sort.is_some() || query.is_reverse) {
+            "totals cannot be sorted; they are in the order of their groups"
+        } else {
+            let range = KeyRange { prefixes, start: query.start.clone(), end: query.end.clone() };
+            return Ok(Self { found, range, filter, sort, sum, by });
+        };
+        Err(Refusal::Malformed(fault.to_owned()))
+    }
+
+    /// The value by which a matching document is ordered. It is empty without a sort.
+    pub(super) fn sort_value(&self, document: Document<'_>) -> Option<Vec<u8>> {
+        if !self.filter.matches(document) {
+            return None;
+        }
+        let key_of = |path: &QueryPath| path.values(document).first().map_or_else(|| ABSENT.to_vec(), order_key);
+        Some(self.sort.as_ref().map(key_of).unwrap_or_default())
+    }
+}
+
+/// Checks the conditions of a request for the keyspace `name`.
+pub(in crate::service) fn parse_filter(found: &Found, name: &str, conditions: &[Condition]) -> Result<Filter, Refusal> {
+    if found.kind != KeyspaceKind::Doc {
+        return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind: found.kind, action: "a query".to_owned() });
+    }
+    Filter::new(conditions).map_err(|error| Refusal::Malformed(error.to_string()))
+}
+
+/// Presents the records of a keyspace as reads see them.
+#[derive(Clone, Copy)]
+pub(in crate::service) struct Documents<'a> {
+    pub(in crate::service) merging: &'a Merging,
+    pub(in crate::service) found: &'a Found,
+}
+
+impl Documents<'_> {
+    /// `visible` is a record without its expired values.
+    pub(in crate::service) fn inspect<T>(self, visible: &Record, inspect: impl FnOnce(Document<'_>) -> T) -> T {
+        let Found { catalog, keyspace, .. } = self.found;
+        let merge = |path: &FieldPath, siblings: &[Sibling]| {
+            self.merging.field(catalog, *keyspace, path, siblings).merged.into_value()
+        };
+        inspect(Document { kept: &self.found.declarations().required.split(visible).kept, merge: &merge })
+    }
+}
+
+/// The intersections of prefixes with one other prefix.
+pub(in crate::service) fn within(prefixes: Vec<Bytes>, other: &Bytes) -> Vec<Bytes> {
+    if prefixes.iter().any(|prefix| other.starts_with(prefix)) {
+        return vec![other.clone()];
+    }
+    prefixes.into_iter().filter(|prefix| prefix.starts_with(other)).collect()
+}
