@@ -292,7 +292,7 @@ impl Call {
             return Ok(b"{}");
         }
         media::check_json(self.headers())?;
-        if count_separators(&self.body) >= JSON_VALUES_MAX {
+        if has_too_many_values(&self.body) {
             return Err(Problem::too_large(format!("the body has more than {JSON_VALUES_MAX} JSON values; split it")));
         }
         match self.body.trim_ascii_start() {
@@ -331,6 +331,12 @@ fn number(name: &str, text: &str, range: &RangeInclusive<u32>) -> Result<u32, Pr
     number.ok_or_else(|| invalid(name, format!("expected an integer from {} to {}", range.start(), range.end())))
 }
 
+fn has_too_many_values(json: &[u8]) -> bool {
+    // Counting all commas is much faster, and most bodies have few.
+    json.iter().map(|byte| usize::from(*byte == b',')).sum::<usize>() >= JSON_VALUES_MAX
+        && count_separators(json) >= JSON_VALUES_MAX
+}
+
 /// The number of commas outside strings.
 fn count_separators(json: &[u8]) -> usize {
     let (mut bytes, mut is_in_string, mut count) = (json.iter(), false, 0);
@@ -347,6 +353,9 @@ fn count_separators(json: &[u8]) -> usize {
 
 /// The session's token after a request that carried the token `carried`.
 fn token_of(result: &Result<ResponseV3, Refusal>, carried: &[u8]) -> Option<Bytes> {
+    if let Ok(ResponseV3::Query(page)) = result {
+        return Some(page.token.clone());
+    }
     let token = match result.as_ref().map(ResponseV3::frozen).transpose()? {
         Ok(Response::Record { token, .. } | Response::Page { token, .. } | Response::Ids { token, .. }) => token,
         Ok(Response::Lifetime { token, .. } | Response::ConflictValue { token, .. }) => token,

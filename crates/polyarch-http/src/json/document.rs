@@ -112,7 +112,7 @@ impl From<&SiblingView> for CandidateObject {
 }
 
 /// Keeps the text as it is. Text that is not JSON becomes a string, as in a document.
-fn plain(text: &[u8]) -> Box<RawValue> {
+pub(super) fn plain(text: &[u8]) -> Box<RawValue> {
     serde_json::from_slice(text).unwrap_or_else(|_| {
         serde_json::value::to_raw_value(&document::read(text)).expect("a JSON value is serializable")
     })

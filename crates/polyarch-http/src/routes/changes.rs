@@ -41,13 +41,14 @@ pub(super) fn router() -> OpenApiRouter {
 /// follows. The data of each unnamed event is a `StateObject`. The event `synced`, whose data has the `cursor`, ends a
 /// listing or the differences after a cursor. From then on, a key is sent again when a read of it has changed, and the keys
 /// of a batch are in one event. No `id` between `reset` and `synced` is a cursor, and an old cursor causes a `reset`
-/// instead of 410.
+/// instead of 410. `Accept: text/event-stream; form=lean` requests the lean form of a listing.
 #[utoipa::path(
     get, path = "/v1/changes", tag = "changes",
     params(
         ("keyspace" = String, Query, description = "The keyspace's name or id."),
         ("prefix" = Option<String>, Query, description = "Only keys that begin with these bytes."),
         ("state" = Option<bool>, Query, description = "Send the current keys and their later values instead of writes."),
+        ("where" = Option<String>, Query, description = "With `state`: only documents that match this JSON array of conditions, as in a query."),
         ("after" = Option<String>, Query, description = "The cursor to resume after. Default: the present, or with `state` a listing."),
         ("seconds" = Option<u32>, Query, description = "End the stream after this time."),
         ("Last-Event-ID" = Option<String>, Header, nullable = false, description = "Replaces `after`."),
@@ -110,6 +111,8 @@ impl Source {
         let cursor = call.header("Last-Event-ID")?.into_iter().chain(after.as_deref()).find(|text| !text.is_empty());
         if call.flag("state")? {
             StateStream::new(call, keyspace, prefix, cursor).map(Self::State)
+        } else if call.query_bytes("where").is_some() {
+            Err(invalid("where", "it needs `state`, because a write has only the fields that it changes"))
         } else {
             watch_request(keyspace, prefix, cursor).map(Self::Changes)
         }

@@ -7,6 +7,7 @@ use polyarch_crdt::SealedContext;
 use polyarch_crdt::document::{FieldEdit, sums};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
@@ -117,14 +118,14 @@ pub(super) use with_value_actions;
 
 /// Reads a member `value`. Plain JSON is rejected there, because a string could then be a value or its JSON text.
 pub(super) fn value_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    let Some(json) = Option::<Box<RawValue>>::deserialize(deserializer)? else { return Ok(None) };
-    if !json.get().starts_with('"') {
-        return Err(D::Error::custom(
+    match Value::deserialize(deserializer)? {
+        Value::Null => Ok(None),
+        Value::String(text) => Ok(Some(text)),
+        _ => Err(D::Error::custom(
             "`value` must be a string, which for a document or a field contains JSON text. To put a document as plain \
              JSON, send it as `document`",
-        ));
+        )),
     }
-    serde_json::from_str(json.get()).map(Some).map_err(D::Error::custom)
 }
 
 /// The bytes that are given as the member `name` or as `name_base64`.

@@ -8,9 +8,12 @@ mod describe;
 mod edits;
 mod elements;
 mod idempotency;
+mod indexes;
 mod keyspaces;
+mod lean;
 mod load;
 mod login;
+mod queries;
 mod ranges;
 mod reads;
 mod redis;
@@ -62,7 +65,11 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let administration =
         [keyspaces::router(), rules::router(), ranges::router(), cluster::router(), users::router(), login::router()];
     let browsing = [describe::router(), elements::router(), redis::router(), load::router()];
-    let routers = data.into_iter().chain(administration).chain([declarations::router()]).chain(browsing);
+    let routers = data
+        .into_iter()
+        .chain(administration)
+        .chain([declarations::router(), queries::router(), indexes::router()])
+        .chain(browsing);
     let (router, document) = routers.fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));
     // Without a state, axum would convert each handler to a service for every request.
@@ -123,11 +130,14 @@ impl PartialSchema for Raw {
 impl ToSchema for Raw {}
 
 fn json(object: &impl Serialize) -> Reply {
-    let mut body = serde_json::to_vec(object).map_err(Problem::internal)?;
+    serde_json::to_vec(object).map(json_text).map_err(Problem::internal)
+}
+
+fn json_text(mut body: Vec<u8>) -> axum::response::Response {
     body.push(b'\n');
     let mut response = axum::response::Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    Ok(response)
+    response
 }
 
 fn list<T: Serialize>(items: impl IntoIterator<Item = T>) -> Reply {

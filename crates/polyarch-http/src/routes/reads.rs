@@ -14,7 +14,8 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::edits::{KeyInput, KeyspaceKey};
-use super::{JSON, List, Raw, Reply, fetch, json, list};
+use super::lean::{Form, Items};
+use super::{JSON, List, Raw, Reply, fetch, json_text};
 use crate::call::Call;
 use crate::json::{DocumentObject, ExplainedFieldObject, KeyText, RemnantObject, SiblingObject};
 use crate::openapi::{CONFLICTS, CONTEXT, IF_NONE_MATCH};
@@ -60,7 +61,7 @@ impl Record {
             siblings: view.siblings.iter().map(SiblingObject::from).collect(),
             context: context_text(view),
             expires_ms: deadline(call, place, view).await?,
-            fields: explanation.map(|all| all.fields.iter().map(ExplainedFieldObject::from).collect()),
+            fields: explanation.map(explained_fields),
         })
     }
 }
@@ -74,21 +75,43 @@ struct ReadObject {
     document: DocumentObject,
 }
 
-impl ReadObject {
-    async fn of(
-        call: &Call,
-        place: &KeyspaceKey,
-        read: &RecordRead,
-        explanation: Option<&Explanation>,
-    ) -> Result<Self, Problem> {
-        Ok(Self { record: Record::of(call, place, &read.view, explanation).await?, document: read.into() })
+/// The members of a [`Record`] that a lean listing does not have.
+#[derive(Serialize)]
+struct LeanRecordEnd {
+    expires_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fields: Option<Vec<ExplainedFieldObject>>,
+}
+
+/// Adds the response to a read.
+async fn push_read(
+    items: &mut Items,
+    (call, form): (&Call, Form),
+    place: &KeyspaceKey,
+    read: &RecordRead,
+    explanation: Option<&Explanation>,
+) -> Result<(), Problem> {
+    if form.applies_to(read) {
+        items.push_document(&place.key, read, form)?;
+        let expires_ms = deadline(call, place, &read.view).await?;
+        return items.extend_last(&LeanRecordEnd { expires_ms, fields: explanation.map(explained_fields) });
     }
+    let mut record = Record::of(call, place, &read.view, explanation).await?;
+    record.context.take_if(|_| !form.has_contexts);
+    items.push(&ReadObject { record, document: read.into() })
+}
+
+fn explained_fields(explanation: &Explanation) -> Vec<ExplainedFieldObject> {
+    explanation.fields.iter().map(ExplainedFieldObject::from).collect()
 }
 
 /// Read a key
 ///
 /// With `Accept: application/octet-stream` the body is the value itself, and several different values give 409. An
 /// absent key gives 404, whose body and `Polyarch-Context` have the context of a write that has seen nothing.
+///
+/// With `Accept: application/json; form=lean`, a document is in the lean form of a listing, and the response has no
+/// `Polyarch-Context`. It has an `ETag` only if the request has `If-None-Match`.
 #[utoipa::path(
     get, path = "/v1/keyspaces/{keyspace}/keys/{key}", tag = "keys",
     params(
@@ -107,24 +130,31 @@ impl ReadObject {
 async fn get_key(call: Call) -> Reply {
     let (place, explains) = (KeyspaceKey::of_path(&call)?, call.flag("explain")?);
     let read = get(&call, &place, call.flag("stale")?).await?;
-    let context = context_text(&read.view);
-    let Some(etag) = etag(&read) else {
+    if read.view.siblings.is_empty() {
+        let context = context_text(&read.view);
         let problem = Problem::not_found("the key does not exist on this node");
         let problem = problem.with_absent_key(context.clone(), RemnantObject::all_of(&read));
         return Ok((AppendHeaders(context.map(|text| (CONTEXT, text))), problem).into_response());
-    };
-    let response = if call.header(IF_NONE_MATCH)?.is_some_and(|tags| matches(tags, &etag)) {
+    }
+    let form = Form::of(&call)?;
+    let tags = call.header(IF_NONE_MATCH)?;
+    let etag = (!form.is_lean || tags.is_some()).then(|| etag(&read)).flatten();
+    let response = if tags.zip(etag.as_ref()).is_some_and(|(tags, etag)| matches(tags, etag)) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if call.header("Accept")?.is_some_and(|accept| quality(accept, RAW) > quality(accept, JSON)) {
         raw(&read.view.siblings).into_response()
     } else {
         let explanation = if explains { Some(explain(&call, &place).await?) } else { None };
-        json(&ReadObject::of(&call, &place, &read, explanation.as_ref()).await?)?
+        let mut items = Items::for_documents([&read].into_iter());
+        push_read(&mut items, (&call, form), &place, &read, explanation.as_ref()).await?;
+        items.into_single()
     };
+    let context = (!form.is_lean).then(|| context_text(&read.view)).flatten();
     let context = context.filter(|text| text.len() <= CONTEXT_HEADER_BYTES_MAX).map(|text| (CONTEXT, text));
     let conflicts = read.open_conflicts().len();
     let conflicts = (conflicts > 0).then(|| (CONFLICTS, conflicts.to_string()));
-    Ok(([("ETag", etag)], AppendHeaders(context), AppendHeaders(conflicts), response).into_response())
+    let headers = etag.map(|etag| ("ETag", etag)).into_iter().chain(context).chain(conflicts);
+    Ok((AppendHeaders(headers), response).into_response())
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -143,7 +173,7 @@ struct ReadInput {
 /// Read several keys
 ///
 /// The node reads the keys until two passes agree, so the values existed together. `expires_ms` and `fields` are read
-/// afterwards.
+/// afterwards. `Accept` can request the lean form, as for one key.
 #[utoipa::path(
     post, path = "/v1/read", tag = "keys",
     request_body(content = ReadInput, example = json!({"keys": [{"keyspace": "doc", "key": "ada"}], "explain": true})),
@@ -155,15 +185,17 @@ async fn read_keys(call: Call) -> Reply {
         return Err(Problem::too_large(format!("a read can have at most {READ_KEYS_MAX} keys")));
     }
     let places = input.keys.into_iter().map(KeyInput::parse).collect::<Result<Vec<_>, _>>()?;
-    let (mut records, mut budget) = (Vec::new(), Budget(READ_BYTES_MAX));
+    let form = Form::of(&call)?;
+    let mut items = Items::default();
+    let mut budget = Budget(READ_BYTES_MAX);
     for (place, read) in places.iter().zip(get_stable(&call, &places, input.stale).await?) {
         let explanation = if input.explain { Some(explain(&call, place).await?) } else { None };
         for field in explanation.iter().flat_map(|all| &all.fields) {
             budget.spend(&field.siblings, field.path.as_str().len())?;
         }
-        records.push(ReadObject::of(&call, place, &read, explanation.as_ref()).await?);
+        push_read(&mut items, (&call, form), place, &read, explanation.as_ref()).await?;
     }
-    list(records)
+    items.into_object(None::<&()>).map(json_text)
 }
 
 async fn get_stable(call: &Call, places: &[KeyspaceKey], is_stale: bool) -> Result<Vec<RecordRead>, Problem> {
@@ -224,7 +256,7 @@ pub(super) async fn explain(call: &Call, place: &KeyspaceKey) -> Result<Explanat
 
 /// The deadline of a key that was just read.
 pub(super) async fn deadline(call: &Call, place: &KeyspaceKey, view: &RecordView) -> Result<Option<u64>, Problem> {
-    if view.siblings.is_empty() {
+    if view.siblings.is_empty() || matches!(call.connector().kind_and_expiry(&place.keyspace), Some((_, false))) {
         return Ok(None);
     }
     let KeyspaceKey { keyspace, key } = place.clone();

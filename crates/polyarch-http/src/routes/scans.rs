@@ -8,13 +8,15 @@ use bytes::Bytes;
 use polyarch_model::catalog::KeyspaceKind;
 use polyarch_model::client::{PageRead, RecordRead, Request, RequestV3, ScanRequest, SiblingView};
 use polyarch_model::element_key;
+use polyarch_model::query::Query;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::edits::KeyspaceKey;
-use super::{Reply, json, keyspaces, reads};
+use super::lean::{Form, Items};
+use super::{Reply, json, json_text, keyspaces, queries, reads};
 use crate::call::{Call, invalid};
 use crate::json::{DocumentObject, KeyText, SiblingObject};
 use crate::problem::Problem;
@@ -33,6 +35,12 @@ pub(super) fn router() -> OpenApiRouter {
 #[derive(Default, Serialize, ToSchema)]
 struct KeyPage {
     items: Vec<ListedKey>,
+    #[serde(flatten)]
+    rest: KeyPageEnd,
+}
+
+#[derive(Default, Serialize, ToSchema)]
+struct KeyPageEnd {
     /// With `separator`: the common prefixes of the keys that are not listed.
     prefixes: Vec<KeyText>,
     /// The `after` of the next page; null at the end. A page can be empty before the end.
@@ -54,11 +62,11 @@ pub(super) struct ListedKey {
 
 impl ListedKey {
     /// A key, with its values if `read` is given.
-    pub(super) fn of(key: &[u8], read: Option<&RecordRead>) -> Self {
+    pub(super) fn of(key: &[u8], read: Option<&RecordRead>, form: Form) -> Self {
         Self {
             key: KeyText::of(key),
             siblings: read.into_iter().flat_map(|read| &read.view.siblings).map(SiblingObject::from).collect(),
-            context: read.and_then(|read| reads::context_text(&read.view)),
+            context: read.filter(|_| form.has_contexts).and_then(|read| reads::context_text(&read.view)),
             document: read.map(DocumentObject::from).unwrap_or_default(),
         }
     }
@@ -73,7 +81,10 @@ struct Listing {
     is_reverse: bool,
     start: Bytes,
     end: Option<Bytes>,
+    form: Form,
     page: KeyPage,
+    /// Instead of the page's items, for documents in the lean form.
+    documents: Items,
 }
 
 impl Listing {
@@ -83,19 +94,23 @@ impl Listing {
         Some(&key[..self.prefix_len + at + separator.len()])
     }
 
-    fn add(&mut self, key: &[u8], read: &RecordRead) {
+    fn add(&mut self, key: &[u8], read: &RecordRead) -> Result<(), Problem> {
         if let Some(prefix) = self.common_prefix(key).map(KeyText::of) {
-            if self.page.prefixes.last() != Some(&prefix) {
-                self.page.prefixes.push(prefix);
+            if self.page.rest.prefixes.last() != Some(&prefix) {
+                self.page.rest.prefixes.push(prefix);
             }
-            return;
+            return Ok(());
         }
-        let listed = ListedKey::of(key, self.has_values.then_some(read));
+        if self.has_values && self.form.applies_to(read) {
+            return self.documents.push_document(key, read, self.form);
+        }
+        let listed = ListedKey::of(key, self.has_values.then_some(read), self.form);
         match self.page.items.last_mut() {
             // The node returns each element of a set as a record.
             Some(last) if last.key == listed.key => last.siblings.extend(listed.siblings),
             _ => self.page.items.push(listed),
         }
+        Ok(())
     }
 
     /// The position of the first record that a key can have.
@@ -148,6 +163,9 @@ impl Listing {
 }
 
 /// List keys in order
+///
+/// With `Accept: application/json; form=lean`, a document has no `siblings`, and `conflicts` only if it has any. The
+/// further parameter `context=false` omits contexts, which makes a listing of documents much cheaper.
 #[utoipa::path(
     get, path = "/v1/keyspaces/{keyspace}/keys", tag = "keys",
     params(
@@ -174,24 +192,37 @@ async fn list_keys(call: Call) -> Reply {
         is_reverse: call.flag("reverse")?,
         start: call.query_bytes("start").unwrap_or_default(),
         end: call.query_bytes("end").filter(|end| !end.is_empty()),
+        form: Form::of(&call)?,
         page: KeyPage::default(),
+        documents: Items::default(),
     };
+    let is_bare = !listing.form.has_contexts
+        && matches!(call.connector().kind_and_expiry(&request.keyspace), Some((KeyspaceKind::Doc, _)));
     request.after = listing.first_position(request.after);
     for _ in 0..SCANS_MAX {
-        let (mut records, next) = if listing.is_reverse {
+        let (mut records, next) = if is_bare {
+            bare_scan(&call, request.clone(), listing.is_reverse, is_stale).await?
+        } else if listing.is_reverse {
             reverse_scan(&call, request.clone(), is_stale).await?
         } else {
             scan(&call, request.clone(), is_stale).await?
         };
         records.retain(|(key, _)| listing.includes(key));
-        records.iter().for_each(|(key, read)| listing.add(key, read));
+        if listing.has_values && listing.form.is_lean {
+            listing.documents = Items::for_documents(records.iter().map(|(_, read)| read));
+        }
+        records.iter().try_for_each(|(key, read)| listing.add(key, read))?;
         request.after = next.and_then(|next| listing.next_position(next, records.last().map(|(key, _)| key)));
-        request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.prefixes.len()) as u32);
+        request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.rest.prefixes.len()) as u32);
         if request.after.is_none() || request.limit == 0 || listing.has_values {
             break;
         }
     }
-    json(&KeyPage { next: request.after.map(|next| URL_SAFE_NO_PAD.encode(next)), ..listing.page })
+    listing.page.rest.next = request.after.map(|next| URL_SAFE_NO_PAD.encode(next));
+    if listing.documents.len() > 0 {
+        return listing.documents.into_object(Some(&listing.page.rest)).map(json_text);
+    }
+    json(&listing.page)
 }
 
 #[derive(Serialize, ToSchema)]
@@ -267,4 +298,17 @@ async fn scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead
 
 async fn reverse_scan(call: &Call, scan: ScanRequest, is_stale: bool) -> Result<PageRead, Problem> {
     call.send_v3(RequestV3::ReverseScan { scan, is_stale }).await?.into_page().ok_or_else(Problem::unexpected)
+}
+
+/// A scan of documents without their contexts.
+async fn bare_scan(call: &Call, scan: ScanRequest, is_reverse: bool, is_stale: bool) -> Result<PageRead, Problem> {
+    let mut query = Query::new(scan.keyspace);
+    query.prefix = scan.prefix;
+    query.after = scan.after;
+    query.limit = scan.limit;
+    query.is_reverse = is_reverse;
+    query.is_stale = is_stale;
+    query.has_contexts = false;
+    let page = queries::send(call, query).await?;
+    Ok((page.documents, page.next))
 }

@@ -9,6 +9,8 @@ use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StateProgress, 
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::lean::{Form, Items};
+use super::queries;
 use super::scans::ListedKey;
 use crate::call::{Call, invalid};
 use crate::json::{KeyText, parse_state_cursor, state_cursor_text};
@@ -22,7 +24,13 @@ const NO_CURSOR: &str = "none";
 pub(super) struct StateObject {
     /// Keys that exist, as in a listing with `values`. A set has all its elements.
     items: Vec<ListedKey>,
-    /// Keys that do not exist.
+    #[serde(flatten)]
+    rest: StateEnd,
+}
+
+#[derive(Serialize, ToSchema)]
+struct StateEnd {
+    /// Keys that do not exist, or do not match `where`.
     gone: Vec<KeyText>,
     /// For reads that must include this event.
     token: String,
@@ -31,6 +39,7 @@ pub(super) struct StateObject {
 /// The position of one stream.
 pub(super) struct StateStream {
     request: StateRequest,
+    form: Form,
     progress: StateProgress,
     /// The `id` with which a reset replaces the client's last one, if the client has any.
     reset_id: Option<&'static str>,
@@ -41,12 +50,13 @@ impl StateStream {
         let mut request = StateRequest::default();
         request.keyspace = keyspace;
         request.prefix = prefix;
+        request.conditions = queries::conditions(call)?;
         let not_a_cursor = || invalid("cursor", "pass the `id` of an event of a stream with `state`");
         let after = cursor.filter(|text| *text != NO_CURSOR);
         request.after = after.map(|text| parse_state_cursor(text).ok_or_else(not_a_cursor)).transpose()?;
         let has_cursor_in_url = call.query_bytes("after").is_some_and(|after| !after.is_empty());
         let reset_id = cursor.map(|_| if has_cursor_in_url { NO_CURSOR } else { "" });
-        Ok(Self { request, progress: StateProgress::default(), reset_id })
+        Ok(Self { request, form: Form::of(call)?, progress: StateProgress::default(), reset_id })
     }
 
     /// The text of the next page. JSON and cursors contain no line break.
@@ -63,15 +73,17 @@ impl StateStream {
         }
         let id = cursor.as_ref().map(|cursor| id_line(&state_cursor_text(cursor))).unwrap_or_default();
         if !page.keys.is_empty() {
-            let mut object = StateObject { items: Vec::new(), gone: Vec::new(), token: BASE64.encode(&page.token) };
+            let mut items = Items::default();
+            let mut rest = StateEnd { gone: Vec::new(), token: BASE64.encode(&page.token) };
             for (key, read) in &page.keys {
                 if read.view.siblings.is_empty() {
-                    object.gone.push(KeyText::of(key));
+                    rest.gone.push(KeyText::of(key));
                 } else {
-                    object.items.push(ListedKey::of(key, Some(read)));
+                    items.push_listed(key, read, self.form)?;
                 }
             }
-            text += &format!("{id}data: {}\n\n", serde_json::to_string(&object).map_err(Problem::internal)?);
+            let data = String::from_utf8(items.into_object(Some(&rest))?).map_err(Problem::internal)?;
+            text.extend([&id, "data: ", &data, "\n\n"]);
         }
         if let Some(cursor) = &synced {
             self.reset_id.get_or_insert("");

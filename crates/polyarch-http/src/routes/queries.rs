@@ -1,0 +1,238 @@
+//! Queries of documents by their content.
+
+use std::num::NonZeroU32;
+
+use bytes::Bytes;
+use polyarch_model::client::{RequestV3, ResponseV3};
+use polyarch_model::query::{Condition, Operator, Query, QueryPage, Totals};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::lean::{Form, Items};
+use super::scans::{self, ListedKey};
+use super::{Reply, edits, json, json_text};
+use crate::call::{Call, invalid};
+use crate::json::TotalObject;
+use crate::problem::Problem;
+
+pub(super) fn router() -> OpenApiRouter {
+    OpenApiRouter::new().routes(routes!(find_documents)).routes(routes!(total_documents))
+}
+
+/// A condition on a document. With a `*` in its path, it holds if it holds for any of the values.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct FilterInput {
+    /// A JSON Pointer, in which `*` stands for any element or member.
+    #[schema(example = "/customer")]
+    path: String,
+    #[serde(default)]
+    op: OperatorInput,
+    /// Any JSON value, including null. `in` takes an array and `prefix` a string. `exists` and `absent` take none.
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Value, required = false)]
+    value: Option<Box<RawValue>>,
+}
+
+/// Comparisons hold within one type, except that `ne` holds for any other value.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum OperatorInput {
+    #[default]
+    Eq,
+    Ne,
+    Lt,
+    Lte,
+    Gt,
+    Gte,
+    In,
+    Prefix,
+    Exists,
+    Absent,
+}
+
+/// Reads null as a value.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::deserialize(deserializer).map(Some)
+}
+
+impl From<FilterInput> for Condition {
+    fn from(FilterInput { path, op, value }: FilterInput) -> Self {
+        let operator = match op {
+            OperatorInput::Eq => Operator::Equal,
+            OperatorInput::Ne => Operator::NotEqual,
+            OperatorInput::Lt => Operator::Less,
+            OperatorInput::Lte => Operator::AtMost,
+            OperatorInput::Gt => Operator::Greater,
+            OperatorInput::Gte => Operator::AtLeast,
+            OperatorInput::In => Operator::OneOf,
+            OperatorInput::Prefix => Operator::StartsWith,
+            OperatorInput::Exists => Operator::Exists,
+            OperatorInput::Absent => Operator::Absent,
+        };
+        Self::of_text(path, operator, value.map(|value| Bytes::copy_from_slice(value.get().as_bytes())))
+    }
+}
+
+/// The conditions in the query parameter `where`.
+pub(super) fn conditions(call: &Call) -> Result<Vec<Condition>, Problem> {
+    let Some(text) = call.query_bytes("where") else { return Ok(Vec::new()) };
+    let inputs: Vec<FilterInput> = serde_json::from_slice(&text).map_err(|error| invalid("where", error))?;
+    Ok(inputs.into_iter().map(Condition::from).collect())
+}
+
+/// Adds the members that select documents to a struct, and `take_query`. serde's `flatten` cannot reject unknown members.
+macro_rules! with_selection {
+    (struct $name:ident { $($own:tt)* }) => {
+        #[derive(Deserialize, ToSchema)]
+        #[serde(deny_unknown_fields)]
+        struct $name {
+            /// All of them must hold.
+            #[serde(default, rename = "where")]
+            #[schema(max_items = 32)]
+            conditions: Vec<FilterInput>,
+            /// Only keys that begin with this.
+            prefix: Option<String>,
+            prefix_base64: Option<String>,
+            /// Only keys from this one on.
+            start: Option<String>,
+            start_base64: Option<String>,
+            /// Only keys before this one. Empty means no limit.
+            end: Option<String>,
+            end_base64: Option<String>,
+            /// `next` of the previous response, from any node.
+            after: Option<String>,
+            /// Read a certified keyspace without contacting the leader.
+            #[serde(default)]
+            stale: bool,
+            $($own)*
+        }
+
+        impl $name {
+            fn take_query(&mut self, call: &Call) -> Result<Query, Problem> {
+                let mut query = Query::new(call.keyspace()?);
+                query.conditions = self.conditions.drain(..).map(Condition::from).collect();
+                query.prefix = edits::bytes("prefix", self.prefix.take(), self.prefix_base64.take())?.unwrap_or_default();
+                query.start = edits::bytes("start", self.start.take(), self.start_base64.take())?.unwrap_or_default();
+                query.end = edits::bytes("end", self.end.take(), self.end_base64.take())?.filter(|end| !end.is_empty());
+                query.after = edits::position(self.after.as_deref())?;
+                query.is_stale = self.stale;
+                Ok(query)
+            }
+        }
+    };
+}
+
+with_selection! {
+    struct FindInput {
+        /// The JSON Pointer whose values order the documents. Default: the order of the keys.
+        sort: Option<String>,
+        /// Descending order.
+        #[serde(default)]
+        reverse: bool,
+        /// Default: 100.
+        #[schema(value_type = Option<u32>, minimum = 1, maximum = 1000)]
+        limit: Option<NonZeroU32>,
+        /// Whether the documents have their contexts, which a write of them needs. Default: true.
+        context: Option<bool>,
+    }
+}
+
+with_selection! {
+    struct TotalsInput {
+        /// The JSON Pointer whose numbers are added.
+        sum: Option<String>,
+        /// The JSON Pointer whose values divide the documents into groups.
+        by: Option<String>,
+    }
+}
+
+/// How far a query has come.
+#[derive(Serialize, ToSchema)]
+struct QueryProgress {
+    /// The `after` of the next request; null at the end.
+    next: Option<String>,
+    /// The paths of the index that was used; null after a scan.
+    index: Option<Vec<String>>,
+    /// The records that this request has read.
+    examined: u64,
+}
+
+impl QueryProgress {
+    fn of(page: &QueryPage) -> Self {
+        Self {
+            next: page.next.as_deref().map(edits::position_text),
+            index: page.index.clone(),
+            examined: page.examined,
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct FoundPage {
+    /// In the lean form, without `siblings`.
+    items: Vec<ListedKey>,
+    #[serde(flatten)]
+    progress: QueryProgress,
+}
+
+/// Find documents by their content
+///
+/// The node works on a request for about a second at most, so a page can be short or empty before the end.
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/find", tag = "queries",
+    request_body(content = FindInput, example = json!({
+        "where": [{"path": "/customer", "value": "ada"}, {"path": "/total", "op": "gte", "value": 100}],
+        "sort": "/created", "reverse": true, "limit": 20,
+    })),
+    responses((status = 200, body = FoundPage)),
+)]
+async fn find_documents(call: Call) -> Reply {
+    let mut input: FindInput = call.json()?;
+    let mut query = input.take_query(&call)?;
+    query.sort = input.sort;
+    query.is_reverse = input.reverse;
+    query.limit = scans::limit(input.limit)?;
+    query.has_contexts = input.context.unwrap_or(true);
+    let page = send(&call, query).await?;
+    let mut items = Items::for_documents(page.documents.iter().map(|(_, read)| read));
+    for (key, read) in &page.documents {
+        items.push_document(key, read, Form { is_lean: true, has_contexts: true })?;
+    }
+    items.into_object(Some(&QueryProgress::of(&page))).map(json_text)
+}
+
+#[derive(Serialize, ToSchema)]
+struct TotalsPage {
+    /// Null until `next` is. Without `by` it has one entry, and otherwise one for each group, in the order of their values.
+    totals: Option<Vec<TotalObject>>,
+    #[serde(flatten)]
+    progress: QueryProgress,
+}
+
+/// Count documents, and add up a field
+///
+/// The node works on a request for about a second at most. `next` then carries the totals so far.
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/totals", tag = "queries",
+    request_body(content = TotalsInput, example = json!({"where": [{"path": "/stage", "value": "sent"}], "sum": "/total", "by": "/shop"})),
+    responses((status = 200, body = TotalsPage)),
+)]
+async fn total_documents(call: Call) -> Reply {
+    let mut input: TotalsInput = call.json()?;
+    let mut query = input.take_query(&call)?;
+    query.totals = Some(Totals::new(input.sum, input.by));
+    let page = send(&call, query).await?;
+    let totals = page.next.is_none().then(|| page.totals.iter().map(TotalObject::from).collect());
+    json(&TotalsPage { totals, progress: QueryProgress::of(&page) })
+}
+
+pub(super) async fn send(call: &Call, query: Query) -> Result<QueryPage, Problem> {
+    match call.send_v3(RequestV3::Query(Box::new(query))).await? {
+        ResponseV3::Query(page) => Ok(*page),
+        _ => Err(Problem::unexpected()),
+    }
+}
