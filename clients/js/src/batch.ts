@@ -2,7 +2,7 @@ import type { Data } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import { mayHaveWritten } from './errors.js';
 import type { Handle, Register, WriteOptions } from './handle.js';
-import { type Json, type JsonObject, parse, stringify } from './json.js';
+import { copyOf, type Json, type JsonObject } from './json.js';
 import type { Counters, Sets } from './kinds.js';
 import { checkOptions } from './options.js';
 import type { Transport } from './transport.js';
@@ -37,7 +37,7 @@ export class Batch {
     patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, options: WriteOptions = {}): this {
         this.#check(handle);
         const { ttl } = checkOptions(options);
-        return this.#edit({ ...handle.place(key), patch: parse(stringify(patch)), ttl });
+        return this.#edit({ ...handle.place(key), patch: copyOf(patch), ttl });
     }
 
     save<T>(handle: Documents<T>, document: Document<T>, value = document.value, options?: WriteOptions): this {

@@ -3,6 +3,7 @@
 import { byteLength, type Data, identity } from './bytes.js';
 import { errorFrom, OutcomeUnknownError, PartialWriteError, RejectedError, UnreplicatedError } from './errors.js';
 import { LostAttempt } from './http.js';
+import { type Form, JSON_HEADERS } from './items.js';
 import { stringify } from './json.js';
 import { markDown } from './nodes.js';
 import { readLane } from './queue.js';
@@ -24,10 +25,15 @@ interface Put {
  * Reads keys atomically. Returns `undefined` if there are several, and they kept changing during the read.
  * The keys are in the body, because a URL cannot have `.` or `..` as a segment.
  */
-export function readRecords(transport: Transport, keys: EditInput[], waitedMs = 0): Promise<Record[] | undefined> {
+export function readRecords(
+    transport: Transport,
+    keys: EditInput[],
+    form: Form,
+    waitedMs = 0,
+): Promise<Record[] | undefined> {
     const body = stringify({ keys, stale: transport.options.stale });
     const tolerated = keys.length > 1 ? 'busy' : undefined;
-    const request: Request = { method: 'POST', path: '/v1/read', body, tolerated };
+    const request: Request = { method: 'POST', path: '/v1/read', body, headers: JSON_HEADERS[form], tolerated };
     const lane = readLane(keys[0].keyspace, transport.options.stale);
     return transport.call({ lane, waitedMs }, async (turn) => {
         const response = await transport.send<{ items?: Record[] } | undefined>(turn, request);
@@ -43,13 +49,14 @@ export function readRecords(transport: Transport, keys: EditInput[], waitedMs = 
 export async function readMany(
     transport: Transport,
     keys: EditInput[],
+    form: Form,
     readOne: (key: EditInput) => Promise<ListedKey>,
 ): Promise<ListedKey[]> {
     const items: ListedKey[] = [];
     let size = REQUEST_KEYS_MAX;
     while (items.length < keys.length) {
         const part = keys.slice(items.length, items.length + size);
-        const read = part.length === 1 ? [await readOne(part[0])] : await readIfSmall(transport, part);
+        const read = part.length === 1 ? [await readOne(part[0])] : await readIfSmall(transport, part, form);
         items.push(...(read ?? []));
         // One large or busy key must not slow the reads of all later ones.
         size = read ? Math.min(2 * size, REQUEST_KEYS_MAX) : Math.ceil(part.length / 2);
@@ -76,9 +83,9 @@ export function writeMany(transport: Transport, puts: Put[]): Promise<void> {
     });
 }
 
-async function readIfSmall(transport: Transport, keys: EditInput[]): Promise<Record[] | undefined> {
+async function readIfSmall(transport: Transport, keys: EditInput[], form: Form): Promise<Record[] | undefined> {
     try {
-        return await readRecords(transport, keys);
+        return await readRecords(transport, keys, form);
     } catch (error) {
         // A set that is too large for one read has the code `document`.
         if (hasCode(error, ['too-large', 'document']) || isTooLargeForProxy(error)) return undefined;

@@ -2,6 +2,7 @@ import { defaultHttp, FETCH_CACHE } from '#runtime';
 import { Batch, type BatchOptions } from './batch.js';
 import { query, segment } from './bytes.js';
 import { bytes, type Codec, text } from './codecs.js';
+import { pathOf } from './conditions.js';
 import { Credentials, headerValue, type Token } from './credentials.js';
 import { Documents } from './documents.js';
 import { RejectedError } from './errors.js';
@@ -9,6 +10,7 @@ import { fetching } from './http.js';
 import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
 import { Nodes } from './nodes.js';
+import { type Index, throwQueryError } from './queries.js';
 import { Queue } from './queue.js';
 import { Session } from './session.js';
 import { Transaction } from './transaction.js';
@@ -204,6 +206,27 @@ export class Client {
         return total;
     }
 
+    /**
+     * Adds an index of one to four fields, unless it exists. Each node then builds it in the background, and its
+     * queries scan until `indexes` reports the state `ready`.
+     */
+    async addIndex(keyspace: string, paths: readonly string[]): Promise<void> {
+        const path = `/v1/keyspaces/${segment(keyspace)}/indexes`;
+        await this.#administer('POST', path, { paths: pathsOf(paths) }).catch(throwQueryError);
+    }
+
+    /** The indexes of a keyspace, with their state at the node that responds. */
+    async indexes(keyspace: string): Promise<Index[]> {
+        const request: Request = { method: 'GET', path: `/v1/keyspaces/${segment(keyspace)}/indexes` };
+        return (await this.#transport.read<{ items: Index[] }>(request).catch(throwQueryError)).items;
+    }
+
+    /** Throws `RejectedError` if the keyspace has no index of these fields in this order. */
+    async removeIndex(keyspace: string, paths: readonly string[]): Promise<void> {
+        const path = `/v1/keyspaces/${segment(keyspace)}/indexes/remove`;
+        await this.#administer('POST', path, { paths: pathsOf(paths) }).catch(throwQueryError);
+    }
+
     /** Cuts the link between the client's node and a member. Use a client of one node. */
     async cutLink(serverId: number): Promise<void> {
         await this.#administer('POST', `/v1/links/${segment(String(serverId))}/cut`);
@@ -221,4 +244,9 @@ export class Client {
 function patternsOf(members: readonly string[]): string[] {
     if (typeof members === 'string') throw new TypeError('expected an array of required members, found one string');
     return [...members];
+}
+
+function pathsOf(fields: readonly string[]): string[] {
+    if (!Array.isArray(fields)) throw new TypeError('expected an array of the fields of the index');
+    return fields.map(pathOf);
 }

@@ -2,6 +2,7 @@
 
 import { type Data, identity, keyOf } from './bytes.js';
 import { errorFrom, WrongKind } from './errors.js';
+import { fullForm, isPresent } from './items.js';
 import { isObject, parse, stringify } from './json.js';
 import type { ListedKey } from './wire.js';
 
@@ -23,12 +24,13 @@ export interface StoredView {
     version: number;
     keyspace: string;
     prefix_base64: string;
+    where?: string;
     cursor: string;
     /** JSON text, which can have integers that `JSON.parse` would round. */
     items: string;
 }
 
-type Source = Pick<StoredView, 'keyspace' | 'prefix_base64'>;
+type Source = Pick<StoredView, 'keyspace' | 'prefix_base64' | 'where'>;
 
 /** The step from one complete state to another. */
 export interface Difference {
@@ -63,8 +65,16 @@ export class Copy<R> {
         return this.#view(cursor, isSynced);
     }
 
+    /** False if the difference only removes keys that the copy does not have. */
+    isChangedBy({ changes, isReset }: Difference): boolean {
+        const isKnown = (id: string, { key }: ListedKey) => {
+            return key === undefined ? this.#binaryKeys.has(id) : this.#values.has(key) || this.#errors.has(key);
+        };
+        return isReset || [...changes].some(([id, item]) => isPresent(item) || isKnown(id, item));
+    }
+
     #store(id: string, item: ListedKey): void {
-        const { key: text, key_base64, siblings, context, conflicts } = item;
+        const { key: text, key_base64, siblings, context, conflicts } = fullForm(item);
         this.#log.push({ key: text, key_base64, siblings, context, conflicts });
         const key = text ?? this.#binaryKeys.get(id) ?? keyOf(item);
         this.#errors.delete(key);
@@ -75,7 +85,7 @@ export class Copy<R> {
         }
         if (text === undefined) this.#binaryKeys.set(id, key);
         try {
-            this.#values.set(key, this.decode(item));
+            this.#values.set(key, this.decode({ ...item, siblings, conflicts }));
         } catch (error) {
             if (error instanceof WrongKind) throw error;
             this.#values.delete(key);
@@ -121,6 +131,7 @@ export function loadView(stored: StoredView | View<unknown> | string, source: So
     if (view.keyspace !== source.keyspace || view.prefix_base64 !== source.prefix_base64) {
         throw new TypeError('`stored` is a view of another keyspace or prefix');
     }
+    if (view.where !== source.where) throw new TypeError('`stored` is a view with another `where`');
     return { changes, isReset: true, cursor: view.cursor };
 }
 

@@ -2,18 +2,25 @@
 
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
+import { pathOf, type Where } from './conditions.js';
+import type { View } from './copy.js';
 import { difference, entersArray, isWithin, overlaps } from './difference.js';
 import { differsAt, isInArray, withWildcards } from './elements.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
-import { type Hold, nameOf, Register, type WriteOptions } from './handle.js';
-import { isObject, type Json, type JsonObject, parse, stringify } from './json.js';
+import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from './handle.js';
+import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
+import { copyOf, isObject, type Json, type JsonObject, parse, stringify } from './json.js';
+import type { DocumentLiveOptions } from './live.js';
 import { checkOptions } from './options.js';
+import { foundPages, totals } from './queries.js';
+import type { FindOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
 import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey, Record as KeyRecord } from './wire.js';
 import { claimOf, commitNow, hasCode, inOrder, untilUnchanged, writeOnce } from './writes.js';
 
 const DUMP_VERSION = 1;
+const PAGE_DOCUMENTS_DEFAULT = 100;
 
 /** The result of a resolver that removes the field. */
 export const REMOVE: unique symbol = Symbol('REMOVE');
@@ -55,6 +62,18 @@ export interface EditOptions<T> extends UpdateOptions {
     default?: T;
 }
 
+export interface DocumentScanOptions extends ScanOptions {
+    /** With `false`, the scan is faster, but its documents cannot be saved. */
+    context?: boolean;
+}
+
+/** A part of the results of a query. */
+export interface Page<T> extends Plan {
+    items: [Data, Document<T>][];
+    /** The option `after` for the next page, which can turn out to be empty. `null` at the end. */
+    next: string | null;
+}
+
 /** One read of a document. */
 export class Document<T> {
     readonly key: Data;
@@ -69,21 +88,30 @@ export class Document<T> {
     readonly keyspace: string;
     /** @internal */
     readonly context: string | undefined;
-    /** @internal */
+    /**
+     * The value as it was read, from which a save computes its changes.
+     * @internal
+     */
     readonly text: string | undefined;
+    /** @internal */
+    readonly isReadOnly: boolean;
     /** @internal */
     isSaved = false;
 
     /** @internal */
-    constructor(keyspace: string, item: KeyRecord) {
-        if (!item.conflicts) throw new WrongKind(`keyspace ${JSON.stringify(keyspace)} has no documents`);
+    constructor(keyspace: string, item: KeyRecord, isReadOnly = false) {
+        const { siblings, document, conflicts } = item;
+        if (siblings && !conflicts) throw new WrongKind(`keyspace ${JSON.stringify(keyspace)} has no documents`);
+        let text = siblings?.[0]?.value;
+        if (document !== undefined && !isReadOnly) text ??= stringify(document);
         this.key = keyOf(item);
         this.keyspace = keyspace;
         this.context = item.context ?? undefined;
-        this.text = item.siblings?.[0]?.value;
-        this.exists = this.text !== undefined;
-        this.value = this.text === undefined ? undefined : (parse(this.text) as T);
-        this.conflicts = candidatesOf(item.conflicts);
+        this.text = text;
+        this.isReadOnly = isReadOnly;
+        this.value = (document === undefined && text !== undefined ? parse(text) : document) as T | undefined;
+        this.exists = this.value !== undefined;
+        this.conflicts = conflicts ? candidatesOf(conflicts) : {};
         this.remnants = (item.remnants ?? []).map(({ path, missing, value, fields }) => {
             return { path, missing, value: value as Json, fields: candidatesOf(fields) };
         });
@@ -91,6 +119,7 @@ export class Document<T> {
 
     /** This read and its present `value` as JSON text, for `Documents.restore`. */
     dump(): string {
+        checkWritable(this);
         const { keyspace, context, text, value, conflicts, remnants, isSaved } = this;
         const key = keyText(this.key);
         return stringify({ version: DUMP_VERSION, keyspace, key, context, text, value, conflicts, remnants, isSaved });
@@ -101,6 +130,73 @@ export class Document<T> {
 export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     constructor(transport: Transport, keyspace: string) {
         super(transport, keyspace, json<T>());
+    }
+
+    /** Yields keys in order with their documents, and fetches pages as needed. It is not a snapshot. */
+    override scan(options: DocumentScanOptions = {}): AsyncGenerator<[Data, Document<T>]> {
+        return this.entries(options, formOf(options));
+    }
+
+    /** Yields a map of all matching documents, in no order, and a new one after changes. It can skip versions. */
+    override live(options: DocumentLiveOptions = {}): AsyncGenerator<View<Document<T>>> {
+        return super.live(options);
+    }
+
+    /**
+     * Yields the matching documents with their keys, and fetches pages as needed. It is not a snapshot.
+     *
+     * @example orders.find({ customer: 'ada', total: atLeast(100) }, { sort: 'created', reverse: true, limit: 20 })
+     */
+    async *find(where: Where, options: FindOptions = {}): AsyncGenerator<[Data, Document<T>]> {
+        const form = formOf(options);
+        for await (const { items } of foundPages(this.transport, this.keyspace, where, options)) {
+            for (const item of items) yield [keyOf(item), this.decode(item, form)];
+        }
+    }
+
+    /** Like `find`, but returns `limit` documents, by default 100, with a cursor. Only the last page has fewer. */
+    async findPage(where: Where, options: FindOptions = {}): Promise<Page<T>> {
+        const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options);
+        if (limit === 0) throw new TypeError('the `limit` of a page must be at least 1');
+        const form = formOf(options);
+        const page: Page<T> = { items: [], next: null, index: null, examined: 0 };
+        for await (const part of foundPages(this.transport, this.keyspace, where, { ...options, limit })) {
+            for (const item of part.items) page.items.push([keyOf(item), this.decode(item, form)]);
+            page.next = part.next;
+            page.index = part.index;
+            page.examined += part.examined;
+        }
+        return page;
+    }
+
+    /** Runs a query, and returns how it was served instead of its documents. */
+    async explain(where: Where, options: FindOptions = {}): Promise<Plan> {
+        const plan: Plan = { index: null, examined: 0 };
+        const query = { ...checkOptions(options), context: false };
+        for await (const part of foundPages(this.transport, this.keyspace, where, query)) {
+            plan.index = part.index;
+            plan.examined += part.examined;
+        }
+        return plan;
+    }
+
+    /** The number of matching documents. */
+    async count(where: Where, range: KeyRange = {}): Promise<number> {
+        const { prefix, start, end } = checkOptions(range);
+        const [total] = await this.totals(where, { prefix, start, end });
+        return total.count;
+    }
+
+    /** The sum of a field's numbers in the matching documents. The node adds exactly, and the client rounds once. */
+    async sum(where: Where, field: string, range: KeyRange = {}): Promise<number | bigint> {
+        const { prefix, start, end } = checkOptions(range);
+        const [total] = await this.totals(where, { prefix, start, end, sum: pathOf(field) });
+        return total.sum!;
+    }
+
+    /** The count and the sum for each value of the field `by`, in the order of those values. */
+    totals(where: Where, options: TotalsOptions = {}): Promise<Total[]> {
+        return totals(this.transport, this.keyspace, where, options);
     }
 
     /**
@@ -139,8 +235,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** The document whose `dump` returned this text, which can be saved as if it had been kept in memory. */
     restore(dump: string): Document<T> {
         const stored = parseDump(dump);
-        const siblings = stored.text === undefined ? [] : [{ value: stored.text, gtid: '', hlc: '', server_id: 0 }];
-        const item = { ...stored.key, context: stored.context, siblings, conflicts: {} };
+        const item = { ...stored.key, context: stored.context, siblings: siblingsOf(stored.text), conflicts: {} };
         const { value, conflicts, remnants = [], isSaved } = stored;
         return this.own(Object.assign(new Document<T>(stored.keyspace, item), { value, conflicts, remnants, isSaved }));
     }
@@ -148,7 +243,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
     async patch(key: Data, patch: JsonObject, options: WriteOptions = {}): Promise<void> {
         const { ttl } = checkOptions(options);
-        await this.write({ ...this.place(key), patch: parse(stringify(patch)), ttl });
+        await this.write({ ...this.place(key), patch: copyOf(patch), ttl });
     }
 
     /**
@@ -205,8 +300,13 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** @internal */
-    decode(item: ListedKey): Document<T> {
-        return new Document(this.keyspace, item);
+    override get form(): Form {
+        return 'lean';
+    }
+
+    /** @internal */
+    decode(item: ListedKey, form?: Form): Document<T> {
+        return new Document(this.keyspace, item, form === 'lean-without-context');
     }
 
     /** @internal */
@@ -231,7 +331,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
         const before = text === undefined ? undefined : parse(text);
-        const after = parse(stringify(value));
+        const after = copyOf(value);
         const fields = difference(before, after);
         const touched = Object.keys(conflicts).filter((path) => fields.some((field) => overlaps(path, field.path)));
         // An array is sent as one field, of which the node writes only the changed parts.
@@ -248,6 +348,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** @internal */
     own(document: Document<T>): Document<T> {
         if (document.keyspace !== this.keyspace) throw new TypeError('the document was not read from this keyspace');
+        checkWritable(document);
         return document;
     }
 
@@ -282,7 +383,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** The paths at which the node stores an object of the document as one value. */
     async #wholeObjects(key: Data): Promise<string[]> {
         const body = stringify({ keys: [this.place(key)], explain: true, stale: true });
-        const request = { method: 'POST', path: '/v1/read', body } as const;
+        const request = { method: 'POST', path: '/v1/read', body, headers: JSON_HEADERS.lean } as const;
         const { items } = await this.transport.read<{ items: KeyRecord[] }>(request, readLane(this.keyspace, true));
         const whole = items[0].fields?.filter(({ siblings }) => siblings.some((one) => one.value?.startsWith('{"')));
         return whole?.map(({ path }) => path) ?? [];
@@ -338,6 +439,17 @@ type Decision = { fields: FieldInput[] } | { discard: true };
 interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'value' | 'conflicts' | 'isSaved'> {
     key: KeyText;
     remnants?: Remnant[];
+}
+
+function formOf(options: { context?: boolean }): Form {
+    return checkOptions(options).context === false ? 'lean-without-context' : 'lean';
+}
+
+/** A write without the context of its read would replace values that the program has not seen. */
+function checkWritable({ key, isReadOnly }: Document<unknown>): void {
+    if (!isReadOnly) return;
+    const cause = `${nameOf(keyText(key))} was read with \`context: false\`, so it cannot be saved`;
+    throw new TypeError(`${cause}; read it again without that option, or use \`edit\``);
 }
 
 function parseDump(dump: string): Dump {

@@ -5,15 +5,18 @@ import { type Data, identity, keyOf, keyText, query, segment, valueOf, valueText
 import type { Codec } from './codecs.js';
 import type { View } from './copy.js';
 import { errorFrom, InvalidValueError, WrongKind } from './errors.js';
+import { type Form, fullForm, isPresent, JSON_HEADERS } from './items.js';
 import { live, type LiveOptions } from './live.js';
-import { checkOptions } from './options.js';
+import { checkLimit, checkOptions, checkUnfiltered } from './options.js';
+import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
-import type { Transport } from './transport.js';
+import type { Request, Transport } from './transport.js';
 import { watch, type WatchEvent, type WatchOptions } from './watch.js';
 import type { EditInput, KeyPage, ListedKey, Record } from './wire.js';
 import { claimOf, commit, commitNow, inOrder, untilUnchanged } from './writes.js';
 
-const PAGE_KEYS = 500;
+/** A loop that ends early should not pay for a full page. */
+const FIRST_PAGE_KEYS = 500;
 
 export interface ScanOptions {
     prefix?: Data;
@@ -58,8 +61,10 @@ export abstract class Handle<R> {
         if (typeof keys === 'string') throw new TypeError('expected several keys, found one string');
         const places = [...keys].map((key): [Data, EditInput] => [key, this.place(key)]);
         const distinct = new Map(places.map(([, place]) => [identity(place), place]));
-        const items = await readMany(this.transport, [...distinct.values()], (place) => this.readWhole(keyOf(place)));
-        const found = new Map(items.filter((item) => item.siblings?.length).map((item) => [identity(item), item]));
+        const readOne = (place: EditInput) => this.readWhole(keyOf(place));
+        const items = await readMany(this.transport, [...distinct.values()], this.form, readOne);
+        const present = items.filter(isPresent).map((item) => (distinct.size < places.length ? fullForm(item) : item));
+        const found = new Map(present.map((item) => [identity(item), item]));
         const values = new Map<Data, R>();
         for (const [key, place] of places) {
             const item = found.get(identity(place));
@@ -77,43 +82,41 @@ export abstract class Handle<R> {
      * Yields keys in order with their values, and fetches pages as needed. It is not a snapshot. If it cannot read some
      * values, it yields all others, and then throws the first error.
      */
-    async *scan(options: ScanOptions = {}): AsyncGenerator<[Data, R]> {
-        let failure: unknown;
-        for await (const item of this.list(options, true)) {
-            let value: R;
-            try {
-                value = this.decode(item);
-            } catch (error) {
-                if (error instanceof WrongKind) throw error;
-                failure ??= error;
-                continue;
-            }
-            yield [keyOf(item), value];
-        }
-        if (failure) throw failure;
+    scan(options: ScanOptions = {}): AsyncGenerator<[Data, R]> {
+        return this.entries(options, this.form);
     }
 
     /** Like `scan`, without the values. */
     async *keys(options: ScanOptions = {}): AsyncGenerator<Data> {
-        for await (const item of this.list(options, false)) yield keyOf(item);
+        for await (const items of this.list(options, undefined)) {
+            for (const item of items) yield keyOf(item);
+        }
     }
 
     /** Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions. */
     live(options: LiveOptions = {}): AsyncGenerator<View<R>> {
-        return live(this.transport, this.keyspace, checkOptions(options), (item) => this.decode(item));
+        return live(this.transport, this.keyspace, checkOptions(options), this.form, (item) => this.decode(item));
     }
 
     /** Yields `ready`, and then each write once. */
     watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-        return watch(this.transport, this.keyspace, checkOptions(options));
+        return watch(this.transport, this.keyspace, checkUnfiltered(options));
+    }
+
+    /**
+     * A handle with a codec needs the stored text, also of a document.
+     * @internal
+     */
+    get form(): Form {
+        return 'full';
     }
 
     /** @internal */
-    abstract decode(item: ListedKey): R;
+    abstract decode(item: ListedKey, form?: Form): R;
 
     /** @internal */
     async read(key: Data, waitedMs = 0): Promise<Record> {
-        return (await readRecords(this.transport, [this.place(key)], waitedMs))![0];
+        return (await readRecords(this.transport, [this.place(key)], this.form, waitedMs))![0];
     }
 
     /**
@@ -163,41 +166,66 @@ export abstract class Handle<R> {
         });
     }
 
+    /** @internal */
+    protected async *entries(options: ScanOptions, form: Form): AsyncGenerator<[Data, R]> {
+        let failure: unknown;
+        for await (const items of this.list(options, form)) {
+            for (const item of items) {
+                let value: R;
+                try {
+                    value = this.decode(item, form);
+                } catch (error) {
+                    if (error instanceof WrongKind) throw error;
+                    failure ??= error;
+                    continue;
+                }
+                yield [keyOf(item), value];
+            }
+        }
+        if (failure) throw failure;
+    }
+
     /**
-     * Yields complete items, and fetches pages as needed.
+     * Yields the complete items of each page. Without a form, they have no values.
      * @internal
      */
-    protected async *list(options: ScanOptions, hasValues: boolean): AsyncGenerator<ListedKey> {
-        const { prefix, start, end, limit = Infinity } = checkOptions(options);
-        if (limit !== Infinity && !(Number.isInteger(limit) && limit >= 0)) {
-            throw new TypeError(`\`limit\` must be a whole number that is not negative; found ${String(limit)}`);
-        }
-        const route = `/v1/keyspaces/${segment(this.keyspace)}/keys`;
-        const [stale, reverse, values] = [this.transport.options.stale, options.reverse, hasValues].map(flag);
-        const lane = readLane(this.keyspace, this.transport.options.stale);
-        let left = limit;
-        // The key after the last one shows that a set is complete.
-        let pageKeys = Math.min(limit + 1, PAGE_KEYS);
-        let after: string | undefined;
+    protected async *list(options: ScanOptions, form: Form | undefined): AsyncGenerator<ListedKey[]> {
+        let left = checkLimit(checkUnfiltered(options).limit);
+        if (left === 0) return;
         let held: ListedKey | undefined;
-        while (left > 0) {
-            const path = route + query({ prefix, start, end, after, stale, reverse, values, limit: String(pageKeys) });
-            const page = await this.transport.read<KeyPage>({ method: 'GET', path }, lane);
+        for await (const page of this.keyPages(options, form, left)) {
+            const complete: ListedKey[] = [];
             for (const item of page.items) {
                 // The elements of a set can continue on the next page.
                 if (held && held.key === item.key && held.key_base64 === item.key_base64) {
                     held.siblings?.push(...(item.siblings ?? []));
                     continue;
                 }
-                if (held) yield held;
-                if (held && --left === 0) return;
+                if (held) complete.push(held);
                 held = item;
             }
-            if (!page.next) break;
-            after = page.next;
-            pageKeys = PAGE_KEYS;
+            yield complete.slice(0, left);
+            left -= complete.length;
+            if (left <= 0) return;
         }
-        if (held) yield held;
+        if (held) yield [held];
+    }
+
+    /** @internal */
+    private keyPages(options: ScanOptions, form: Form | undefined, keysMax: number): AsyncGenerator<KeyPage> {
+        const { prefix, start, end, reverse } = options;
+        const { stale } = this.transport.options;
+        const route = `/v1/keyspaces/${segment(this.keyspace)}/keys`;
+        const selection = { prefix, start, end, stale: flag(stale), reverse: flag(reverse), values: form && 'true' };
+        const headers = form && JSON_HEADERS[form];
+        const read = (after: string | undefined, beforeParse: Request['beforeParse']) => {
+            // The key after the last one shows that a set is complete.
+            const limit = after === undefined ? Math.min(keysMax + 1, FIRST_PAGE_KEYS) : PAGE_ITEMS_MAX;
+            const path = route + query({ ...selection, after, limit: String(limit) });
+            const request: Request = { method: 'GET', path, headers, beforeParse };
+            return this.transport.read<KeyPage>(request, readLane(this.keyspace, stale));
+        };
+        return pages(read, undefined, keysMax === Infinity);
     }
 }
 

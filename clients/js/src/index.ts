@@ -3,10 +3,31 @@ export type { Data } from './bytes.js';
 export { Client, connect } from './client.js';
 export type { ConnectOptions, Conversion, KeyspaceKind, KeyspaceOptions, RequireOptions } from './client.js';
 export { bytes, type Codec, json, text } from './codecs.js';
+export {
+    absent,
+    allOf,
+    atLeast,
+    atMost,
+    exists,
+    greaterThan,
+    lessThan,
+    notEqual,
+    oneOf,
+    startsWith,
+} from './conditions.js';
+export type { Operand, Operator, Where } from './conditions.js';
 export type { StoredView, View } from './copy.js';
 export type { Token } from './credentials.js';
 export { Document, Documents, REMOVE } from './documents.js';
-export type { Candidate, EditOptions, Remnant, Resolvers, UpdateOptions } from './documents.js';
+export type {
+    Candidate,
+    DocumentScanOptions,
+    EditOptions,
+    Page,
+    Remnant,
+    Resolvers,
+    UpdateOptions,
+} from './documents.js';
 export { elementPath } from './elements.js';
 export {
     ConditionFailedError,
@@ -24,7 +45,8 @@ export {
 export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
 export type { Json, JsonObject } from './json.js';
 export { Counters, Sets, Siblings, Values } from './kinds.js';
-export type { LiveOptions } from './live.js';
+export type { DocumentLiveOptions, LiveOptions } from './live.js';
+export type { FindOptions, Index, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
 export type { StreamOptions } from './streams.js';
 export { Transaction } from './transaction.js';
 export type { CallOptions } from './transport.js';

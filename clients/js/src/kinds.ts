@@ -68,7 +68,9 @@ export class Sets<T> extends Handle<Set<T>> {
             if (!hasCode(error, ['document'])) throw error;
         }
         const end = Uint8Array.from([...toBytes(key), 0]);
-        for await (const item of this.list({ prefix: key, end }, true)) return item;
+        for await (const [item] of this.list({ prefix: key, end }, this.form)) {
+            if (item) return item;
+        }
         return this.place(key);
     }
 

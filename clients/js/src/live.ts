@@ -2,8 +2,10 @@
 
 import { afterInput } from '#runtime';
 import { identity, toBase64 } from './bytes.js';
+import { conditionsOf, type Where } from './conditions.js';
 import { Copy, type Difference, loadView, type StoredView, type View } from './copy.js';
-import { parse } from './json.js';
+import type { Form } from './items.js';
+import { parse, stringify } from './json.js';
 import { closable, Stream, type StreamOptions } from './streams.js';
 import type { Transport } from './transport.js';
 import type { ListedKey, StateObject } from './wire.js';
@@ -18,31 +20,44 @@ export interface LiveOptions extends StreamOptions {
     inPlace?: boolean;
 }
 
+export interface DocumentLiveOptions extends LiveOptions {
+    /** Only the documents that match, as in `find`. It needs nodes of release 0.6. */
+    where?: Where;
+}
+
 export function live<R>(
     transport: Transport,
     keyspace: string,
-    options: LiveOptions,
+    options: DocumentLiveOptions,
+    form: Form,
     decode: (item: ListedKey) => R,
 ): AsyncGenerator<View<R>> {
-    const stream = new Stream(transport, keyspace, options, true, undefined);
-    return closable(stream, views(transport, keyspace, options, decode, stream));
+    const conditions = 'where' in options ? conditionsOf(options.where) : [];
+    const where = conditions.length > 0 ? stringify(conditions) : undefined;
+    const stream = new Stream(transport, keyspace, options, { form, where }, undefined);
+    return closable(stream, views(transport, keyspace, where, options, decode, stream));
 }
 
 async function* views<R>(
     transport: Transport,
     keyspace: string,
+    where: string | undefined,
     { prefix = '', stored, inPlace = false }: LiveOptions,
     decode: (item: ListedKey) => R,
     stream: Stream,
 ): AsyncGenerator<View<R>> {
-    const source = { keyspace, prefix_base64: toBase64(prefix) };
+    const source = { keyspace, prefix_base64: toBase64(prefix), ...(where && { where }) };
     const copy = new Copy(source, decode, inPlace);
     const start = stored === undefined || stored === null ? undefined : loadView(stored, source);
     stream.cursor = start?.cursor;
     const inbox = new Inbox(transport, stream);
     try {
         if (start && !stream.isClosed) yield copy.apply(start, false);
+        let isSynced = false;
         for (let difference = await inbox.take(); difference; difference = await inbox.take()) {
+            // After a resumption, the node does not know which documents have matched before.
+            if (isSynced && where && !copy.isChangedBy(difference)) continue;
+            isSynced = true;
             yield copy.apply(difference, true);
         }
     } finally {

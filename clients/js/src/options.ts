@@ -7,3 +7,16 @@ export function checkOptions<T extends object>(options: T): T {
     }
     return options;
 }
+
+/** For a call that cannot filter by content, and would yield all keys. */
+export function checkUnfiltered<T extends object>(options: T): T {
+    if ('where' in checkOptions(options)) throw new TypeError('this call has no option `where`; use `find` or `live`');
+    return options;
+}
+
+export function checkLimit(limit = Infinity): number {
+    if (limit !== Infinity && !(Number.isInteger(limit) && limit >= 0)) {
+        throw new TypeError(`\`limit\` must be a whole number that is not negative; found ${String(limit)}`);
+    }
+    return limit;
+}

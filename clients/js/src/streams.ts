@@ -13,9 +13,10 @@ import {
     UnavailableError,
 } from './errors.js';
 import { chunksOf, isUntrusted, networkError, type Outgoing, replyOf, Watchdog } from './http.js';
+import { EVENT_HEADERS, type Form } from './items.js';
 import { parse } from './json.js';
 import { backoff, clearer, markDown, type Node, type Turn } from './nodes.js';
-import { isSuccess, type Transport } from './transport.js';
+import { isSuccess, type Request, type Transport } from './transport.js';
 import type { ProblemObject } from './wire.js';
 import { hasCode } from './writes.js';
 
@@ -35,6 +36,13 @@ export interface StreamOptions {
     pauseWhenHidden?: boolean;
 }
 
+/** What a stream of live state requests. */
+export interface StateSelection {
+    form: Form;
+    /** The conditions as JSON text. */
+    where: string | undefined;
+}
+
 /** The events of one connection after another. The event `gap` means that no reachable node can resume the cursor. */
 export class Stream {
     readonly #closing = new AbortController();
@@ -50,10 +58,10 @@ export class Stream {
         private readonly transport: Transport,
         private readonly keyspace: string,
         private readonly options: StreamOptions,
-        private readonly isState: boolean,
+        private readonly state: StateSelection | undefined,
         public cursor: string | undefined,
     ) {
-        this.#isPersistent = isState || cursor !== undefined;
+        this.#isPersistent = state !== undefined || cursor !== undefined;
     }
 
     get isClosed(): boolean {
@@ -107,7 +115,7 @@ export class Stream {
                 return;
             } catch (error) {
                 if (interrupted.aborted) return;
-                if (this.isState && this.cursor !== undefined && hasStatus(error, 400)) {
+                if (this.state && this.cursor !== undefined && hasStatus(error, 400)) {
                     // The cursor of a stored view is damaged, and a listing replaces the view.
                     this.cursor = undefined;
                     return;
@@ -172,11 +180,12 @@ export class Stream {
 
     async #open(turn: Turn, controller: AbortController): Promise<Response> {
         const { http, credentials } = this.transport.connection;
-        const { keyspace, cursor, isState } = this;
+        const { keyspace, cursor, state } = this;
         const { node } = turn;
         const { signal } = controller;
-        const state = isState ? 'true' : undefined;
-        const path = `/v1/changes${query({ keyspace, prefix: this.options.prefix, state, after: cursor })}`;
+        const selection = { keyspace, prefix: this.options.prefix, state: state && 'true', where: state?.where };
+        const path = `/v1/changes${query({ ...selection, after: cursor })}`;
+        const request: Request = { method: 'GET', path, headers: state && EVENT_HEADERS[state.form] };
         const send = async (outgoing: Outgoing, silenceMs: number) => {
             signal.throwIfAborted();
             const within = <T>(step: Promise<T>) => this.#within(node, silenceMs, controller, step);
@@ -185,7 +194,7 @@ export class Stream {
             const text = isSuccess(status) ? '' : (await within(replyOf(response))).text;
             return { status, header: (name: string) => headers.get(name) ?? undefined, text, response };
         };
-        const { response } = await this.transport.attempt(turn, { method: 'GET', path }, send).catch((cause) => {
+        const { response } = await this.transport.attempt(turn, request, send).catch((cause) => {
             if (cause instanceof PolyarchError || !credentials.isRenewable) throw cause;
             // A page that is offline cannot fetch its token either.
             const message = `the function \`token\` failed: ${errorFrom(cause).message}`;

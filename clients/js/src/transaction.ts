@@ -1,6 +1,7 @@
 import { type Data, toBase64 } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import type { Handle, Register } from './handle.js';
+import { fullForm, isPresent } from './items.js';
 import type { Transport } from './transport.js';
 import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
 
@@ -24,10 +25,10 @@ export class Transaction {
             const siblings = edit.delete ? [] : [{ ...edit, gtid: '', hlc: '', server_id: 0 }];
             return handle.decode({ ...handle.place(key), siblings, conflicts: {} });
         }
-        const read = this.#reads.get(id) ?? handle.read(key);
+        const read = this.#reads.get(id) ?? handle.read(key).then(fullForm);
         this.#reads.set(id, read);
         const item = await read;
-        this.#require(handle, key, Boolean(item.siblings?.length), item.context);
+        this.#require(handle, key, isPresent(item), item.context);
         return handle.decode(item);
     }
 

@@ -66,6 +66,8 @@ export interface Request {
     isRepeated?: boolean;
     /** A code of 503 that is no fault of the node. The attempt then returns `undefined`. */
     tolerated?: string;
+    /** Receives the body of a successful response. */
+    beforeParse?: (text: string) => Promise<void>;
 }
 
 /** Sends a request in some way, and returns the response, or at least its head. */
@@ -171,6 +173,7 @@ export class Transport {
             return this.connection.http.exchange(url, request.path, outgoing, silenceMs);
         });
         if (!isSuccess(status) || (text === '' && request.method !== 'GET')) return undefined as T;
+        if (request.beforeParse) await request.beforeParse(text);
         try {
             return parse(text) as T;
         } catch (cause) {

@@ -30,7 +30,7 @@ export interface Change {
 }
 
 export function watch(transport: Transport, keyspace: string, options: WatchOptions): AsyncGenerator<WatchEvent> {
-    const stream = new Stream(transport, keyspace, options, false, options.after ?? undefined);
+    const stream = new Stream(transport, keyspace, options, undefined, options.after ?? undefined);
     return closable(stream, events(transport, stream));
 }
 

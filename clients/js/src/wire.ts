@@ -37,6 +37,7 @@ export interface ExplainedFieldObject {
 
 export interface ListedKey extends KeyText {
     siblings?: SiblingObject[];
+    document?: unknown;
     context?: string | null;
     conflicts?: { [path: string]: CandidateObject[] };
 }
@@ -49,6 +50,24 @@ export interface Record extends ListedKey {
 
 export interface KeyPage {
     items: ListedKey[];
+    next: string | null;
+}
+
+export interface FilterInput {
+    path: string;
+    op: string;
+    value?: unknown;
+}
+
+export interface FoundPage {
+    items: ListedKey[];
+    next: string | null;
+    index: string[] | null;
+    examined: number;
+}
+
+export interface TotalsPage {
+    totals: unknown[] | null;
     next: string | null;
 }
 

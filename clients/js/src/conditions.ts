@@ -1,0 +1,120 @@
+// The conditions of queries. Only an object of this library is an operator, so parsed JSON is always data.
+
+import { copyOf, isObject, type Json, pointer } from './json.js';
+import type { FilterInput } from './wire.js';
+
+/** A value to compare with. A `Date` stands for its ISO string, as which it is stored. */
+export type Operand = Json | Date;
+
+/**
+ * Conditions by field, all of which must hold. A plain value means equality. A field is the name of a top-level member,
+ * or a JSON Pointer in which `*` is any element or member.
+ */
+export type Where = Readonly<Record<string, Operand | Operator>>;
+
+interface Comparison {
+    op: string;
+    /** Omitted for an operator without an operand. */
+    value?: unknown;
+}
+
+/** A condition other than equality, from a function such as `atLeast`. */
+export class Operator {
+    readonly #comparisons: Comparison[];
+
+    /** @internal */
+    constructor(comparisons: Comparison[]) {
+        this.#comparisons = comparisons;
+    }
+
+    /** @internal */
+    get comparisons(): Comparison[] {
+        return this.#comparisons;
+    }
+
+    /** Throws a `TypeError`. In JSON, an operator would silently become the value `{}`. */
+    toJSON(): never {
+        throw new TypeError('an operator has no JSON form; send its operand, and create the operator at the query');
+    }
+}
+
+/** The field exists, and has another value or type. */
+export function notEqual(value: Operand): Operator {
+    return new Operator([{ op: 'ne', value }]);
+}
+
+export function lessThan(value: Operand): Operator {
+    return new Operator([{ op: 'lt', value }]);
+}
+
+export function atMost(value: Operand): Operator {
+    return new Operator([{ op: 'lte', value }]);
+}
+
+export function greaterThan(value: Operand): Operator {
+    return new Operator([{ op: 'gt', value }]);
+}
+
+export function atLeast(value: Operand): Operator {
+    return new Operator([{ op: 'gte', value }]);
+}
+
+/** The field equals one of at most 1,000 values. To pass an array of them, spread it. */
+export function oneOf(...values: Operand[]): Operator {
+    return new Operator([{ op: 'in', value: values }]);
+}
+
+/** The field is a string that begins with this one. */
+export function startsWith(prefix: string): Operator {
+    if (typeof prefix !== 'string') throw new TypeError(`\`startsWith\` needs a string; found ${typeof prefix}`);
+    return new Operator([{ op: 'prefix', value: prefix }]);
+}
+
+/** The field has any value, including `null`. */
+export function exists(...none: never[]): Operator {
+    if (none.length > 0) throw new TypeError('`exists` has no argument; its opposite is `absent()`');
+    return new Operator([{ op: 'exists' }]);
+}
+
+export function absent(...none: never[]): Operator {
+    if (none.length > 0) throw new TypeError('`absent` has no argument; its opposite is `exists()`');
+    return new Operator([{ op: 'absent' }]);
+}
+
+/** Several conditions on one field, such as both ends of a range. Under `*`, each can hold for another element. */
+export function allOf(...conditions: (Operand | Operator)[]): Operator {
+    if (conditions.length === 0) throw new TypeError('`allOf` needs at least one condition');
+    return new Operator(conditions.flatMap(comparisonsOf));
+}
+
+/** Throws a `TypeError` for whatever would otherwise drop a condition, and so match more documents. */
+export function conditionsOf(where: Where | undefined): FilterInput[] {
+    if (!isObject(where) || Object.getOwnPropertySymbols(where).length > 0) {
+        throw new TypeError('`where` must be a plain object of conditions by field; `{}` matches all documents');
+    }
+    return Object.entries(where).flatMap(([field, condition]) => {
+        const path = pathOf(field);
+        return comparisonsOf(condition).map((comparison) => conditionAt(path, comparison));
+    });
+}
+
+/** The JSON Pointer of a field. */
+export function pathOf(field: string): string {
+    if (typeof field !== 'string') throw new TypeError(`a field must be a name or a path; found ${typeof field}`);
+    if (field.startsWith('/')) return field;
+    if (field === '*') throw new TypeError('a query cannot name a member "*"; the path "/*" means any member');
+    return pointer('', field);
+}
+
+function comparisonsOf(condition: unknown): Comparison[] {
+    return condition instanceof Operator ? condition.comparisons : [{ op: 'eq', value: condition }];
+}
+
+function conditionAt(path: string, comparison: Comparison): FilterInput {
+    const { op, value } = comparison;
+    if (!('value' in comparison)) return { path, op };
+    if (value === undefined) {
+        throw new TypeError(`the condition on ${JSON.stringify(path)} is undefined; leave it out, or use \`absent()\``);
+    }
+    return { path, op, value: copyOf(value, path) };
+}

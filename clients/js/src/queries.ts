@@ -1,0 +1,133 @@
+// The requests of queries and totals.
+
+import { type Data, segment, toBase64 } from './bytes.js';
+import { conditionsOf, pathOf, type Where } from './conditions.js';
+import { RejectedError } from './errors.js';
+import type { ScanOptions } from './handle.js';
+import { type Json, stringify } from './json.js';
+import { checkLimit, checkOptions } from './options.js';
+import { PAGE_ITEMS_MAX, pages } from './pages.js';
+import { readLane } from './queue.js';
+import type { Request, Transport } from './transport.js';
+import type { FoundPage, TotalsPage } from './wire.js';
+import { hasCode } from './writes.js';
+
+/** The keys among which a query searches. */
+export type KeyRange = Pick<ScanOptions, 'prefix' | 'start' | 'end'>;
+
+export interface FindOptions extends KeyRange {
+    /** The field by which the results are ordered. Default: the key. */
+    sort?: string;
+    reverse?: boolean;
+    /** The query ends after this many documents. */
+    limit?: number;
+    /** The `next` of a page of the same query. */
+    after?: string | null;
+    /** With `false`, the query is faster, but its documents cannot be saved. */
+    context?: boolean;
+}
+
+export interface TotalsOptions extends KeyRange {
+    /** The field whose numbers are added. */
+    sum?: string;
+    /** The field by whose values the documents are grouped. */
+    by?: string;
+}
+
+/** The matching documents of one group. */
+export interface Total {
+    /** The value of the field `by`. It is omitted for the documents without that field. */
+    group?: Json;
+    count: number;
+    /** With the option `sum`: the nearest `number` to the exact sum, or a `bigint` for an integer beyond 2^53. */
+    sum?: number | bigint;
+}
+
+/** How nodes have served a query. */
+export interface Plan {
+    /** The paths of the index, or `null` after a scan. */
+    index: string[] | null;
+    /** The number of documents that were read. */
+    examined: number;
+}
+
+/** An index, as one node has it. */
+export interface Index {
+    paths: string[];
+    /** Queries use only an index that is `ready`. A node has `dropped` an index that exceeds its memory limit. */
+    state: 'building' | 'ready' | 'dropped';
+    /** This and `bytes` are `null` unless the user may read all keys. */
+    entries: number | null;
+    bytes: number | null;
+}
+
+/** Yields the node's pages until they have `limit` items together. A page can be empty. */
+export async function* foundPages(
+    transport: Transport,
+    keyspace: string,
+    where: Where,
+    options: FindOptions,
+): AsyncGenerator<FoundPage> {
+    const selection = selectionOf(transport, where, options);
+    const { reverse, context } = options;
+    const query = { ...selection, sort: optionalPath(options.sort), reverse, context };
+    let left = checkLimit(options.limit);
+    if (left === 0) return;
+    const read = (after: string | undefined, beforeParse: Request['beforeParse']) => {
+        const body = { ...query, after, limit: Math.min(left, PAGE_ITEMS_MAX) };
+        return post<FoundPage>(transport, keyspace, 'find', body, beforeParse);
+    };
+    for await (const page of pages(read, options.after ?? undefined, left === Infinity)) {
+        left -= page.items.length;
+        yield page;
+        if (left <= 0) return;
+    }
+}
+
+export async function totals(
+    transport: Transport,
+    keyspace: string,
+    where: Where,
+    options: TotalsOptions,
+): Promise<Total[]> {
+    const selection = selectionOf(transport, where, options);
+    const query = { ...selection, sum: optionalPath(options.sum), by: optionalPath(options.by) };
+    // The cursor carries the partial result.
+    let page = await post<TotalsPage>(transport, keyspace, 'totals', query);
+    while (page.next) page = await post<TotalsPage>(transport, keyspace, 'totals', { ...query, after: page.next });
+    return page.totals as Total[];
+}
+
+/** Explains the error with which a node of release 0.5 rejects the routes of queries and indexes. */
+export function throwQueryError(error: unknown): never {
+    if (!hasCode(error, ['unknown-route'])) throw error;
+    const detail = 'the node has no queries or indexes; they need release 0.6 or later';
+    throw new RejectedError({ code: error.code, status: error.status, detail });
+}
+
+function post<T>(
+    transport: Transport,
+    keyspace: string,
+    route: 'find' | 'totals',
+    body: object,
+    beforeParse?: Request['beforeParse'],
+): Promise<T> {
+    const path = `/v1/keyspaces/${segment(keyspace)}/${route}`;
+    const request: Request = { method: 'POST', path, body: stringify(body), beforeParse };
+    return transport.read<T>(request, readLane(keyspace, transport.options.stale)).catch(throwQueryError);
+}
+
+function selectionOf(transport: Transport, where: Where, range: KeyRange): object {
+    const { prefix, start, end } = checkOptions(range);
+    const bounds = { ...bound('prefix', prefix), ...bound('start', start), ...bound('end', end) };
+    return { where: conditionsOf(where), ...bounds, stale: transport.options.stale };
+}
+
+function bound(name: keyof KeyRange, key: Data | undefined): object {
+    if (key === undefined) return {};
+    return typeof key === 'string' ? { [name]: key } : { [`${name}_base64`]: toBase64(key) };
+}
+
+function optionalPath(field: string | undefined): string | undefined {
+    return field === undefined ? undefined : pathOf(field);
+}
