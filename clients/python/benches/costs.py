@@ -25,7 +25,7 @@ PREFIX = f"costs/{uuid.uuid4()}/"
 KEY = PREFIX + "order"
 ORDER = {f"field {number}": "x" * 12 for number in range(20)}
 BODY = json.dumps({"keys": [{"keyspace": "doc", "key": KEY}]}).encode()
-HEADERS = {"Content-Type": "application/json"}
+HEADERS = {"Content-Type": "application/json", "Accept": "application/json; form=lean"}
 
 
 def cpu_microseconds(function: Callable[[], object]) -> float:

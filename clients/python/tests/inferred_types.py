@@ -25,6 +25,13 @@ def blocking(db: polyarch.Client[polyarch.Blocking]) -> None:
     assert_type(db.transaction(lambda tx: tx.get(jobs, "a").exists), bool)
     with jobs.edit("a") as job:
         assert_type(job, Job)
+    assert_type(next(jobs.find({"stage": polyarch.one_of("new")})), tuple[str, polyarch.Document[Job]])
+    assert_type(jobs.find_page().items[0][1].value, Job | None)
+    assert_type(next(jobs.live(where={"stage": "new"}, context=False))["a"].value, Job | None)
+    assert_type(jobs.sum({}, "price"), Decimal)
+    handle: polyarch.Handle[polyarch.Blocking, Job, polyarch.Document[Job]] = jobs
+    assert_type(next(handle.scan()), tuple[str, polyarch.Document[Job]])
+    db.values("lww").live(where={})  # type: ignore[call-arg]
     jobs.add("a", "/price", Decimal("0.1"))
     jobs.add("a", "/price", "0.1")  # type: ignore[arg-type]
     jobs.put("a", {})  # type: ignore[arg-type]
@@ -35,6 +42,9 @@ async def asynchronous(db: polyarch.Client[polyarch.Async]) -> None:
     assert_type(await jobs.update("a", lambda job: job), Job)
     async for item in db.counters("counter").scan():
         assert_type(item, tuple[str, int])
+    assert_type(await jobs.count(), int)
+    async for event in jobs.live_events():
+        assert_type(event.items, dict[str, polyarch.Document[Job]])
     async with jobs.edit("a") as job:
         assert_type(job, Job)
     jobs.delete("a")  # type: ignore[unused-coroutine]

@@ -4,7 +4,7 @@ import json
 import re
 from urllib.parse import parse_qs
 
-STANDARD_HEADERS = {"host", "authorization", "content-type", "content-length"}
+STANDARD_HEADERS = {"host", "accept", "authorization", "content-type", "content-length"}
 
 
 class Contract:

@@ -1,9 +1,24 @@
 """A client of Polyarch, a multi-master key-value store. Start with `connect` or `connect_async`."""
 
 from ._batch import Batch, Transaction
-from ._client import Client, Conversion, connect, connect_async
+from ._client import Client, Conversion, Index, connect, connect_async
 from ._core.amounts import Amount
+from ._core.conditions import (
+    Operator,
+    Where,
+    absent,
+    at_least,
+    at_most,
+    exists,
+    greater_than,
+    less_than,
+    not_equal,
+    one_of,
+    starts_with,
+)
 from ._core.elements import element_path
+from ._core.search import Total
+from ._core.state import LiveEvent
 from ._core.streams import Change, Event
 from ._core.views import View
 from ._documents import REMOVE, Candidate, Document, Documents, Remnant, Resolvers
@@ -22,6 +37,7 @@ from ._errors import (
     Unreplicated,
 )
 from ._handles import Counters, Handle, Sets, Siblings, Values
+from ._queries import Page, Plan
 
 __all__ = [
     "REMOVE",
@@ -40,23 +56,39 @@ __all__ = [
     "Error",
     "Event",
     "Handle",
+    "Index",
     "InvalidValue",
+    "LiveEvent",
     "NoEffect",
     "OpenConflict",
+    "Operator",
     "OutcomeUnknown",
+    "Page",
     "PartialWrite",
+    "Plan",
     "Rejected",
     "Remnant",
     "Resolvers",
     "SessionBehind",
     "Sets",
     "Siblings",
+    "Total",
     "Transaction",
     "Unavailable",
     "Unreplicated",
     "Values",
     "View",
+    "Where",
+    "absent",
+    "at_least",
+    "at_most",
     "connect",
     "connect_async",
     "element_path",
+    "exists",
+    "greater_than",
+    "less_than",
+    "not_equal",
+    "one_of",
+    "starts_with",
 ]

@@ -6,7 +6,7 @@ from typing import Any, Generic, overload
 
 from ._core import wire
 from ._core.amounts import Number
-from ._core.calls import Scope
+from ._core.calls import Form, Scope
 from ._core.codec import T
 from ._core.effects import Steps
 from ._core.fields import ABSENT, dump
@@ -137,7 +137,8 @@ class Transaction(Changes[F]):
         name = (handle.keyspace, wire.key_bytes(key))
         if name not in self._reads:
             # Of concurrent reads of one key, all must return the version that the commit checks.
-            self._reads.setdefault(name, (yield from wire.read(self._scope, handle.keyspace, key)))
+            # Handles of different kinds share the read, so it has the full form.
+            self._reads.setdefault(name, (yield from wire.read(self._scope, handle.keyspace, key, Form.FULL)))
         item = dict(self._reads[name])
         if edit := self._edits.get(name):
             item.pop("document", None)

@@ -17,6 +17,8 @@ from ._core.calls import Call, Scope
 from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
 from ._core.nodes import Nodes, TokenFunction
+from ._core.paths import path_of
+from ._core.search import naming_the_release
 from ._core.session import Session
 from ._documents import Documents
 from ._drivers import Async, Blocking
@@ -56,6 +58,16 @@ class Conversion:
 
     converted: int
     skipped: int
+
+
+@dataclass(frozen=True)
+class Index:
+    """An index at the node that responded. The sizes are None unless the user may read all keys."""
+
+    paths: tuple[str, ...]
+    state: Literal["building", "ready", "dropped"]
+    entries: int | None
+    bytes: int | None
 
 
 class Client(Bound[F]):
@@ -207,6 +219,27 @@ class Client(Bound[F]):
                 return Conversion(converted, skipped)
 
     @operation
+    def add_index(self, keyspace: str, fields: Iterable[str]) -> Steps[None]:
+        """Adds an index of one to four fields, unless it exists. Each node builds it in the background.
+
+        A field is a JSON Pointer, or the stored name of a top-level member.
+        """
+        return self._change_indexes(keyspace, "indexes", fields)
+
+    @operation
+    def remove_index(self, keyspace: str, fields: Iterable[str]) -> Steps[None]:
+        """Removes the index of these fields. Raises `Rejected` if there is none."""
+        return self._change_indexes(keyspace, "indexes/remove", fields)
+
+    @operation
+    def indexes(self, keyspace: str) -> Steps[list[Index]]:
+        """The indexes of a keyspace, with their state at the node that responds."""
+        call = Call(self._scope, "read", "GET", f"/v1/keyspaces/{wire.segment(keyspace)}/indexes")
+        with naming_the_release():
+            items = (yield from call.json())["items"]
+        return [Index(tuple(one["paths"]), one["state"], one["entries"], one["bytes"]) for one in items]
+
+    @operation
     def cut_link(self, server_id: int) -> Steps[None]:
         """Cuts the link between a member and the node that responds. Use a client of only that node."""
         return self._administer("POST", f"/v1/links/{server_id:d}/cut")
@@ -219,6 +252,13 @@ class Client(Bound[F]):
     def _required_members(self, keyspace: str) -> Steps[list[str]]:
         path = f"/v1/keyspaces/{wire.segment(keyspace)}/required"
         return list((yield from Call(self._scope, "read", "GET", path).json())["members"])
+
+    def _change_indexes(self, keyspace: str, route: str, fields: Iterable[str]) -> Steps[None]:
+        if isinstance(fields, str):
+            raise TypeError("the fields of an index must be a list, not one field")
+        body = {"paths": [path_of(None, field) for field in fields]}
+        with naming_the_release():
+            yield from self._administer("POST", f"/v1/keyspaces/{wire.segment(keyspace)}/{route}", body)
 
     def _administer(self, method: str, path: str, body: object = None) -> Steps[None]:
         yield from Call(self._scope, "write", method, path, body).send()

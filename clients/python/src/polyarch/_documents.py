@@ -22,13 +22,14 @@ from ._core.rebase import Element, Rebase, elements_of
 from ._core.wire import Json, Key
 from ._errors import ConditionFailed, InvalidValue, NoEffect, OpenConflict, OutcomeUnknown, Rejected, Unreplicated
 from ._forms import Block, F, Opened, operation
-from ._handles import Register
+from ._queries import Queries
 
 REMOVE: Final = ABSENT
 """The result of a resolver that removes its field."""
 
 RESOLUTIONS_MAX = 3
 ALREADY_SAVED = "this read of the document was already saved; read it again, or use `edit`"
+NO_CONTEXT = "the document was read with `context=False`, so it cannot be written back; read it again, or use `edit`"
 
 
 @dataclass(frozen=True)
@@ -68,7 +69,7 @@ class Document(Generic[T]):
     exists: bool
     conflicts: dict[str, list[Candidate]]
     _keyspace: str = field(compare=False, repr=False)
-    _context: str = field(compare=False, repr=False)
+    _context: str | None = field(compare=False, repr=False)
     # The stored JSON, and the same as the model returned it.
     _stored: Any = field(compare=False, repr=False)
     _before: Any = field(compare=False, repr=False)
@@ -86,6 +87,8 @@ class Document(Generic[T]):
         """This read as text, without later changes of `value`. `Documents.restore` returns a `Document` for it."""
         if self._is_saved:
             raise ValueError(ALREADY_SAVED)
+        if self._context is None:
+            raise ValueError(NO_CONTEXT)
         conflicts = {path: list(map(asdict, candidates)) for path, candidates in self.conflicts.items()}
         item = wire.member("key", wire.key_bytes(self.key)) | {"context": self._context, "conflicts": conflicts}
         if self._stored is not ABSENT:
@@ -112,7 +115,7 @@ class UnreadableDocument(Document[T]):
         return f"UnreadableDocument(key={self.key!r})"
 
 
-class Documents(Register[F, T, Document[T]]):
+class Documents(Queries[F, T, Document[T]]):
     """A `doc` keyspace, in which concurrent changes of different fields are merged."""
 
     def edit(
@@ -179,6 +182,8 @@ class Documents(Register[F, T, Document[T]]):
         """The read that `Document.to_json` has stored, which can be changed and saved. This sends no request."""
         stored = wire.from_stored(self.keyspace, text)
         try:
+            if not isinstance(stored["item"]["context"], str):
+                raise TypeError("the context is not a string")
             return self._decode_listed(stored["item"])
         except (AttributeError, KeyError, TypeError, Rejected) as error:
             raise ValueError(f"the stored document is damaged: {error!r}") from error
@@ -251,7 +256,7 @@ class Documents(Register[F, T, Document[T]]):
         key = target.key if isinstance(target, Document) else target
         with (yield from wire.take_turn(self._scope, self.keyspace, [key])) as turn:
             if not isinstance(target, Document):
-                item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
+                item = yield from wire.read(self._scope, self.keyspace, key, self._form, turn.waited_seconds)
                 target = self._decode_listed(item)
             self._check_own(target)
             yield from decide(target, turn)
@@ -288,7 +293,7 @@ class Documents(Register[F, T, Document[T]]):
 
     def _read_resolved(self, key: Key, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
         for _ in range(RESOLUTIONS_MAX):
-            item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
+            item = yield from wire.read(self._scope, self.keyspace, key, self._form, turn.waited_seconds)
             document = self._decode_listed(item)
             if not any(resolver_of(path, resolvers) for path in document.conflicts):
                 return document
@@ -335,8 +340,12 @@ class Documents(Register[F, T, Document[T]]):
             yield from wire.commit_in_turn(self._scope, [edit | {"fields": fields}])
 
     def _check_own(self, document: Document[T]) -> None:
+        """Every write that is based on an earlier read passes here."""
         if document._keyspace != self.keyspace:
             raise ValueError("the document was not read from this keyspace")
+        # A write without a context would replace values that the program has not seen.
+        if document._context is None:
+            raise ValueError(NO_CONTEXT)
 
     def _check_unsaved(self, document: Document[T]) -> None:
         self._check_own(document)
@@ -407,7 +416,7 @@ class Documents(Register[F, T, Document[T]]):
         if not document.exists:
             return document
         document.value = self._parse_stored(document)
-        if self._codec.model is not None:
+        if self._codec.model is not None and document._context is not None:
             document._before = self._codec.to_json(document.value)
             if document._stored != document._before:
                 document._elements = tuple(elements_of(document._stored, document._before, document.value))
@@ -434,9 +443,9 @@ class Documents(Register[F, T, Document[T]]):
             return document
 
     def _undecoded(self, item: Json, kind: type[Document[T]]) -> Document[T]:
-        if "conflicts" not in item:
+        if "siblings" in item and "conflicts" not in item:
             raise Rejected(f"{self.keyspace!r} is not a keyspace of kind `doc`", "wrong-kind")
-        conflicts = candidates_of(item["conflicts"])
+        conflicts = candidates_of(item.get("conflicts", {}))
         remnants = tuple(
             Remnant(one["path"], one["missing"], one["value"], candidates_of(one["fields"]))
             for one in item.get("remnants", ())
@@ -444,7 +453,8 @@ class Documents(Register[F, T, Document[T]]):
         stored = item.get("document", ABSENT)
         exists = stored is not ABSENT
         key = wire.key_of(item)
-        return kind(key, None, exists, conflicts, self.keyspace, item["context"], stored, ABSENT, remnants=remnants)
+        context = item.get("context")
+        return kind(key, None, exists, conflicts, self.keyspace, context, stored, ABSENT, remnants=remnants)
 
 
 def check_completes(document: Document[Any], path: str) -> None:

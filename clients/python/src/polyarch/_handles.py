@@ -7,9 +7,10 @@ from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
 from ._core import bulk, wire
-from ._core.calls import Scope
+from ._core.calls import Form, Scope
 from ._core.codec import Codec, T
 from ._core.effects import Emit, Steps
+from ._core.state import Selection
 from ._core.streams import Event, Listing, Watch
 from ._core.views import LiveView, View
 from ._core.wire import Json, Key
@@ -21,6 +22,9 @@ V = TypeVar("V")
 
 class Handle(Bound[F], ABC, Generic[F, T, V]):
     """A keyspace that stores values of type `T`, and returns `V` for each key."""
+
+    # These handles can also read a `doc` keyspace, for which they need its `siblings`.
+    _form = Form.FULL
 
     def __init__(self, driver: F, scope: Scope, keyspace: str, model: type[T] | None) -> None:
         super().__init__(driver, scope)
@@ -38,8 +42,8 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         if isinstance(keys, str | bytes):
             raise TypeError("`keys` must be a collection of keys, not one key")
         distinct = list(dict.fromkeys(map(wire.key_text, keys)))
-        items = yield from bulk.read_many(self._scope, self.keyspace, distinct, self._read)
-        return {wire.key_of(item): self._decode_listed(item) for item in items if item["siblings"]}
+        items = yield from bulk.read_many(self._scope, self.keyspace, distinct, self._form, self._read)
+        return {wire.key_of(item): self._decode_listed(item) for item in items if wire.has_value(item)}
 
     @operation
     def delete(self, key: Key) -> Steps[None]:
@@ -85,7 +89,8 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         With the result of `View.to_json` as `stored`, it yields that view first, and then receives only the changes.
         `in_place` saves a copy for each view, which is then read-only, and valid only until the next iteration.
         """
-        return Items(LiveView(self._scope, self.keyspace, prefix, self._decode_listed, stored, in_place).follow())
+        selection = Selection(self.keyspace, prefix, self._form)
+        return Items(LiveView(self._scope, selection, self._decode_listed, stored, in_place).follow())
 
     @iteration
     def watch(self, prefix: Key = "", *, after: str | None = None) -> Items[Event]:
@@ -104,7 +109,7 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         return [self._codec.decode(data, wire.key_of(item)) for data in distinct]
 
     def _read(self, key: Key) -> Steps[Json]:
-        return wire.read(self._scope, self.keyspace, key)
+        return wire.read(self._scope, self.keyspace, key, self._form)
 
     def _write(self, key: Key, change: Json) -> Steps[None]:
         return wire.commit(self._scope, [wire.place(self.keyspace, key) | change])
@@ -162,7 +167,7 @@ class Register(Handle[F, T, V]):
     @operation
     def expires_at(self, key: Key) -> Steps[datetime | None]:
         """The key's deadline, or None if it has none or is absent."""
-        deadline_ms = (yield from self._read(key))["expires_ms"]
+        deadline_ms = (yield from self._read(key)).get("expires_ms")
         return None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC)
 
     def _put(self, value: T) -> Json:
@@ -188,7 +193,7 @@ class Siblings(Register[F, T, list[T]]):
         """Replaces the key's siblings with the result of `merge`. An absent key has none. `ttl` is as for `put`."""
 
         def attempt() -> Steps[T]:
-            item = yield from wire.read(self._scope, self.keyspace, key, turn.waited_seconds)
+            item = yield from wire.read(self._scope, self.keyspace, key, self._form, turn.waited_seconds)
             with turn.application():
                 value = merge(self._decode(item))
             change = self._put(value) | wire.lifetime(ttl) | {"context": item["context"]}

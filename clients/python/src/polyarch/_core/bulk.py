@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from .._errors import NoEffect, OutcomeUnknown, PartialWrite, Rejected, Unreplicated
 from . import wire
-from .calls import Scope
+from .calls import Form, Scope
 from .effects import Steps
 from .wire import Json
 
@@ -15,13 +15,13 @@ DIVISIBLE = ("too-large", "too-many-changes", "write-too-long", "transaction-too
 
 
 def read_many(
-    scope: Scope, keyspace: str, keys: Sequence[str], read_one: Callable[[str], Steps[Json]]
+    scope: Scope, keyspace: str, keys: Sequence[str], form: Form, read_one: Callable[[str], Steps[Json]]
 ) -> Steps[list[Json]]:
     def read(part: Sequence[str]) -> Steps[list[Json]]:
         if len(part) == 1:
             return [(yield from read_one(part[0]))]
         try:
-            return (yield from wire.read_all(scope, keyspace, part))
+            return (yield from wire.read_all(scope, keyspace, part, form))
         except NoEffect as error:
             # A node is `busy` while the keys keep changing. A set that is too large has the code `document`.
             if error.code not in ("busy", "document") and not is_too_large(error):

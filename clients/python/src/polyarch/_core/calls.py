@@ -16,6 +16,7 @@ import uuid
 from collections.abc import Collection
 from concurrent.futures import Future
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Any, Literal
 from urllib.parse import urlencode
 
@@ -64,6 +65,15 @@ NEEDS_OTHERS = (
 encode_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
+class Form(Enum):
+    """The form of records, as parameters of `Accept`. Nodes of release 0.5 ignore them, and send the full form."""
+
+    FULL = ""
+    LEAN = "; form=lean"
+    """A document has no `siblings`, and no `conflicts` if there are none."""
+    WITHOUT_CONTEXT = "; form=lean; context=false"
+
+
 @dataclass(frozen=True)
 class Scope:
     """The nodes, the session and the options of a client."""
@@ -95,6 +105,7 @@ class Call:
     """Whether the caller splits the request if a node is too busy for it."""
     waited_seconds: float = 0
     """How long the call has waited for earlier writes of its keys."""
+    form: Form = Form.FULL
     _lane: Lane = field(init=False)
     _content: bytes | None = field(default=None, init=False)
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
@@ -335,6 +346,8 @@ class Call:
         share = min(remaining, scope.timeout / min(len(scope.nodes.all), 3))
         wait = share
         headers = {**scope.nodes.headers, **headers, "Polyarch-Token": scope.session.token}
+        if self.form is not Form.FULL:
+            headers["Accept"] = self._expected_type() + self.form.value
         if self.kind == "commit" and scope.write_concern is not None:
             headers["Polyarch-Write-Concern"] = str(scope.write_concern)
             wait = remaining

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from typing import Literal
 
 from .._errors import Rejected, SessionBehind, Unavailable
-from .calls import Call, Scope, backoff, error_of, is_final_at_node, probe_preferred_nodes
+from .calls import Call, Form, Scope, backoff, error_of, is_final_at_node, probe_preferred_nodes
 from .effects import Emit, NetworkError, Receive, Steps
-from .wire import Json, Key, bytes_of, key_bytes, key_of, segment
+from .wire import Json, Key, bytes_of, drop_unwanted_contexts, key_bytes, key_of, segment
 
 PAGE_KEYS = 1000
 # The delay before a stream resumes grows only while streams fail sooner than this.
@@ -53,6 +53,7 @@ class Listing:
         limit: int | None = None,
         reverse: bool = False,
         has_values: bool = True,
+        form: Form = Form.FULL,
     ) -> None:
         if limit is not None and (not isinstance(limit, int) or limit < 0):
             raise ValueError("`limit` must be a number of keys, or None")
@@ -60,6 +61,7 @@ class Listing:
         self._remaining = limit
         self._scope = scope
         self._keyspace = keyspace
+        self._form = form
         self._path = f"/v1/keyspaces/{segment(keyspace)}/keys"
         self._query: dict[str, str | bytes] = {
             "prefix": key_bytes(prefix),
@@ -85,9 +87,12 @@ class Listing:
 
     def _next_records(self) -> Steps[list[Json]]:
         """Complete records. The last one of a page is held back, because a set can continue on the next page."""
-        call = Call(self._scope, "read", "GET", self._path, query=self._query, keyspaces=[self._keyspace])
+        call = Call(
+            self._scope, "read", "GET", self._path, query=self._query, keyspaces=[self._keyspace], form=self._form
+        )
         page = yield from call.json()
         items: list[Json] = page["items"]
+        drop_unwanted_contexts(items, self._form)
         if self._held and items and key_of(items[0]) == key_of(self._held[0]):
             self._held[0].setdefault("siblings", []).extend(items.pop(0).get("siblings", ()))
         items = self._held + items
@@ -127,6 +132,7 @@ class Follower(ABC):
         self.scope = scope
         self.query: dict[str, str | bytes] = {"keyspace": keyspace, "prefix": key_bytes(prefix)}
         self.cursor = cursor
+        self.form = Form.FULL
         self._parser = EventParser()
         # The position in the list of the node that calls preferred when the stream began; None before the first.
         self._rank: int | None = None
@@ -154,7 +160,7 @@ class Follower(ABC):
 
     def connect(self) -> Steps[None]:
         query = self.query | {"after": self.cursor or ""}
-        yield from Call(self.scope, "stream", "GET", "/v1/changes", query=query).send()
+        yield from Call(self.scope, "stream", "GET", "/v1/changes", query=query, form=self.form).send()
         self._parser = EventParser()
         self._rank = self._preferred_rank()
 
@@ -171,6 +177,7 @@ class Follower(ABC):
                 raise error
             if "token" in data:
                 self.scope.session.record(data["token"])
+            drop_unwanted_contexts(data.get("items", ()), self.form)
             yield from self.on_event(name, cursor, data)
         return bool(chunk)
 

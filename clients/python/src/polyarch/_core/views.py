@@ -1,6 +1,5 @@
 """Live views."""
 
-import base64
 import bisect
 import time
 from collections.abc import Callable, Mapping
@@ -10,8 +9,9 @@ from typing import NoReturn
 from .._errors import InvalidValue, OpenConflict, Rejected
 from .calls import Scope
 from .effects import Emit, R, Receive, Steps
-from .streams import Follower, log
-from .wire import Json, Key, from_stored, key_bytes, key_of, to_stored
+from .state import Selection, StateFollower
+from .streams import log
+from .wire import Json, from_stored, has_value, key_bytes, key_of, to_stored
 
 # After a slow iteration, the buffers of the connection can be full, so that the node still has events to send.
 QUIET_SECONDS_MAX = 0.1
@@ -32,6 +32,9 @@ class Records:
         records = Records(self.older, {**self.recent, **changes})
         return Records(records.all()) if len(records.recent) > RECENT_MAX else records
 
+    def __contains__(self, key: str) -> bool:
+        return self.recent.get(key, self.older.get(key)) is not None
+
     def all(self) -> dict[str, Json]:
         return {key: item for key, item in {**self.older, **self.recent}.items() if item is not None}
 
@@ -45,14 +48,13 @@ class View(dict[str, R]):
     """False for a stored copy, and for the last changes before an outage."""
     errors: dict[str, Exception]
     """The keys that are left out, because their values do not match the handle's type."""
-    _keyspace: str
-    _prefix: str
+    _selection: Selection
     _records: Records
 
     def to_json(self) -> str:
         """The records as they were received, and the cursor. `live(stored=...)` continues from them."""
-        members = {"prefix_base64": self._prefix, "cursor": self.cursor, "items": list(self._records.all().values())}
-        return to_stored(self._keyspace, members)
+        members = {"cursor": self.cursor, "items": list(self._records.all().values())}
+        return to_stored(self._selection.keyspace, self._selection.to_stored() | members)
 
     def __missing__(self, key: str) -> NoReturn:
         raise self.errors.get(key) or KeyError(key)
@@ -112,28 +114,25 @@ class SortedCopy:
         return bisect.bisect_left(self._keys, key_bytes(key), key=key_bytes)
 
 
-class LiveView(Follower):
+class LiveView(StateFollower):
     """Applies all events that have arrived, and then emits one `View` if the copy is complete and has changed."""
 
     def __init__(
         self,
         scope: Scope,
-        keyspace: str,
-        prefix: Key,
+        selection: Selection,
         decode: Callable[[Json], object],
         stored: str | bytes | None,
         in_place: bool,
     ) -> None:
-        super().__init__(scope, keyspace, prefix)
-        self.query["state"] = "true"
-        self._keyspace = keyspace
-        self._prefix = base64.b64encode(key_bytes(prefix)).decode()
+        super().__init__(scope, selection)
+        self._selection = selection
         self._decode = decode
         self._is_in_place = in_place
         self._iteration_seconds = 0.0
-        self._reset()
+        self.reset()
         if stored is not None:
-            self._restore(from_stored(keyspace, stored))
+            self._restore(from_stored(selection.keyspace, stored))
 
     def follow(self) -> Steps[None]:
         yield from self._emit()
@@ -141,14 +140,7 @@ class LiveView(Follower):
 
     def connect(self) -> Steps[None]:
         self._is_synced = False
-        try:
-            yield from super().connect()
-        except Rejected as error:
-            # A stored cursor can be damaged, or belong to another cluster.
-            if error.status != 400 or self.cursor is None:
-                raise
-            self._reset()
-            yield from super().connect()
+        return super().connect()
 
     def receive(self) -> Steps[bool]:
         chunk = yield Receive()
@@ -168,22 +160,21 @@ class LiveView(Follower):
 
     def on_event(self, name: str, cursor: str, data: Json) -> Steps[None]:
         yield from ()
-        if name == "reset":
-            self._reset()
-            return
+        self.advance(name, cursor)
         if name == "synced":
             self._is_synced = True
+            self._is_changed = True
         for item in data.get("items", ()):
             self._pending[key_of(item)] = item
-        for item in data.get("gone", ()):
-            self._pending[key_of(item)] = None
-        # No id of a listing is a cursor.
-        if self._is_synced or self.cursor is not None:
-            self.cursor = cursor or self.cursor
-        self._is_changed |= bool(data)
+            self._is_changed = True
+        for key in map(key_of, data.get("gone", ())):
+            # After a resumption, the node does not know which documents had matched.
+            if not self._selection.conditions or key in self._pending or key in self._records:
+                self._pending[key] = None
+                self._is_changed = True
 
-    def _reset(self) -> None:
-        self.cursor = None
+    def reset(self) -> None:
+        super().reset()
         self._copy = SortedCopy()
         self._records = Records()
         self._errors: dict[str, Exception] = {}
@@ -192,10 +183,14 @@ class LiveView(Follower):
         self._is_changed = False
 
     def _restore(self, stored: Json) -> None:
-        if stored.get("prefix_base64") != self._prefix:
-            raise ValueError("the stored copy belongs to a view with another prefix")
+        selection = self._selection.to_stored()
+        for name, option in {"prefix_base64": "prefix", "where": "`where`", "context": "`context`"}.items():
+            if stored.get(name) != selection.get(name):
+                raise ValueError(f"the stored copy belongs to a view with another {option}")
         try:
             self._pending = {key_of(item): item for item in stored["items"]}
+            if not all(map(has_value, stored["items"])):
+                raise TypeError("a key has no value")
             self._apply_pending()
             self.cursor = stored["cursor"]
             if not isinstance(self.cursor, str) or not self.cursor:
@@ -212,7 +207,7 @@ class LiveView(Follower):
                 if item is not None:
                     changed[key] = self._decode(item)
             except (InvalidValue, OpenConflict) as error:
-                log.warning("the view of %r leaves out a key: %s", self._keyspace, error)
+                log.warning("the view of %r leaves out a key: %s", self._selection.keyspace, error)
                 self._errors[key] = error
         self._copy.update(changed, [key for key in self._pending if key not in changed])
         self._records = self._records.updated(self._pending)
@@ -227,8 +222,7 @@ class LiveView(Follower):
         view.cursor = self.cursor
         view.is_synced = self._is_synced
         view.errors = dict(self._errors)
-        view._keyspace = self._keyspace
-        view._prefix = self._prefix
+        view._selection = self._selection
         view._records = self._records
         started = time.monotonic()
         yield Emit(view)

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias
 from urllib.parse import quote
 
 from .._errors import ConditionFailed, Unavailable
-from .calls import Call, Scope, backoff
+from .calls import Call, Form, Scope, backoff
 from .effects import R, Steps
 from .queues import Name, Turn
 
@@ -50,6 +50,18 @@ def key_of(item: Json) -> str:
     return key_text(bytes_of(item, "key"))
 
 
+def has_value(item: Json) -> bool:
+    """Whether the key of a record exists."""
+    return "document" in item or bool(item.get("siblings"))
+
+
+def drop_unwanted_contexts(items: Sequence[Json], form: Form) -> None:
+    """An older node sends them in any case, but a program must behave alike with all nodes."""
+    if form is Form.WITHOUT_CONTEXT:
+        for item in items:
+            item.pop("context", None)
+
+
 def key_text(key: Key) -> str:
     return key_bytes(key).decode(errors="surrogateescape")
 
@@ -87,11 +99,13 @@ def from_stored(keyspace: str, text: str | bytes) -> Json:
     return stored
 
 
-def read(scope: Scope, keyspace: str, key: Key, waited_seconds: float = 0) -> Steps[Json]:
-    return (yield from read_all(scope, keyspace, [key], waited_seconds))[0]
+def read(scope: Scope, keyspace: str, key: Key, form: Form, waited_seconds: float = 0) -> Steps[Json]:
+    return (yield from read_all(scope, keyspace, [key], form, waited_seconds))[0]
 
 
-def read_all(scope: Scope, keyspace: str, keys: Sequence[Key], waited_seconds: float = 0) -> Steps[list[Json]]:
+def read_all(
+    scope: Scope, keyspace: str, keys: Sequence[Key], form: Form, waited_seconds: float = 0
+) -> Steps[list[Json]]:
     """Reads records with one request. Unlike the route of a key, this one accepts every key."""
     body = {"keys": [place(keyspace, key) for key in keys], "stale": scope.stale}
     call = Call(
@@ -103,6 +117,7 @@ def read_all(scope: Scope, keyspace: str, keys: Sequence[Key], waited_seconds: f
         keyspaces=[keyspace],
         is_divisible=len(keys) > 1,
         waited_seconds=waited_seconds,
+        form=form,
     )
     items: list[Json] = (yield from call.json())["items"]
     if list(map(key_of, items)) != list(map(key_text, keys)):
@@ -113,7 +128,7 @@ def read_all(scope: Scope, keyspace: str, keys: Sequence[Key], waited_seconds: f
 def whole_objects(scope: Scope, keyspace: str, key: Key) -> Steps[set[str]]:
     """The paths at which the node stores an object of a document as one value."""
     body = {"keys": [place(keyspace, key)], "explain": True, "stale": True}
-    response = yield from Call(scope, "read", "POST", "/v1/read", body, keyspaces=[keyspace]).json()
+    response = yield from Call(scope, "read", "POST", "/v1/read", body, keyspaces=[keyspace], form=Form.LEAN).json()
     paths = set()
     for field in response["items"][0]["fields"]:
         if any(one.get("value", "").startswith('{"') for one in field["siblings"]):

@@ -1,0 +1,111 @@
+"""The stream of live state, and its events."""
+
+import base64
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Generic, Literal
+
+from .._errors import Rejected
+from .calls import Form, Scope
+from .effects import Emit, R, Steps
+from .fields import dump
+from .search import too_old
+from .streams import Follower
+from .wire import Json, Key, key_bytes, key_of
+
+# Nodes of release 0.5 have no code for this error.
+UNKNOWN_WHERE = "unknown query parameter `where`"
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The keys of live state, and the form of their records."""
+
+    keyspace: str
+    prefix: Key
+    form: Form
+    conditions: Sequence[Json] = ()
+
+    def to_stored(self) -> Json:
+        """The members with which a stored copy names its selection."""
+        members: Json = {"prefix_base64": base64.b64encode(key_bytes(self.prefix)).decode()}
+        if self.conditions:
+            members["where"] = dump(self.conditions)
+        if self.form is Form.WITHOUT_CONTEXT:
+            members["context"] = False
+        return members
+
+
+@dataclass(frozen=True)
+class LiveEvent(Generic[R]):
+    """A step of a copy of live state. A `reset` empties the copy, `keys` changes it, and at `synced` it is current."""
+
+    kind: Literal["reset", "keys", "synced"]
+    cursor: str | None
+    """Resumes after this event. None while the copy is incomplete, which is from `reset` until `synced`."""
+    items: dict[str, R] = field(default_factory=dict)
+    """The keys to store."""
+    gone: tuple[str, ...] = ()
+    """The keys to remove, which the copy may not have."""
+
+
+class StateFollower(Follower):
+    """A follower of live state. It has a cursor only while its copy is complete."""
+
+    def __init__(self, scope: Scope, selection: Selection, cursor: str | None = None) -> None:
+        super().__init__(scope, selection.keyspace, selection.prefix, cursor)
+        self.form = selection.form
+        self.query["state"] = "true"
+        if selection.conditions:
+            self.query["where"] = dump(selection.conditions)
+
+    def connect(self) -> Steps[None]:
+        try:
+            yield from self._connect()
+        except Rejected as error:
+            # A stored cursor can be damaged, or belong to another cluster.
+            if error.status != 400 or self.cursor is None:
+                raise
+            self.reset()
+            yield from self._connect()
+
+    def reset(self) -> None:
+        self.cursor = None
+
+    def advance(self, name: str, cursor: str) -> None:
+        """Follows the position of an event. No id of a listing is a cursor."""
+        if name == "reset":
+            self.reset()
+        elif name == "synced" or self.cursor is not None:
+            self.cursor = cursor or self.cursor
+
+    def _connect(self) -> Steps[None]:
+        try:
+            yield from super().connect()
+        except Rejected as error:
+            if UNKNOWN_WHERE in str(error):
+                raise too_old(error) from error
+            if error.status in (414, 431) and "where" in self.query:
+                message = "the conditions of the view are too long for a URL; use fewer or shorter values"
+                raise Rejected(message, "too-large", error.status) from error
+            raise
+
+
+class LiveEvents(StateFollower):
+    """Emits a `LiveEvent` for each event, and keeps no copy."""
+
+    def __init__(
+        self, scope: Scope, selection: Selection, decode: Callable[[Json], object], cursor: str | None
+    ) -> None:
+        super().__init__(scope, selection, cursor or None)
+        self._decode = decode
+
+    def on_event(self, name: str, cursor: str, data: Json) -> Steps[None]:
+        self.advance(name, cursor)
+        if name == "reset":
+            yield Emit(LiveEvent("reset", None))
+        elif name == "synced":
+            yield Emit(LiveEvent("synced", self.cursor))
+        elif "items" in data:
+            items = {key_of(item): self._decode(item) for item in data["items"]}
+            yield Emit(LiveEvent("keys", self.cursor, items, tuple(map(key_of, data["gone"]))))
