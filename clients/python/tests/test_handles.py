@@ -149,27 +149,27 @@ def test_a_transaction_runs_again_if_a_key_that_it_only_read_has_changed(db, key
 
 def test_keyspaces_and_rules(db, admin):
     with pytest.raises(polyarch.Rejected) as denied:
-        db.create_keyspace("orders", "doc")
+        db.create_keyspace("invoices", "doc")
     assert (denied.value.code, denied.value.status) == ("forbidden", 403)
-    admin.create_keyspace("orders", "doc")
-    admin.create_keyspace("orders", "doc", exist_ok=True)
+    admin.create_keyspace("invoices", "doc")
+    admin.create_keyspace("invoices", "doc", exist_ok=True)
     with pytest.raises(polyarch.Rejected, match="exists"):
-        admin.create_keyspace("orders", "lww", exist_ok=True)
+        admin.create_keyspace("invoices", "lww", exist_ok=True)
 
     source = "for _, one in ipairs(candidates) do if one.value == 'paid' then return one end end"
     admin.define_rule("paid", source, ["paid", "open"])
-    admin.add_rule("orders", "/state", "paid")
-    orders = admin.documents("orders")
+    admin.add_rule("invoices", "/state", "paid")
+    orders = admin.documents("invoices")
     with orders.edit("1") as late, orders.edit("1") as early:
         early["state"] = "paid"
         late["state"] = "open"
     assert (orders.get("1").value, orders.get("1").conflicts) == ({"state": "paid"}, {})
-    admin.remove_rule("orders", "/state")
+    admin.remove_rule("invoices", "/state")
     assert list(orders.get("1").conflicts) == ["/state"]
 
     views = orders.live()
     next(views)
-    admin.drop_keyspace("orders")
+    admin.drop_keyspace("invoices")
     with pytest.raises(polyarch.Rejected):
         list(views)
 
