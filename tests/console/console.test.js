@@ -8,6 +8,7 @@ import { Cluster, PASSWORD, eventually } from './cluster.js';
 import { nativeScenarios, redisScenarios } from './data.scenarios.js';
 import { documentScenarios } from './documents.scenarios.js';
 import { elementScenarios } from './elements.scenarios.js';
+import { queryScenarios } from './queries.scenarios.js';
 import { choose, closed, confirm, dataPath, markup, scenarios, see, tabAndPress } from './scenario.js';
 import { unsavedScenarios } from './unsaved.scenarios.js';
 
@@ -138,6 +139,7 @@ describe('the console', () => {
     describe('in certified keyspaces', () => nativeScenarios(scenario, cluster, { lww: 'raft-lww', doc: 'raft-doc' }));
     describe('with documents', () => documentScenarios(scenario, cluster));
     describe('with sums, sets and lists', () => elementScenarios(scenario, cluster));
+    describe('with queries', () => queryScenarios(scenario, cluster));
     describe('with unsaved text', () => unsavedScenarios(scenario, cluster));
     describe('for administrators', () => adminScenarios(scenario, cluster));
 

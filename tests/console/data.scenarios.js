@@ -149,6 +149,7 @@ export function redisScenarios(scenario, cluster, database) {
         await page.getByLabel('Separator').selectOption(':');
         await tabAndPress(link(page, 'shop:'), 'Enter');
         await see(link(page, 'cart'), 'hash · 2 fields');
+        await see(link(page, 'cart'), 'a: 1, b: 2');
         await see(link(page, 'session'), /string · 1 B · until .*(2099|2100)/);
         await look(page, `${keyspace}-folder`);
         await tabAndPress(link(page, 'jobs:'), 'Enter');
@@ -221,6 +222,7 @@ export function nativeScenarios(scenario, cluster, { lww, doc, ttl }) {
         await link(page, 'a &+/').click();
         await button(pager(page, 'keys'), 'Next').click();
         await see(link(page, '169'), 'value · 5 B');
+        await eventually(() => link(page, '169').locator('.value').textContent(), 'value');
         await button(pager(page, 'keys'), 'Previous').click();
         await link(page, '100').waitFor();
         await page.getByLabel('Key prefix').fill('12');

@@ -9,6 +9,7 @@ import { hasUnsavedText } from './lib/unsaved.js';
 import { clusterView } from './views/cluster.js';
 import { conflictsView } from './views/conflicts.js';
 import { dataView } from './views/data.js';
+import { indexesView } from './views/indexes.js';
 import { keyspaceView } from './views/keyspace.js';
 import { loadView } from './views/load.js';
 import { loginView } from './views/login.js';
@@ -26,6 +27,7 @@ const ROUTES = [
     { path: '#/cluster', section: 'Cluster', open: clusterView },
     { path: '#/load', section: 'Load', open: loadView },
     { path: '#/data', section: 'Data', open: dataView },
+    { path: '#/data/indexes', section: 'Data', open: indexesView },
     { path: '#/data/structure', section: 'Data', open: keyspaceView },
     { path: '#/conflicts', section: 'Conflicts', open: conflictsView },
     { path: '#/conflicts/review', section: 'Conflicts', open: reviewView },

@@ -39,6 +39,7 @@
 
 /**
  * @typedef {{ name: string, id: string, kind: string, by_name: boolean, certified: boolean }} Keyspace
+ * @typedef {{ paths: string[], state: string, entries: number | null, bytes: number | null }} Index
  * @typedef {{ key?: string, key_base64?: string }} Key
  * @typedef {{ value?: string, value_base64?: string }} Value Has neither member if the value is unknown.
  * @typedef {{ gtid: string, hlc: string | null, server_id: number }} Write

@@ -4,9 +4,12 @@
 /** @typedef {Record<string, string | null | undefined>} Query */
 import { parts } from './json.js';
 
+/** The media type of reads in which each document occurs once, and without a context. */
+export const LEAN = 'application/json; form=lean; context=false';
+
 const TIMEOUT_MS = 30_000;
 /** The routes that only read, although their method is POST. */
-const READS = /^\/(read|describe|elements|redis\/(groups|pending))$/;
+const READS = /^\/(read|describe|elements|redis\/(groups|pending)|keyspaces\/[^/]+\/(find|totals))$/;
 /** A poll pauses for at least this multiple of its last duration, which bounds its load on a busy node. */
 const PAUSE_FACTOR = 3;
 const PAUSE_MS_MAX = 15_000;
@@ -50,26 +53,32 @@ export async function send(method, path, body) {
 
 /**
  * Like `send`, but returns the text of the response.
- * @type {(method: string, path: string, body?: string) => Promise<string>}
+ * @param {string} method
+ * @param {string} path
+ * @param {string} [body]
+ * @param {{ signal?: AbortSignal, accept?: string }} [options] The request ends and fails when `signal` aborts.
+ * @returns {Promise<string>}
  */
-export async function sendText(method, path, body) {
+export async function sendText(method, path, body, { signal, accept = 'application/json' } = {}) {
+    const timeout = AbortSignal.timeout(TIMEOUT_MS);
     let response, text;
     try {
         response = await fetch(`/v1${path}`, {
             method,
             headers: {
-                Accept: 'application/json',
+                Accept: accept,
                 ...(body && { 'Content-Type': 'application/json' }),
                 ...(placement() && { 'Polyarch-Placement': placement() }),
             },
             body,
-            signal: AbortSignal.timeout(TIMEOUT_MS),
+            signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
         });
         text = await response.text();
     } catch {
         const effect = method === 'GET' || READS.test(path) ? '' : ', so the outcome is unknown';
         throw new ApiError(0, `The node did not respond${effect}. Check that it is running and reachable.`);
     }
+    signal?.throwIfAborted();
     if (response.ok) return text;
     const json = response.headers.get('Content-Type')?.includes('json') ? JSON.parse(text) : undefined;
     const detail = json?.detail ?? `The request failed with status ${response.status}.`;

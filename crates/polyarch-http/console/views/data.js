@@ -26,9 +26,11 @@ export async function dataView(session, params, signal) {
     const name = params.get('keyspace') ?? keyspaces.at(0)?.name;
     const keyspace = keyspaces.find((keyspace) => keyspace.name === name);
     const { isAdmin } = session;
-    const hasStructure = keyspace?.kind === 'doc' && !keyspace.certified;
+    const hasDocuments = keyspace?.kind === 'doc';
+    const hasStructure = hasDocuments && !keyspace.certified;
     const structure = withQuery('#/data/structure', { keyspace: name });
     const header = pageHeader('Data', 'Keyspaces, keys and values',
+        hasDocuments && h('a', { class: 'button', href: withQuery('#/data/indexes', { keyspace: name }) }, 'Indexes'),
         hasStructure && h('a', { class: 'button', href: structure }, `Structure of ${visible(keyspace.name)}`),
         isAdmin && button('New keyspace', newKeyspace));
     const element = h('div', { class: 'stack' }, header);
@@ -48,17 +50,18 @@ export async function dataView(session, params, signal) {
     function navigate(params) {
         if (!keyspace || !keys || (params.get('keyspace') ?? keyspaces[0].name) !== name) return false;
         const hasKey = params.has('key') || params.has('key_base64');
-        const member = hasKey ? 'key' : 'folder';
-        const key = { key: params.get(member) ?? undefined, key_base64: params.get(`${member}_base64`) ?? undefined };
+        const key = { key: params.get('key') ?? undefined, key_base64: params.get('key_base64') ?? undefined };
         browser.classList.toggle('has-key', hasKey);
-        keys.open(key, hasKey);
+        const isNewQuery = keys.open(params, hasKey ? key : undefined);
         viewing.abort();
         viewing = new AbortController();
-        const options = { type: params.get('type'), signal: viewing.signal, listChanged: keys.reload };
+        const options = { type: params.get('type'), signal: viewing.signal, listChanged: keys.changed };
         const back = h('a', { class: 'back', href: keys.link() }, `← Keys of ${visible(keyspace.name)}`);
-        const none = h('div', { class: 'card' }, empty('No key selected', 'Select a key to see its value.'));
-        show(detail, hasKey ? h('div', { class: 'stack' }, back, entryView(session, keyspace, key, options)) : none);
-        focus(hasKey ? detail : keys.element);
+        show(detail, hasKey && h('div', { class: 'stack' }, back, entryView(session, keyspace, key, options)));
+        // The filter and the headings keep the focus.
+        const keepsFocus = isNewQuery && keys.element.contains(document.activeElement);
+        if (hasKey) focus(detail);
+        else if (!keepsFocus) focus(keys.element);
         return true;
     }
     signal.addEventListener('abort', () => viewing.abort());

@@ -1,0 +1,65 @@
+// The text of a filter, such as `/customer=ada /total>=100`. Values stay JSON text, so that numbers are not rounded.
+
+/** Single quotes group text as in a shell. Double quotes enclose a JSON string, and remain. */
+const WORD = /(?:'[^']*'|"(?:[^"\\]|\\.)*"|\S)+/g;
+const QUOTED = /'([^']*)'|"(?:[^"\\]|\\.)*"/g;
+const COMPARISON = /^(\/.*?)(!=|<=|>=|\^=|@=|=|<|>)(.*)$/s;
+/** @type {Record<string, string>} */
+const OPERATORS = {
+    '=': 'eq',
+    '!=': 'ne',
+    '<': 'lt',
+    '<=': 'lte',
+    '>': 'gt',
+    '>=': 'gte',
+    '^=': 'prefix',
+    '@=': 'in',
+};
+
+/**
+ * The conditions of a filter, as the text of a JSON array. Throws an error that names the first invalid condition.
+ * @param {string} filter
+ */
+export function conditionsJson(filter) {
+    const words = filter.match(WORD) ?? [];
+    const unquoted = words.map((word) => word.replace(QUOTED, (string, inner) => inner ?? string));
+    return `[${unquoted.map(conditionJson).join(',')}]`;
+}
+
+/**
+ * Whether a filter reads this text as a JSON value, and not as a string.
+ * @param {string} text
+ */
+export function isJson(text) {
+    try {
+        JSON.parse(text);
+        return true;
+    } catch {
+        return false;
+    }
+}
+
+/** @param {string} word */
+function conditionJson(word) {
+    const comparison = COMPARISON.exec(word);
+    if (comparison) {
+        const [, path, sign, text] = comparison;
+        const op = OPERATORS[sign];
+        return `{"path":${JSON.stringify(path)},"op":"${op}","value":${valueJson(word, op, text)}}`;
+    }
+    if (word.startsWith('/')) return JSON.stringify({ path: word, op: 'exists' });
+    if (/^!\/[^=<>]*$/.test(word)) return JSON.stringify({ path: word.slice(1), op: 'absent' });
+    throw new Error(`\`${word}\` is not a condition. Write a path, an operator and a value without spaces, ` +
+        'such as `/total>=100` or `/name="Ada Lovelace"`.');
+}
+
+/** @type {(word: string, op: string, text: string) => string} */
+function valueJson(word, op, text) {
+    if (text === '') throw new Error(`\`${word}\` has no value. Write the empty string as \`""\`.`);
+    if (text.startsWith('"') && !isJson(text)) throw new Error(`\`${word}\` has an invalid JSON string.`);
+    if (op === 'in' && !(text.startsWith('[') && isJson(text))) {
+        throw new Error(`\`${word}\` needs a JSON array without spaces, such as \`["new","paid"]\`.`);
+    }
+    const isString = op === 'prefix' ? !text.startsWith('"') : !isJson(text);
+    return isString ? JSON.stringify(text) : text;
+}
