@@ -9,14 +9,16 @@ use crate::script::WALL_MS;
 /// Read at run time, like the corpus, because a package cannot include files of another package.
 const FIXTURE_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/polyarch-protocol/tests/fixtures");
 
-const FIXTURES: [&str; 16] = [
+const FIXTURES: [&str; 18] = [
     "call.v3.hex",
     "client_request.v1.hex",
     "client_request.v2.hex",
     "client_request.v3.hex",
+    "client_request.v4.hex",
     "client_response.v1.hex",
     "client_response.v2.hex",
     "client_response.v3.hex",
+    "client_response.v4.hex",
     "cursor.v1.hex",
     "expiry.v1.hex",
     "feed_group.v1.hex",

@@ -8,10 +8,11 @@ use polyarch_protocol::catalog::{MemberStatus, SystemRecord};
 use polyarch_protocol::client::{
     ClientCodec, ClientRequest, ClientResponse, NodeCodec, OpenConflict, RecordRead, RecordView, Refusal,
     RefusalOutcome, Request, RequestV3, Response, ResponseV3, RetryAdvice, ScanRequest, SiblingView, StatePage,
-    Written,
+    StateRequest, Written,
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::{AuditedCommit, Commit};
+use polyarch_protocol::query::{Condition, IndexReport, IndexState, IndexView, Operator, Query, QueryPage, Total};
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
 use polyarch_protocol::survey::{Survey, SurveySubject};
@@ -335,6 +336,57 @@ fn required_members_since_client_protocol_4() {
     let command = Command::Require { keyspace: "k".into(), members: members() };
     assert_eq!(postcard::to_allocvec(&command).unwrap(), b"\x20\x01k\x01\x02/a");
     assert_eq!(postcard::to_allocvec(&SystemRecord::Required(members())).unwrap(), b"\x1b\x01\x02/a");
+}
+
+#[test]
+fn queries_since_client_protocol_4() {
+    let conditions = vec![Condition::new("/a", Operator::Equal, &json!(1))];
+    let mut query = Query::new("k");
+    query.conditions.clone_from(&conditions);
+    query.sort = Some("/b".into());
+    let mut state = Box::<StateRequest>::default();
+    state.keyspace = "k".into();
+    state.conditions = conditions;
+    let samples = [
+        ("query", numbered(RequestV3::Query(query.into()))),
+        ("indexes", numbered(RequestV3::Indexes { keyspace: Some("k".into()) })),
+        ("filtered-state", numbered(RequestV3::State(state))),
+    ];
+    assert!(samples.iter().all(|(_, sample)| sample.request.class().since == 4));
+    let fixture = include_str!("../fixtures/client_request.v4.hex");
+    check(fixture, &samples, |request| ClientCodec::new(4).encode(request), |frame| node(4).decode(frame));
+}
+
+#[test]
+fn totals_and_indexes_since_client_protocol_4() {
+    let paths = || vec!["/a".to_owned()];
+    let mut total = Total::default();
+    total.group = Some("1".into());
+    total.count = 2;
+    total.sum = Some("3".into());
+    let mut page = Box::<QueryPage>::default();
+    page.totals = vec![total];
+    page.index = Some(paths());
+    page.examined = 5;
+    page.token = "t".into();
+    let mut view = IndexView::default();
+    view.keyspace = "k".into();
+    view.paths = paths();
+    view.state = IndexState::Ready;
+    view.entries = Some(2);
+    view.bytes = Some(3);
+    let mut report = IndexReport::default();
+    report.indexes = vec![view];
+    let samples =
+        [("totals", response(Ok(ResponseV3::Query(page)))), ("indexes", response(Ok(ResponseV3::Indexes(report))))];
+    let fixture = include_str!("../fixtures/client_response.v4.hex");
+    check(fixture, &samples, |sample| node(4).encode(sample.clone()), |frame| ClientCodec::new(4).decode(frame));
+
+    let add = Command::AddIndex { keyspace: "k".into(), paths: paths() };
+    assert_eq!(postcard::to_allocvec(&add).unwrap(), b"\x22\x01k\x01\x02/a");
+    let remove = Command::RemoveIndex { keyspace: "k".into(), paths: paths() };
+    assert_eq!(postcard::to_allocvec(&remove).unwrap(), b"\x23\x01k\x01\x02/a");
+    assert_eq!(postcard::to_allocvec(&SystemRecord::Index(paths())).unwrap(), b"\x1c\x01\x02/a");
 }
 
 #[test]
