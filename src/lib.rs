@@ -54,8 +54,9 @@ pub use polyarch_client as client;
 pub use polyarch_node as node;
 
 pub use polyarch_client::{
-    Batch, Client, Credentials, Documents, Dot, Error, Hlc, Keyspace, KeyspaceKind, NodeAddress, Profile, Record,
-    Refusal, Scan, ScanStream, SealedContext, Session, SiblingView, StatusView, Supersede, Transaction, Written,
+    Batch, Client, Credentials, Documents, Dot, Error, Filter, Find, Hlc, Keyspace, KeyspaceKind, NodeAddress, Profile,
+    Record, Refusal, Scan, ScanStream, SealedContext, Session, SiblingView, StatusView, Supersede, Transaction,
+    Written,
 };
 pub use polyarch_node::{Node, NodeConfig};
 

@@ -210,7 +210,13 @@ impl Client {
         response: ResponseV3,
         sink: &mut dyn Sink,
     ) -> Result<(), &'static str> {
-        let token = response.frozen().and_then(token_of).cloned();
+        let token = match (&request.request, &response) {
+            (RequestV3::Query(query), ResponseV3::Query(page)) if page.next.is_some() && page.next == query.after => {
+                return Err("the query did not advance");
+            }
+            (_, ResponseV3::Query(page)) => Some(page.token.clone()),
+            _ => response.frozen().and_then(token_of).cloned(),
+        };
         if response.frozen().is_some_and(|response| !moves_on(&request.request, response)) {
             return Err("the scan did not advance");
         }

@@ -80,6 +80,10 @@ impl Client {
             RequestV3::Frozen(Request::Get { keyspace, key }) => Request::StaleGet { keyspace, key }.into(),
             RequestV3::Frozen(Request::Scan(scan)) => Request::StaleScan(scan).into(),
             RequestV3::ReverseScan { scan, .. } => RequestV3::ReverseScan { scan, is_stale: true },
+            RequestV3::Query(mut query) => {
+                query.is_stale = true;
+                RequestV3::Query(query)
+            }
             request => request,
         }
     }

@@ -7,6 +7,8 @@ use polyarch_model::client::{Supersede, Written};
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::filter::Filter;
+use crate::find::Find;
 use crate::record::Record;
 use crate::scan::Scan;
 
@@ -86,6 +88,11 @@ impl Keyspace {
     /// Starts a scan of the keys that begin with `prefix`, in key order. An empty prefix selects all keys.
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> Scan {
         self.client.scan(&self.name, prefix)
+    }
+
+    /// Starts a query for the documents that match a filter; see [`Client::find`].
+    pub fn find(&self, filter: Filter) -> Find {
+        self.client.find(&self.name, filter)
     }
 
     /// Adds elements to a set.

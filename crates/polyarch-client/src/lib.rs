@@ -30,6 +30,7 @@
 //! | read and write bytes, sets and counters | [`Keyspace`], [`Record`] |
 //! | read and write typed JSON documents | [`Documents`] |
 //! | iterate over keys | [`Scan`], [`ScanStream`] |
+//! | find, count and sum documents by their content | [`Client::find`], [`Filter`], [`Client::add_index`] |
 //! | change several keys atomically | [`Batch`] |
 //! | read and write in a serializable transaction | [`Client::transaction`] |
 //!
@@ -84,9 +85,12 @@ mod delete_prefix;
 mod disk;
 mod document;
 mod error;
+mod filter;
+mod find;
 mod history;
 mod idempotency;
 mod ids;
+mod indexes;
 mod keyspace;
 mod link;
 mod nodes;
@@ -121,6 +125,8 @@ pub use client::Client;
 pub use conversion::ConversionProgress;
 pub use declarations::Converted;
 pub use error::{Error, Tried};
+pub use filter::Filter;
+pub use find::{Find, QueryPlan};
 pub use ids::{Id, IdScheme};
 pub use keyspace::Keyspace;
 pub use profile::{PROFILE_ENV, Profile, ProfileError};
@@ -174,6 +180,7 @@ pub use polyarch_model::disk::DiskView;
 pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
 pub use polyarch_model::placements::{HolderView, PlacementView};
+pub use polyarch_model::query::{IndexReport, IndexState, IndexSuggestion, IndexView, Operator, Total};
 pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_model::ranges::{RangesView, RoutingCounts};
 pub use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};

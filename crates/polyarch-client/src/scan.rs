@@ -39,12 +39,13 @@ pub struct Scan {
     is_done: bool,
 }
 
-/// One page of a [`Scan`].
+/// One page of a [`Scan`] or of a [`Find`](crate::Find).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
     /// Keys and their records, in the order of the scan. A page can be empty even if more pages follow.
     pub records: Vec<(Bytes, Record)>,
-    /// The position after this page, which [`Scan::after`] accepts. `None` if there are no more keys.
+    /// The position after this page, which [`Scan::after`] or [`Find::after`](crate::Find::after) accepts. `None` if
+    /// there are no more keys.
     pub next: Option<Bytes>,
 }
 
@@ -146,7 +147,8 @@ impl Scan {
     }
 }
 
-/// A [`Scan`] as a [`Stream`] of keys with their records or typed documents. It holds one page in memory at a time.
+/// A [`Scan`] or a [`Find`](crate::Find) as a [`Stream`] of keys with their records or typed documents. It holds one page
+/// in memory at a time.
 ///
 /// If a request fails, the stream yields the error and ends. To continue, start a new scan [`after`](Scan::after) the
 /// last key. If a record cannot be deserialized, the stream yields the error and continues with the next record.
@@ -154,18 +156,24 @@ impl Scan {
 pub struct ScanStream<T = Record> {
     keyspace: String,
     records: Fuse<BoxStream<'static, Entry<Record>>>,
-    /// Takes the keyspace, the key and the record.
-    convert: fn(&str, &[u8], Record) -> Result<T, Error>,
+    convert: Convert<T>,
 }
+
+/// Takes the keyspace, the key and the record.
+pub(crate) type Convert<T> = fn(&str, &[u8], Record) -> Result<T, Error>;
 
 type Entry<T> = Result<(Bytes, T), Error>;
 
 impl<T> ScanStream<T> {
-    fn new(scan: Scan, convert: fn(&str, &[u8], Record) -> Result<T, Error>) -> Self {
+    fn new(scan: Scan, convert: Convert<T>) -> Self {
         let keyspace = scan.request.keyspace.clone();
         let records =
             stream::try_unfold(scan, |mut scan| async move { Ok(scan.next().await?.map(|entry| (entry, scan))) });
-        Self { keyspace, records: records.boxed().fuse(), convert }
+        Self::of(keyspace, records.boxed(), convert)
+    }
+
+    pub(crate) fn of(keyspace: String, records: BoxStream<'static, Entry<Record>>, convert: Convert<T>) -> Self {
+        Self { keyspace, records: records.fuse(), convert }
     }
 }
 
@@ -196,6 +204,6 @@ fn page(response: ResponseV3) -> Option<Page> {
     Some(Page { records: records.into_iter().filter_map(shown).collect(), next })
 }
 
-fn shown((key, read): (Bytes, RecordRead)) -> Option<(Bytes, Record)> {
+pub(crate) fn shown((key, read): (Bytes, RecordRead)) -> Option<(Bytes, Record)> {
     Record::of(read).map(|record| (key, record))
 }

@@ -13,6 +13,7 @@ use polyarch_model::client::{RequestV3, ResponseV3, StateCursor, StatePage, Stat
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::filter::Filter;
 use crate::record::Record;
 use crate::session::Seen;
 use crate::watch::{WAIT, Watch};
@@ -93,7 +94,7 @@ impl Client {
     /// # Errors
     /// As for [`Client::get`]. The node must run 0.5 or later.
     pub async fn watch_state(&self, keyspace: &str, prefix: impl AsRef<[u8]>) -> Result<StateWatch, Error> {
-        StateWatch::start(self, keyspace, prefix.as_ref(), None).await
+        StateWatch::start(self, keyspace, prefix.as_ref(), Filter::new(), None).await
     }
 
     /// Resumes live state for the copy at a cursor, which may come from another node or process. The stream begins with the
@@ -107,16 +108,40 @@ impl Client {
         prefix: impl AsRef<[u8]>,
         cursor: StateCursor,
     ) -> Result<StateWatch, Error> {
-        StateWatch::start(self, keyspace, prefix.as_ref(), Some(cursor)).await
+        StateWatch::start(self, keyspace, prefix.as_ref(), Filter::new(), Some(cursor)).await
+    }
+
+    /// Live state of the documents that match a filter. A document that stops matching is reported without a record.
+    ///
+    /// With a cursor, it resumes as [`Client::watch_state_after`] does, and can then report keys that the copy does not
+    /// have. The cursor of another filter gives a [`StateEvent::Reset`].
+    ///
+    /// # Errors
+    /// As for [`Client::watch_state`]. Conditions need a `doc` keyspace, and a node that runs 0.6 or later.
+    pub async fn watch_matching(
+        &self,
+        keyspace: &str,
+        prefix: impl AsRef<[u8]>,
+        filter: Filter,
+        cursor: Option<StateCursor>,
+    ) -> Result<StateWatch, Error> {
+        StateWatch::start(self, keyspace, prefix.as_ref(), filter, cursor).await
     }
 }
 
 impl StateWatch {
-    async fn start(client: &Client, keyspace: &str, prefix: &[u8], after: Option<StateCursor>) -> Result<Self, Error> {
+    async fn start(
+        client: &Client,
+        keyspace: &str,
+        prefix: &[u8],
+        filter: Filter,
+        after: Option<StateCursor>,
+    ) -> Result<Self, Error> {
         let mut request = StateRequest::default();
         request.keyspace = keyspace.to_owned();
         request.prefix = Bytes::copy_from_slice(prefix);
         request.after = after;
+        request.conditions = filter.conditions;
         let token = client.seen.as_ref().and_then(|seen| seen.token());
         let seen = token.map(|token| Arc::new(Seen::resumed(&token).expect("a session's token is well-formed")));
         let own = Client { nodes: Arc::new(client.nodes.detached()), seen, ..client.clone() };

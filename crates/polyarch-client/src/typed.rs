@@ -11,6 +11,8 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::filter::Filter;
+use crate::find::Find;
 use crate::keyspace::Keyspace;
 use crate::record::Record;
 use crate::scan::ScanStream;
@@ -21,8 +23,8 @@ use crate::scan::ScanStream;
 /// returns the result of the field's merge rule, or the latest value if it has none.
 /// [`get_with_record`](Self::get_with_record) also returns the open conflicts.
 ///
-/// All methods except [`update`](Self::update) and [`patch`](Self::patch) also work on JSON values in an `lww` or `mv`
-/// keyspace.
+/// All methods except [`update`](Self::update), [`patch`](Self::patch) and [`find`](Self::find) also work on JSON values
+/// in an `lww` or `mv` keyspace.
 ///
 /// ```no_run
 /// use polyarch_client::{Client, Error, TryStreamExt};
@@ -127,6 +129,11 @@ impl<T: DeserializeOwned> Documents<T> {
     /// [`keyspace`](Self::keyspace).
     pub fn scan(&self, prefix: impl AsRef<[u8]>) -> ScanStream<T> {
         self.keyspace.scan(prefix).into_documents()
+    }
+
+    /// Starts a query for the documents that match a filter; see [`Client::find`]. Paths use the stored names of fields.
+    pub fn find(&self, filter: Filter) -> Find<T> {
+        self.keyspace.find(filter).typed()
     }
 }
 

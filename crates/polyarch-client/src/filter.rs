@@ -1,0 +1,108 @@
+//! The conditions of a query or of live state.
+
+use bytes::Bytes;
+use polyarch_model::query::{Condition, Operator};
+use serde_json::Value;
+
+/// Conditions on documents, all of which must hold. A filter without conditions matches every document.
+///
+/// A path is a JSON Pointer, in which `*` stands for any element or member. A name without a leading `/` is one
+/// top-level member. A value is always data, so it can come from an untrusted source. Comparisons hold within one type,
+/// and `null` is a value.
+///
+/// ```
+/// use polyarch_client::Filter;
+///
+/// let open = Filter::new().equal("customer", "ada").one_of("stage", ["new", "paid"]).at_least("/items/*/price", 100);
+/// ```
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[must_use]
+pub struct Filter {
+    pub(crate) conditions: Vec<Condition>,
+}
+
+impl Filter {
+    /// A filter without conditions.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// The field has this value.
+    pub fn equal(self, path: &str, value: impl Into<Value>) -> Self {
+        self.compare(path, Operator::Equal, &value.into())
+    }
+
+    /// The field exists, and has another value.
+    pub fn not_equal(self, path: &str, value: impl Into<Value>) -> Self {
+        self.compare(path, Operator::NotEqual, &value.into())
+    }
+
+    /// The field has a smaller value of the same type.
+    pub fn less_than(self, path: &str, value: impl Into<Value>) -> Self {
+        self.compare(path, Operator::Less, &value.into())
+    }
+
+    /// The field has this value, or a smaller value of the same type.
+    pub fn at_most(self, path: &str, value: impl Into<Value>) -> Self {
+        self.compare(path, Operator::AtMost, &value.into())
+    }
+
+    /// The field has a greater value of the same type.
+    pub fn greater_than(self, path: &str, value: impl Into<Value>) -> Self {
+        self.compare(path, Operator::Greater, &value.into())
+    }
+
+    /// The field has this value, or a greater value of the same type.
+    pub fn at_least(self, path: &str, value: impl Into<Value>) -> Self {
+        self.compare(path, Operator::AtLeast, &value.into())
+    }
+
+    /// The field has one of at most 1,000 values.
+    pub fn one_of<V: Into<Value>>(self, path: &str, values: impl IntoIterator<Item = V>) -> Self {
+        self.compare(path, Operator::OneOf, &values.into_iter().collect())
+    }
+
+    /// The field is a string that begins with `prefix`.
+    pub fn starts_with(self, path: &str, prefix: &str) -> Self {
+        self.compare(path, Operator::StartsWith, &prefix.into())
+    }
+
+    /// The field has any value, which can be `null`.
+    pub fn exists(self, path: &str) -> Self {
+        self.condition(path, Operator::Exists, None)
+    }
+
+    /// The field does not exist.
+    pub fn absent(self, path: &str) -> Self {
+        self.condition(path, Operator::Absent, None)
+    }
+
+    /// Any condition, with the JSON text of its value if the operator takes one. The node checks it.
+    pub fn condition(mut self, path: &str, operator: Operator, json: Option<Bytes>) -> Self {
+        self.conditions.push(Condition::of_text(pointer(path), operator, json));
+        self
+    }
+
+    fn compare(mut self, path: &str, operator: Operator, value: &Value) -> Self {
+        self.conditions.push(Condition::new(pointer(path), operator, value));
+        self
+    }
+}
+
+/// Converts the name of a top-level member into a JSON Pointer. The empty text is the pointer to the whole document.
+pub(crate) fn pointer(path: &str) -> String {
+    if path.is_empty() || path.starts_with('/') {
+        return path.to_owned();
+    }
+    format!("/{}", path.replace('~', "~0").replace('/', "~1"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_one_member_and_a_pointer_stays() {
+        assert_eq!(["a", "a/b~", "/a/b", ""].map(pointer), ["/a", "/a~1b~0", "/a/b", ""]);
+    }
+}

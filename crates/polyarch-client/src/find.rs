@@ -1,0 +1,271 @@
+//! Queries of documents by their content.
+
+use std::collections::VecDeque;
+use std::fmt;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use polyarch_model::client::{RequestV3, ResponseV3};
+use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryPage, Total, Totals};
+use serde::de::DeserializeOwned;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::filter::{Filter, pointer};
+use crate::record::Record;
+use crate::scan::{Convert, Page, ScanStream, shown};
+use crate::typed;
+
+/// A query of a `doc` keyspace. Created by [`Client::find`] or [`Documents::find`](crate::Documents::find).
+///
+/// Read it with [`into_stream`](Self::into_stream), [`next`](Self::next) or [`next_page`](Self::next_page), or add it up
+/// with [`count`](Self::count), [`sum`](Self::sum) or [`totals`](Self::totals).
+///
+/// A query is not a snapshot. It returns each document that matches throughout the query once, and only documents that
+/// match as returned. In a session, it includes the writes that the session has seen. An index changes the cost of a
+/// query, and never its result.
+#[must_use = "a query reads nothing until a document, a page or a total is requested"]
+pub struct Find<T = Record> {
+    pages: Pages,
+    convert: Convert<T>,
+}
+
+/// How the nodes have run a [`Find`] so far.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueryPlan {
+    /// The paths of the index that served the last request, or `None` if that request scanned.
+    pub index: Option<Vec<String>>,
+    /// The number of documents that all requests have read.
+    pub examined: u64,
+}
+
+/// The part of a query that does not depend on the type of its documents.
+struct Pages {
+    client: Client,
+    query: Query,
+    /// The documents of the current page that were not returned yet.
+    rest: VecDeque<(Bytes, Record)>,
+    /// How many more documents the limit allows to be fetched.
+    remaining: u64,
+    is_done: bool,
+    plan: QueryPlan,
+}
+
+impl Client {
+    /// Starts a query for the documents that match a filter, in key order. The node must run 0.6 or later.
+    ///
+    /// ```no_run
+    /// use polyarch_client::Filter;
+    ///
+    /// # async fn example(client: polyarch_client::Client) -> Result<(), polyarch_client::Error> {
+    /// let mut newest = client.find("orders", Filter::new().equal("customer", "ada")).sort("created").reverse().limit(20);
+    /// while let Some((key, record)) = newest.next().await? {
+    ///     println!("{key:?}: {:?}", record.single_value()?);
+    /// }
+    /// let revenue = client.find("orders", Filter::new().equal("stage", "sent")).sum("total").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn find(&self, keyspace: &str, filter: Filter) -> Find {
+        let mut query = Query::new(keyspace);
+        query.conditions = filter.conditions;
+        let pages = Pages {
+            client: self.clone(),
+            query,
+            rest: VecDeque::new(),
+            remaining: u64::MAX,
+            is_done: false,
+            plan: QueryPlan::default(),
+        };
+        Find { pages, convert: |_, _, record| Ok(record) }
+    }
+}
+
+impl Find {
+    /// Deserializes each document as [`Documents::get`](crate::Documents::get) does.
+    pub fn typed<T: DeserializeOwned>(self) -> Find<T> {
+        Find { pages: self.pages, convert: |keyspace, key, record| typed::decode(keyspace, key, &record) }
+    }
+}
+
+impl<T> Find<T> {
+    /// Selects only the keys that begin with `prefix`.
+    pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
+        self.pages.query.prefix = Bytes::copy_from_slice(prefix.as_ref());
+        self
+    }
+
+    /// Selects only this key and greater keys.
+    pub fn start(mut self, key: impl AsRef<[u8]>) -> Self {
+        self.pages.query.start = Bytes::copy_from_slice(key.as_ref());
+        self
+    }
+
+    /// Selects only the keys that are less than this key.
+    pub fn end(mut self, key: impl AsRef<[u8]>) -> Self {
+        self.pages.query.end = Some(Bytes::copy_from_slice(key.as_ref()));
+        self
+    }
+
+    /// Orders the documents by the value at a path without `*`: absent, null, booleans, numbers, strings, then arrays and
+    /// objects. Keys order ties. Without a suitable index, the query fails after 10,000 documents.
+    pub fn sort(mut self, path: &str) -> Self {
+        self.pages.query.sort = Some(pointer(path));
+        self
+    }
+
+    /// Returns the documents in descending order.
+    pub fn reverse(mut self) -> Self {
+        self.pages.query.is_reverse = true;
+        self
+    }
+
+    /// Ends the query after this many documents. Default: no limit.
+    pub fn limit(mut self, documents_max: u64) -> Self {
+        self.pages.remaining = documents_max;
+        self
+    }
+
+    /// Sets the maximum number of documents in each page, from 1 to the default of 1,000.
+    pub fn page_records(mut self, records_max: u32) -> Self {
+        self.pages.query.limit = records_max.clamp(1, PAGE_DOCUMENTS_MAX);
+        self
+    }
+
+    /// Continues at [`Page::next`] of the same query, which may come from another node or process.
+    pub fn after(mut self, cursor: impl AsRef<[u8]>) -> Self {
+        self.pages.query.after = Some(Bytes::copy_from_slice(cursor.as_ref()));
+        self
+    }
+
+    /// Omits the contexts, which makes the query faster. [`Record::shown`] then selects nothing, so do not write such a
+    /// record back.
+    pub fn without_contexts(mut self) -> Self {
+        self.pages.query.has_contexts = false;
+        self
+    }
+
+    /// Returns the next page of records, or `None` after the last page.
+    ///
+    /// A node works on one request for about a second, so a page can be short or empty before the end.
+    ///
+    /// # Errors
+    /// As [`Client::get`]. [`Refusal::Malformed`](crate::Refusal::Malformed) if the query is invalid. The query keeps its
+    /// position, so the call can be repeated.
+    pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
+        self.pages.next_page().await
+    }
+
+    /// Returns the next key and its document, or `None` after the last one. Fetches pages as needed.
+    ///
+    /// # Errors
+    /// As [`Find::next_page`]. [`Error::Decode`] if a document is not a valid `T`; the next call continues after it.
+    pub async fn next(&mut self) -> Result<Option<(Bytes, T)>, Error> {
+        let Some((key, record)) = self.pages.next().await? else { return Ok(None) };
+        let document = (self.convert)(&self.pages.query.keyspace, &key, record)?;
+        Ok(Some((key, document)))
+    }
+
+    /// Converts the query into a [`Stream`](crate::Stream) of keys and documents.
+    pub fn into_stream(self) -> ScanStream<T> {
+        let keyspace = self.pages.query.keyspace.clone();
+        let next = |mut pages: Pages| async move { Ok(pages.next().await?.map(|entry| (entry, pages))) };
+        ScanStream::of(keyspace, stream::try_unfold(self.pages, next).boxed(), self.convert)
+    }
+
+    /// Counts the matching documents.
+    ///
+    /// # Errors
+    /// As [`Find::next_page`].
+    pub async fn count(&mut self) -> Result<u64, Error> {
+        Ok(self.totals(None, None).await?.first().map_or(0, |total| total.count))
+    }
+
+    /// Adds the numbers at a path of the matching documents. The result is an exact decimal, which can have more digits
+    /// than a float.
+    ///
+    /// # Errors
+    /// As [`Find::next_page`].
+    pub async fn sum(&mut self, path: &str) -> Result<String, Error> {
+        let total = self.totals(Some(path), None).await?.pop();
+        Ok(total.and_then(|total| total.sum).unwrap_or_else(|| "0".to_owned()))
+    }
+
+    /// Counts the matching documents and adds their numbers at `sum`, for each value at `by`. Without `by`, there is one
+    /// total. The order, the limit and the position of the query do not affect totals.
+    ///
+    /// # Errors
+    /// As [`Find::next_page`], also if there are more than 10,000 groups.
+    pub async fn totals(&mut self, sum: Option<&str>, by: Option<&str>) -> Result<Vec<Total>, Error> {
+        self.pages.totals(Totals::new(sum.map(pointer), by.map(pointer))).await
+    }
+
+    /// The index and the work of the requests so far.
+    pub fn plan(&self) -> &QueryPlan {
+        &self.pages.plan
+    }
+}
+
+impl<T> fmt::Debug for Find<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Find").field("query", &self.pages.query).finish_non_exhaustive()
+    }
+}
+
+impl Pages {
+    async fn next_page(&mut self) -> Result<Option<Page>, Error> {
+        if !self.rest.is_empty() {
+            let records = self.rest.drain(..).collect();
+            return Ok(Some(Page { records, next: self.query.after.clone() }));
+        }
+        if self.is_done || self.remaining == 0 {
+            return Ok(None);
+        }
+        let mut query = self.query.clone();
+        query.limit = query.limit.min(u32::try_from(self.remaining).unwrap_or(u32::MAX));
+        let QueryPage { documents, next, .. } = self.fetch(query).await?;
+        self.remaining = self.remaining.saturating_sub(documents.len() as u64);
+        self.is_done = next.is_none();
+        self.query.after.clone_from(&next);
+        Ok(Some(Page { records: documents.into_iter().filter_map(shown).collect(), next }))
+    }
+
+    async fn next(&mut self) -> Result<Option<(Bytes, Record)>, Error> {
+        loop {
+            if let Some(record) = self.rest.pop_front() {
+                return Ok(Some(record));
+            }
+            match self.next_page().await? {
+                Some(page) => self.rest = page.records.into(),
+                None => return Ok(None),
+            }
+        }
+    }
+
+    async fn totals(&mut self, totals: Totals) -> Result<Vec<Total>, Error> {
+        let mut query = self.query.clone();
+        query.totals = Some(totals);
+        query.sort = None;
+        query.is_reverse = false;
+        query.after = None;
+        loop {
+            let page = self.fetch(query.clone()).await?;
+            if page.next.is_none() {
+                return Ok(page.totals);
+            }
+            query.after = page.next;
+        }
+    }
+
+    async fn fetch(&mut self, query: Query) -> Result<QueryPage, Error> {
+        let page = |response| match response {
+            ResponseV3::Query(page) => Some(*page),
+            _ => None,
+        };
+        let page = self.client.read(RequestV3::Query(Box::new(query)), page).await?;
+        self.plan.index.clone_from(&page.index);
+        self.plan.examined = self.plan.examined.saturating_add(page.examined);
+        Ok(page)
+    }
+}
