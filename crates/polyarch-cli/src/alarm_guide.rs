@@ -175,6 +175,15 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             members.",
     },
     AlarmGuide {
+        name: "index-dropped",
+        meaning: "The node has dropped an index from its memory, because all its indexes together exceeded \
+            `indexes.memory_mib`.",
+        risk: "Speed. Queries at this node scan instead, and a sort returns at most 10,000 documents. No data is \
+            lost.",
+        action: "Raise `indexes.memory_mib` and restart the node. Or remove the index with `polyarch index remove`. \
+            To keep the index, remove others that `polyarch index list` shows, and restart the node.",
+    },
+    AlarmGuide {
         name: "keys-differ",
         meaning: "Details of a digest-mismatch alarm: the keys in which two members differ.",
         risk: "The results of reads at one of the two members.",

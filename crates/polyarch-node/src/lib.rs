@@ -70,7 +70,9 @@ pub use blocking::KeyWaiter;
 pub use config::bootstrap::BootstrapConfig;
 pub use config::gateway::{Gateway, GatewayConfig};
 pub use config::placement::PlacementStorageConfig;
-pub use config::settings::{CertificatesConfig, ClusterConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig};
+pub use config::settings::{
+    CertificatesConfig, ClusterConfig, IndexesConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig,
+};
 pub use config::source::ConfigSource;
 pub use config::{
     CompressionConfig, ConfigError, ConflictsConfig, DurabilityConfig, GossipConfig, LimitsConfig, LogRetention,

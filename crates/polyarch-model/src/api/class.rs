@@ -287,6 +287,8 @@ impl RequestV3 {
                 is_stale: query.is_stale,
                 ..RequestClass::new(4, Verb::Read, Execution::Published).values().bulk()
             },
+            // It is part of a status, which a node without data reports too.
+            Self::Indexes { keyspace: None } => RequestClass::new(4, Verb::Read, Execution::Deferred).operation(),
             Self::Required { .. } | Self::Indexes { .. } => RequestClass::new(4, Verb::Read, Execution::Deferred),
             Self::Survey(_) => RequestClass::new(4, Verb::Read, Execution::Deferred).bulk(),
             Self::LogStart | Self::AuditUndo(_) => RequestClass::new(4, Verb::Administer, Execution::Deferred),

@@ -535,6 +535,13 @@ pub enum Event {
         /// The space that is free.
         free_bytes: u64,
     },
+    /// Alarm: the node has dropped an index, because its indexes exceeded their memory limit.
+    IndexDropped {
+        /// The keyspace.
+        keyspace: String,
+        /// The paths of the index.
+        paths: Vec<String>,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -606,6 +613,7 @@ impl Event {
             Self::DatabaseOverLimit { .. } => "database-over-limit",
             Self::RedisLimit { .. } => "redis-limit",
             Self::PlacementClosed { .. } => "placement-closed",
+            Self::IndexDropped { .. } => "index-dropped",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskLow { .. } => "disk-low",
             Self::DiskHasRoom => "disk-has-room",

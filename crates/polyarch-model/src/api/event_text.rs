@@ -67,6 +67,12 @@ impl fmt::Display for Event {
                 write!(f, "the certificate of the {gateway} gateway has expired, so its clients reject it; replace it")
             }
             Self::PlacementClosed { placement, reason } => write!(f, "placement `{placement}` is closed: {reason}"),
+            Self::IndexDropped { keyspace, paths } => write!(
+                f,
+                "index `{}` of keyspace `{keyspace}` exceeds the memory limit and is dropped on this node, so its queries \
+                 scan. Raise `indexes.memory_mib` and restart the node, or remove the index",
+                paths.join(" ").escape_debug()
+            ),
             Self::CertificateRevoked => f.write_str(
                 "this node's certificate is revoked, so other members reject it; install one with a new key",
             ),

@@ -7,6 +7,8 @@ pub const AUDIT_ACTIONS: &[&str] = &[
     "backup",
     "certificate-revoke",
     "flush",
+    "index-add",
+    "index-remove",
     "keyspace-alter",
     "keyspace-certify",
     "keyspace-certify-cancel",

@@ -99,6 +99,7 @@ const TOP_LEVEL: &[&str] = &[
     "network",
     "cluster",
     "watch",
+    "indexes",
     "redis",
     "http",
     "bootstrap",
@@ -139,6 +140,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("watch", &["log_mib_min"]),
+    ("indexes", &["memory_mib"]),
     (
         "redis",
         &[

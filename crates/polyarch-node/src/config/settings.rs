@@ -24,8 +24,18 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 pub(super) const LOG_HOURS_MIN_KEY: &str = "log_hours_min";
 pub(super) const LOG_HOURS_MIN_DEFAULT: u32 = 24;
 /// The tables that [`NodeConfig`] has no field for.
-pub(super) const OWN_TABLES: &[&str] =
-    &["network", "cluster", "watch", "certificates", "redis", "http", "bootstrap", "replica", "placement_storage"];
+pub(super) const OWN_TABLES: &[&str] = &[
+    "network",
+    "cluster",
+    "watch",
+    "indexes",
+    "certificates",
+    "redis",
+    "http",
+    "bootstrap",
+    "replica",
+    "placement_storage",
+];
 
 /// All settings of a configuration file. Start a node with [`NodeBuilder::start_with`](crate::NodeBuilder::start_with).
 ///
@@ -47,6 +57,8 @@ pub struct NodeSettings {
     pub cluster: ClusterConfig,
     /// `[watch]`
     pub watch: WatchConfig,
+    /// `[indexes]`
+    pub indexes: IndexesConfig,
     /// `[certificates]`
     pub certificates: CertificatesConfig,
     /// `[redis]`. `polyarch serve` runs the gateways; a [`Node`](crate::Node) alone does not.
@@ -137,6 +149,27 @@ pub struct WatchConfig {
     pub log_mib_min: Option<u32>,
 }
 
+/// `[indexes]`
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct IndexesConfig {
+    /// The memory that the indexes of all document keyspaces share, including those of placements, in MiB. Default 1,024.
+    pub memory_mib: u32,
+}
+
+impl Default for IndexesConfig {
+    fn default() -> Self {
+        Self { memory_mib: 1_024 }
+    }
+}
+
+impl IndexesConfig {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        (self.memory_mib as usize).saturating_mul(1 << 20)
+    }
+}
+
 /// `[network]`
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -190,6 +223,7 @@ impl NodeSettings {
         let network = take_table(table.get_mut(), "network").map_err(malformed)?;
         let cluster = take_table(table.get_mut(), "cluster").map_err(malformed)?;
         let watch = take_table(table.get_mut(), "watch").map_err(malformed)?;
+        let indexes = take_table(table.get_mut(), "indexes").map_err(malformed)?;
         let certificates = take_table(table.get_mut(), "certificates").map_err(malformed)?;
         let redis = take_table(table.get_mut(), "redis").map_err(malformed)?;
         let http = take_table(table.get_mut(), "http").map_err(malformed)?;
@@ -203,6 +237,7 @@ impl NodeSettings {
             network,
             cluster,
             watch,
+            indexes,
             certificates,
             redis,
             http,
@@ -262,6 +297,7 @@ impl From<NodeConfig> for NodeSettings {
             network: Default::default(),
             cluster: Default::default(),
             watch: Default::default(),
+            indexes: Default::default(),
             certificates: Default::default(),
             redis: Default::default(),
             http: Default::default(),

@@ -131,6 +131,7 @@ impl Merged<'_> {
             network: self.section("network")?,
             cluster: self.section("cluster")?,
             watch: self.section("watch")?,
+            indexes: self.section("indexes")?,
             certificates: self.section("certificates")?,
             redis: self.section("redis")?,
             http: self.section("http")?,

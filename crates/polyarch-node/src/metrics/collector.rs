@@ -167,6 +167,7 @@ impl Collector {
         };
         text.placement = self.service.scope.placement.as_ref().map(ToString::to_string);
         measured.of_instance(text);
+        super::indexes::register(&self.service.index_views(), text);
         if text.placement.is_none() {
             measured.of_process(text);
         }

@@ -1,7 +1,7 @@
 //! The monitoring endpoint: Prometheus metrics, liveness and readiness.
 //!
 //! - `collector`: requests the driver's state, at most once a second.
-//! - `families`, `gateways`: the metric families.
+//! - `families`, `gateways`, `indexes`: the metric families.
 //! - `latency`: the latency of client requests.
 //! - `quorum`: the readiness for certified data.
 //! - `text`: encoding with `prometheus-client`.
@@ -13,6 +13,7 @@
 mod collector;
 mod families;
 mod gateways;
+mod indexes;
 mod quorum;
 mod text;
 

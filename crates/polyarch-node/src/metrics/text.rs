@@ -94,7 +94,8 @@ impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
         }));
     }
 
-    fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
+    /// Registers samples with any labels.
+    pub(super) fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
         let Exposition { families, placement } = self.exposition;
         let index = families.iter().position(|(name, ..)| *name == self.name).unwrap_or_else(|| {
             families.push((self.name, self.help, Samples { kind: M::TYPE, all: Vec::new() }));
@@ -107,7 +108,7 @@ impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
     }
 }
 
-type Labels = Vec<(&'static str, String)>;
+pub(super) type Labels = Vec<(&'static str, String)>;
 
 /// The samples of a family. The crate's own `Family` holds only mutable metrics, in an unspecified order.
 #[derive(Debug)]

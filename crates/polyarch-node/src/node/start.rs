@@ -63,7 +63,7 @@ impl Node {
             passwords: Arc::new(Passwords::new()),
             gateways: Arc::default(),
             scan_permits: scan_permits(),
-            index_memory: Arc::new(crate::service::query::IndexMemory::new(1 << 30)),
+            index_memory: Arc::new(crate::service::query::IndexMemory::new(settings.indexes.memory_bytes())),
             rules,
             restart: RestartVotes::default(),
             dropped_log_lines,

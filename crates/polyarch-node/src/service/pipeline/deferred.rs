@@ -168,10 +168,11 @@ impl<T: Transport> Pipeline<T> {
             Request::ConflictRates => Input::ConflictRates(tag).into(),
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
             Request::Events { limit } => ToDriver::Events(tag, limit as usize),
-            Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, Vec::new()),
-            Request::Alarms => {
-                ToDriver::Alarms(tag, [service.certificates.alarms(), service.placements.alarms()].concat())
-            }
+            Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, service.index_alarms()),
+            Request::Alarms => ToDriver::Alarms(
+                tag,
+                [service.certificates.alarms(), service.placements.alarms(), service.index_alarms()].concat(),
+            ),
             Request::Administer { command, timeout_ms } => return self.run_command(tag, command, timeout_ms).await,
             Request::Certificates => {
                 let view = service.certificates.view(&service.scope.root_catalog.borrow());

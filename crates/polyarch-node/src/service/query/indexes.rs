@@ -4,23 +4,24 @@
 //! after each deadline, except for the keys in the [backlog](crate::index_backlog). No clock therefore affects an index.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use polyarch_crdt::{Record, expiry};
-use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::catalog::{Catalog, KeyspaceKind};
 use polyarch_protocol::query::{IndexState, IndexView, index_paths};
+use polyarch_protocol::{Event, KeyspaceId};
 use polyarch_store::state::{ScanBudget, ScanRange, StateError};
 
 use super::index::Index;
 use super::{Documents, Slice};
+use crate::channels::ToDriver;
 use crate::service::Service;
 use crate::service::reads::{Found, PAGE_BYTES};
-use crate::service::render::hash_rendering;
+use crate::service::render::hash_values;
 
 /// The records that a build reads at a time.
 const BUILD_BUDGET: ScanBudget = ScanBudget::new(256, PAGE_BYTES);
@@ -52,7 +53,7 @@ struct Shared {
 
 /// The indexes of one keyspace.
 struct KeyspaceIndexes {
-    /// The catalog with which records are indexed, and its [`hash_rendering`].
+    /// The catalog with which records are indexed, and its [`rendering`].
     found: Found,
     rendering: u64,
     slots: BTreeMap<Vec<String>, Slot>,
@@ -193,7 +194,7 @@ impl Indexes {
             tracing::warn!(keyspace = found.catalog.name_of(found.keyspace), %error, "cannot update the indexes");
         });
         indexes.has_failed = result.is_err();
-        indexes.fit_memory();
+        indexes.fit_memory(service);
         let mut sizes = shared.sizes.lock();
         sizes.retain(|paths, _| indexes.slots.contains_key(paths));
         for (paths, slot) in &indexes.slots {
@@ -207,9 +208,16 @@ impl Indexes {
     }
 }
 
+/// Frees an index on another thread, because that can take a second.
+fn discard(slot: Slot) {
+    tokio::task::spawn_blocking(move || drop(slot));
+}
+
+/// It changes if the values of a read may change without a write or a deadline.
 fn rendering(found: &Found) -> u64 {
     let mut hasher = DefaultHasher::new();
-    hash_rendering(&found.catalog, found.keyspace, &mut hasher);
+    found.catalog.schema().level().number().hash(&mut hasher);
+    hash_values(&found.catalog, found.keyspace, &mut hasher);
     hasher.finish()
 }
 
@@ -232,13 +240,16 @@ impl KeyspaceIndexes {
         let before = std::mem::replace(&mut self.rendering, rendering(&self.found));
         is_outdated |= before != self.rendering;
         if is_outdated {
-            self.slots.clear();
+            std::mem::take(&mut self.slots).into_values().for_each(discard);
             backlog.start(keyspace);
         }
         let defined = self.found.catalog.indexes(keyspace);
         // The memory of a removed index may suffice for one that was dropped.
         let has_removals = self.slots.keys().any(|paths| !defined.contains(paths));
-        self.slots.retain(|paths, slot| defined.contains(paths) && !(has_removals && matches!(slot, Slot::Dropped)));
+        let is_removed = |paths: &Vec<String>, slot: &mut Slot| {
+            !defined.contains(paths) || (has_removals && matches!(slot, Slot::Dropped))
+        };
+        self.slots.extract_if(.., is_removed).for_each(|(_, slot)| discard(slot));
         for paths in defined {
             if !self.slots.contains_key(paths) {
                 let index = Index::new(index_paths(paths).expect("the catalog has only valid indexes"));
@@ -313,7 +324,7 @@ impl KeyspaceIndexes {
     }
 
     /// Drops indexes while their growth exceeds the limit: those that are being built first, and then the largest.
-    fn fit_memory(&mut self) {
+    fn fit_memory(&mut self, service: &Service) {
         loop {
             let bytes: usize = self.slots.values().map(|slot| slot.size().1).sum();
             let growth = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
@@ -328,8 +339,9 @@ impl KeyspaceIndexes {
                 return;
             };
             let keyspace = self.found.catalog.name_of(self.found.keyspace);
-            tracing::warn!(keyspace, ?paths, "dropped an index, because the indexes exceed their memory limit");
-            *slot = Slot::Dropped;
+            // Sending fails only if the node is stopping.
+            let _ = service.driver.send(ToDriver::LogEvent(Event::IndexDropped { keyspace, paths: paths.clone() }));
+            discard(std::mem::replace(slot, Slot::Dropped));
         }
     }
 }

@@ -19,8 +19,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use polyarch_crdt::query::Filter;
+use polyarch_protocol::Event;
 use polyarch_protocol::client::Refusal;
-use polyarch_protocol::query::{IndexReport, Query, QueryPage};
+use polyarch_protocol::query::{IndexReport, IndexState, IndexView, Query, QueryPage};
 use polyarch_protocol::users::Access;
 
 use super::access::permissions::Permissions;
@@ -61,18 +62,21 @@ impl Service {
         let until = Instant::now() + REQUEST_TIME_MAX;
         let found = self.resolve(&query.keyspace)?;
         let granted = within(permissions.prefixes(&query.keyspace, Access::Read), &query.prefix);
-        let mut run = Box::new(Run::new(Selection::new(found, &query, granted)?, query)?);
-        loop {
+        let service = self.clone();
+        // Long conditions and cursors take time to parse.
+        let starting = self.in_slice(move |slice| {
+            let mut run = Box::new(Run::new(Selection::new(found, &query, granted)?, query)?);
+            run.advance(&service, slice).map(|is_done| (run, is_done))
+        });
+        let (mut run, mut is_done) = starting.await?;
+        while !is_done && (Instant::now() < until || !run.has_begun()) {
             let service = self.clone();
-            let is_done;
             (run, is_done) =
                 self.in_slice(move |slice| run.advance(&service, slice).map(|is_done| (run, is_done))).await?;
-            if is_done || (Instant::now() >= until && run.has_begun()) {
-                let mut page = run.into_page(&self.scans);
-                page.token = self.view.published().token;
-                return Ok(page);
-            }
         }
+        let mut page = run.into_page(&self.scans);
+        page.token = self.view.published().token;
+        Ok(page)
     }
 
     /// The first keys after `after` that an index proposes for a filter, and whether more may follow. `None` if no index
@@ -85,7 +89,7 @@ impl Service {
         limit: usize,
     ) -> Option<(Vec<Bytes>, bool)> {
         let indexes = self.indexes.current(self, found, &mut None, &Slice::start())?;
-        let plan = Plan::best(indexes, filter, None)?;
+        let plan = Plan::best(indexes, filter, None, false)?;
         let range = KeyRange { prefixes: vec![prefix.clone()], start: Bytes::new(), end: None };
         let keys = plan.keys(None, &range, (after, false), limit);
         let has_more = keys.len() == limit;
@@ -114,6 +118,18 @@ impl Service {
             report.suggestions = self.scans.suggestions(&catalog);
         }
         Ok(report)
+    }
+
+    /// The indexes of all keyspaces.
+    pub(crate) fn index_views(&self) -> Vec<IndexView> {
+        let catalog = self.view.published().catalog;
+        catalog.indexed_keyspaces().flat_map(|keyspace| self.indexes.views(&catalog, keyspace)).collect()
+    }
+
+    /// An alarm for each index that is dropped.
+    pub(super) fn index_alarms(&self) -> Vec<Event> {
+        let dropped = self.index_views().into_iter().filter(|view| view.state == IndexState::Dropped);
+        dropped.map(|view| Event::IndexDropped { keyspace: view.keyspace, paths: view.paths }).collect()
     }
 
     /// Builds and updates the indexes until the node stops.
