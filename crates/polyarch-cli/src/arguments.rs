@@ -29,7 +29,9 @@ use crate::commands::data::batch::BatchCommand;
 use crate::commands::data::delete::Delete;
 use crate::commands::data::document::{Elements, Explain, Increment, Patch};
 use crate::commands::data::expiry::{Expire, Persist, Ttl};
+use crate::commands::data::find::FindCommand;
 use crate::commands::data::ids::{IdCommand, Insert};
+use crate::commands::data::index::Index;
 use crate::commands::data::keyspace::Keyspace;
 use crate::commands::data::merge::Merge;
 use crate::commands::data::ranges::Ranges;
@@ -134,6 +136,10 @@ Example:
     Id(IdCommand),
     Delete(Delete),
     Scan(ScanCommand),
+    Find(FindCommand),
+    /// Add, list and remove the indexes that make `find` fast
+    #[command(subcommand)]
+    Index(Index),
     Watch(WatchCommand),
     Expire(Expire),
     Persist(Persist),
@@ -251,6 +257,8 @@ impl Arguments {
             Command::Put(put) => put.run(connection),
             Command::Delete(delete) => delete.run(connection),
             Command::Scan(scan) => scan.run(connection),
+            Command::Find(find) => find.run(connection),
+            Command::Index(index) => index.run(connection),
             Command::Watch(watch) => watch.run(connection),
             Command::Expire(expire) => expire.run(connection),
             Command::Persist(persist) => persist.run(connection),
@@ -364,6 +372,12 @@ mod tests {
             "polyarch delete k a --context C",
             "polyarch scan k --prefix p --limit 3 --json",
             "polyarch scan k --after -5 --before z --keys-only",
+            "polyarch find k /a=1 /b>=x --sort /c --reverse --limit 2 --prefix p --explain --stale --json",
+            "polyarch find k --count --sum /a --by /b/*",
+            "polyarch index add k /a /b --no-wait --json",
+            "polyarch index list",
+            "polyarch index remove k /a",
+            "polyarch watch k --state --where /a=1 --where /b<2",
             "polyarch patch k a {}",
             "polyarch add k a x y --json",
             "polyarch remove k a x",
@@ -464,6 +478,9 @@ mod tests {
         for (line, kind) in [
             ("polyarch", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
             ("polyarch scan k --count --keys-only", ErrorKind::ArgumentConflict),
+            ("polyarch find k --count --limit 1", ErrorKind::ArgumentConflict),
+            ("polyarch find k --sort created", ErrorKind::ValueValidation),
+            ("polyarch watch k --where /a=1", ErrorKind::MissingRequiredArgument),
             ("polyarch dev --nodes 0", ErrorKind::ValueValidation),
             ("polyarch quiesce", ErrorKind::MissingRequiredArgument),
             ("polyarch quiesce k --all", ErrorKind::ArgumentConflict),

@@ -7,7 +7,7 @@ use polyarch_client::{
     MemberStatus, MergeRuleView, NodeAddress, Origin, PauseCause, PausedView, RangesView, RecordKey, RegainedView,
     SiblingOutline, StatusView,
 };
-use polyarch_http::json::{CountersObject, CountsObject, FeedObject, HotKeyObject, PeerObject};
+use polyarch_http::json::{CountersObject, CountsObject, FeedObject, HotKeyObject, IndexObject, PeerObject};
 use serde::Serialize;
 
 use super::certificates::CertificatesObject;
@@ -55,6 +55,8 @@ pub(crate) struct StatusObject<'a> {
     certificates: Option<CertificatesObject<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     disk: Option<DiskObject<'a>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    indexes: Vec<IndexObject>,
 }
 
 /// How many writes of a keyspace conflicted in the last minute.
@@ -344,6 +346,10 @@ impl<'a> StatusObject<'a> {
         Self { placements, ..self }
     }
 
+    pub(crate) fn with_indexes(self, indexes: Vec<IndexObject>) -> Self {
+        Self { indexes, ..self }
+    }
+
     pub(crate) fn with_disk(self, disk: Option<DiskObject<'a>>) -> Self {
         Self { disk, ..self }
     }
@@ -365,6 +371,7 @@ impl<'a> StatusObject<'a> {
             coordination: None,
             certificates: None,
             disk: None,
+            indexes: Vec::new(),
             placements: Vec::new(),
             cluster_id: &status.cluster_id,
             server_id: status.server_id,

@@ -7,13 +7,15 @@ use futures_util::future::join_all;
 use indicatif::HumanBytes;
 use polyarch_client::{
     CertificatesView, Client, ConditionView, ConflictRateView, CoordinationView, DIGEST_BUCKETS, DiskView, Dot, Error,
-    FeedView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, PlacementView, Refusal, RegainedView,
-    StatusView, of_all_buckets,
+    FeedView, IndexState, IndexView, MemberStatus, MergeRuleView, NodeAddress, Obstacle, PeerView, PlacementView,
+    Refusal, RegainedView, StatusView, of_all_buckets,
 };
 
 use crate::advice::quarantine_remedy;
 use crate::commands::cluster::convergence::{Comparison, Members, convergence};
 use crate::commands::cluster::quarantine;
+use crate::commands::data::declarations::if_available;
+use crate::commands::data::index::index_columns;
 use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
@@ -47,7 +49,8 @@ With --json, one line per node:
    \"disk\": {\"backend\", \"used_bytes\", \"state_bytes\", \"log_bytes\", \"free_bytes\"},
    \"upgrade_finished\", \"confirmed\", \"excused\": [ID..], \"quiesces\": [{\"gtid\", \"keyspace\", \"until_ms\"}],
    \"certificates\": {\"key_sha256\", \"not_after_ms\", \"ca_sha256\", \"ca_not_after_ms\", \"trusted_sha256\": [..],
-   \"revoked_keys\"}, \"placements\": [{as `polyarch placement list --json`}] (if there are any)}
+   \"revoked_keys\"}, \"placements\": [{as `polyarch placement list --json`}] (if there are any),
+   \"indexes\": [{as `polyarch index list --json`}] (if there are any)}
 
 \"node\" is the address that responded. \"skipped\" counts write sets that were received more than once, and \
 \"returned\" those among them that the node wrote itself. \"paused\" has the format of `polyarch quarantine list`. \
@@ -192,12 +195,14 @@ impl Status {
         comparisons: &[Comparison],
         output: &mut Output,
     ) -> Result<(), Failure> {
-        let Answer { status, condition, conflict_rates, coordination, certificates, disk, placements } = answer;
+        let Answer { status, condition, conflict_rates, coordination, certificates, disk, placements, indexes } =
+            answer;
         if self.json {
             let object = StatusObject::of(node, status, condition.as_ref(), conflict_rates.as_deref());
             let placements = placements.iter().map(|view| placement_object(view, status.server_id, comparisons));
             let object = object.with_placements(placements.collect());
             let object = object.with_disk(disk.as_ref().map(Into::into));
+            let object = object.with_indexes(indexes.iter().map(Into::into).collect());
             let object = object.with_certificates(certificates.as_ref().map(CertificatesObject::from));
             return output.json(&object.with(coordination.as_ref().map(CoordinationObject::from)));
         }
@@ -236,6 +241,7 @@ impl Status {
         ))?;
         certificates.iter().try_for_each(|view| output.line(described_certificates(view)))?;
         disk.iter().try_for_each(|disk| output.line(format_args!("  disk      {}", described_disk(disk))))?;
+        indexes.iter().try_for_each(|view| output.line(described_index(view)))?;
         placements
             .iter()
             .try_for_each(|view| output.line(format_args!("  placement {}", described_placement(view))))?;
@@ -277,6 +283,7 @@ struct Answer {
     certificates: Option<CertificatesView>,
     disk: Option<DiskView>,
     placements: Vec<PlacementView>,
+    indexes: Vec<IndexView>,
 }
 
 impl Answer {
@@ -285,8 +292,8 @@ impl Answer {
         let (conflict_rates, placements) = tokio::try_join!(client.conflict_rates(), client.placements())?;
         let Some(condition) = if_permitted(client.condition().await)? else {
             note(&format!(
-                "node {}: not permitted to show quarantines, quiesces, certificates and disk use; they need the role \
-                 `operate`",
+                "node {}: not permitted to show quarantines, quiesces, certificates, disk use and indexes; they need the \
+                 role `operate`",
                 status.server_id
             ));
             return Ok(Self {
@@ -297,11 +304,13 @@ impl Answer {
                 certificates: None,
                 disk: None,
                 placements,
+                indexes: Vec::new(),
             });
         };
         let (coordination, certificates, disk) =
             tokio::try_join!(client.coordination(), client.certificates(), client.disk())?;
-        Ok(Self { status, condition, conflict_rates, coordination, certificates, disk, placements })
+        let indexes = if_available(client.index_report().await)?.indexes;
+        Ok(Self { status, condition, conflict_rates, coordination, certificates, disk, placements, indexes })
     }
 }
 
@@ -335,6 +344,12 @@ fn described_placement(view: &PlacementView) -> String {
         None => "not held here".to_owned(),
     };
     format!("{}  {}, {state}", view.name, counted(view.holders.len() as u64, "holder"))
+}
+
+fn described_index(view: &IndexView) -> String {
+    let head = if view.state == IndexState::Dropped { "INDEX" } else { "index" };
+    let columns = index_columns(view);
+    format!("  {head}     {}: {}", columns[..2].join(" "), columns[2..].join(", "))
 }
 
 fn described_disk(disk: &DiskView) -> String {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use polyarch_client::{Client, ConflictCause, ConflictRateView, Error, HotKey, MemberStatus, StatusView};
 
+use super::missing_indexes::MissingIndexes;
 use crate::advice::explain_command;
 use crate::connection::ConnectionArguments;
 use crate::coverage::{Coverage, CoverageArguments};
@@ -24,7 +25,7 @@ const ALARM: &str = "conflict-rate";
 /// The number of hot keys that are shown for a keyspace.
 const HOT_KEYS_SHOWN: usize = 3;
 
-/// Diagnose conflicts: the affected keyspaces, the likely cause and the remedy
+/// Diagnose conflicts and slow queries: the affected keyspaces, the likely cause and the remedy
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Queries all members that are reachable through the profile, or only --node. Without --placement, the command covers the \
@@ -42,6 +43,9 @@ the last minute and since that node started. With --json, one line per node and 
    \"cause\", \"evidence\", \"to_do\": [..], \"placement\" (unless it is the root)}
 \"cause\" is misrouted, hot-key, skewed-clock, without-context, stale-context, without-or-stale-context, missing-rule \
 or unclear. A write is misrouted if another member than the key's owner accepted it.
+
+For queries that have repeatedly scanned a keyspace, the command suggests an index. With --json, one line per index:
+  {\"keyspace\", \"missing_index\": [PATH..], \"requests\", \"examined\", \"to_do\": [..], \"placement\"}
 
 `polyarch explain` shows the concurrent values of a key. The alarm threshold is set in the node's configuration.
 
@@ -61,18 +65,21 @@ impl Doctor {
         connection.run(async |connection| {
             let fan_out = FanOut::of(connection).await?;
             let mut rates = Vec::new();
+            let mut missing_indexes = MissingIndexes::default();
             let mut warnings = BTreeSet::new();
             let mut coverage = Coverage::default();
             let mut placements = Vec::new();
             for (server_id, answered) in &fan_out.answered {
                 warnings.extend(size_warning(&answered.client, &answered.status));
                 rates.extend(diagnose(&answered.client, &answered.status).await?);
+                missing_indexes.collect(&answered.client).await?;
                 placements.extend(coverage.of_node(&answered.client).await?.into_iter().map(|open| (*server_id, open)));
             }
             for (server_id, (placement, client)) in placements {
                 let of_placement = async {
                     let status = client.status().await?;
                     warnings.extend(size_warning(&client, &status));
+                    missing_indexes.collect(&client).await?;
                     diagnose(&client, &status).await
                 };
                 match of_placement.await {
@@ -90,6 +97,9 @@ impl Doctor {
                 note("only keyspaces that are granted completely are covered; the others need the role `operate`");
             }
             self.print(&rates, covers_all)?;
+            let mut output = Output::stdout();
+            missing_indexes.print(self.json, &mut output)?;
+            output.flush()?;
             coverage.finish(self.coverage)
         })
     }

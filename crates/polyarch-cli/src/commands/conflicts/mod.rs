@@ -6,6 +6,7 @@
 mod conflict_read;
 pub(crate) mod doctor;
 mod list;
+mod missing_indexes;
 mod resolve;
 pub(crate) mod review;
 mod show;

@@ -85,7 +85,7 @@ Example:
         #[arg(long)]
         json: bool,
     },
-    /// Replace a keyspace with an empty one of the same name, kind, merge rules, required members and ranges
+    /// Replace a keyspace with an empty one of the same name, kind, merge rules, required members, indexes and ranges
     #[command(after_help = "\
 The keyspace gets a new id, its sequence ids restart, and its watches end. Writes that a member accepts before it learns of the truncation are \
 deleted too.

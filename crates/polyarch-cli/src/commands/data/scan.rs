@@ -105,10 +105,10 @@ impl ScanCommand {
             keys += u64::from(is_new_key);
             match (self.count, self.keys_only) {
                 (false, false) => {
-                    self.print_record(&key, &record, session, output)?;
+                    print_record(&key, &record, session, self.json, output)?;
                     conflicting += usize::from(!record.conflicts().is_empty());
                 }
-                (false, true) if is_new_key => self.print_key(&key, output)?,
+                (false, true) if is_new_key => print_key(&key, self.json, output)?,
                 _ => {}
             }
             current_set = ((self.count || self.keys_only) && record.context().is_none()).then_some(key);
@@ -116,10 +116,8 @@ impl ScanCommand {
                 scan = scan.page_records(PAGE_RECORDS);
             }
         }
-        if conflicting > 0 && !self.json {
-            output.flush()?;
-            let documents = plural(conflicting, "document");
-            note(&format!("concurrent values in {documents}; the latest are printed, and --json shows all of them"));
+        if !self.json {
+            note_conflicts(conflicting, output)?;
         }
         Ok(keys)
     }
@@ -132,19 +130,32 @@ impl ScanCommand {
             self.before.as_ref().is_some_and(|before| key >= before.as_bytes())
         }
     }
+}
 
-    fn print_key(&self, key: &[u8], output: &mut Output) -> Result<(), Failure> {
-        match self.json {
-            true => output.json(&KeyObject::of(key)),
-            false => output.line(escaped(key)),
-        }
-    }
+pub(super) fn print_key(key: &[u8], json: bool, output: &mut Output) -> Result<(), Failure> {
+    if json { output.json(&KeyObject::of(key)) } else { output.line(escaped(key)) }
+}
 
-    fn print_record(&self, key: &[u8], record: &Record, session: &Session, output: &mut Output) -> Result<(), Failure> {
-        if self.json {
-            return output.json(&RecordObject::read(key, record, &session.token()));
-        }
-        let key = escaped(key);
-        different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
+pub(super) fn print_record(
+    key: &[u8],
+    record: &Record,
+    session: &Session,
+    json: bool,
+    output: &mut Output,
+) -> Result<(), Failure> {
+    if json {
+        return output.json(&RecordObject::read(key, record, &session.token()));
     }
+    let key = escaped(key);
+    different_values(record).try_for_each(|value| output.line(format_args!("{key}\t{}", escaped(value))))
+}
+
+/// Reports the number of printed documents that have open conflicts, if there are any.
+pub(super) fn note_conflicts(conflicting: usize, output: &mut Output) -> Result<(), Failure> {
+    if conflicting > 0 {
+        output.flush()?;
+        let documents = plural(conflicting, "document");
+        note(&format!("concurrent values in {documents}; the latest are printed, and --json shows all of them"));
+    }
+    Ok(())
 }

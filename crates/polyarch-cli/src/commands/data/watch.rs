@@ -9,6 +9,7 @@ use futures_util::{Stream, StreamExt};
 use polyarch_client::{Cursor, Error, Session, StateCursor, Watch, WatchEvent, WriteEvent};
 use polyarch_http::json::{WatchObject, cursor_text, operation_parts, parse_cursor, parse_state_cursor};
 
+use super::filter::{Condition, filter_of};
 use super::state;
 use crate::connection::{ConnectionArguments, SessionArguments};
 use crate::failure::Failure;
@@ -41,6 +42,7 @@ local copy. With --json, \"event\" is reset, keys or synced, and each of \"items
 
 Examples:
   polyarch watch orders --prefix shop-7/ --state
+  polyarch watch cards --state --where /assignee=ada
   polyarch watch settings --prefix limits/
   polyarch watch orders --json --after \"$(tail -n 1 orders.jsonl | jq -r .cursor)\" >> orders.jsonl")]
 pub(crate) struct WatchCommand {
@@ -55,6 +57,9 @@ pub(crate) struct WatchCommand {
     /// Print the current keys and their later values instead of writes
     #[arg(long)]
     state: bool,
+    /// With --state: only documents that match this condition of `polyarch find`; others are `gone`. Can be repeated
+    #[arg(long = "where", value_name = "CONDITION", requires = "state", value_parser = Condition::parse)]
+    conditions: Vec<Condition>,
     /// Print JSON lines
     #[arg(long)]
     json: bool,
@@ -92,11 +97,12 @@ impl WatchCommand {
     }
 
     async fn watch_state(&self, session: &Session) -> Result<(), Failure> {
-        let watch = match self.after.clone() {
-            Some(After::State(cursor)) => session.watch_state_after(&self.keyspace, self.prefix(), cursor).await?,
+        let cursor = match self.after.clone() {
+            Some(After::State(cursor)) => Some(cursor),
             Some(After::Changes(_)) => return Err(Failure::usage("the cursor is of changes; omit --state or --after")),
-            None => session.watch_state(&self.keyspace, self.prefix()).await?,
+            None => None,
         };
+        let watch = session.watch_matching(&self.keyspace, self.prefix(), filter_of(&self.conditions), cursor).await?;
         note(&format!("watching the state of `{}`", self.keyspace));
         follow(watch, if self.json { state::print_json } else { state::print_text }).await
     }

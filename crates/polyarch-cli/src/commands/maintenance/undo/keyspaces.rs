@@ -52,6 +52,7 @@ pub(super) enum Setting {
     Definition,
     Rules,
     Required,
+    Indexes,
     SizeLimit,
     Ranges,
     Policy,
@@ -191,6 +192,8 @@ impl CatalogHistory {
                 .extend(is_missing(|catalog, id| catalog.field_rules_version(id).is_some()).then_some(Setting::Rules));
             let requires = |catalog: &Catalog, id| !catalog.declarations(id).required.is_empty();
             missing.extend(is_missing(requires).then_some(Setting::Required));
+            let has_indexes = new.is_some_and(|id| before.indexes(*old).is_subset(now.indexes(id)));
+            missing.extend((!has_indexes && !before.indexes(*old).is_empty()).then_some(Setting::Indexes));
             missing.extend(is_missing(|catalog, id| catalog.size_limit(id).is_some()).then_some(Setting::SizeLimit));
             missing.extend(
                 is_missing(|catalog, id| catalog.ownership(id).is_some_and(has_owner)).then_some(Setting::Ranges),
@@ -280,6 +283,11 @@ impl Keyspace {
                     client.set_field_rules(name, FieldRules { rules: catalog.field_rules(*old).to_vec() }).await?;
                 }
                 Setting::Required => self.restore_required(client).await?,
+                Setting::Indexes => {
+                    for paths in catalog.indexes(*old) {
+                        client.add_index(name, paths).await?;
+                    }
+                }
                 Setting::SizeLimit => _ = client.set_size_limit(name, catalog.size_limit(*old)).await?,
                 Setting::Ranges => {
                     let Some(ownership) = catalog.ownership(*old) else { continue };
@@ -337,6 +345,7 @@ impl Setting {
             Self::Definition => "create the keyspace".to_owned(),
             Self::Rules => "restore the merge rules".to_owned(),
             Self::Required => "restore the required members".to_owned(),
+            Self::Indexes => "restore the indexes".to_owned(),
             Self::SizeLimit => "restore the size limit".to_owned(),
             Self::Ranges => "restore the key ranges".to_owned(),
             Self::Policy => "restore the routing policy".to_owned(),

@@ -1,0 +1,234 @@
+//! `polyarch find`: list or add up the documents that match conditions.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use clap::Args;
+use polyarch_client::{Error, Find, QueryPlan, Record, Session, Total};
+use polyarch_http::json::TotalObject;
+use serde::Serialize;
+
+use super::filter::{Condition, filter_of, parse_path};
+use super::scan::{note_conflicts, print_key, print_record};
+use crate::connection::{ConnectionArguments, ReadArguments, SessionArguments};
+use crate::failure::Failure;
+use crate::terminal::{Output, counted, escaped, note, printable_line, shell_word};
+
+/// Find documents by their content, or count and sum them
+#[derive(Debug, Args)]
+#[command(after_help = "\
+All conditions must hold. Quote those with <, >, !, * or a space, which a shell would interpret:
+  /customer=ada             also !=, <, <=, > and >=; comparisons hold within one type
+  '/stage one-of new,paid'  or a JSON array
+  '/name starts-with Lo'
+  '/note exists'            also if it is null
+  '/note absent'
+A path is a JSON Pointer, in which * is any element or member. Write a path that contains an operator as a JSON string. \
+A value is JSON if it parses, and otherwise a string: /zip=8001 is a number, and '/zip=\"8001\"' is a string.
+
+Prints documents as `polyarch scan` does, also with --json. A query is not a snapshot. Without an index \
+(`polyarch index add`), it reads all documents and sorts at most 10,000.
+
+--count and --sum print their numbers. --by prints GROUP<TAB>COUNT for each group, and then any sum; GROUP is JSON, or \
+`absent`. With --json, one line per group: {\"group\", \"count\", \"sum\"}, without the keys that do not apply.
+--explain with --json: {\"index\": [PATH..]|null, \"examined\", \"results\"}
+
+Examples:
+  polyarch find orders /customer=ada '/total>=100' --sort /created --reverse --limit 20
+  polyarch find orders '/tags/*=sale' --count
+  polyarch find orders /stage=sent --sum /total --by /shop
+  polyarch find orders /customer=ada --explain")]
+pub(crate) struct FindCommand {
+    /// Name or id of a keyspace of the kind doc
+    keyspace: String,
+    /// Such as /customer=ada or '/total>=100'
+    #[arg(value_name = "CONDITION", value_parser = Condition::parse)]
+    conditions: Vec<Condition>,
+    /// Only keys that start with this prefix
+    #[arg(long, default_value = "", hide_default_value = true, allow_negative_numbers = true)]
+    prefix: OsString,
+    /// Only keys greater than this one
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    after: Option<OsString>,
+    /// Only keys less than this one
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    before: Option<OsString>,
+    /// Order by the value at this path instead of the key
+    #[arg(long, value_name = "PATH", value_parser = parse_path, conflicts_with_all = TOTALS)]
+    sort: Option<String>,
+    /// List in descending order
+    #[arg(long, conflicts_with_all = TOTALS)]
+    reverse: bool,
+    /// Stop after this many documents
+    #[arg(long, value_name = "N", conflicts_with_all = TOTALS)]
+    limit: Option<u64>,
+    /// Print keys without documents
+    #[arg(long, conflicts_with_all = TOTALS)]
+    keys_only: bool,
+    /// Print the number of matching documents
+    #[arg(long)]
+    count: bool,
+    /// Print the exact sum of the numbers at this path
+    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    sum: Option<String>,
+    /// Count and sum separately for each value at this path
+    #[arg(long, value_name = "PATH", value_parser = parse_path)]
+    by: Option<String>,
+    /// Run the query, and print its index and the number of documents that it read instead of its results
+    #[arg(long)]
+    explain: bool,
+    #[command(flatten)]
+    read: ReadArguments,
+    /// Print JSON lines
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    session: SessionArguments,
+}
+
+/// The arguments that ask for totals instead of documents.
+const TOTALS: [&str; 3] = ["count", "sum", "by"];
+
+#[derive(Serialize)]
+struct PlanObject<'a> {
+    index: Option<&'a [String]>,
+    examined: u64,
+    results: u64,
+}
+
+impl FindCommand {
+    pub(crate) fn run(self, connection: ConnectionArguments) -> Result<(), Failure> {
+        connection.run(async |connection| {
+            let session = self.session.session(&self.read.client(&connection.client))?;
+            let mut output = Output::stdout();
+            let mut find = self.ordered(self.query(&session, &self.conditions));
+            let (results, has_matches) = if self.count || self.sum.is_some() || self.by.is_some() {
+                let totals = find.totals(self.sum.as_deref(), self.by.as_deref()).await?;
+                self.print_totals(&totals, &mut output)?;
+                (totals.len() as u64, totals.iter().any(|total| total.count > 0))
+            } else {
+                let documents = self.print_documents(&mut find, &session, &mut output).await?;
+                (documents, documents > 0)
+            };
+            if self.explain {
+                self.print_plan(find.plan(), results, &mut output)?;
+            }
+            output.flush()?;
+            if !has_matches && self.limit != Some(0) {
+                // The result is complete, so an error here must not fail the command.
+                let _ = self.note_other_reading(&session).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn query(&self, session: &Session, conditions: &[Condition]) -> Find {
+        let mut find = session.find(&self.keyspace, filter_of(conditions)).prefix(self.prefix.as_bytes());
+        if let Some(after) = &self.after {
+            find = find.start([after.as_bytes(), b"\0"].concat());
+        }
+        if let Some(before) = &self.before {
+            find = find.end(before.as_bytes());
+        }
+        // Only JSON records have contexts.
+        if self.json && !self.keys_only { find } else { find.without_contexts() }
+    }
+
+    fn ordered(&self, mut find: Find) -> Find {
+        if let Some(path) = &self.sort {
+            find = find.sort(path);
+        }
+        if self.reverse {
+            find = find.reverse();
+        }
+        find.limit(self.limit.unwrap_or(u64::MAX))
+    }
+
+    /// Returns the number of documents.
+    async fn print_documents(&self, find: &mut Find, session: &Session, output: &mut Output) -> Result<u64, Failure> {
+        let mut documents = 0;
+        let mut conflicting = 0;
+        while let Some(page) = find.next_page().await? {
+            documents += page.records.len() as u64;
+            if self.explain {
+                continue;
+            }
+            for (key, record) in &page.records {
+                self.print_document(key, record, session, output)?;
+                conflicting += usize::from(!record.conflicts().is_empty());
+            }
+            // The next match can take long to find.
+            output.flush()?;
+        }
+        if !self.json && !self.keys_only {
+            note_conflicts(conflicting, output)?;
+        }
+        Ok(documents)
+    }
+
+    fn print_document(
+        &self,
+        key: &[u8],
+        record: &Record,
+        session: &Session,
+        output: &mut Output,
+    ) -> Result<(), Failure> {
+        if self.keys_only {
+            print_key(key, self.json, output)
+        } else {
+            print_record(key, record, session, self.json, output)
+        }
+    }
+
+    fn print_totals(&self, totals: &[Total], output: &mut Output) -> Result<(), Failure> {
+        if self.explain {
+            return Ok(());
+        }
+        for total in totals {
+            if self.json {
+                output.json(&TotalObject::from(total))?;
+                continue;
+            }
+            let mut columns = Vec::new();
+            if self.by.is_some() {
+                columns.push(total.group.as_deref().map_or_else(|| "absent".to_owned(), escaped));
+            }
+            if self.count || self.by.is_some() {
+                columns.push(total.count.to_string());
+            }
+            columns.extend(total.sum.clone());
+            output.line(columns.join("\t"))?;
+        }
+        Ok(())
+    }
+
+    fn print_plan(&self, plan: &QueryPlan, results: u64, output: &mut Output) -> Result<(), Failure> {
+        if self.json {
+            return output.json(&PlanObject { index: plan.index.as_deref(), examined: plan.examined, results });
+        }
+        let index = plan.index.as_ref().map_or_else(|| "none".to_owned(), |paths| printable_line(&paths.join(" ")));
+        output.line(format_args!("index     {index}"))?;
+        output.line(format_args!("examined  {}", counted(plan.examined, "document")))?;
+        output.line(format_args!("results   {results}"))
+    }
+
+    /// Prints a note if documents match once one value, or each value, is read as a string.
+    async fn note_other_reading(&self, session: &Session) -> Result<(), Error> {
+        let others = self.conditions.iter().enumerate().filter_map(|(at, one)| Some((at, one.with_strings()?)));
+        let others: Vec<(usize, Condition)> = others.collect();
+        let together = (others.len() > 1).then_some(&others[..]);
+        for changes in others.chunks(1).chain(together) {
+            let mut conditions = self.conditions.clone();
+            changes.iter().for_each(|(at, other)| conditions[*at] = other.clone());
+            if self.query(session, &conditions).limit(1).next().await?.is_some() {
+                let words: Vec<String> =
+                    changes.iter().map(|(_, other)| shell_word(Path::new(&other.text()))).collect();
+                let words = printable_line(&words.join(" "));
+                note(&format!("a value is read as JSON if it parses; documents match with a string: {words}"));
+                break;
+            }
+        }
+        Ok(())
+    }
+}
