@@ -37,6 +37,7 @@ mod packaging;
 mod pipeline;
 mod placements;
 mod popular_rules;
+mod queries;
 mod redis;
 mod reverse_scans;
 mod rules;

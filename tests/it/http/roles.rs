@@ -33,6 +33,9 @@ gnrwoa 204 DELETE /login
 --rw-a 200 GET /keyspaces/{keyspace}/rules
 --rw-a 200 GET /keyspaces/{keyspace}/required
 --rw-a 200 GET /keyspaces/{keyspace}/ranges
+--rw-a 200 POST /keyspaces/{keyspace}/find {}
+--rw-a 200 POST /keyspaces/{keyspace}/totals {}
+--rwoa 200 GET /keyspaces/{keyspace}/indexes
 --rw-a 200 POST /read {"keys":[{"keyspace":"doc","key":"k"}]}
 --rw-a 200 POST /describe {"keys":[{"keyspace":"doc","key":"k"},{"keyspace":"redis-0","key":"k"}]}
 --rw-a 200 POST /elements {"keyspace":"redis-0","key":"k"}
@@ -53,6 +56,8 @@ gnrwoa 204 DELETE /login
 -----a 200 PUT /voters {"voters":[1]}
 -----a 200 PUT /keyspaces/{keyspace}/rules {"rules":[{"fields":"/a","rule":"max"}]}
 -----a 200 PUT /keyspaces/{keyspace}/required {"members":[]}
+-----a 200 POST /keyspaces/{keyspace}/indexes {"paths":["/a"]}
+-----a 200 POST /keyspaces/{keyspace}/indexes/remove {"paths":["/a"]}
 --rw-a 200 POST /keyspaces/{keyspace}/convert {}
 -----a 200 PUT /merge-rules/{rule} {"source":"return(1)"}
 -----a 200 GET /merge-rules

@@ -1,0 +1,90 @@
+//! Invalid queries and indexes, and the limits of valid ones.
+
+use serde_json::{Value, json};
+
+use super::documents::{Documents, Pages};
+use crate::http::api::{Reply, Sites, text};
+
+#[track_caller]
+fn assert_malformed(reply: Reply, cause: &str) {
+    let problem = reply.fails(400, "malformed").json();
+    assert!(text(&problem["detail"]).contains(cause), "`{cause}` is not in {problem}");
+}
+
+#[test]
+fn an_invalid_query_is_rejected_with_its_cause() {
+    let sites = Sites::start(1, "");
+    let documents = Documents::at(sites.admin(1));
+    let conditions = [
+        (json!({"path": "name", "value": 1}), "`name` is not a path"),
+        (json!({"path": "/a~2", "value": 1}), "is not a path"),
+        (json!({"path": "/**", "value": 1}), "is not a path"),
+        (json!({"path": "/a"}), "needs a value"),
+        (json!({"path": "/a", "op": "exists", "value": null}), "takes no value"),
+        (json!({"path": "/a", "op": "like", "value": 1}), "like"),
+        (json!({"path": "/a", "op": "in", "value": 1}), "must be an array"),
+        (json!({"path": "/a", "op": "in", "value": vec![1; 1_001]}), "at most 1000 values"),
+        (json!({"path": "/a", "op": "prefix", "value": 1}), "must be a string"),
+    ];
+    for (condition, cause) in conditions {
+        for route in ["find", "totals"] {
+            assert_malformed(documents.post(route, json!({"where": [condition]})), cause);
+        }
+    }
+    let requests = [
+        ("find", json!({"where": vec![json!({"path": "/a", "value": 1}); 33]}), "at most 32 conditions"),
+        ("find", json!({"sort": "/tags/*"}), "cannot have `*`"),
+        ("find", json!({"limit": 1_001}), "limit"),
+        ("find", json!({"selector": {}}), "selector"),
+        ("find", json!({"sort": "/a", "after": "AAAA"}), "cursor"),
+        ("totals", json!({"sum": "/a/*", "by": "/b/*"}), "cannot both have `*`"),
+        ("indexes", json!({"paths": []}), "1 to 4 paths"),
+        ("indexes", json!({"paths": ["/a/*", "/b/*"]}), "at most one path"),
+        ("indexes", json!({"paths": ["/a", "/a"]}), "each path once"),
+        ("indexes/remove", json!({"paths": ["/a"]}), "no index with these paths"),
+    ];
+    for (route, body, cause) in requests {
+        assert_malformed(documents.post(route, body), cause);
+    }
+    assert_malformed(documents.api.get("/changes?keyspace=doc&where=%5B%5D"), "state");
+    assert_malformed(documents.api.get("/changes?keyspace=doc&state&where=1"), "where");
+    for (route, body) in [("find", json!({})), ("totals", json!({})), ("indexes", json!({"paths": ["/a"]}))] {
+        documents.api.post(&format!("/keyspaces/lww/{route}"), body.clone()).fails(422, "wrong-kind");
+        documents.api.post(&format!("/keyspaces/missing/{route}"), body).fails(404, "unknown-keyspace");
+    }
+
+    documents.fill_from(&json!({"a": {"n": 1}, "b": {"n": 2}, "c": {"n": 3}}));
+    let next = documents.post("find", json!({"sort": "/n", "limit": 1})).ok()["next"].take();
+    assert_malformed(documents.post("find", json!({"sort": "/n", "reverse": true, "after": next})), "cursor");
+    assert_eq!(documents.keys(&json!({"sort": "/n", "limit": 5, "after": next})), ["b", "c"]);
+}
+
+#[test]
+fn a_long_sort_names_the_index_with_which_it_continues() {
+    const COUNT: usize = 11_000;
+    let sites = Sites::start(1, "");
+    let documents = Documents::at(sites.admin(1));
+    documents.fill((0..COUNT).map(|n| (format!("{n:05}"), json!({"n": COUNT - n}))));
+    let mut pages = Pages::of(&json!({"sort": "/n", "limit": 1_000, "context": false}));
+    let rejected = loop {
+        let reply = pages.request(&documents);
+        if reply.status != 200 {
+            break reply;
+        }
+        pages.responses.push(reply.json());
+        assert!(!pages.is_finished(), "the sort has no limit");
+    };
+    assert_malformed(rejected, "`polyarch index add doc /n`");
+    assert!(pages.items().count() >= 10_000);
+    documents.add_index(&["/n"]);
+    pages.finish(&documents);
+    assert!(pages.keys().into_iter().eq((0..COUNT).rev().map(|n| format!("{n:05}"))));
+}
+
+#[test]
+fn totals_with_too_many_groups_are_rejected() {
+    let sites = Sites::start(1, "");
+    let documents = Documents::at(sites.admin(1));
+    documents.put("k", &json!({"list": (0..10_001).collect::<Value>()}));
+    assert_malformed(documents.post("totals", json!({"by": "/list/*"})), "at most 10000 groups");
+}

@@ -1,0 +1,16 @@
+//! Queries, indexes, filtered views, lean reads and listeners, through HTTP and the command line.
+
+mod cli;
+mod documents;
+mod grants;
+mod lean;
+mod limits;
+mod listeners;
+mod million;
+mod oracle;
+mod paging;
+mod properties;
+mod results;
+mod sites;
+mod stream;
+mod views;
