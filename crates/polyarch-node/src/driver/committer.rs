@@ -92,6 +92,11 @@ impl Committer {
         match synced {
             Ok(end) => {
                 self.handle(Input::Durable(end));
+                if self.durability == Durability::Interval {
+                    // Listeners read only the durable log.
+                    self.view.listeners.note_durable();
+                    self.view.wake();
+                }
                 true
             }
             Err(error) => {

@@ -376,10 +376,8 @@ impl Driver {
                 }
                 let is_due =
                     self.committer.synced.elapsed() >= self.sync_interval || self.committer.replica.is_sync_requested();
-                if self.committer.is_staged() && is_due && self.committer.sync() {
-                    // Watchers read only the durable log.
-                    self.committer.view.listeners.note_durable();
-                    self.committer.view.wake();
+                if self.committer.is_staged() && is_due {
+                    self.committer.sync();
                 }
             }
         }

@@ -193,6 +193,11 @@ pub(super) fn hash_rendering(catalog: &Catalog, keyspace: KeyspaceId, hasher: &m
     // Both determine the contexts.
     catalog.schema().level().number().hash(hasher);
     catalog.cluster_keys().sealing().map(|key| key.id).hash(hasher);
+    hash_values(catalog, keyspace, hasher);
+}
+
+/// Hashes the required members and the merge rules of a keyspace.
+pub(super) fn hash_values(catalog: &Catalog, keyspace: KeyspaceId, hasher: &mut DefaultHasher) {
     for member in catalog.declarations(keyspace).required.patterns() {
         member.hash(hasher);
     }

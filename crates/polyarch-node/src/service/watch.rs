@@ -73,7 +73,7 @@ impl Service {
             match (work_on_log(log, watcher.position(), || watcher.poll(&shared, &catalog, &applied))?, subscription) {
                 (WatchStep::Events(found), _) => events = found,
                 (WatchStep::Idle, Some(subscription)) => {
-                    _ = timeout_at(until, subscription.changed(watcher, &mut advanced)).await
+                    _ = timeout_at(until, subscription.changed(watcher, &mut advanced)).await;
                 }
                 (WatchStep::Again | WatchStep::Idle, _) => yield_now().await,
             }

@@ -25,7 +25,7 @@ pub(super) fn of_group(group: &[ToDriver], catalog: &Catalog) -> Vec<RecordKey> 
         match message {
             ToDriver::Input(input) => keys.add_input(input),
             ToDriver::Requests(inputs) | ToDriver::ParsedRequests(inputs, _) => {
-                inputs.iter().for_each(|input| keys.add_input(input))
+                inputs.iter().for_each(|input| keys.add_input(input));
             }
             _ => {}
         }

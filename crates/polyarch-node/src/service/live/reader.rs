@@ -82,6 +82,11 @@ impl KeyReader<'_> {
         } else {
             let record = self.record(key)?;
             let deadline_ms = expiry::next_deadline(&record, now_ms);
+            // Other documents must not fill the page. A merge rule can be slow, so one that needs it is tested later.
+            let has_siblings = || record.fields().iter().any(|field| field.siblings().len() > 1);
+            if self.selection.filter.is_some() && !has_siblings() && !self.matches(&record.visible(now_ms)) {
+                return Ok((Fetched::Stored(Arc::default()), deadline_ms));
+            }
             return Ok((Fetched::Stored(record), deadline_ms));
         };
         let Response::Record { record, .. } = response else { unreachable!("a read of a key returns its record") };
@@ -100,10 +105,9 @@ impl KeyReader<'_> {
             Fetched::Stored(record) => record,
             Fetched::Rendered(view) => return Ok(view.into()),
         };
-        let Selection { found, filter, .. } = self.selection;
+        let found = &self.selection.found;
         let visible = record.visible(now_ms);
-        let documents = Documents { merging: &self.service.merging, found };
-        if filter.as_ref().is_some_and(|filter| !documents.inspect(&visible, |document| filter.matches(document))) {
+        if !self.matches(&visible) {
             return Ok(RecordRead::document(RecordView::default(), Vec::new()));
         }
         let record_key = RecordKey::new(found.keyspace, key);
@@ -118,6 +122,12 @@ impl KeyReader<'_> {
         let deadline_ms = expiry::next_deadline(&record, now_ms);
         let rendering = Rendering { record: record.clone(), catalog: found.catalog.clone(), deadline_ms };
         Ok(self.service.view.listeners.render(&record_key, rendering, len, render))
+    }
+
+    fn matches(&self, visible: &Record) -> bool {
+        let Selection { found, filter, .. } = self.selection;
+        let documents = Documents { merging: &self.service.merging, found };
+        filter.as_ref().is_none_or(|filter| documents.inspect(visible, |document| filter.matches(document)))
     }
 
     /// The first time after `now_ms` at which a deadline changes a key, which may be [`expiry::NEVER`].

@@ -15,7 +15,7 @@ use crate::service::reads::PAGE_BYTES;
 
 /// The most records that a scan reads at a time.
 const SCANNED_MAX: usize = 256;
-/// The most keys that are taken from an index at a time. Each time can visit all entries of a range.
+/// The most keys that are taken from an index at a time.
 const PROPOSED_MAX: usize = 16_384;
 
 /// One pass over the candidates.

@@ -1,14 +1,18 @@
 //! The progress of a query. The client keeps all of it, so any node can continue, with or without an index.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::marker::PhantomData;
 
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
 use polyarch_crdt::totals::Amount as _;
+use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::codec::encode_unframed;
 use polyarch_protocol::query::{Query, Total};
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 const VERSION: u8 = 1;
 /// The size of the positions that a ranking keeps. With long values, a page gets shorter.
@@ -50,14 +54,14 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn of(query: &Query) -> Result<Self, Refusal> {
+    pub(super) fn of(query: &Query, keyspace: KeyspaceId) -> Result<Self, Refusal> {
         let Some(after) = &query.after else { return Ok(Self::default()) };
         if is_key(query) {
             return Ok(Self { after: Some(Position { value: Vec::new(), key: after.clone() }), ..Self::default() });
         }
         let checked = after
             .split_last_chunk()
-            .filter(|(body, sum)| body.len() <= CURSOR_BYTES_MAX && **sum == checksum(query, body));
+            .filter(|(body, sum)| body.len() <= CURSOR_BYTES_MAX && **sum == checksum(query, keyspace, body));
         let cursor: Option<Self> = checked.and_then(|(body, _)| postcard::from_bytes(body).ok());
         // Every order key begins with its type.
         let is_typed = |value: &Vec<u8>| value.first().is_some_and(|kind| *kind < u8::MAX);
@@ -72,12 +76,12 @@ impl Cursor {
         })
     }
 
-    pub(super) fn into_bytes(self, query: &Query) -> Bytes {
+    pub(super) fn into_bytes(self, query: &Query, keyspace: KeyspaceId) -> Bytes {
         if is_key(query) {
             return self.after.unwrap_or_default().key;
         }
         let body = encode_unframed(&self);
-        [&body[..], &checksum(query, &body)].concat().into()
+        [&body[..], &checksum(query, keyspace, &body)].concat().into()
     }
 }
 
@@ -87,10 +91,12 @@ fn is_key(query: &Query) -> bool {
 }
 
 /// Detects mistakes. A forged cursor only changes its sender's result.
-fn checksum(query: &Query, body: &[u8]) -> [u8; 8] {
+fn checksum(query: &Query, keyspace: KeyspaceId, body: &[u8]) -> [u8; 8] {
     let Query { conditions, prefix, start, end, sort, is_reverse, totals, .. } = query;
     let mut hasher = blake3::Hasher::new();
-    hasher.update(&encode_unframed(&(VERSION, conditions, prefix, start, end, sort, is_reverse, totals))).update(body);
+    hasher
+        .update(&encode_unframed(&(VERSION, keyspace, conditions, prefix, start, end, sort, is_reverse, totals)))
+        .update(body);
     *hasher.finalize().as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes")
 }
 
@@ -104,6 +110,7 @@ pub(super) struct Ranking {
     pub(super) is_complete: bool,
     /// The first position that was not kept.
     pub(super) cutoff: Option<Position>,
+    #[serde(deserialize_with = "few::<_, Position, _>")]
     first: BTreeSet<Position>,
     bytes: usize,
 }
@@ -138,6 +145,7 @@ impl Ranking {
 /// The totals so far, by the order keys of their groups.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Groups {
+    #[serde(deserialize_with = "few::<_, (Vec<u8>, Group), _>")]
     totals: BTreeMap<Vec<u8>, Group>,
     bytes: usize,
 }
@@ -184,4 +192,25 @@ impl Groups {
         };
         self.totals.into_values().chain(zero).map(total).collect()
     }
+}
+
+/// Reads a set or a map of at most [`GROUPS_MAX`] items, which take many times their encoded size in memory.
+fn few<'de, D: Deserializer<'de>, T: Deserialize<'de>, C: FromIterator<T>>(deserializer: D) -> Result<C, D::Error> {
+    struct Few<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            formatter.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Vec<T>, A::Error> {
+            let items = std::iter::from_fn(|| sequence.next_element().transpose());
+            let items = items.take(GROUPS_MAX + 1).collect::<Result<Vec<T>, _>>()?;
+            if items.len() > GROUPS_MAX { Err(A::Error::custom("too many items")) } else { Ok(items) }
+        }
+    }
+
+    deserializer.deserialize_seq(Few(PhantomData)).map(C::from_iter)
 }

@@ -122,6 +122,10 @@ impl Entries {
         self.bytes
     }
 
+    pub(super) fn last_key(&self) -> &[u8] {
+        self.by_key.last().map_or(&[], |last| last.0.key())
+    }
+
     /// Replaces the entries of a key.
     pub(super) fn set(&mut self, key: &[u8], mut rows: BTreeSet<Vec<u8>>) {
         let mut outdated = Vec::new();
@@ -141,6 +145,13 @@ impl Entries {
             self.by_key.insert(ByKey(entry));
         }
         debug_assert_eq!(self.by_key.len(), self.by_value.len());
+    }
+
+    /// The entries whose keys are in a range, in the order of their keys or its reverse.
+    pub(super) fn of_keys(&self, keys: &Range<Vec<u8>>, is_reverse: bool) -> impl Iterator<Item = &Entry> + use<'_> {
+        let first_of = |key: &[u8]| ByKey(Entry::new(&[], key));
+        let mut entries = self.by_key.range(first_of(keys.start.as_slice().min(&keys.end))..first_of(&keys.end));
+        std::iter::from_fn(move || if is_reverse { entries.next_back() } else { entries.next() }).map(|entry| &entry.0)
     }
 
     /// The entries whose columns and key are in a range, in either direction.

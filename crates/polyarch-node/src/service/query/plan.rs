@@ -1,5 +1,6 @@
 //! The choice of an index for a query, and the parts of it that the query reads.
 
+use std::borrow::Borrow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -7,11 +8,13 @@ use bytes::Bytes;
 use polyarch_crdt::query::{Filter, QueryPath, Test, key_len, successor};
 use polyarch_protocol::query::INDEX_PATHS_MAX;
 
-use super::index::{COLUMN_BYTES_MAX, Entry, Index, column};
+use super::index::{COLUMN_BYTES_MAX, Entries, Entry, Index, column};
 use super::selection::KeyRange;
 
 /// The most combinations of values that are looked up.
 const PREFIXES_MAX: usize = 1_000;
+/// The entries that one search visits in the order of their values, in addition to four for each wanted key.
+const VISITS_MAX: usize = 16_384;
 /// A range with every column.
 const ALL: Range<u8> = 0..u8::MAX;
 
@@ -28,13 +31,24 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// The plan with the most equalities, if any index helps.
-    pub(super) fn best(indexes: Vec<Arc<Index>>, filter: &Filter, sort: Option<&QueryPath>) -> Option<Self> {
+    /// The plan with the most equalities, if any index helps. `needs_order`: whether serving the sort comes first.
+    pub(super) fn best(
+        indexes: Vec<Arc<Index>>,
+        filter: &Filter,
+        sort: Option<&QueryPath>,
+        needs_order: bool,
+    ) -> Option<Self> {
         let plans = indexes.into_iter().map(|index| Self::new(index, filter, sort));
         let useful = plans.filter(|plan| plan.equalities > 0 || plan.is_sorted || plan.range.is_some());
         let rank = |plan: &Self| {
             let unused_paths = plan.index.paths.len() - plan.equalities;
-            (plan.equalities, plan.is_sorted, plan.range.is_some(), std::cmp::Reverse(unused_paths))
+            (
+                needs_order && plan.is_sorted,
+                plan.equalities,
+                plan.is_sorted,
+                plan.range.is_some(),
+                std::cmp::Reverse(unused_paths),
+            )
         };
         useful.max_by_key(rank)
     }
@@ -68,35 +82,15 @@ impl Plan {
     ) -> Vec<Bytes> {
         let window = window.filter(|_| self.is_sorted);
         let has_all_columns = self.equalities + usize::from(window.is_some()) == self.index.paths.len();
-        let follows = |key: &[u8], other: &[u8]| if is_reverse { key < other } else { key > other };
+        let span = |prefix: &Vec<u8>| match window {
+            Some(window) => starting_with([prefix, window].concat()),
+            None if has_all_columns => starting_with(prefix.clone()),
+            None => self.span(prefix),
+        };
+        let search = Search { spans: self.prefixes.iter().map(span).collect(), allowed, after, is_reverse, limit };
         // The lock is held throughout, so that a document whose entry moves is not missed.
         let entries = self.index.entries.read();
-        let mut keys: Vec<&[u8]> = Vec::new();
-        let mut cutoff = None;
-        for prefix in &self.prefixes {
-            let mut span = match window {
-                Some(window) => starting_with([prefix, window].concat()),
-                None if has_all_columns => starting_with(prefix.clone()),
-                None => self.span(prefix),
-            };
-            // Entries with the same columns are in the order of their keys.
-            if let Some(after) = after.filter(|_| has_all_columns) {
-                let position = [&span.start, after].concat();
-                span = if is_reverse { span.start..position } else { position..span.end };
-            }
-            let found = entries.range(&span, is_reverse).map(Entry::key);
-            let found = found.filter(|key| after.is_none_or(|after| follows(key, after)) && allowed.contains(key));
-            for key in found.take(if has_all_columns { limit } else { usize::MAX }) {
-                if cutoff.is_none_or(|cutoff| follows(cutoff, key)) {
-                    keys.push(key);
-                }
-                if keys.len() >= 2 * limit {
-                    keep_first(&mut keys, limit, is_reverse);
-                    cutoff = keys.get(limit - 1).copied();
-                }
-            }
-        }
-        keep_first(&mut keys, limit, is_reverse);
+        let keys = search.by_value(&entries, has_all_columns).unwrap_or_else(|| search.by_key(&entries));
         keys.into_iter().map(Bytes::copy_from_slice).collect()
     }
 
@@ -134,15 +128,63 @@ impl Plan {
     }
 }
 
+/// A search for the first keys that have an entry in any of some spans.
+struct Search<'a> {
+    /// In order, and without overlaps.
+    spans: Vec<Range<Vec<u8>>>,
+    allowed: &'a KeyRange,
+    after: Option<&'a [u8]>,
+    is_reverse: bool,
+    limit: usize,
+}
+
+impl Search<'_> {
+    /// Visits the spans. `is_in_key_order`: whether the entries of each have the same columns. Returns `None` if they have
+    /// so many entries that [`Search::by_key`] is faster.
+    fn by_value<'e>(&self, entries: &'e Entries, is_in_key_order: bool) -> Option<Vec<&'e [u8]>> {
+        let Self { after, is_reverse, limit, .. } = *self;
+        let follows = |key: &[u8], other: &[u8]| if is_reverse { key < other } else { key > other };
+        let mut visits_left = VISITS_MAX + 4 * limit;
+        let mut keys = Vec::new();
+        for span in &self.spans {
+            let rest = after.filter(|_| is_in_key_order).map(|after| {
+                let position = [&span.start, after].concat();
+                if is_reverse { span.start.clone()..position } else { position..span.end.clone() }
+            });
+            let enough = if is_in_key_order { keys.len() + limit } else { usize::MAX };
+            for key in entries.range(rest.as_ref().unwrap_or(span), is_reverse).map(Entry::key) {
+                visits_left = visits_left.checked_sub(1)?;
+                if after.is_none_or(|after| follows(key, after)) && self.allowed.contains(key) {
+                    keys.push(key);
+                }
+                if keys.len() == enough {
+                    break;
+                }
+            }
+        }
+        keys.sort_by(|one, other| if is_reverse { other.cmp(one) } else { one.cmp(other) });
+        keys.dedup();
+        keys.truncate(limit);
+        Some(keys)
+    }
+
+    /// Visits the allowed keys.
+    fn by_key<'e>(&self, entries: &'e Entries) -> Vec<&'e [u8]> {
+        let is_selected = |entry: &&Entry| {
+            let bytes: &[u8] = Borrow::<[u8]>::borrow(*entry);
+            let span = self.spans.get(self.spans.partition_point(|span| *span.end <= *bytes));
+            span.is_some_and(|span| *span.start <= *bytes)
+        };
+        let parts = self.allowed.parts(self.after, self.is_reverse, entries.last_key());
+        let selected = parts.iter().flat_map(|part| entries.of_keys(part, self.is_reverse)).filter(is_selected);
+        let mut last = None;
+        selected.map(Entry::key).filter(|key| last.replace(*key) != Some(key)).take(self.limit).collect()
+    }
+}
+
 fn starting_with(prefix: Vec<u8>) -> Range<Vec<u8>> {
     let end = successor(&prefix);
     prefix..end
-}
-
-fn keep_first(keys: &mut Vec<&[u8]>, limit: usize, is_reverse: bool) {
-    keys.sort_by(|one, other| if is_reverse { other.cmp(one) } else { one.cmp(other) });
-    keys.dedup();
-    keys.truncate(limit);
 }
 
 fn tests_of<'a>(filter: &'a Filter, path: &'a QueryPath) -> impl Iterator<Item = &'a Test> {
@@ -175,6 +217,13 @@ pub(super) fn ideal_index(filter: &Filter, sort: Option<&QueryPath>) -> Vec<Stri
     let mut equal: Vec<&QueryPath> = tested().filter(|path| equal_keys(filter, path).is_some()).collect();
     equal.sort_by_key(|path| path.as_str());
     let last = sort.or_else(|| tested().find(|path| !equal.contains(path) && column_range(filter, path).is_some()));
+    let mut combinations = 1;
+    equal.dedup();
+    equal.retain(|path| {
+        let more = combinations * equal_keys(filter, path).map_or(1, Vec::len);
+        combinations = if more <= PREFIXES_MAX { more } else { combinations };
+        more <= PREFIXES_MAX
+    });
     let mut paths: Vec<&QueryPath> = Vec::new();
     let equal =
         equal.into_iter().filter(|path| Some(*path) != sort).take(INDEX_PATHS_MAX - usize::from(last.is_some()));
@@ -184,4 +233,35 @@ pub(super) fn ideal_index(filter: &Filter, sort: Option<&QueryPath>) -> Vec<Stri
         }
     }
     paths.into_iter().map(|path| path.as_str().to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_set, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn both_searches_find_the_same_keys(
+            documents in vec((key(), btree_set(vec(1..6_u8, 1), 0..3)), 0..30),
+            bounds in btree_set(0..7_u8, 0..5),
+            (prefix, start, end, after) in (key(), key(), prop::option::of(key()), prop::option::of(key())),
+            is_reverse in any::<bool>(),
+            limit in 1..9_usize,
+        ) {
+            let mut entries = Entries::default();
+            documents.into_iter().for_each(|(key, rows)| entries.set(&key, rows));
+            let bounds: Vec<u8> = bounds.into_iter().collect();
+            let spans = bounds.chunks_exact(2).map(|pair| vec![pair[0]]..vec![pair[1]]).collect();
+            let allowed = KeyRange { prefixes: vec![prefix.into()], start: start.into(), end: end.map(Bytes::from) };
+            let search = Search { spans, allowed: &allowed, after: after.as_deref(), is_reverse, limit };
+            prop_assert_eq!(search.by_value(&entries, false), Some(search.by_key(&entries)));
+        }
+    }
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        vec(prop::sample::select(&[0, 1, u8::MAX][..]), 0..3)
+    }
 }

@@ -42,6 +42,7 @@ pub(super) struct Run {
     page: QueryPage,
     page_bytes: usize,
     matches: u64,
+    has_begun: bool,
     is_finished: bool,
 }
 
@@ -58,7 +59,7 @@ impl Run {
             return Err(Refusal::Malformed(format!("the limit of a page is from 1 to {PAGE_DOCUMENTS_MAX}")));
         }
         Ok(Self {
-            cursor: Cursor::of(&query)?,
+            cursor: Cursor::of(&query, selection.found.keyspace)?,
             selection,
             query,
             backlog_target: None,
@@ -68,13 +69,14 @@ impl Run {
             page: QueryPage::default(),
             page_bytes: 0,
             matches: 0,
+            has_begun: false,
             is_finished: false,
         })
     }
 
     /// Whether a response now would bring the query closer to its end.
     pub(super) fn has_begun(&self) -> bool {
-        self.page.examined > 0
+        self.has_begun
     }
 
     /// Works for one slice, and returns whether the page is complete. It blocks.
@@ -85,7 +87,7 @@ impl Run {
                 let Some(indexes) = service.indexes.current(service, found, &mut self.backlog_target, slice) else {
                     return Ok(false);
                 };
-                self.plan = Plan::best(indexes, filter, sort.as_ref());
+                self.plan = Plan::best(indexes, filter, sort.as_ref(), self.cursor.ranked >= RANKED_MAX);
             }
             self.is_planned = true;
         }
@@ -107,7 +109,7 @@ impl Run {
         }
         page.index = plan.map(|plan| plan.index.paths.iter().map(|path| path.as_str().to_owned()).collect());
         if !self.is_finished {
-            page.next = Some(cursor.into_bytes(&query));
+            page.next = Some(cursor.into_bytes(&query, selection.found.keyspace));
         } else if query.totals.is_some() {
             page.totals = cursor.groups.into_totals(selection.by.is_some(), selection.sum.is_some());
         }
@@ -127,6 +129,7 @@ impl Run {
         if self.missing() == 0 || self.page_bytes >= PAGE_BYTES {
             return Ok(Flow::Respond);
         }
+        self.has_begun |= self.cursor.ranking.is_some() || self.pass.is_some();
         match &self.cursor.ranking {
             Some(ranking) if ranking.is_complete => self.return_ranked(service),
             Some(_) => self.rank(service),
@@ -164,7 +167,8 @@ impl Run {
                 self.cursor.ranking = Some(Ranking::new(None));
                 return Ok(Flow::Continue);
             }
-            _ if !self.page.documents.is_empty() => return Ok(Flow::Respond),
+            // The next request prefers an index with the order.
+            _ if self.has_begun => return Ok(Flow::Respond),
             _ => {
                 let command =
                     index_command(&found.catalog.name_of(found.keyspace), &ideal_index(filter, sort.as_ref()));
@@ -191,6 +195,7 @@ impl Run {
         let next = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?;
         let Some((key, record)) = next else { return Ok(self.end_pass()) };
         let position = Position { value: value.clone(), key };
+        self.page.examined += 1;
         if self.query.totals.is_none() {
             return self.offer(service, position, &record);
         }
@@ -199,7 +204,6 @@ impl Run {
             count(&self.selection, document, &mut self.cursor)
         });
         self.matches += u64::from(is_counted?);
-        self.page.examined += 1;
         self.cursor.after = Some(position);
         Ok(Flow::Continue)
     }
@@ -295,7 +299,6 @@ impl Run {
                 self.matches += 1;
             }
         }
-        self.page.examined += 1;
         self.cursor.after = Some(position);
         Ok(Flow::Continue)
     }

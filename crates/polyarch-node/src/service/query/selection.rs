@@ -1,7 +1,9 @@
 //! The documents that a query selects.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use polyarch_crdt::query::{ABSENT, Condition, Document, Filter, QueryPath, order_key};
+use polyarch_crdt::query::{ABSENT, Condition, Document, Filter, QueryPath, order_key, successor};
 use polyarch_crdt::{FieldPath, Record, Sibling};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
@@ -29,6 +31,23 @@ pub(super) struct KeyRange {
 }
 
 impl KeyRange {
+    /// The keys of each prefix that follow `after` in a direction. `last` is the greatest key that exists.
+    pub(super) fn parts(&self, after: Option<&[u8]>, is_reverse: bool, last: &[u8]) -> Vec<Range<Vec<u8>>> {
+        let next = |key: &[u8]| [key, &[0]].concat();
+        let start = after.filter(|_| !is_reverse).map(next).unwrap_or_default().max(self.start.to_vec());
+        let ends = after.filter(|_| is_reverse).into_iter().chain(self.end.as_deref());
+        let end = ends.map(<[u8]>::to_vec).fold(next(last), Ord::min);
+        let part = |prefix: &Bytes| {
+            let own_end = prefix.iter().any(|byte| *byte < u8::MAX).then(|| successor(prefix));
+            prefix.to_vec().max(start.clone())..own_end.into_iter().fold(end.clone(), Ord::min)
+        };
+        let mut parts: Vec<_> = self.prefixes.iter().map(part).collect();
+        if is_reverse {
+            parts.reverse();
+        }
+        parts
+    }
+
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         let last = self.prefixes.partition_point(|prefix| **prefix <= *key).checked_sub(1);
         last.is_some_and(|last| key.starts_with(&self.prefixes[last]))

@@ -1,5 +1,6 @@
 use bytes::Bytes;
 use polyarch_crdt::query::{Condition, Filter, Operator, QueryPath};
+use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::query::{Query, Totals};
 use serde_json::json;
 
@@ -38,9 +39,10 @@ fn a_cursor_belongs_to_its_query_whatever_the_size_of_the_page() {
     let mut query = Query::new("orders");
     query.sort = Some("/total".to_owned());
     let cursor = || Cursor { after: Some(position(3)), ranked: 7, ..Cursor::default() };
-    query.after = Some(cursor().into_bytes(&query));
+    query.after = Some(cursor().into_bytes(&query, KeyspaceId::SYSTEM));
     query.limit = 5;
-    assert_eq!(Cursor::of(&query), Ok(cursor()));
+    assert_eq!(Cursor::of(&query, KeyspaceId::SYSTEM), Ok(cursor()));
+    assert!(Cursor::of(&query, KeyspaceId::OPEN).is_err());
     let changes: [fn(&mut Query); 3] = [
         |query| query.is_reverse = true,
         |query| query.totals = Some(Totals::default()),
@@ -49,7 +51,7 @@ fn a_cursor_belongs_to_its_query_whatever_the_size_of_the_page() {
     for change in changes {
         let mut other = query.clone();
         change(&mut other);
-        assert!(Cursor::of(&other).is_err());
+        assert!(Cursor::of(&other, KeyspaceId::SYSTEM).is_err());
     }
 }
 
