@@ -20,6 +20,8 @@ test('a value is JSON if it parses, and otherwise a string', () => {
         ['/a=1,"op":"ne"', '/a', 'eq', '1,"op":"ne"'],
         ['/a^=12', '/a', 'prefix', '12'],
         ['/a@=["b c",1]', '/a', 'in', ['b c', 1]],
+        ["'/a one-of new,2'", '/a', 'in', ['new', 2]],
+        ["'/a starts-with 1 b'", '/a', 'prefix', '1 b'],
     ]) {
         assert.deepEqual(JSON.parse(conditionsJson(text)), [{ path, op, value }], text);
     }
@@ -29,6 +31,7 @@ test('a filter has any number of conditions, whose numbers stay exact', () => {
     assert.equal(conditionsJson(' '), '[]');
     const expected = [{ path: '/a', op: 'exists' }, { path: '/b', op: 'absent' }];
     assert.deepEqual(JSON.parse(conditionsJson('/a  !/b')), expected);
+    assert.deepEqual(JSON.parse(conditionsJson("'/a exists' '/b absent'")), expected);
     assert.match(conditionsJson('/id=9007199254740993'), /:9007199254740993\}/);
 });
 

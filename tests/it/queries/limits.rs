@@ -65,7 +65,7 @@ fn a_long_sort_names_the_index_with_which_it_continues() {
     let sites = Sites::start(1, "");
     let documents = Documents::at(sites.admin(1));
     documents.fill((0..COUNT).map(|n| (format!("{n:05}"), json!({"n": COUNT - n}))));
-    let mut pages = Pages::of(&json!({"sort": "/n", "limit": 1_000, "context": false}));
+    let mut pages = Pages::of(&json!({"sort": "/n", "limit": 999, "context": false}));
     let rejected = loop {
         let reply = pages.request(&documents);
         if reply.status != 200 {
@@ -75,7 +75,7 @@ fn a_long_sort_names_the_index_with_which_it_continues() {
         assert!(!pages.is_finished(), "the sort has no limit");
     };
     assert_malformed(rejected, "`polyarch index add doc /n`");
-    assert!(pages.items().count() >= 10_000);
+    assert_eq!(pages.items().count(), 10_000);
     documents.add_index(&["/n"]);
     pages.finish(&documents);
     assert!(pages.keys().into_iter().eq((0..COUNT).rev().map(|n| format!("{n:05}"))));

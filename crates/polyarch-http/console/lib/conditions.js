@@ -4,6 +4,8 @@
 const WORD = /(?:'[^']*'|"(?:[^"\\]|\\.)*"|\S)+/g;
 const QUOTED = /'([^']*)'|"(?:[^"\\]|\\.)*"/g;
 const COMPARISON = /^(\/.*?)(!=|<=|>=|\^=|@=|=|<|>)(.*)$/s;
+/** The operators that the command line writes as words, in quotes. */
+const WORDS = /^(\/[^=<>]*?) (?:(exists|absent)|(one-of|starts-with) (.*))$/s;
 /** @type {Record<string, string>} */
 const OPERATORS = {
     '=': 'eq',
@@ -41,6 +43,8 @@ export function isJson(text) {
 
 /** @param {string} word */
 function conditionJson(word) {
+    const words = WORDS.exec(word);
+    if (words) return wordsJson(word, words);
     const comparison = COMPARISON.exec(word);
     if (comparison) {
         const [, path, sign, text] = comparison;
@@ -51,6 +55,15 @@ function conditionJson(word) {
     if (/^!\/[^=<>]*$/.test(word)) return JSON.stringify({ path: word.slice(1), op: 'absent' });
     throw new Error(`\`${word}\` is not a condition. Write a path, an operator and a value without spaces, ` +
         'such as `/total>=100` or `/name="Ada Lovelace"`.');
+}
+
+/** @type {(word: string, match: string[]) => string} */
+function wordsJson(word, [, path, test, operator, text]) {
+    if (test) return JSON.stringify({ path, op: test });
+    const start = `{"path":${JSON.stringify(path)}`;
+    if (operator === 'starts-with') return `${start},"op":"prefix","value":${valueJson(word, 'prefix', text)}}`;
+    const values = text.startsWith('[') ? text : `[${text.split(',').map((one) => valueJson(word, 'eq', one))}]`;
+    return `${start},"op":"in","value":${valueJson(word, 'in', values)}}`;
 }
 
 /** @type {(word: string, op: string, text: string) => string} */

@@ -325,12 +325,14 @@ impl KeyspaceIndexes {
 
     /// Drops indexes while their growth exceeds the limit: those that are being built first, and then the largest.
     fn fit_memory(&mut self, service: &Service) {
+        let mut has_grown = false;
         loop {
             let bytes: usize = self.slots.values().map(|slot| slot.size().1).sum();
+            has_grown |= bytes > self.bytes;
             let growth = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
             // The addition wraps, so it also subtracts.
             let used_bytes = self.memory.used_bytes.fetch_add(growth, Ordering::Relaxed).wrapping_add(growth);
-            if growth == 0 || used_bytes <= self.memory.bytes_max {
+            if !has_grown || used_bytes <= self.memory.bytes_max {
                 return;
             }
             let held = self.slots.iter_mut().filter(|(_, slot)| slot.size().1 > 0);

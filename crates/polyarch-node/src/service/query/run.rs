@@ -225,6 +225,8 @@ impl Run {
         let limit = self.missing();
         let is_reverse = self.query.is_reverse;
         let ranking = self.cursor.ranking.as_mut().expect("a ranking has begun");
+        let left = RANKED_MAX.saturating_sub(self.cursor.ranked) as usize;
+        let limit = if ranking.window.is_none() { limit.min(left) } else { limit };
         let new = || (Candidates::new(ranking.window.clone(), ranking.after.clone(), false, usize::MAX), Vec::new());
         let (candidates, _) = self.pass.get_or_insert_with(new);
         let Some((key, record)) = candidates.next(service, &self.selection, self.plan.as_ref()).map_err(unreadable)?
