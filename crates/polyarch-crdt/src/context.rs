@@ -122,10 +122,8 @@ impl CausalContext {
             let next = self.fields.range(path.children_from()..).next();
             next.is_some_and(|(next, _)| next.is_below(path))
         };
-        let has_another_form = || {
-            !self.is_plain()
-                && elements::containers(path.as_str()).any(|(at, form)| self.other_forms(at, form).next().is_some())
-        };
+        let has_another_form =
+            || elements::containers(path.as_str()).any(|(at, form)| self.other_forms(at, form).next().is_some());
         self.fields.len() > 1
             && (path.ancestors().any(|above| self.fields.contains_key(above)) || is_next_below() || has_another_form())
     }

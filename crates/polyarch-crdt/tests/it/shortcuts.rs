@@ -245,3 +245,15 @@ fn the_excerpt_of_a_patch_does_not_grow_with_the_document() {
     let paths: Vec<&str> = excerpt.fields().iter().map(|field| field.path().as_str()).collect();
     assert_eq!(paths, ["/data/field-0", "/data/field-7", "/data/field-8", "/name"]);
 }
+
+#[test]
+fn a_context_has_the_other_shape_of_an_object_that_hides_a_set() {
+    let mut history = History::default();
+    for (server_id, path) in [(1, "/c/~[]"), (2, "/c/b")] {
+        let write = FieldWrite { path: path.into(), supersedes: Vec::new(), put: Some("true".into()) };
+        history.apply(history.node(server_id).dot, &[write]);
+    }
+    for path in ["/c/~[]", "/c/b"].map(FieldPath::from) {
+        assert!(history.record.has_another_shape(&path) && history.context().has_another_shape(&path), "{path:?}");
+    }
+}
