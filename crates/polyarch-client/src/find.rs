@@ -6,7 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use polyarch_model::client::{RequestV3, ResponseV3};
-use polyarch_model::query::{PAGE_DOCUMENTS_MAX, Query, QueryPage, Total, Totals};
+use polyarch_model::query::{GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryPage, Totals};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
@@ -197,7 +197,7 @@ impl<T> Find<T> {
     ///
     /// # Errors
     /// As [`Find::next_page`], also if there are more than 10,000 groups.
-    pub async fn totals(&mut self, sum: Option<&str>, by: Option<&str>) -> Result<Vec<Total>, Error> {
+    pub async fn totals(&mut self, sum: Option<&str>, by: Option<&str>) -> Result<Vec<GroupTotal>, Error> {
         self.pages.totals(Totals::new(sum.map(pointer), by.map(pointer))).await
     }
 
@@ -243,7 +243,7 @@ impl Pages {
         }
     }
 
-    async fn totals(&mut self, totals: Totals) -> Result<Vec<Total>, Error> {
+    async fn totals(&mut self, totals: Totals) -> Result<Vec<GroupTotal>, Error> {
         let mut query = self.query.clone();
         query.totals = Some(totals);
         query.sort = None;

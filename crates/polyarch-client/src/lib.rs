@@ -180,7 +180,7 @@ pub use polyarch_model::disk::DiskView;
 pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
 pub use polyarch_model::placements::{HolderView, PlacementView};
-pub use polyarch_model::query::{IndexReport, IndexState, IndexSuggestion, IndexView, Operator, Total};
+pub use polyarch_model::query::{GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Operator};
 pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_model::ranges::{RangesView, RoutingCounts};
 pub use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};

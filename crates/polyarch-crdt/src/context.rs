@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::printed::DocumentRead;
+pub use self::printed::ContextSource;
 use self::structure::Structure;
 use crate::document::{self, DocumentError, elements, sums};
 use crate::{Dot, FieldPath, Record};

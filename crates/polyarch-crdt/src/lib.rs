@@ -38,7 +38,7 @@ mod view;
 
 pub use applied_set::AppliedSet;
 pub use base::{Base, BaseError, ClosedEpoch};
-pub use context::{CausalContext, ClusterKey, ClusterKeys, ContextError, DocumentRead, SealedContext};
+pub use context::{CausalContext, ClusterKey, ClusterKeys, ContextError, ContextSource, SealedContext};
 pub use dot::{Dot, Origin, ParseDotError};
 pub use encoding::append_encoded;
 pub use hlc::{Hlc, HlcClock, Observed};

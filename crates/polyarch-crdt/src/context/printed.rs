@@ -10,9 +10,9 @@ use crate::document::print::Leaf;
 use crate::document::{self, Declarations, Printed, Split, sums};
 use crate::{Dot, Record, Sibling, append_encoded};
 
-/// The read of a document.
+/// What the context of a document is made from.
 #[derive(Debug, Clone, Copy)]
-pub struct DocumentRead<'a> {
+pub struct ContextSource<'a> {
     /// The keyspace's declarations.
     pub declarations: &'a Declarations,
     /// The record without its expired values.
@@ -25,7 +25,7 @@ pub struct DocumentRead<'a> {
     pub is_normalized: bool,
 }
 
-impl DocumentRead<'_> {
+impl ContextSource<'_> {
     /// The context for a document that was [assembled](document::show) from the split.
     pub fn context(&self, mut shown: Option<document::ShownDocument>) -> CausalContext {
         if let Some(shown) = shown.as_mut().filter(|_| self.is_normalized) {

@@ -9,7 +9,7 @@ use polyarch_crdt::document::{
 };
 use polyarch_crdt::query::{Document, QueryPath};
 use polyarch_crdt::{
-    AppliedSet, CausalContext, ClusterKey, DocumentRead, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling,
+    AppliedSet, CausalContext, ClusterKey, ContextSource, Dot, FieldChange, FieldPath, Hlc, Origin, Record, Sibling,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -98,8 +98,8 @@ impl History {
         self.read(&split, true).context(document::show(&split.kept, merge))
     }
 
-    fn read<'a>(&'a self, split: &'a document::Split<'a>, is_normalized: bool) -> DocumentRead<'a> {
-        DocumentRead { declarations: &self.declarations, record: &self.record, split, expiry_dots: &[], is_normalized }
+    fn read<'a>(&'a self, split: &'a document::Split<'a>, is_normalized: bool) -> ContextSource<'a> {
+        ContextSource { declarations: &self.declarations, record: &self.record, split, expiry_dots: &[], is_normalized }
     }
 }
 

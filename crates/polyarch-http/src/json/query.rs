@@ -1,6 +1,6 @@
 //! Totals and indexes.
 
-use polyarch_model::query::{IndexView, Total};
+use polyarch_model::query::{GroupTotal, IndexView};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -21,8 +21,8 @@ pub struct TotalObject {
     sum: Option<Box<RawValue>>,
 }
 
-impl From<&Total> for TotalObject {
-    fn from(total: &Total) -> Self {
+impl From<&GroupTotal> for TotalObject {
+    fn from(total: &GroupTotal) -> Self {
         let sum = total.sum.as_ref().map(|sum| plain(sum.as_bytes()));
         Self { group: total.group.as_deref().map(plain), count: total.count, sum }
     }

@@ -35,15 +35,16 @@ pub(super) fn router() -> OpenApiRouter {
 #[derive(Default, Serialize, ToSchema)]
 struct KeyPage {
     items: Vec<ListedKey>,
-    #[serde(flatten)]
-    rest: KeyPageEnd,
-}
-
-#[derive(Default, Serialize, ToSchema)]
-struct KeyPageEnd {
     /// With `separator`: the common prefixes of the keys that are not listed.
     prefixes: Vec<KeyText>,
     /// The `after` of the next page; null at the end. A page can be empty before the end.
+    next: Option<String>,
+}
+
+/// The members of a [`KeyPage`] that follow its items.
+#[derive(Serialize)]
+struct KeyPageEnd {
+    prefixes: Vec<KeyText>,
     next: Option<String>,
 }
 
@@ -96,8 +97,8 @@ impl Listing {
 
     fn add(&mut self, key: &[u8], read: &RecordRead) -> Result<(), Problem> {
         if let Some(prefix) = self.common_prefix(key).map(KeyText::of) {
-            if self.page.rest.prefixes.last() != Some(&prefix) {
-                self.page.rest.prefixes.push(prefix);
+            if self.page.prefixes.last() != Some(&prefix) {
+                self.page.prefixes.push(prefix);
             }
             return Ok(());
         }
@@ -213,14 +214,15 @@ async fn list_keys(call: Call) -> Reply {
         }
         records.iter().try_for_each(|(key, read)| listing.add(key, read))?;
         request.after = next.and_then(|next| listing.next_position(next, records.last().map(|(key, _)| key)));
-        request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.rest.prefixes.len()) as u32);
+        request.limit = limit.saturating_sub((listing.page.items.len() + listing.page.prefixes.len()) as u32);
         if request.after.is_none() || request.limit == 0 || listing.has_values {
             break;
         }
     }
-    listing.page.rest.next = request.after.map(|next| URL_SAFE_NO_PAD.encode(next));
+    listing.page.next = request.after.map(|next| URL_SAFE_NO_PAD.encode(next));
     if listing.documents.len() > 0 {
-        return listing.documents.into_object(Some(&listing.page.rest)).map(json_text);
+        let KeyPage { prefixes, next, .. } = listing.page;
+        return listing.documents.into_object(Some(&KeyPageEnd { prefixes, next })).map(json_text);
     }
     json(&listing.page)
 }

@@ -24,15 +24,16 @@ const NO_CURSOR: &str = "none";
 pub(super) struct StateObject {
     /// Keys that exist, as in a listing with `values`. A set has all its elements.
     items: Vec<ListedKey>,
-    #[serde(flatten)]
-    rest: StateEnd,
-}
-
-#[derive(Serialize, ToSchema)]
-struct StateEnd {
     /// Keys that do not exist, or do not match `where`.
     gone: Vec<KeyText>,
     /// For reads that must include this event.
+    token: String,
+}
+
+/// The members of a [`StateObject`] that follow its items.
+#[derive(Serialize)]
+struct StateEnd {
+    gone: Vec<KeyText>,
     token: String,
 }
 

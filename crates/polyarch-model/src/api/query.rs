@@ -96,7 +96,7 @@ pub struct QueryPage {
     /// On the last page of a query for totals: the totals of all pages, in the order of their groups. Without
     /// [`Totals::by`] there is exactly one.
     #[serde(deserialize_with = "codec::large_items")]
-    pub totals: Vec<Total>,
+    pub totals: Vec<GroupTotal>,
     /// The position of the next page, which is valid on every node; `None` at the end.
     pub next: Option<Bytes>,
     /// The paths of the index that was used, if any.
@@ -110,7 +110,7 @@ pub struct QueryPage {
 /// The totals of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Total {
+pub struct GroupTotal {
     /// The JSON text of the group's value. `None` if its documents have none, or there are no groups.
     pub group: Option<Bytes>,
     /// The number of documents.

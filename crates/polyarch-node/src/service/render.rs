@@ -9,7 +9,7 @@ use polyarch_crdt::document::{ShownDocument, Split, sums};
 use polyarch_crdt::merge::Merged;
 use polyarch_crdt::totals::Amount;
 use polyarch_crdt::{
-    CausalContext, ClusterKey, DocumentRead, Dot, Field, FieldPath, Hlc, Record, SealedContext, Sibling, counter,
+    CausalContext, ClusterKey, ContextSource, Dot, Field, FieldPath, Hlc, Record, SealedContext, Sibling, counter,
     document, lww, mv,
 };
 use polyarch_protocol::Feature;
@@ -89,7 +89,7 @@ impl Renderer<'_> {
     /// Renders a document. It has a context only if `expiry_dots` are given.
     pub(super) fn document(&self, record_key: &RecordKey, record: &Record, expiry_dots: Option<&[Dot]>) -> RecordRead {
         let split = self.split(record);
-        let read = expiry_dots.map(|expiry_dots| DocumentRead {
+        let read = expiry_dots.map(|expiry_dots| ContextSource {
             declarations: self.catalog.declarations(self.keyspace),
             record,
             split: &split,

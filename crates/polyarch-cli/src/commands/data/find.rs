@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use clap::Args;
-use polyarch_client::{Error, Find, QueryPlan, Record, Session, Total};
+use polyarch_client::{Error, Find, GroupTotal, QueryPlan, Record, Session};
 use polyarch_http::json::TotalObject;
 use serde::Serialize;
 
@@ -181,7 +181,7 @@ impl FindCommand {
         }
     }
 
-    fn print_totals(&self, totals: &[Total], output: &mut Output) -> Result<(), Failure> {
+    fn print_totals(&self, totals: &[GroupTotal], output: &mut Output) -> Result<(), Failure> {
         if self.explain {
             return Ok(());
         }

@@ -10,7 +10,7 @@ use polyarch_crdt::totals::Amount as _;
 use polyarch_protocol::KeyspaceId;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::codec::encode_unframed;
-use polyarch_protocol::query::{Query, Total};
+use polyarch_protocol::query::{GroupTotal, Query};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -181,10 +181,10 @@ impl Groups {
         Ok(())
     }
 
-    pub(super) fn into_totals(self, has_groups: bool, has_sum: bool) -> Vec<Total> {
+    pub(super) fn into_totals(self, has_groups: bool, has_sum: bool) -> Vec<GroupTotal> {
         let zero = (self.totals.is_empty() && !has_groups).then(Group::default);
         let total = |Group { value, count, sum }| {
-            let mut total = Total::default();
+            let mut total = GroupTotal::default();
             total.group = value;
             total.count = count;
             total.sum = has_sum.then(|| sum.into());
