@@ -12,7 +12,7 @@ use polyarch_protocol::client::{
 };
 use polyarch_protocol::codec::CodecError;
 use polyarch_protocol::commit::{AuditedCommit, Commit};
-use polyarch_protocol::query::{Condition, IndexReport, IndexState, IndexView, Operator, Query, QueryPage, Total};
+use polyarch_protocol::query::{Condition, GroupTotal, IndexReport, IndexState, IndexView, Operator, Query, QueryPage};
 use polyarch_protocol::redis::{Commands, DatabaseId, Replies};
 use polyarch_protocol::rules::{RuleQuery, RuleReport, RuleTrial};
 use polyarch_protocol::survey::{Survey, SurveySubject};
@@ -360,7 +360,7 @@ fn queries_since_client_protocol_4() {
 #[test]
 fn totals_and_indexes_since_client_protocol_4() {
     let paths = || vec!["/a".to_owned()];
-    let mut total = Total::default();
+    let mut total = GroupTotal::default();
     total.group = Some("1".into());
     total.count = 2;
     total.sum = Some("3".into());
