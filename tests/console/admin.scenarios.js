@@ -13,7 +13,9 @@ export function adminScenarios(scenario, cluster) {
         const key = { keyspace: 'doc', key: 'stock' };
         await cluster.conflict(key, '{"item":"tea","left":9007199254740993}', '{"item":"tea","left":9007199254740995}');
         const page = await open(1, dataPath(key), 'admin');
-        await eventually(() => page.locator('mark').allTextContents(), ['/left']);
+        // The table beside the document marks the value too.
+        const marks = page.locator('mark:not([title^="Has a conflict"])');
+        await eventually(() => marks.allTextContents(), ['/left']);
         await look(page, 'document-conflict');
         await link(page, 'Review').click();
         await link(page, 'doc/stock').first().click();
