@@ -84,6 +84,9 @@ pub struct GatewayConfig {
     pub write_set_bytes_max: Option<usize>,
     /// `[redis]` only: the `HOST:PORT` that Sentinel clients are sent to. Default: the address that the client used.
     pub announce: Option<String>,
+    /// `[redis]` only: a TCP address at which the node is only a Sentinel, for libraries that need a separate port. By
+    /// default there is none.
+    pub sentinel_listen: Option<SocketAddr>,
 }
 
 impl Default for GatewayConfig {
@@ -106,6 +109,7 @@ impl Default for GatewayConfig {
             changes_max: None,
             write_set_bytes_max: None,
             announce: None,
+            sentinel_listen: None,
         }
     }
 }
