@@ -104,6 +104,9 @@ pub enum Stop {
     /// The [`Source`](crate::Source) failed.
     #[error("a command could not run")]
     Host,
+    /// A client has ended it.
+    #[error("a client ended it with SCRIPT KILL")]
+    Killed,
 }
 
 /// Checks that this node may run a command of a script that can write.
