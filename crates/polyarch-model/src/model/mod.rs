@@ -1,4 +1,4 @@
-//! The data model: cluster ids, keyspaces, write sets, their hash chains, and digests.
+//! The data model: cluster ids, keyspaces, write sets, their hash chains, digests, key ranges and id sequences.
 
 pub mod chain;
 pub mod cluster_id;

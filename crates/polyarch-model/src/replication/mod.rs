@@ -1,4 +1,5 @@
-//! Messages that clients, the store or the gateways share with the replication between members.
+//! Messages that clients, the store or the gateways share with the replication between members: snapshots, incremental
+//! backups, the comparison of digests, and pub/sub packets.
 
 pub mod digest_diff;
 pub(crate) mod increment;

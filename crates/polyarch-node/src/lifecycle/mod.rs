@@ -1,4 +1,4 @@
-//! Operations on the data directory of a stopped node: init, join, restore and repair.
+//! Operations on the data directory of a stopped node: init, join, restore, repair, rebuild, conversion and purge.
 
 mod admin_password;
 pub(crate) mod availability_files;

@@ -1,4 +1,5 @@
-//! Maintenance of a data directory: backup, verification, repair and salvage.
+//! Maintenance of a data directory: backups and their chains, verification, repair, salvage, rebuild, conversion between
+//! backends, and purge.
 
 pub(crate) mod backup;
 pub(crate) mod backup_chain;

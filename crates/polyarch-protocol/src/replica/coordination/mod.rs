@@ -1,5 +1,8 @@
 //! Operations that involve other members: routed calls, and the mechanisms built on them.
 //!
+//! Those are the membership barrier, confirmation, forwarding, write concern, quiesce, the sweeper, eviction,
+//! revocation, the upgrade gate and certification.
+//!
 //! A plain write uses none of this. The parts that wait for something continue in [`Replica::advance_coordination`], at
 //! the end of an event.
 
