@@ -31,6 +31,9 @@ settings: {}
 # The Service through which applications reach the gateways of all ready nodes.
 service:
   type: ClusterIP
+  # ClientIP keeps a client at one node, where its console login is valid and it reads its own writes immediately.
+  # Set None for a load balancer that rejects ClientIP, such as AWS's built-in one.
+  sessionAffinity: ClientIP
   annotations: {}
 
 # Whether a pod without a quorum is unready, and so leaves the Service. For clusters with only certified data.

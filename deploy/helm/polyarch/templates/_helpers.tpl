@@ -109,7 +109,7 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
+nodeSelector: {{ include "polyarch.texts" .Values.nodeSelector }}
 tolerations: {{ toJson .Values.tolerations }}
 {{- end }}
 
@@ -160,6 +160,15 @@ POLYARCH_{{ $gateway }}_TLS: true
 POLYARCH_{{ $gateway }}_CERT: /etc/polyarch/certs/gateway.pem
 POLYARCH_{{ $gateway }}_KEY: /etc/polyarch/certs/gateway.key
 {{- end }}
+{{- end }}
+
+{{/* A map as JSON, with each value as text. Kubernetes rejects numbers and booleans in annotations and selectors. */}}
+{{- define "polyarch.texts" -}}
+{{- $texts := dict }}
+{{- range $name, $value := . }}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $texts $name (include "polyarch.text" $value) }}{{ end }}
+{{- end }}
+{{- toJson $texts }}
 {{- end }}
 
 {{/* A value as text. `toString` would print a large number with an exponent. */}}

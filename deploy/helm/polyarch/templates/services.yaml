@@ -18,11 +18,10 @@ kind: Service
 metadata:
   name: {{ $name }}
   labels: {{- include "polyarch.labels" . | nindent 4 }}
-  annotations: {{ toJson .Values.service.annotations }}
+  annotations: {{ include "polyarch.texts" .Values.service.annotations }}
 spec:
   type: {{ .Values.service.type }}
-  # A console login is valid on one node, and a client reads its own writes at once only there.
-  sessionAffinity: ClientIP
+  sessionAffinity: {{ .Values.service.sessionAffinity | default "ClientIP" }}
   selector: {{- include "polyarch.nodeLabels" . | nindent 4 }}
   ports:
     - {name: redis, port: 6379, protocol: TCP}
@@ -40,7 +39,7 @@ metadata:
   name: {{ $pod }}
   labels: {{- include "polyarch.labels" $ | nindent 4 }}
   {{- $dns := dict "external-dns.alpha.kubernetes.io/hostname" (printf "%s.%s" $pod $domain) }}
-  annotations: {{ merge $dns $balancers.annotations | toJson }}
+  annotations: {{ include "polyarch.texts" (merge $dns $balancers.annotations) }}
 spec:
   type: LoadBalancer
   loadBalancerSourceRanges: {{ toJson $balancers.sourceRanges }}

@@ -13,7 +13,8 @@ spec:
   template:
     metadata:
       labels: {{- include "polyarch.podLabels" (list . "node") | nindent 8 }}
-      annotations: {{ merge (dict "kubectl.kubernetes.io/default-container" "polyarch") .Values.podAnnotations | toJson }}
+      {{- $container := dict "kubectl.kubernetes.io/default-container" "polyarch" }}
+      annotations: {{ include "polyarch.texts" (merge $container .Values.podAnnotations) }}
     spec:
       {{- include "polyarch.pod" . | nindent 6 }}
       priorityClassName: {{ quote .Values.priorityClassName }}
