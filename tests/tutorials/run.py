@@ -6,6 +6,9 @@ The language of a fenced block decides what happens to it:
 - `console` has commands after `$ `, each followed by its exact output. All commands share one shell.
 - Any other block is a file, and the text before it ends with "as `NAME`:".
 
+A page that starts its cluster with `cargo dev` is read in a clone. Its directory has `examples`, and the binary is at
+`target/quick/polyarch` instead of on the PATH. Only `cargo dev` and the `console` blocks of such a page run.
+
 Free ports replace 7401 to 7407, and the process id of node 1 replaces the word `PID`.
 The programs of this interpreter's environment, such as `python` and `celery`, come first on the PATH.
 """
@@ -32,7 +35,11 @@ from pathlib import Path
 STEP_SECONDS_MAX = 180
 # The ports of `polyarch dev`, as the pages have them.
 PAGE_PORTS = range(7401, 7408)
+REPOSITORY = Path(__file__).resolve().parents[2]
+# Where `cargo dev` puts the binary.
+CLONE_BINARY = "target/quick/polyarch"
 
+CARGO_DEV = re.compile(r"^cargo dev\b", re.MULTILINE)
 BLOCK = re.compile(r"(?:as `(?P<file>[^`]+)`:\n\n)?^```(?P<language>\w*)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
 END_OF_COMMAND = re.compile(rb"(.*)<status (\d+)>\n", re.DOTALL)
 
@@ -56,7 +63,8 @@ class Reader:
         self.shell = processes.enter_context(running(["bash"], directory, terminal))
 
     def start_server(self, command: str) -> None:
-        log = self.directory / f"{command.split()[0]}.log"
+        program = Path(command.split()[0])
+        log = self.directory / f"{program.name}.log"
         words = ["bash", "-c", f"exec {command}"]
         with log.open("ab") as output:
             server = self.processes.enter_context(running(words, self.directory, output.fileno()))
@@ -91,9 +99,11 @@ def follow(page: str, reader: Reader) -> None:
     blocks = list(BLOCK.finditer(page))
     if not any(block["language"] == "console" for block in blocks):
         raise Failure("the page has no commands")
+    if CARGO_DEV.search(page):
+        blocks = [block for block in blocks if block["language"] == "console" or CARGO_DEV.match(block["text"])]
     for block in blocks:
         if block["language"] == "sh":
-            reader.start_server(block["text"])
+            reader.start_server(CARGO_DEV.sub(f"{CLONE_BINARY} dev", block["text"]))
         elif block["language"] == "console":
             reader.check_transcript(block["text"])
         elif block["file"]:
@@ -139,7 +149,7 @@ def with_free_ports(page: str) -> str:
     else:
         raise Failure("no ports are free")
     page = re.sub("|".join(ports), lambda port: str(ports[port[0]]), page)
-    return re.sub(r"^polyarch dev\b", f"polyarch dev --base-port {first}", page, flags=re.MULTILINE)
+    return re.sub(r"^(polyarch|cargo) dev\b", rf"\1 dev --base-port {first}", page, flags=re.MULTILINE)
 
 
 def is_free(port: int) -> bool:
@@ -152,11 +162,24 @@ def is_free(port: int) -> bool:
     return True
 
 
-def check(page: Path, directory: Path) -> None:
+def install(binary: Path, directory: Path, page: str) -> None:
+    """Puts the binary, and the files of a clone, where the page expects them."""
+    if CARGO_DEV.search(page):
+        link = directory / CLONE_BINARY
+        (directory / "examples").symlink_to(REPOSITORY / "examples")
+    else:
+        link = directory / "bin/polyarch"
+    link.parent.mkdir(parents=True)
+    link.symlink_to(binary)
+
+
+def check(page: Path, binary: Path, directory: Path) -> None:
+    text = page.read_text()
     directory.mkdir()
+    install(binary, directory, text)
     try:
         with ExitStack() as processes:
-            follow(with_free_ports(page.read_text()), Reader(directory, processes))
+            follow(with_free_ports(text), Reader(directory, processes))
     except Failure as failure:
         for log in [*directory.glob("*.log"), *directory.glob("polyarch-dev/*.log")]:
             last_lines = log.read_text(errors="replace").splitlines()[-20:]
@@ -173,14 +196,16 @@ def main() -> None:
     # The servers are in other sessions, so only this process can end them.
     for stop in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(stop, signal.default_int_handler)
+    binary = options.binary.resolve(strict=True)
+    path = os.environ["PATH"]
     with tempfile.TemporaryDirectory() as work:
-        Path(work, "polyarch").symlink_to(options.binary.resolve(strict=True))
-        os.environ["PATH"] = os.pathsep.join([work, str(Path(sys.executable).parent), os.environ["PATH"]])
         # No colours and no progress bars.
         os.environ.update(TERM="dumb", NO_COLOR="1")
         os.environ.pop("POLYARCH_PROFILE", None)
         for page in options.pages:
-            check(page, Path(work, page.stem))
+            directory = Path(work, page.stem)
+            os.environ["PATH"] = os.pathsep.join([str(directory / "bin"), str(Path(sys.executable).parent), path])
+            check(page, binary, directory)
 
 
 if __name__ == "__main__":
