@@ -19,7 +19,7 @@ import type { Keyspace } from './wire.js';
 import { commit, hasCode, untilUnchanged, writeOnce } from './writes.js';
 
 export interface ConnectOptions extends CallOptions {
-    /** A user's token, or a function that returns it. The function is called again after a 401. */
+    /** A user's token or a JWT, or a function that returns one. The function is called again after a 401. */
     token?: Token;
     /** The certificates of a private CA as PEM text, which replace the default ones. Only in Node.js. */
     ca?: string;

@@ -17,11 +17,14 @@ export class RejectedError extends NoEffectError {
     /** The stable name of the error, such as `unknown-keyspace`. */
     readonly code: string;
     readonly status: number;
+    /** Why a node rejected a JWT, such as `expired` or `signature`. */
+    readonly reason?: string;
 
     constructor(problem: ProblemObject) {
         super(problem.detail);
         this.code = problem.code;
         this.status = problem.status;
+        if (problem.reason) this.reason = problem.reason;
     }
 }
 

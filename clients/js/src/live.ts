@@ -53,11 +53,9 @@ async function* views<R>(
     const inbox = new Inbox(transport, stream);
     try {
         if (start && !stream.isClosed) yield copy.apply(start, false);
-        let isSynced = false;
         for (let difference = await inbox.take(); difference; difference = await inbox.take()) {
             // After a resumption, the node does not know which documents have matched before.
-            if (isSynced && where && !copy.isChangedBy(difference)) continue;
-            isSynced = true;
+            if (where && !difference.hasSynced && !copy.isChangedBy(difference)) continue;
             yield copy.apply(difference, true);
         }
     } finally {
@@ -65,10 +63,16 @@ async function* views<R>(
     }
 }
 
+interface News extends Difference {
+    /** Whether a connection has caught up. The view that follows shows the program that an outage is over. */
+    hasSynced: boolean;
+}
+
 /** Merges the events that arrive while the program is busy. It holds each key at most once. */
 class Inbox {
     #changes: Difference['changes'] = new Map();
     #isReset = false;
+    #hasSynced = false;
     #hasNews = false;
     #events = 0;
     #hasEnded = false;
@@ -83,17 +87,18 @@ class Inbox {
     }
 
     /** Waits for a complete state that is newer than the last one. Returns `undefined` when the stream is closed. */
-    async take(): Promise<Difference | undefined> {
+    async take(): Promise<News | undefined> {
         for (;;) {
             await this.#catchUp();
             const { cursor } = this.stream;
             if (this.stream.isClosed && !this.#failure) return undefined;
             if (this.#hasNews && cursor !== undefined) {
-                const difference = { changes: this.#changes, isReset: this.#isReset, cursor };
+                const news = { changes: this.#changes, isReset: this.#isReset, hasSynced: this.#hasSynced, cursor };
                 this.#changes = new Map();
                 this.#isReset = false;
+                this.#hasSynced = false;
                 this.#hasNews = false;
-                return difference;
+                return news;
             }
             if (this.#failure) throw this.#failure.error;
             if (this.#hasEnded) return undefined;
@@ -127,6 +132,8 @@ class Inbox {
         if (event === 'reset') {
             this.#changes.clear();
             this.#isReset = true;
+        } else if (event === 'synced') {
+            this.#hasSynced = true;
         } else if (event === undefined && data) {
             const state = parse(data) as StateObject;
             this.transport.session.join(state.token);

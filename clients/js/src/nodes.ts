@@ -28,8 +28,10 @@ export interface Turn {
     node: Node;
     /** The node's share of the timeout. */
     shareMs: number;
-    /** What all attempts of the call have in common. */
-    call: { deadlineMs: number; hasRenewedToken: boolean; lane: string };
+    /** How often the call has tried all nodes. */
+    round: number;
+    /** What all attempts of the call have in common. `renewalRound` is the last round in which it renewed the token. */
+    call: { deadlineMs: number; lane: string; renewalRound?: number; signal?: AbortSignal };
 }
 
 export class Nodes {
@@ -46,14 +48,14 @@ export class Nodes {
      * then the others, each in the listed order.
      */
     async *turns(timeoutMs: number, signal?: AbortSignal, lane = 'stream'): AsyncGenerator<Turn> {
-        const call = { deadlineMs: performance.now() + timeoutMs, hasRenewedToken: false, lane };
+        const call = { deadlineMs: performance.now() + timeoutMs, lane, signal };
         const isAvoided = (node: Node) => (node.avoidedUntilMs.get(lane) ?? 0) > performance.now();
         const rank = (node: Node) => (node.isDown ? 2 : Number(isAvoided(node)));
         const shareMs = timeoutMs / Math.min(this.#all.length, SHARES_MAX);
         for (let round = 0; !signal?.aborted; round++) {
             const ordered = [...this.#all].sort((one, other) => rank(one) - rank(other));
             for (const node of ordered) {
-                yield { node, shareMs, call };
+                yield { node, shareMs, round, call };
                 const hasTriedAll = round > 0 || node === ordered.at(-1);
                 if (hasTriedAll && performance.now() >= call.deadlineMs) return;
             }
@@ -96,8 +98,12 @@ export function avoid(node: Node, lane: string, delayMs: number): void {
 
 /** Waits longer after each failure, and for a random time, so that clients do not retry in step. */
 export function backoff(failures: number, signal?: AbortSignal): Promise<void> {
+    return sleep(backoffMs(failures), signal);
+}
+
+export function backoffMs(failures: number): number {
     const limitMs = Math.min(BACKOFF_MS_MIN * 2 ** failures, BACKOFF_MS_MAX);
-    return sleep(limitMs * (0.5 + Math.random() / 2), signal);
+    return limitMs * (0.5 + Math.random() / 2);
 }
 
 /** Resolves after a time, or when the signal is aborted. */

@@ -3,11 +3,11 @@
 import { createParser, type EventSourceMessage } from 'eventsource-parser';
 import { observePage } from '#runtime';
 import { type Data, query } from './bytes.js';
+import { hasExpired } from './credentials.js';
 import {
-    errorFrom,
     errorOf,
     isMisdirected,
-    PolyarchError,
+    type PolyarchError,
     RejectedError,
     SessionBehindError,
     UnavailableError,
@@ -52,6 +52,8 @@ export class Stream {
     #hasConnected = false;
     /** Whether an outage no longer ends the stream. A watch from the present would silently miss the writes in it. */
     #isPersistent: boolean;
+    /** Since when the nodes have rejected every token of the function. */
+    #rejectedSinceMs?: number;
 
     /** @param cursor The position from which the next connection resumes. */
     constructor(
@@ -110,6 +112,7 @@ export class Stream {
                     hasProgressed = true;
                     this.#hasConnected = true;
                     this.#isPersistent = true;
+                    this.#rejectedSinceMs = undefined;
                     yield message;
                 }
                 return;
@@ -120,14 +123,19 @@ export class Stream {
                     this.cursor = undefined;
                     return;
                 }
+                const isUnauthorized = credentials.isRenewable && hasStatus(error, 401);
+                // The end of a token is no failure. The next connection renews the token.
+                if (isUnauthorized && hasProgressed) return;
                 const isGap = hasCode(error, ['watch-gap']);
-                const isRenewable = hasProgressed && credentials.isRenewable && hasStatus(error, 401);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
-                else if (isMisdirected(error) && !isRenewable) rejecting.add(turn.node);
-                else if (!isGap && !isRenewable) throw error;
-                if (rejecting.size === nodes.count) throw error;
+                else if (!isMisdirected(error) && !isGap) throw error;
+                if (isMisdirected(error)) rejecting.add(turn.node);
+                else rejecting.delete(turn.node);
+                if (!hasExpired(error)) this.#rejectedSinceMs = undefined;
+                const isRejected = rejecting.size === nodes.count;
+                if (isRejected && !(isUnauthorized && this.#outlasts(error))) throw error;
                 this.options.onRetry?.(error as PolyarchError);
-                if (hasProgressed) return;
+                if (hasProgressed || isRejected) return;
                 this.#isPersistent ||= isGap;
                 if (isGap || failuresSinceGap > 0) failuresSinceGap++;
             }
@@ -139,6 +147,17 @@ export class Stream {
         const isMisconfigured = !this.#hasConnected && isUntrusted(failure);
         const isFinal = !this.#isPersistent || isMisconfigured || failure instanceof SessionBehindError;
         if (isFinal && !interrupted.aborted) throw failure;
+    }
+
+    /**
+     * Whether to try again after all nodes have rejected a new token. A cache in the function can keep a token that has
+     * just expired by a node's clock, so a running stream keeps trying for one timeout.
+     */
+    #outlasts(rejection: unknown): boolean {
+        if (!this.#hasConnected || !hasExpired(rejection)) return false;
+        const nowMs = performance.now();
+        this.#rejectedSinceMs ??= nowMs;
+        return nowMs - this.#rejectedSinceMs < this.transport.timeoutMs;
     }
 
     /** Yields the events of one connection. It returns if it is interrupted, or a preferred node is up again. */
@@ -179,7 +198,7 @@ export class Stream {
     }
 
     async #open(turn: Turn, controller: AbortController): Promise<Response> {
-        const { http, credentials } = this.transport.connection;
+        const { http } = this.transport.connection;
         const { keyspace, cursor, state } = this;
         const { node } = turn;
         const { signal } = controller;
@@ -194,12 +213,7 @@ export class Stream {
             const text = isSuccess(status) ? '' : (await within(replyOf(response))).text;
             return { status, header: (name: string) => headers.get(name) ?? undefined, text, response };
         };
-        const { response } = await this.transport.attempt(turn, request, send).catch((cause) => {
-            if (cause instanceof PolyarchError || !credentials.isRenewable) throw cause;
-            // A page that is offline cannot fetch its token either.
-            const message = `the function \`token\` failed: ${errorFrom(cause).message}`;
-            throw new UnavailableError('token-function', message, { cause });
-        });
+        const { response } = await this.transport.attempt(turn, request, send);
         if (!response.body) throw new TypeError('watches and live views need a `fetch` whose responses have a `body`');
         return response;
     }

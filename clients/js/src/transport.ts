@@ -1,8 +1,9 @@
 // Single requests, and calls that move to the next node.
 
 import { byteLength } from './bytes.js';
-import type { Credentials } from './credentials.js';
+import { type Bearer, type Credentials, hasExpired, TOKEN_FUNCTION } from './credentials.js';
 import {
+    errorFrom,
     errorOf,
     isMisdirected,
     needsOthers,
@@ -124,7 +125,7 @@ export class Transport {
     async failOver<T>(lane: string, attempt: (turn: Turn) => Promise<T>, timeoutMs = this.timeoutMs): Promise<T> {
         const { nodes, stalled } = this.connection;
         let failure: UnavailableError | undefined;
-        const rejecting = new Set<Node>();
+        const rejections = new Map<Node, unknown>();
         const isolated = new Set<Node>();
         for await (const turn of nodes.turns(timeoutMs, undefined, lane)) {
             try {
@@ -133,6 +134,10 @@ export class Transport {
                 stalled.delete(lane);
                 return result;
             } catch (error) {
+                if (isTokenFailure(error)) {
+                    this.connection.outage = { failure: error, session: this.session };
+                    throw error;
+                }
                 const isAnswer = error instanceof RejectedError || error instanceof UnreplicatedError;
                 if (isAnswer && !isMisdirected(error)) {
                     this.connection.outage = undefined;
@@ -142,22 +147,25 @@ export class Transport {
                 if (needsOthers(error)) isolated.add(turn.node);
                 else isolated.delete(turn.node);
                 if (error instanceof UnavailableError) failure = clearer(failure, error);
-                else if (isMisdirected(error)) rejecting.add(turn.node);
-                else throw error;
-                if (rejecting.size === nodes.count) throw error;
+                else if (!isMisdirected(error)) throw error;
+                if (isMisdirected(error)) rejections.set(turn.node, error);
+                else rejections.delete(turn.node);
+                if (rejections.size === nodes.count) throw error;
             }
         }
         if (isolated.size > 0) stalled.add(lane);
         this.connection.outage = failure && isolated.size === 0 ? { failure, session: this.session } : undefined;
-        throw failure;
+        // A program can log in again after an expiry, so the absence of another node must not hide it.
+        const expiry = failure?.code === 'unreachable' ? [...rejections.values()].find(hasExpired) : undefined;
+        throw expiry ?? failure;
     }
 
     /** Starts to check whether nodes that the client prefers are up again, and have the session's writes. */
     probe(): Promise<void>[] {
         return this.connection.nodes.probe(async (node) => {
-            const call = { deadlineMs: Infinity, hasRenewedToken: true, lane: 'probe' };
+            const call = { deadlineMs: Infinity, lane: 'probe', renewalRound: 0 };
             try {
-                await this.send({ node, shareMs: PROBE_WAIT_MS, call }, PROBE);
+                await this.send({ node, shareMs: PROBE_WAIT_MS, round: 0, call }, PROBE);
             } catch (error) {
                 // A proxy can forbid this route.
                 if (!(error instanceof RejectedError) || isMisdirected(error)) throw error;
@@ -186,10 +194,10 @@ export class Transport {
     async attempt<T extends Reply>(turn: Turn, request: Request, sender: Sender<T>): Promise<T> {
         const { credentials } = this.connection;
         const { node, call } = turn;
+        const bearer = credentials.current ?? (credentials.isRenewable ? await this.#renewToken(turn) : undefined);
         const startMs = performance.now();
-        const pending = credentials.authorization;
-        const authorization = pending && (await pending);
-        const reply = await this.#exchange(turn, request, authorization, sender);
+        const reply = await this.#exchange(turn, request, bearer?.authorization, sender);
+        if (bearer && reply.status !== 401) credentials.accept(bearer);
         if (isSuccess(reply.status)) {
             if (!request.isSessionless) {
                 node.isDown = false;
@@ -197,12 +205,12 @@ export class Transport {
             }
             return reply;
         }
-        if (reply.status === 401 && credentials.isRenewable && !call.hasRenewedToken) {
-            call.hasRenewedToken = true;
-            credentials.discard(pending);
+        const failure = failureOf(node.url, reply);
+        if (reply.status === 401 && credentials.isRenewable && mayRenew(turn, failure)) {
+            call.renewalRound = turn.round;
+            credentials.discard(bearer);
             return this.attempt(turn, request, sender);
         }
-        const failure = failureOf(node.url, reply);
         if (failure instanceof UnavailableError) {
             if (failure.code === request.tolerated) return reply;
             // A probe does not see a cause such as a full disk, so calls must not spend most of their time on it.
@@ -211,10 +219,21 @@ export class Transport {
                 if (needsOthers(failure)) avoid(node, call.lane, delayMs);
                 else markDown(node, delayMs);
             }
-        } else if (isMisdirected(failure)) {
+        } else if (isMisdirected(failure) && !hasExpired(failure)) {
             markDown(node);
         }
         throw failure;
+    }
+
+    async #renewToken({ call }: Turn): Promise<Bearer> {
+        try {
+            return await this.connection.credentials.renew(this.timeoutMs, call.signal);
+        } catch (cause) {
+            if (call.lane !== 'stream' || isTokenFailure(cause)) throw cause;
+            // A stream outlasts an outage, and a page that is offline cannot fetch its token either.
+            const message = `the function \`token\` failed: ${errorFrom(cause).message}`;
+            throw new UnavailableError(TOKEN_FUNCTION, message, { cause });
+        }
     }
 
     async #exchange<T extends Reply>(turn: Turn, request: Request, token: string | undefined, sender: Sender<T>) {
@@ -252,6 +271,16 @@ export class Transport {
 
 export function isSuccess(status: number): boolean {
     return status >= 200 && status < 300;
+}
+
+/** Whether no request was sent, because the token function gave no token. */
+export function isTokenFailure(error: unknown): error is UnavailableError & { code: typeof TOKEN_FUNCTION } {
+    return error instanceof UnavailableError && error.code === TOKEN_FUNCTION;
+}
+
+/** A call renews its token once. While it waits for a node, the new token can expire too. */
+function mayRenew({ round, call }: Turn, rejection: Error): boolean {
+    return call.renewalRound === undefined || (call.renewalRound < round && hasExpired(rejection));
 }
 
 async function briefly(probes: Promise<unknown>): Promise<void> {

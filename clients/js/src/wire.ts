@@ -128,6 +128,7 @@ export interface ProblemObject {
     code: string;
     status: number;
     detail: string;
+    reason?: string;
 }
 
 export interface Keyspace {

@@ -16,7 +16,7 @@ import { stringify } from './json.js';
 import { backoff, type Turn } from './nodes.js';
 import type { Claim, Ticket } from './order.js';
 import { commitLane, type Queuing } from './queue.js';
-import type { Request, Transport } from './transport.js';
+import { isTokenFailure, type Request, type Transport } from './transport.js';
 import type { BatchInput, Caller, EditInput } from './wire.js';
 
 /** A write to a node that has died is in doubt until it returns. So a node that was silent this long is asked first. */
@@ -73,6 +73,7 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
         try {
             await transport.send(turn, withHeaders(keyed, { 'Polyarch-First-Attempt': 'true' }));
         } catch (error) {
+            if (isTokenFailure(error)) throw error;
             if (error instanceof LostAttempt) return repeat(transport, lane, keyed);
             // The 503 can belong to the browser's second copy of a request whose first copy took effect.
             const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';

@@ -14,9 +14,10 @@ from typing_extensions import TypeVar
 from ._batch import Batch, Transaction
 from ._core import wire
 from ._core.calls import Call, Scope
+from ._core.credentials import TokenFunction
 from ._core.effects import Invoke, R, Steps
 from ._core.fields import dump
-from ._core.nodes import Nodes, TokenFunction
+from ._core.nodes import Nodes
 from ._core.paths import path_of
 from ._core.search import naming_the_release
 from ._core.session import Session
@@ -43,7 +44,7 @@ class CallOptions(TypedDict, total=False):
 
 class Options(CallOptions, total=False):
     token: str | TokenFunction | None
-    """A user's token, or a function that returns one. It is called again after a node rejects its token."""
+    """A user's token or a JWT, or a function that returns one. It is called again after a node rejects its token."""
     tls: str | os.PathLike[str] | ssl.SSLContext | None
     """The certificate file of a private CA, or complete settings. Default: the system's CAs."""
     placement: str | None

@@ -128,6 +128,8 @@ class Blocking(Driver):
                         time.sleep(seconds)
                     case Wait(future, seconds):
                         futures.wait([future], seconds)
+                    case Spawn(steps, needs_this_thread=True):
+                        self.run(steps)
                     case Spawn(steps):
                         # A call in an exit handler cannot start a thread, and does without the probe.
                         with suppress(RuntimeError):

@@ -7,12 +7,16 @@ from ._core.effects import Steps
 
 
 class Error(Exception):
-    """The base class of the client's errors. `code` is stable; `status` is the HTTP status, if a node responded."""
+    """The base class of the client's errors. `code` is stable; `status` is the HTTP status, if a node responded.
 
-    def __init__(self, message: str, code: str = "", status: int | None = None) -> None:
+    `reason` is the cause of a JWT's rejection, such as `expired` or `signature`.
+    """
+
+    def __init__(self, message: str, code: str = "", status: int | None = None, reason: str | None = None) -> None:
         super().__init__(message)
         self.code = code
         self.status = status
+        self.reason = reason
 
 
 class NoEffect(Error):

@@ -9,7 +9,6 @@ A write in doubt keeps its key and its deciding member, until a node reports its
 """
 
 import json
-import random
 import secrets
 import time
 import uuid
@@ -29,7 +28,8 @@ from .._errors import (
     Unavailable,
     Unreplicated,
 )
-from .effects import NetworkError, Response, Send, Sleep, Spawn, Steps, Wait
+from .credentials import TOKEN_FUNCTION, Bearer
+from .effects import NetworkError, Response, Send, Spawn, Steps, Wait, backoff
 from .nodes import Node, Nodes
 from .queues import Lane
 from .session import Session
@@ -111,9 +111,12 @@ class Call:
     _idempotency: dict[str, str] = field(default_factory=dict, init=False)
     _is_key_rejected: bool = field(default=False, init=False)
     _in_doubt_since: float | None = field(default=None, init=False)
-    _is_token_renewed: bool = field(default=False, init=False)
+    _bearer: Bearer | None = field(init=False)
+    _renewal_round: int | None = field(default=None, init=False)
+    """The last round through the nodes in which the call renewed the token."""
 
     def __post_init__(self) -> None:
+        self._bearer = self.scope.nodes.credentials.current
         if self.kind == "commit" and self.scope.write_concern not in (None, 1):
             self._lane = ("concern", str(self.scope.write_concern))
         elif self.kind == "read" and self.scope.stale:
@@ -162,7 +165,7 @@ class Call:
         while True:
             node = order[attempts % len(order)]
             started = time.monotonic()
-            outcome = yield from self._attempt_with_token(node, deadline)
+            outcome = yield from self._attempt_with_token(node, deadline, attempts // len(order))
             if isinstance(outcome, Response):
                 node.is_up = True
                 node.avoided_until.pop(self._lane, None)
@@ -182,33 +185,41 @@ class Call:
             if attempts % len(order) == 0:
                 yield backoff(attempts // len(order))
 
-    def _attempt_with_token(self, node: Node, deadline: float) -> Steps[Response | Error]:
+    def _attempt_with_token(self, node: Node, deadline: float, round_number: int) -> Steps[Response | Error]:
         """Returns the error of an attempt, so that it is not confused with one that the token function raises."""
-        nodes = self.scope.nodes
+        credentials = self.scope.nodes.credentials
         try:
-            if nodes.token_function and nodes.token_version == 0:
-                yield from self._renew_token(0)
             while True:
-                version = nodes.token_version
+                if credentials.needs_renewal:
+                    yield from self._renew_token()
+                self._bearer = credentials.current
                 try:
                     return (yield from self._attempt(node, deadline))
                 except Error as error:
-                    if error.status != 401 or not nodes.token_function or self._is_token_renewed:
+                    if not self._may_renew(error, round_number):
                         return error
-                self._is_token_renewed = True
-                yield from self._renew_token(version)
+                self._renewal_round = round_number
+                credentials.discard(self._bearer)
         except Exception as error:
             if self._in_doubt_since is None:
                 raise
             raise self._unknown(str(error)) from error
 
-    def _renew_token(self, rejected_version: int) -> Steps[None]:
+    def _may_renew(self, error: Error, round_number: int) -> bool:
+        """A call renews its token once. While it waits for a node, the new token can expire too."""
+        if error.status != 401 or not self.scope.nodes.credentials.is_renewable:
+            return False
+        return self._renewal_round is None or (self._renewal_round < round_number and has_expired(error))
+
+    def _renew_token(self) -> Steps[None]:
         try:
-            yield from self.scope.nodes.renew_token(rejected_version)
+            yield from self.scope.nodes.credentials.renew(self.scope.timeout)
         except Exception as error:
-            # A stream outlasts an outage of the service that issues the tokens.
-            if self.kind == "stream":
-                raise Unavailable(f"the token function failed: {error!r}", "token-function") from error
+            if isinstance(error, Unavailable) and error.code == TOKEN_FUNCTION:
+                self.scope.nodes.outage = Unavailable(str(error), error.code)
+            elif self.kind == "stream":
+                # A stream outlasts an outage of the service that issues the tokens.
+                raise Unavailable(f"the token function failed: {error!r}", TOKEN_FUNCTION) from error
             raise
 
     def _judge(self, node: Node, error: Error, seconds: float) -> None:
@@ -221,6 +232,8 @@ class Call:
                 nodes.stalled.add(self._lane)
             else:
                 nodes.stalled.discard(self._lane)
+            return
+        if has_expired(error):
             return
         # The address may lead to another member next time, as behind a load balancer.
         node.server_id = None
@@ -262,15 +275,15 @@ class Call:
         message = f"no node served the request, so it had no effect ({causes})"
         if isinstance(error, SessionBehind) and not needs_others:
             self.scope.session.outage = SessionBehind(causes, error.code, error.status)
-        elif isinstance(error, Unavailable) and not needs_others:
-            self.scope.nodes.outage = type(error)(causes, error.code, error.status)
-        return type(error)(message, error.code, error.status)
+        elif has_expired(error) or (isinstance(error, Unavailable) and not needs_others):
+            self.scope.nodes.outage = type(error)(causes, error.code, error.status, error.reason)
+        return type(error)(message, error.code, error.status, error.reason)
 
     def _give_up_in_queue(self, outage: Error) -> Error:
         message = f"the request was not sent, because no node served the calls before it ({outage})"
         if self._in_doubt_since is not None:
             return self._unknown(message)
-        return type(outage)(message, outage.code, outage.status)
+        return type(outage)(message, outage.code, outage.status, outage.reason)
 
     def _is_key_expired(self) -> bool:
         return self._in_doubt_since is not None and time.time() - self._in_doubt_since > IDEMPOTENCY_KEY_SECONDS
@@ -286,7 +299,7 @@ class Call:
     def _retry(self) -> Steps[Response]:
         if not self._idempotency or self._is_key_expired():
             raise self._unknown("its idempotency key has expired")
-        self._is_token_renewed = False
+        self._renewal_round = None
         return (yield from self.send())
 
     def _attempt(self, node: Node, deadline: float) -> Steps[Response]:
@@ -326,6 +339,8 @@ class Call:
             code = "untrusted-certificate" if "CERTIFICATE_VERIFY_FAILED" in str(error) else "unreachable"
             raise Unavailable(str(error), code) from error
         node.record_response(response.headers.get("date"))
+        if response.status != 401:
+            self.scope.nodes.credentials.accept(self._bearer)
         if token := response.headers.get("polyarch-token"):
             session.record(token, request.headers["Polyarch-Token"] if response.is_success else None, resets)
         if response.is_success and (response.status == 204 or media_type(response) == self._expected_type()):
@@ -346,6 +361,8 @@ class Call:
         share = min(remaining, scope.timeout / min(len(scope.nodes.all), 3))
         wait = share
         headers = {**scope.nodes.headers, **headers, "Polyarch-Token": scope.session.token}
+        if self._bearer:
+            headers["Authorization"] = self._bearer.authorization
         if self.form is not Form.FULL:
             headers["Accept"] = self._expected_type() + self.form.value
         if self.kind == "commit" and scope.write_concern is not None:
@@ -423,7 +440,11 @@ def error_of(problem: dict[str, Any], uncertain: type[Error] = Unavailable) -> E
         kind = uncertain
     else:
         kind = Rejected
-    return kind(problem["detail"], code, status)
+    return kind(problem["detail"], code, status, problem.get("reason"))
+
+
+def has_expired(error: Error) -> bool:
+    return error.status == 401 and error.reason == "expired"
 
 
 def is_final_at_node(error: Error) -> bool:
@@ -433,15 +454,12 @@ def is_final_at_node(error: Error) -> bool:
 
 def relevance(error: Error) -> tuple[bool, ...]:
     """Orders the errors of different nodes. A node's reason is more useful than the absence of another node."""
-    return error.status not in MISDIRECTED, isinstance(error, SessionBehind), error.status is not None
+    is_about_call = error.status not in MISDIRECTED or has_expired(error)
+    return is_about_call, isinstance(error, SessionBehind), error.status is not None
 
 
 def media_type(response: Response) -> str:
     return (response.headers.get("content-type") or "").partition(";")[0]
-
-
-def backoff(failures: int) -> Sleep:
-    return Sleep(random.uniform(0.5, 1) * min(0.01 * 2 ** min(failures, 10), 1))
 
 
 def uuid7(seconds: float) -> str:

@@ -1,5 +1,6 @@
 """What the core can ask of a driver. The driver sends the result into the generator, or throws the exception."""
 
+import random
 from collections.abc import Callable, Generator, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass
@@ -69,6 +70,8 @@ class Spawn:
     """Runs steps in the background."""
 
     steps: "Steps[None]"
+    needs_this_thread: bool = False
+    """For the application's code, which can use objects of its thread. A blocking driver then waits for the steps."""
 
 
 @dataclass(slots=True)
@@ -87,3 +90,7 @@ class Emit:
 
 Effect: TypeAlias = Send | Receive | Sleep | Wait | Spawn | Invoke | Emit
 Steps: TypeAlias = Generator[Effect, Any, R]
+
+
+def backoff(failures: int) -> Sleep:
+    return Sleep(random.uniform(0.5, 1) * min(0.01 * 2 ** min(failures, 10), 1))

@@ -1,15 +1,12 @@
 """What all sessions of one `connect` share: the nodes with their state, and the credentials."""
 
-import re
 import time
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from email.utils import parsedate_to_datetime
-from typing import TypeAlias
 
 from .._errors import Error
-from .effects import Invoke, Steps
+from .credentials import Credentials, TokenFunction, header_word
 from .process import PerProcess
 from .queues import Lane, Lanes, Slots
 
@@ -17,8 +14,6 @@ CALLS_SHARED = 32
 CALLS_RESERVED = 4
 CALLS_MAX = 128
 PROBE_INTERVAL_SECONDS = 1.0
-
-TokenFunction: TypeAlias = Callable[[], str | Awaitable[str]]
 
 
 @dataclass(eq=False)
@@ -60,13 +55,9 @@ class Nodes:
         # The lanes whose last call waited in vain for other nodes.
         self.stalled: set[Lane] = set()
         self.headers: dict[str, str] = {}
-        self.token_function = token if callable(token) else None
-        self.token_version = 0
-        self._renewal = PerProcess(lambda: Slots(1))
+        self.credentials = Credentials(token)
         if placement is not None:
             self.headers["Polyarch-Placement"] = header_word("placement", placement)
-        if token is not None and not callable(token):
-            self._set_token(token)
 
     def in_order(self, lane: Lane = ()) -> list[Node]:
         """The nodes that are up, those that the lane avoids, and then the others, each in the listed order."""
@@ -82,26 +73,3 @@ class Nodes:
             if time.monotonic() >= node.probe_at:
                 due.append(node)
         return []
-
-    def renew_token(self, rejected_version: int) -> Steps[None]:
-        """Calls the token function, unless another call has already replaced the token."""
-        assert self.token_function
-        renewal = self._renewal.get()
-        yield from renewal.acquire()
-        try:
-            if self.token_version == rejected_version:
-                self._set_token((yield Invoke(self.token_function)))
-        finally:
-            renewal.release()
-
-    def _set_token(self, token: object) -> None:
-        if not isinstance(token, str):
-            raise TypeError(f"`token` must be a str or a function that returns one, not {type(token).__name__}")
-        self.headers = self.headers | {"Authorization": "Bearer " + header_word("token", token.strip())}
-        self.token_version += 1
-
-
-def header_word(name: str, text: str) -> str:
-    if not re.fullmatch(r"[!-~]+", text):
-        raise ValueError(f"`{name}` must be printable ASCII without spaces, and not empty")
-    return text

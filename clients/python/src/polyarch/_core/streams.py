@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Literal
 
 from .._errors import Rejected, SessionBehind, Unavailable
-from .calls import Call, Form, Scope, backoff, error_of, is_final_at_node, probe_preferred_nodes
-from .effects import Emit, NetworkError, Receive, Steps
+from .calls import Call, Form, Scope, error_of, has_expired, is_final_at_node, probe_preferred_nodes
+from .effects import Emit, NetworkError, Receive, Steps, backoff
 from .wire import Json, Key, bytes_of, drop_unwanted_contexts, key_bytes, key_of, segment
 
 PAGE_KEYS = 1000
@@ -136,6 +136,8 @@ class Follower(ABC):
         self._parser = EventParser()
         # The position in the list of the node that calls preferred when the stream began; None before the first.
         self._rank: int | None = None
+        # Since when the nodes have rejected every token of the function.
+        self._rejected_since: float | None = None
 
     def follow(self) -> Steps[None]:
         failures = 0
@@ -150,7 +152,12 @@ class Follower(ABC):
             except SessionBehind:
                 # Only the application can decide to continue from an older state.
                 raise
+            except Rejected as error:
+                if not self._outlasts(error):
+                    raise
+                log.warning("the stream of %r will resume with another token: %s", self.query["keyspace"], error)
             except (Unavailable, NetworkError) as error:
+                self._rejected_since = None
                 if self._rank is None and not self.can_start_later(error):
                     raise
                 log.warning("the stream of %r will resume after an error: %s", self.query["keyspace"], error)
@@ -163,6 +170,7 @@ class Follower(ABC):
         yield from Call(self.scope, "stream", "GET", "/v1/changes", query=query, form=self.form).send()
         self._parser = EventParser()
         self._rank = self._preferred_rank()
+        self._rejected_since = None
 
     def receive(self) -> Steps[bool]:
         """Waits for events and handles them. Returns whether the node continues the stream."""
@@ -192,6 +200,20 @@ class Follower(ABC):
     @abstractmethod
     def on_event(self, name: str, cursor: str, data: Json) -> Steps[None]:
         """Handles an event. An idle stream sends events that have only a cursor."""
+
+    def _outlasts(self, rejection: Rejected) -> bool:
+        """Whether to try again after the nodes have rejected a new token.
+
+        A cache in the function can keep a token that has just expired by a node's clock, so a running stream keeps
+        trying for one timeout.
+        """
+        is_running = self._rank is not None
+        if not (is_running and has_expired(rejection) and self.scope.nodes.credentials.is_renewable):
+            return False
+        now = time.monotonic()
+        if self._rejected_since is None:
+            self._rejected_since = now
+        return now - self._rejected_since < self.scope.timeout
 
     def _should_move(self) -> Steps[bool]:
         """A stream that stayed at another site would add that site's newest writes to the session."""

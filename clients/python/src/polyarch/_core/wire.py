@@ -9,8 +9,8 @@ from typing import Any, TypeAlias
 from urllib.parse import quote
 
 from .._errors import ConditionFailed, Unavailable
-from .calls import Call, Form, Scope, backoff
-from .effects import R, Steps
+from .calls import Call, Form, Scope
+from .effects import R, Steps, backoff
 from .queues import Name, Turn
 
 Key: TypeAlias = str | bytes
