@@ -11,7 +11,6 @@ export default [
     js.configs.recommended,
     { rules: { eqeqeq: 'error', 'max-len': ['error', 120], 'no-var': 'error', 'prefer-const': 'error' } },
     { files: ['**/*.js'], languageOptions: { globals: globals.node } },
-    { files: ['example/page.js'], languageOptions: { globals: globals.browser } },
     ...typescript.configs.recommended.map((config) => ({ ...config, files: SOURCE })),
     {
         files: SOURCE,

@@ -12,7 +12,7 @@ import { build } from 'esbuild';
 import { connect } from 'polyarch';
 import { launchChromium } from './chromium.js';
 import { Cluster, DEADLINE_MS, eventually, run, stop } from './cluster.js';
-import { startProxy } from './proxy.js';
+import { sendProblem, startProxy } from './proxy.js';
 
 describe('a page', () => {
     const cluster = new Cluster(6, [1]);
@@ -154,6 +154,34 @@ describe('a page', () => {
             });
             await Promise.all([outer, docs.edit('nested', (draft) => report(draft.inner + draft.outer))]);`);
         await eventually(() => reports, ['2']);
+    });
+
+    it('counts a write once if the browser repeats it, and the second copy fails', async (context) => {
+        const admin = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
+        await admin.createKeyspace('sales', 'doc');
+        await admin.addRule('sales', '/stock', '@sum');
+        await admin.documents('sales').put('tea', { stock: 10 });
+        const firstAttempts = [];
+        const url = await startProxy(context, cluster.urls[0], (request, response) => {
+            if (request.method !== 'POST' || request.url !== '/v1/batch') return false;
+            const count = firstAttempts.push(request.headers['polyarch-first-attempt']);
+            response.setHeader('Access-Control-Allow-Origin', '*');
+            return count === 1 ? response.destroy() : count === 2 && sendProblem(response, 503, 'stopping');
+        });
+        const stock = "(await db.documents('sales').get('tea')).value.stock";
+        for (const [write, read, expected] of [
+            ["counters('counter').add('clicks', 1)", "await db.counters('counter').get('clicks')", '1'],
+            ["documents('sales').add('tea', '/stock', -1)", stock, '9'],
+            ["documents('sales').edit('tea', (tea) => tea.stock--)", stock, '8'],
+        ]) {
+            firstAttempts.length = 0;
+            await visit(context, url, `
+                const db = connect('${url}', { timeoutMs: ${DEADLINE_MS} });
+                await db.${write};
+                report(${read});`);
+            await eventually(() => reports, [expected]);
+            assert.deepEqual(firstAttempts.slice(2), [undefined]);
+        }
     });
 
     it('has more than six views behind the nginx of the manual', async (context) => {

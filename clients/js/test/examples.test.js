@@ -1,28 +1,10 @@
-// The manual, the example page and the exchange with the Python client, against `polyarch dev`.
+// The manual and the exchange with the Python client, against `polyarch dev`.
 
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
-import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises';
-import { delimiter, join } from 'node:path';
+import { readFile, writeFile } from 'node:fs/promises';
 import { after, before, describe, it } from 'node:test';
-import { build } from 'esbuild';
 import { connect, json } from 'polyarch';
-import { launchChromium } from './chromium.js';
-import { BINARY, Cluster, collect, DEADLINE_MS, eventually, printed, run, stop } from './cluster.js';
-import { sendProblem, startProxy } from './proxy.js';
-
-const INCREMENT = `
-    import { connect } from 'polyarch';
-    globalThis.increment = async (urls) => {
-        const counters = connect(urls, { timeoutMs: ${DEADLINE_MS} }).counters('counter');
-        await counters.add('clicks', 1);
-        return String(await counters.get('clicks'));
-    };
-    globalThis.sell = async (urls, method) => {
-        const shop = connect(urls, { timeoutMs: ${DEADLINE_MS} }).documents('sales');
-        await (method === 'add' ? shop.add('tea', '/stock', -1) : shop.edit('tea', (tea) => tea.stock--));
-        return (await shop.get('tea')).value.stock;
-    };`;
+import { Cluster, collect, DEADLINE_MS, run } from './cluster.js';
 
 describe('the examples', () => {
     const cluster = new Cluster(2);
@@ -62,88 +44,27 @@ describe('the examples', () => {
         assert.equal(await again.counters('counter').get('py/count'), 2n ** 62n + 1n);
     });
 
-    it('include a page whose list merges after a cut, and whose conflict a click resolves', async (context) => {
-        const server = await startExample();
-        context.after(() => stop(server, 'SIGTERM'));
-        const [url] = await printed(server, /http:\S+/);
-        const browser = await launchChromium();
-        context.after(() => browser.close());
-        const page = await browser.newPage();
-        page.setDefaultTimeout(DEADLINE_MS);
-        const problems = [];
-        page.on('pageerror', (error) => problems.push(error.stack));
-        await page.goto(url);
-
-        const [paris, rome] = ['Paris', 'Rome'].map((name) => page.getByRole('region', { name }));
-        const button = (scope, name) => scope.getByRole('button', { name });
-        const items = (site) => site.getByRole('textbox', { name: 'Item', exact: true });
-        const texts = (site) => items(site).evaluateAll((inputs) => inputs.map((input) => input.value));
-        const expectTexts = async (sites, expected) => {
-            for (const site of sites) await eventually(() => texts(site), expected);
+    it('of a conflict resolve it from a live view, with the site of each value', async (context) => {
+        const open = (id) => connect(cluster.urls[id - 1], { timeoutMs: DEADLINE_MS });
+        const [paris, rome] = [1, 3].map((id) => open(id).documents('doc'));
+        await open(1).withOptions({ writeConcern: 'all' }).documents('doc').put('list/1', { text: 'Milk' });
+        const views = rome.live({ prefix: 'list/' });
+        context.after(() => views.return());
+        const next = async (isWanted) => {
+            for (;;) {
+                const item = (await views.next()).value.get('list/1');
+                if (isWanted(item)) return item;
+            }
         };
-        const type = async (input, text) => {
-            await input.fill(text);
-            await input.press('Enter');
-        };
-        await type(paris.getByLabel('New item'), 'Milk');
-        await expectTexts([paris, rome], ['Milk']);
-        await type(rome.getByLabel('New item'), '<b>Bread</b>');
-        await expectTexts([paris, rome], ['Milk', '<b>Bread</b>']);
+        const shown = await next(() => true);
+        await cluster.setLinks(3, 'cut');
+        await paris.patch('list/1', { text: 'Oat milk', done: true });
+        await rome.save(shown, { text: 'Goat milk' });
+        await cluster.setLinks(3, 'heal');
 
-        await button(page, 'Cut the link').click();
-        await button(page, 'Heal the link').waitFor();
-        await cluster.expectLinks(3, 0);
-        await type(items(paris).nth(0), 'Oat milk');
-        await type(items(rome).nth(0), 'Goat milk');
-        await paris.getByRole('checkbox').nth(1).click();
-        await type(items(rome).nth(1), 'Focaccia');
-        await type(rome.getByLabel('New item'), 'Basil');
-        await expectTexts([rome], ['Goat milk', 'Focaccia', 'Basil']);
-        await expectTexts([paris], ['Oat milk', '<b>Bread</b>']);
-
-        await button(page, 'Heal the link').click();
-        for (const site of [paris, rome]) await button(site, 'Goat milk Rome').waitFor();
-        await eventually(() => rome.getByRole('checkbox').nth(1).isChecked(), true);
-        await button(rome, 'Oat milk Paris').click();
-        await eventually(() => page.getByRole('group', { name: 'Conflict' }).count(), 0);
-        await expectTexts([paris, rome], ['Oat milk', 'Focaccia', 'Basil']);
-        await button(paris, 'Remove').nth(2).click();
-        await expectTexts([paris, rome], ['Oat milk', 'Focaccia']);
-
-        // The browser repeats this write by itself, so the client sees only the 503 of the second copy.
-        const firstAttempts = [];
-        const lossy = await startProxy(context, cluster.urls[0], (request, response) => {
-            if (request.method !== 'POST' || request.url !== '/v1/batch') return false;
-            const count = firstAttempts.push(request.headers['polyarch-first-attempt']);
-            response.setHeader('Access-Control-Allow-Origin', '*');
-            return count === 1 ? response.destroy() : count === 2 && sendProblem(response, 503, 'stopping');
-        });
-        const bundle = await build({ stdin: { contents: INCREMENT, resolveDir: '.' }, bundle: true, write: false });
-        await page.addScriptTag({ content: bundle.outputFiles[0].text });
-        assert.equal(await page.evaluate((urls) => globalThis.increment(urls), [lossy]), '1');
-        assert.deepEqual(firstAttempts.slice(2), [undefined]);
-        const admin = connect(cluster.urls, { token: cluster.token, timeoutMs: DEADLINE_MS });
-        await admin.createKeyspace('sales', 'doc');
-        await admin.addRule('sales', '/stock', '@sum');
-        await admin.withOptions({ writeConcern: 'all' }).documents('sales').put('tea', { stock: 10 });
-        for (const [method, stock] of [['add', 9], ['edit', 8]]) {
-            firstAttempts.length = 0;
-            assert.equal(await page.evaluate((words) => globalThis.sell(...words), [[lossy], method]), stock);
-            assert.deepEqual(firstAttempts.slice(2), [undefined]);
-        }
-        assert.deepEqual([...problems, ...(await page.getByRole('alert').allTextContents())], []);
-
-        await stop(server, 'SIGINT');
-        assert.equal(server.exitCode, 0);
+        const merged = await next((item) => '/text' in item.conflicts);
+        const fromParis = (candidates) => candidates.find((one) => one.serverId === 1);
+        await rome.resolve(merged, { '/text': fromParis });
+        assert.deepEqual((await next((item) => !('/text' in item.conflicts))).value, { text: 'Oat milk', done: true });
     });
-
-    async function startExample() {
-        const programs = join(cluster.directory, 'bin');
-        await mkdir(programs);
-        await symlink(BINARY, join(programs, 'polyarch'));
-        const PATH = programs + delimiter + process.env.PATH;
-        const env = { ...process.env, PATH, POLYARCH_PROFILE: cluster.profile };
-        const options = ['--port', '0', '--paris', cluster.urls[0], '--rome', cluster.urls[2]];
-        return spawn(process.execPath, ['example/serve.js', ...options], { env });
-    }
 });

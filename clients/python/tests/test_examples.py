@@ -30,12 +30,3 @@ def test_the_examples_of_a_page_print_what_it_says(dev, page):
     expected = re.findall(r"# Prints: (.*)", program)
     assert expected
     assert run(dev, "-c", program) == expected
-
-
-def test_the_repair_desk_merges_the_edits_of_both_sites(dev):
-    example = ROOT / "clients/python/examples/repair_desk.py"
-    assert run(dev, example, "--base-port", str(dev.base_port), "--binary", dev.binary)[-3:] == [
-        "  conflicting stages: ['diagnosed', 'repaired']",
-        "Merged: Job(item='bike', stage='repaired', phone='555-0100', price=40)",
-        "Paid: 40",
-    ]

@@ -167,3 +167,15 @@ def test_events_are_found_wherever_the_stream_is_split():
         parser = streams.EventParser()
         events = parser.feed(text[:split]) + parser.feed(text[split:])
         assert events == [("reset", "", {}), ("", "", {}), ("", "a", {"key": "é\u2028:"}), ("", "b", {})]
+
+
+def test_a_view_shows_the_conflict_after_a_cut_until_it_is_resolved(dev, key):
+    workshop, desk = (dev.connect(dev.urls[node]).documents("doc") for node in (0, 2))
+    dev.connect(write_concern="all").documents("doc").put(key, {"stage": "new"})
+    with dev.cut_off(3):
+        workshop.patch(key, {"stage": "repaired", "price": 40})
+        desk.patch(key, {"stage": "diagnosed"})
+    jobs = (view[key] for view in desk.live(key))
+    merged = next(job for job in jobs if job.conflicts)
+    desk.resolve(merged, {"/stage": lambda candidates: min(candidates, key=lambda one: one.server_id)})
+    assert next(job for job in jobs if not job.conflicts).value == {"stage": "repaired", "price": 40}
