@@ -22,6 +22,7 @@ mod float;
 mod glob;
 mod index;
 mod invocation;
+mod notifications;
 mod records;
 mod scripts;
 mod spec;
@@ -45,6 +46,7 @@ pub use float::{Float, parse_float};
 pub use glob::{COMPARISON_COST, matches, search_cost};
 pub use index::Indexes;
 pub use invocation::Invocation;
+pub use notifications::{EventChannel, EventClass, EventFlags, EventKind, KeyChanges, KeyEvent, KeyState};
 pub use records::cell::parse_integer;
 pub use records::conflicts::{hides_increments, increments, with_hidden_increments};
 pub use records::draft::Draft;
@@ -53,7 +55,7 @@ pub use records::part::Part;
 pub use records::place::{Place, field_of_path, path_of_field};
 pub use records::sum::{Sum, cell_value, is_new_total};
 pub use scripts::{
-    CheckOwner, Host, SCRIPT_MEMORY_BYTES_MAX, Script, ScriptGrants, ScriptRunner, ScriptTexts, Scripts, Stop,
+    Caller, CheckOwner, Host, SCRIPT_MEMORY_BYTES_MAX, Script, ScriptGrants, ScriptRunner, ScriptTexts, Scripts, Stop,
 };
 pub use spec::{Flag, KeySpec, Spec, check_arity};
 pub use typed::command::{Command, KeyFilter, Operation, Page, Type};

@@ -27,7 +27,7 @@ pub struct ConflictRateView {
     pub minute: WriteCounts,
     /// The counts since the process started.
     pub total: WriteCounts,
-    /// Whether the rate exceeds the threshold of the `conflict-rate` alarm (`docs/operations/alarms.md`).
+    /// Whether the rate exceeds the threshold of the `conflict-rate` alarm (`docs/reference/alarms.md`).
     pub is_alarm: bool,
     /// The keys with the most conflicts in that minute, or else in the last minute with conflicts, in descending order.
     #[serde(deserialize_with = "codec::hot_keys")]

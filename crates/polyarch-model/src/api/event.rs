@@ -348,7 +348,7 @@ pub enum Event {
         /// What it has reloaded.
         what: String,
     },
-    /// Alarm: files cannot be reloaded. The previous certificates or roles stay in use.
+    /// Alarm: files cannot be reloaded. The previous certificates, keys or roles stay in use.
     ReloadFailed {
         /// The file and its problem.
         reason: String,
@@ -542,6 +542,15 @@ pub enum Event {
         /// The paths of the index.
         paths: Vec<String>,
     },
+    /// Alarm: a Redis script runs for so long that it holds up a node.
+    SlowScript {
+        /// The node that runs it.
+        server_id: u32,
+        /// Its SHA-1.
+        script: String,
+        /// The user that has sent it, escaped. Empty if that is unknown.
+        user: String,
+    },
 }
 
 /// The write sets that a server has lost of one of its own epochs.
@@ -560,7 +569,7 @@ pub const SNAPSHOT_FAILURES_ALARM: u32 = 6;
 
 impl Event {
     /// The event's name. It never changes, because scripts depend on it. Each alarm has a section with this name in
-    /// `docs/operations/alarms.md`.
+    /// `docs/reference/alarms.md`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Linked { .. } => "linked",
@@ -614,6 +623,7 @@ impl Event {
             Self::RedisLimit { .. } => "redis-limit",
             Self::PlacementClosed { .. } => "placement-closed",
             Self::IndexDropped { .. } => "index-dropped",
+            Self::SlowScript { .. } => "slow-script",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskLow { .. } => "disk-low",
             Self::DiskHasRoom => "disk-has-room",

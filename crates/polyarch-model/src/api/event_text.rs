@@ -81,7 +81,7 @@ impl fmt::Display for Event {
             Self::KeyRevoked { key_sha256, holder } => write!(f, "key {key_sha256} of {holder} is revoked"),
             Self::Reloaded { what } => write!(f, "reloaded {what}"),
             Self::ReloadFailed { reason } => {
-                write!(f, "a reload failed, and the previous certificates or roles stay in use: {reason}")
+                write!(f, "a reload failed, and the previous certificates, keys or roles stay in use: {reason}")
             }
             Self::Confirmed => f.write_str("this node is confirmed"),
             Self::Unconfirmed { missing } => f.write_str(&unconfirmed("this node", missing)),
@@ -380,6 +380,11 @@ impl fmt::Display for Event {
                 f,
                 "the Redis database `{keyspace}` has been above its size limit of {limit_bytes} bytes for a minute or \
                  more, and has {bytes} bytes. Write less, raise the limit, or end a quiesce"
+            ),
+            Self::SlowScript { server_id, script, user } => write!(
+                f,
+                "the Redis script {script} of user `{user}` holds up node {server_id}, whose writes wait for it. \
+                 `SCRIPT KILL` at any node ends it"
             ),
             Self::RedisLimit { limit, keyspace, key, reason } => {
                 write!(

@@ -116,7 +116,7 @@ pub struct EventView {
 /// An active alarm, or an alarm of the last day whose cause the node cannot check again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlarmView {
-    /// The alarm's name ([`Event::name`](crate::Event::name)). `docs/operations/alarms.md` gives the remedy for each
+    /// The alarm's name ([`Event::name`](crate::Event::name)). `docs/reference/alarms.md` gives the remedy for each
     /// name.
     pub name: String,
     /// When the node last logged the alarm, in Unix milliseconds; `None` if the event log no longer has the entry.

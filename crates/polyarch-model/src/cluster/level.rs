@@ -133,6 +133,8 @@ pub enum Feature {
     AgreeingNumbers,
     /// The definitions of indexes, which an older member could not read.
     Indexes,
+    /// The key events in the receipt of a certified batch, and the request for them. An older member could decode neither.
+    CertifiedKeyEvents,
 }
 
 impl Feature {
@@ -186,6 +188,7 @@ impl Feature {
             Self::PreferRules => (Level::V6, "a `prefer` merge rule"),
             Self::RuleStringWork => (Level::V6, "charging a merge rule only for the strings that it processes"),
             Self::Indexes => (Level::V6, "an index"),
+            Self::CertifiedKeyEvents => (Level::V6, "the events of certified commands"),
             Self::AgreeingNumbers => (Level::V6, "merging equal numbers without their rule"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

@@ -35,6 +35,7 @@ impl<S: Storage> Replica<S> {
     ) -> Result<ApplySummary, StorageError> {
         self.storage.use_reserve(self.reserve_use(write_set));
         let end = self.storage.append(bytes, &self.frontier.heads)?;
+        let announced = self.keys_to_announce(write_set, now);
         let keeps_lone_value = || self.conflicts.keeps_lone_value(now);
         let summary = self.frontier.apply_with_quota(&mut self.storage, write_set, bytes, keeps_lone_value)?;
         // The indexes have followed this node's proposals and Redis transactions already.
@@ -74,6 +75,9 @@ impl<S: Storage> Replica<S> {
             self.coordination.leader_watches().into_iter().for_each(|held| held.note_catalog(&before, &self.catalog));
         }
         self.watches.note_changes(&write_set.changes, &self.catalog);
+        if let Some(keys) = announced {
+            self.announce_keys(write_set, keys, now);
+        }
         Ok(summary)
     }
 

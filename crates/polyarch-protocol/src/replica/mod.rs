@@ -54,7 +54,7 @@ use outputs::OutputQueue;
 use peers::Peers;
 use peers::sessions::PeerSession;
 pub use redis::INDEX_BYTES_DEFAULT;
-use redis::{IndexCache, RequestLimits, Scripting, Watches};
+use redis::{IndexCache, Notifier, RequestLimits, Scripting, Watches};
 use requester::{Requester, StreamId};
 use ticks::Ticks;
 use write::WritePath;
@@ -81,12 +81,13 @@ pub struct Replica<S> {
     counters: CountersView,
     conflicts: Conflicts,
     parsed: write::edits::ParsedWrites,
-    /// The subscribers that `PUBLISH` counts in a transaction.
+    /// The subscribers that `PUBLISH` counts in a transaction, and that receive key events.
     audience: Option<Arc<dyn polyarch_redis::Audience>>,
     coordination: Coordination,
     watches: Watches,
     indexes: IndexCache,
     scripting: Scripting,
+    notifier: Notifier,
     redis_limits: RequestLimits,
     outputs: OutputQueue,
 }
@@ -127,6 +128,7 @@ impl<S: Storage> Replica<S> {
             watches: Watches::default(),
             indexes: IndexCache::default(),
             scripting: Scripting::default(),
+            notifier: Notifier::default(),
             redis_limits: RequestLimits::default(),
             outputs: OutputQueue::default(),
         };
@@ -331,6 +333,7 @@ impl<S: Storage> Replica<S> {
         self.peers.validate()?;
         self.indexes.validate()?;
         self.scripting.validate()?;
+        self.notifier.validate()?;
         self.coordination.validate()
     }
 }

@@ -64,6 +64,64 @@ pub enum CallBody {
     Stalled(u32),
     /// The response to [`CallBody::Forward`] if the recipient is missing the text of a script. No request has run.
     ScriptMissing,
+    /// The sender has a Sentinel port. It repeats this call, which has no response.
+    Sentinel(SentinelNotice),
+    /// A message about a running Redis script. It bypasses the driver, which that script occupies.
+    Script(ScriptCall),
+}
+
+/// The content of [`CallBody::Script`]. Variants are appended only.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ScriptCall {
+    /// Requests the end of the script that the recipient runs.
+    Kill {
+        /// Identifies the request.
+        id: u64,
+        /// The user whose script may be ended, or `None` for any user.
+        user: Option<String>,
+    },
+    /// The response to [`ScriptCall::Kill`], with its id.
+    Killed(u64, KillOutcome),
+    /// The client with this connection id has left before it had all its replies.
+    ClientLeft(u64),
+    /// The sender has been running a script for long. It repeats this call until the script ends.
+    Slow {
+        /// The script's SHA-1.
+        script: String,
+        /// The name of its user.
+        user: Bytes,
+    },
+}
+
+/// The result of `SCRIPT KILL` at one member. The greatest one is that of the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum KillOutcome {
+    /// No script runs.
+    NotBusy,
+    /// The script belongs to another user.
+    Forbidden,
+    /// The script has ended, and has written nothing.
+    Killed,
+}
+
+/// The address of a member's Redis gateway, and the databases that it can serve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SentinelNotice {
+    /// The name or IP address at which clients reach the member.
+    pub host: String,
+    /// The port that serves data.
+    pub data_port: u16,
+    /// The Sentinel port.
+    pub sentinel_port: u16,
+    /// Whether it can serve active-active databases.
+    pub serves_active_active: bool,
+    /// Whether it can serve certified databases.
+    pub serves_certified: bool,
+    /// When its gateway started, in milliseconds since the Unix epoch.
+    pub started_ms: u64,
 }
 
 impl CallBody {
@@ -75,18 +133,20 @@ impl CallBody {
 
 impl Call {
     /// Whether the call travels on a link's control stream, so that no large call can delay it. This holds for Raft's
-    /// heartbeats and votes, and for the notice of a stall.
+    /// heartbeats and votes, and for the notices of stalls, Sentinels and scripts.
     pub fn is_urgent(&self) -> bool {
         match &self.body {
             CallBody::Raft { bytes, .. } => bytes.len() <= URGENT_BYTES_MAX && self.id != ORDERED_RAFT_ID,
-            body => matches!(body, CallBody::Stalled(_)),
+            body => matches!(body, CallBody::Stalled(_) | CallBody::Sentinel(_) | CallBody::Script(_)),
         }
     }
 
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
-            CallBody::Reach { report: Report::NodeOfLevel6, .. } => PeerVersion::V6,
+            CallBody::Reach { report: Report::NodeOfLevel6, .. } | CallBody::Sentinel(_) | CallBody::Script(_) => {
+                PeerVersion::V6
+            }
             CallBody::Reach { report: Report::NodeOfLevel5, .. } | CallBody::Stalled(_) | CallBody::ScriptMissing => {
                 PeerVersion::V5
             }

@@ -230,6 +230,31 @@ fn calls_since_peer_protocol_3() {
 }
 
 #[test]
+fn only_links_of_protocol_6_carry_the_notice_of_a_sentinel() {
+    let frozen = "50010f0102030405070264620708010009";
+    let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");
+    let fields = r#"host: "db", data_port: 7, sentinel_port: 8, serves_active_active: true, serves_certified: false"#;
+    assert!(format!("{call:?}").contains(&format!("{fields}, started_ms: 9")));
+    assert_eq!(call.since(), PeerVersion::V6);
+    assert_eq!(hex(&call.encode()), frozen);
+}
+
+#[test]
+fn only_links_of_protocol_6_carry_the_calls_about_scripts() {
+    for (body, shown) in [
+        ("0007010175", r#"Kill { id: 7, user: Some("u") }"#),
+        ("010702", "Killed(7, Killed)"),
+        ("0207", "ClientLeft(7)"),
+        ("0301730175", r#"Slow { script: "s", user: b"u" }"#),
+    ] {
+        let frozen = format!("50010f010203040508{body}");
+        let call = PeerMessage::decode(&unhex(&frozen)).expect("it reads");
+        assert!(format!("{call:?}").contains(shown), "{call:?}");
+        assert_eq!((call.since(), hex(&call.encode())), (PeerVersion::V6, frozen));
+    }
+}
+
+#[test]
 fn only_links_of_protocol_5_carry_the_notice_of_a_stall() {
     let frozen = "50010f010203040505f403";
     let call = PeerMessage::decode(&unhex(frozen)).expect("it reads");

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Flag::{Publishes, Write};
 use crate::database::{Database, Outcome};
 use crate::spec::spec;
-use crate::{Arguments, ErrorReply, Invocation, KeySpec, Spec, Transaction, Value};
+use crate::{Arguments, ErrorReply, EventFlags, Invocation, KeySpec, Spec, Transaction, Value};
 
 /// The keyspace name under which grants treat channels as keys.
 pub const CHANNELS: &str = "redis-channels";
@@ -42,6 +42,10 @@ pub trait Audience: fmt::Debug + Send + Sync {
     fn receivers(&self, message: &ChannelMessage) -> usize;
     /// The most comparisons of bytes that [`receivers`](Self::receivers) needs.
     fn steps_max(&self, message: &ChannelMessage) -> usize;
+    /// The key events that are enabled. There are none while no subscriber could receive one.
+    fn key_events(&self) -> EventFlags {
+        EventFlags::default()
+    }
 }
 
 impl ChannelMessage {

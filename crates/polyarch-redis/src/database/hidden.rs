@@ -50,6 +50,7 @@ impl Database<'_> {
         }
         head.keep_deadline();
         self.store_head(head);
+        self.transaction.record_deleted();
         Ok(())
     }
 

@@ -25,6 +25,7 @@ use polyarch_crdt::{Dot, Hlc, Origin, lww};
 use crate::commands::publish::{Audience, ChannelMessage};
 use crate::database::elements::Elements;
 use crate::database::source::{Aborted, Erased, Held, Source};
+use crate::notifications::Recorder;
 use crate::records::draft::Draft;
 use crate::records::head::{Clock, Head};
 use crate::records::part::Part;
@@ -55,6 +56,8 @@ pub struct Transaction {
     /// Whether the running script has flushed the database.
     pub(crate) has_script_flushed: bool,
     pub(crate) audience: Option<Arc<dyn Audience>>,
+    /// See [`Transaction::record_events`].
+    pub(crate) recorder: Option<Box<Recorder>>,
     /// Bytes of write set that remain for deleting collections and databases.
     pub(crate) delete_bytes: usize,
     is_incomplete: bool,
@@ -87,6 +90,7 @@ impl Transaction {
             messages: Vec::new(),
             has_script_flushed: false,
             audience: None,
+            recorder: None,
             delete_bytes: delete_bytes_max,
             is_incomplete: false,
             has_stored: false,
@@ -236,6 +240,7 @@ impl Database<'_> {
             "`{}` is a read but wrote",
             invocation.spec().name
         );
+        self.transaction.record_command(invocation.arguments());
         // A command in a certified database never runs in batches.
         if let Some(position) = self.transaction.resume_after.take().filter(|_| !self.transaction.is_certified) {
             invocation.set_position(position);
@@ -308,6 +313,7 @@ impl Database<'_> {
 
     pub(crate) fn note_modified(&mut self, head: &Head) {
         let key = head.key();
+        self.transaction.record_modified(&key);
         if self.transaction.modified.last() != Some(&key) {
             self.transaction.held_bytes += key.len();
             self.transaction.modified.push(key);

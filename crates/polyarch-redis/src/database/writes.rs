@@ -59,6 +59,7 @@ impl Database<'_> {
     pub(crate) fn delete(&mut self, mut head: Head) -> Result<(), Aborted> {
         if head.of.is_some() {
             self.note_modified(&head);
+            self.transaction.record_deleted();
         } else if head.draft.record().is_empty() && head.draft.writes().next().is_none() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 //! The client's node [prepares](Invocation::prepare_script) a command: it adds the script's text and the user's grants.
 //! The node that runs the command therefore needs neither the cache nor the user.
 
+mod caller;
 mod calls;
 mod cursors;
 mod hashed;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::{Aborted, Database, ErrorReply, Invocation, Value};
+pub use caller::Caller;
 use calls::Calls;
 use cursors::Cursors;
 pub(crate) use prepare::Prepared;
@@ -58,12 +60,14 @@ pub struct Script<'a> {
     pub arguments: &'a [Bytes],
     /// The seed of its random numbers.
     pub seed: u64,
+    /// Who has sent it, if the client's node has reported that.
+    pub caller: Option<Caller>,
 }
 
 impl<'a> Script<'a> {
     /// A run with the seed 0.
     pub fn new(source: &'a Bytes, keys: &'a [Bytes], arguments: &'a [Bytes]) -> Self {
-        Self { source, keys, arguments, seed: 0 }
+        Self { source, keys, arguments, seed: 0, caller: None }
     }
 }
 
@@ -107,6 +111,9 @@ pub enum Stop {
     /// A client has ended it.
     #[error("a client ended it with SCRIPT KILL")]
     Killed,
+    /// It has not started.
+    #[error("its client has left, and another script of its user was stopped")]
+    Discarded,
 }
 
 /// Checks that this node may run a command of a script that can write.
@@ -165,7 +172,8 @@ impl ScriptRunner {
                     Err(error) => return Ok(Ok(Value::Error(error))),
                 };
                 let seed = invocation.context.seed;
-                let script = Script { seed, ..Script::new(named.unwrap_or(first), keys, rest) };
+                let script =
+                    Script { seed, caller: invocation.caller(), ..Script::new(named.unwrap_or(first), keys, rest) };
                 let mut calls = Calls {
                     database,
                     grants,
@@ -176,7 +184,8 @@ impl ScriptRunner {
                     aborted: None,
                 };
                 let result = self.interpreter.run(&script, &mut calls);
-                calls.aborted.map_or(Ok(result), Err)?
+                // An aborted request may run again, which a killed one must not.
+                calls.aborted.filter(|_| !matches!(result, Err(Stop::Killed))).map_or(Ok(result), Err)?
             }
         };
         result.iter().try_for_each(|value| reserve_reply(database, value))?;

@@ -104,7 +104,7 @@ fn manage(args: Arguments<'_>, texts: &mut dyn ScriptTexts) -> Result<Prepared, 
             texts.clear();
             Ok(reply(&Value::OK))
         }
-        // No command runs at the same time as a script.
+        // Only a transaction gets here, and no script runs at the same time as that.
         ("kill", []) => Err(ErrorReply::fixed("NOTBUSY No scripts in execution right now.")),
         (name @ ("load" | "exists" | "flush" | "kill"), _) => Err(ErrorReply::arity(&format!("script|{name}"))),
         _ => Err(ErrorReply::new(format_args!(

@@ -712,6 +712,8 @@ impl World {
                     | CallBody::Forwarded(_)
                     | CallBody::Raft { .. }
                     | CallBody::Stalled(_)
+                    | CallBody::Sentinel(_)
+                    | CallBody::Script(_)
                     | CallBody::ScriptMissing => None,
                     CallBody::Reach { set, .. } => Some(set),
                     CallBody::Reached(report) => report.as_ref().map(|report| &report.applied),

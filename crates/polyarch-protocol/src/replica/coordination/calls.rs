@@ -104,6 +104,8 @@ impl<S: Storage> Replica<S> {
             CallBody::Raft { group, bytes } => self.take_raft_message(from, group, bytes),
             // The node measures stalls, and calls `postpone_deadlines`.
             CallBody::Stalled(_) => {}
+            // The node handles these without its driver.
+            CallBody::Sentinel(_) | CallBody::Script(_) => {}
             // A response to an earlier process of this server, whose ids this process uses again.
             CallBody::Reached(_) | CallBody::Forwarded(_) | CallBody::ScriptMissing
                 if caller != self.config.boot_id => {}

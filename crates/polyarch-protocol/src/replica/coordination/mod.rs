@@ -35,7 +35,7 @@ use crate::replica::{Now, Replica, ReplicaConfig};
 use crate::storage::Storage;
 use barrier::Barriers;
 use certification::Certifier;
-pub(super) use certification::Proposals;
+pub(super) use certification::{Proposals, recorded_key_events};
 use concern::Concerns;
 use confirmation::Confirmation;
 use eviction::Eviction;

@@ -392,6 +392,7 @@ impl<S: Storage> Replica<S> {
         self.coordination.eviction.note_snapshot();
         // Any key may have changed.
         self.watches = Default::default();
+        self.notifier.note_snapshot();
         if !seeded_bug("index-survives-snapshot") {
             self.indexes.clear();
         }

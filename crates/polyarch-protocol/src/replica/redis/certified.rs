@@ -2,10 +2,10 @@
 //! proposals on top, and return the changes to propose.
 
 use bytes::Bytes;
-use polyarch_redis::{CopyPage, CopyPosition, Flag, Transaction, Value};
+use polyarch_redis::{CopyPage, CopyPosition, Flag, KeyEvent, Transaction, Value};
 
 use super::source::{Staged, Usage};
-use super::{Open, Opened, is_flush};
+use super::{Open, Opened, is_flush, take_events};
 use crate::api::Refusal;
 use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::model::keyspace::KeyspaceId;
@@ -32,6 +32,8 @@ pub(in crate::replica) struct Effects {
     pub(in crate::replica) changes: Vec<Change>,
     /// The keys that changed in the sense of `WATCH`.
     pub(in crate::replica) modified: Vec<(DatabaseId, Vec<Bytes>)>,
+    /// `None` if they were not recorded.
+    pub(in crate::replica) events: Option<Vec<KeyEvent>>,
 }
 
 impl<S: Storage> Replica<S> {
@@ -40,6 +42,7 @@ impl<S: Storage> Replica<S> {
         &mut self,
         stream: StreamId,
         request: &mut Commands,
+        records_events: bool,
         now: Now,
     ) -> Result<Decision, Refusal> {
         if let Some((database, _)) = request.invocations().iter().find(|(one, _)| !one.is_certified(&self.catalog)) {
@@ -51,7 +54,7 @@ impl<S: Storage> Replica<S> {
             return Ok(Decision::Later);
         }
         let mut opened = Opened::new();
-        let decision = self.decide(request, &mut opened, now);
+        let decision = self.decide(request, records_events, &mut opened, now);
         if has_scripts {
             self.scripting.end_request();
         }
@@ -62,11 +65,17 @@ impl<S: Storage> Replica<S> {
         decision
     }
 
-    fn decide(&mut self, request: &mut Commands, opened: &mut Opened, now: Now) -> Result<Decision, Refusal> {
+    fn decide(
+        &mut self,
+        request: &mut Commands,
+        records_events: bool,
+        opened: &mut Opened,
+        now: Now,
+    ) -> Result<Decision, Refusal> {
         // A larger flush is a truncation, whose cost does not depend on the size.
         let delete_bytes = if only_flushes(request) { 2 * self.batch_bytes() } else { self.delete_bytes() };
         let could_build = self.indexes.can_build();
-        let values = self.execute(request, delete_bytes, opened);
+        let values = self.execute(request, delete_bytes, records_events, opened);
         if opened.iter().any(|open| open.transaction.is_incomplete()) {
             return self.decide_large_delete(request, opened);
         }
@@ -83,7 +92,7 @@ impl<S: Storage> Replica<S> {
         }
         let changes = self.redis_changes(opened, now)?;
         let modified = opened.iter().map(|open| (open.database, open.transaction.modified().to_vec())).collect();
-        Ok(Decision::Run(Effects { values, changes, modified }))
+        Ok(Decision::Run(Effects { values, changes, modified, events: take_events(opened) }))
     }
 
     /// Other clients would see a delete in batches, and a retry would repeat a part of it. Only expired elements, which no
@@ -93,7 +102,7 @@ impl<S: Storage> Replica<S> {
             && is_flush(only)
         {
             let changes = self.plan_catalog(|editor| editor.truncation(only.0.keyspace()))?;
-            return Ok(Decision::Run(Effects { values: vec![Value::OK], changes, modified: Vec::new() }));
+            return Ok(Decision::Run(Effects { values: vec![Value::OK], changes, ..Effects::default() }));
         }
         for open in opened {
             let Some(keyspace) = open.keyspace else { continue };

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use polyarch_crdt::{AppliedSet, Dot, Sibling};
 use polyarch_redis::Transaction;
 
+use super::Cause;
 use super::source::{Staged, Usage};
 use crate::api::Refusal;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
@@ -58,8 +59,11 @@ impl<S: Storage> Replica<S> {
             victims.heads.pop_front();
             keys += u64::from(is_evicted);
         }
-        let dot = if changes.is_empty() { None } else { self.write_changes(now, |_, _| changes)?.dot };
-        Ok(Evicted { keys, dot })
+        if changes.is_empty() {
+            return Ok(Evicted { keys, dot: None });
+        }
+        let written = self.with_cause(Cause::Eviction, |this| this.write_changes(now, |_, _| changes))?;
+        Ok(Evicted { keys, dot: written.dot })
     }
 
     /// Also returns whether the key had no new write.

@@ -6,6 +6,7 @@ mod evict;
 mod index_cache;
 mod limits;
 mod names;
+mod notifications;
 mod scripts;
 mod source;
 mod sweep;
@@ -13,7 +14,7 @@ mod watches;
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, Origin};
-use polyarch_redis::{Flag, Held, Invocation, KeySpec, Part, Transaction, Value};
+use polyarch_redis::{Flag, Held, Invocation, KeyEvent, KeySpec, Part, Transaction, Value};
 use smallvec::SmallVec;
 
 use super::write::catalog::schema::redis_creation;
@@ -29,6 +30,8 @@ pub(super) use evict::{Evicted, Victims};
 pub use index_cache::INDEX_BYTES_DEFAULT;
 pub(super) use index_cache::IndexCache;
 pub(super) use limits::RequestLimits;
+use notifications::Cause;
+pub(super) use notifications::Notifier;
 pub(super) use scripts::{Scripting, check_script_delay};
 use source::{Staged, Usage};
 pub(super) use watches::Watches;
@@ -157,7 +160,8 @@ impl<S: Storage> Replica<S> {
         } else {
             self.delete_bytes()
         };
-        let Some(values) = self.execute(request, delete_bytes, opened)? else { return Ok(None) };
+        let records_events = self.has_key_subscribers();
+        let Some(values) = self.execute(request, delete_bytes, records_events, opened)? else { return Ok(None) };
         let is_complete = !opened.iter().any(|open| open.transaction.is_incomplete());
         if !is_complete && !is_batched {
             return Err(Refusal::DeleteTooLarge);
@@ -169,11 +173,19 @@ impl<S: Storage> Replica<S> {
             changes = self.redis_changes(opened, now)?;
         }
         opened.iter_mut().for_each(|open| open.transaction.release_records());
+        // The last batch of a large delete has its events.
+        let mut events = if is_complete { take_events(opened) } else { Some(Vec::new()) };
+        if let Some(events) = events.take_if(|_| changes.is_empty()) {
+            self.announce_unwritten(events);
+        }
+        let write = |this: &mut Self| {
+            this.with_cause(events.map_or(Cause::Unknown, Cause::Commands), |this| this.write_unwatched(changes, now))
+        };
         // The transaction that creates a database has indexes of its own.
         let written = if is_complete && opened.iter().all(|open| open.keyspace.is_some()) {
-            self.commit_indexed(|this| this.write_unwatched(changes, now))?
+            self.commit_indexed(write)?
         } else {
-            self.write_unwatched(changes, now)?
+            write(self)?
         };
         opened.iter().for_each(|open| self.watches.note_modified(open.database, open.transaction.modified()));
         Ok(is_complete.then(|| request.replies(values, written)))
@@ -184,6 +196,7 @@ impl<S: Storage> Replica<S> {
         &mut self,
         request: &mut Commands,
         delete_bytes: usize,
+        records_events: bool,
         opened: &mut Opened,
     ) -> Result<Option<Vec<Value>>, Refusal> {
         let is_batched = is_batched(request);
@@ -194,7 +207,10 @@ impl<S: Storage> Replica<S> {
             let at = opened.iter().position(|open| open.database == database).unwrap_or(opened.len());
             if at == opened.len() {
                 let keyspace = database.resolve(&self.catalog)?;
-                let transaction = self.redis_transaction(keyspace, delete_bytes);
+                let mut transaction = self.redis_transaction(keyspace, delete_bytes);
+                if records_events {
+                    transaction.record_events(database.index());
+                }
                 opened.push(Open { database, keyspace, transaction, failed_key: None });
             }
             usage.held_elsewhere = held_outside(opened, database);
@@ -219,9 +235,10 @@ impl<S: Storage> Replica<S> {
             }
             Ok(reply)
         });
+        let was_stopped = matches!(values, Err(Refusal::ScriptStopped(_)));
         // Building an index, as after a failover, must not use up a script's time. The index keeps its progress.
-        let was_delayed = matches!(values, Err(Refusal::ScriptStopped(_))) && usage.has_built_index();
-        if usage.is_postponed || was_delayed {
+        let was_delayed = was_stopped && usage.has_built_index();
+        if (usage.is_postponed || was_delayed) && !(was_stopped && self.scripting.was_killed()) {
             return Ok(None);
         }
         values.map(Some)
@@ -327,6 +344,15 @@ impl<S: Storage> Replica<S> {
         }
         self.with_watches(|this, _| this.write_changes(now, |_, _| changes))
     }
+}
+
+/// The events of a request, if those of all its databases were recorded.
+fn take_events(opened: &mut [Open]) -> Option<Vec<KeyEvent>> {
+    let mut events = Vec::new();
+    for open in opened {
+        events.append(&mut open.transaction.take_events()?);
+    }
+    Some(events)
 }
 
 /// What a request holds in the other databases.

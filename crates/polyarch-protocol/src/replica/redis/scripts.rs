@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use polyarch_redis::{
-    CheckOwner, ErrorReply, Flag, Invocation, KeySpec, ScriptRunner, Scripts, Source, Transaction, Value, echoed,
+    CheckOwner, ErrorReply, Flag, Invocation, KeySpec, ScriptRunner, Scripts, Source, Stop, Transaction, Value, echoed,
 };
 
 use crate::api::Refusal;
@@ -28,6 +28,8 @@ const PAUSE_MS_MAX: u64 = 200;
 pub(in crate::replica) struct Scripting {
     /// `None` if the driver has no interpreter.
     runner: Option<ScriptRunner>,
+    /// The reason of the last stop of a script.
+    last_stop: Option<Stop>,
     spent: Duration,
     paused_until_ms: Option<u64>,
     queue: VecDeque<StreamId>,
@@ -65,8 +67,16 @@ impl Scripting {
         };
         match transaction.with(source, |database| runner.run(database, invocation, check_owner))? {
             Ok(value) => Ok(transaction.attach_messages(value)),
-            Err(stop) => Err(Refusal::ScriptStopped(stop.to_string())),
+            Err(stop) => {
+                self.last_stop = Some(stop);
+                Err(Refusal::ScriptStopped(stop.to_string()))
+            }
         }
+    }
+
+    /// Whether the last script that was stopped must not run again.
+    pub(super) fn was_killed(&self) -> bool {
+        matches!(self.last_stop, Some(Stop::Killed | Stop::Discarded))
     }
 
     fn has_time(&self) -> bool {

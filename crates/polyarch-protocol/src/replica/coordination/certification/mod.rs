@@ -25,6 +25,7 @@ use crate::cluster::certification::VoterSet;
 use crate::replica::peers::Peers;
 use databases::Databases;
 use databases::clock::GroupClock;
+pub(in crate::replica) use databases::receipts::recorded_key_events;
 use leader::Leadership;
 use pending::{Pending, Wait};
 pub(in crate::replica) use proposals::Proposals;

@@ -133,7 +133,13 @@ impl Router<'_> {
 }
 
 fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
-    let (client, timeout_ms, wait_ms, work): (String, u32, u32, Work) = forward::decode(encoded)?;
+    let (request, rest) = postcard::take_from_bytes(encoded).ok()?;
+    let (client, timeout_ms, wait_ms, mut work): (String, u32, u32, Work) = request;
+    match (&mut work, rest) {
+        (_, []) => {}
+        (Work::Batch(batch), [1]) => batch.records_events = true,
+        _ => return None,
+    }
     let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());
     let is_valid = client.len() <= CLIENT_BYTES_MAX && !is_local;
     let submission = Submission { work, client, seen: Some(AppliedSet::new()), wait_ms };

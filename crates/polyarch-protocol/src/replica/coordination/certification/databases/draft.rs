@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use polyarch_crdt::{Hlc, seeded_bug};
-use polyarch_redis::{Flag, Invocation, KeySpec};
+use polyarch_redis::{Flag, Invocation, KeyEvent, KeySpec};
 
 use crate::api::redis::{Commands, DatabaseId, Mode};
 use crate::model::write_set::Change;
@@ -23,6 +23,8 @@ pub(in crate::replica) struct Part {
     pub(in crate::replica) changes: Vec<Change>,
     /// The keys that changed in the sense of `WATCH`.
     pub(in crate::replica) modified: Vec<(DatabaseId, Vec<Bytes>)>,
+    /// `None` if they were not recorded.
+    pub(in crate::replica) events: Option<Vec<KeyEvent>>,
 }
 
 pub(in crate::replica) struct Draft {
@@ -56,6 +58,12 @@ impl Draft {
         self.parts.last().map_or(0, |part| part.index)
     }
 
+    /// The key events of its requests, if all were recorded.
+    pub(in crate::replica) fn take_events(&mut self) -> Option<Vec<KeyEvent>> {
+        let each: Option<Vec<_>> = self.parts.iter_mut().map(|part| part.events.take()).collect();
+        Some(each?.into_iter().flatten().collect())
+    }
+
     /// Whether a request gets the same outcome with and without the draft's changes.
     pub(in crate::replica) fn is_independent_of(&self, request: &Commands) -> bool {
         let Some(keys) = &self.keys else { return false };
@@ -75,7 +83,8 @@ impl Draft {
 }
 
 fn bytes_of(part: &Part, outcome_bytes: usize) -> usize {
-    outcome_bytes + part.changes.iter().map(change_bytes).sum::<usize>()
+    let event_bytes: usize = part.events.iter().flatten().map(KeyEvent::bytes).sum();
+    outcome_bytes + event_bytes + part.changes.iter().map(change_bytes).sum::<usize>()
 }
 
 /// Whether a request touches only the keys that it names, and no watch.
@@ -104,7 +113,7 @@ mod tests {
     }
 
     fn part() -> Part {
-        Part { index: 0, changes: Vec::new(), modified: Vec::new() }
+        Part { index: 0, changes: Vec::new(), modified: Vec::new(), events: None }
     }
 
     fn draft(line: &str, outcome_bytes: usize, limit: usize) -> Draft {

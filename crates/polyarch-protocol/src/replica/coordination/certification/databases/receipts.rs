@@ -3,9 +3,12 @@
 //! Each write set of a batch has a receipt with the outcomes since the previous one. That includes requests that wrote
 //! nothing: a retry could otherwise run a failed `SET NX` after the `DEL` that followed it. Receipts are numbered within
 //! their slot, so the next batch overwrites them, and the sweeper deletes them with the receipts of idempotency keys.
+//!
+//! If the client's node has subscribers, the key events of the write set follow its receipt in the same value.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Record};
+use polyarch_redis::KeyEvent;
 use serde::{Deserialize, Serialize};
 
 use crate::api::batch::Ticket;
@@ -34,16 +37,26 @@ impl Receipt {
     }
 
     pub(in crate::replica) fn read(record: &Record) -> Option<Self> {
-        let receipts = record.siblings(&FieldPath::opaque()).iter().filter_map(|one| forward::decode(&one.value));
+        let values = record.siblings(&FieldPath::opaque()).iter();
+        let receipts = values.filter_map(|one| postcard::from_bytes(&one.value).ok());
         receipts.max_by_key(|receipt: &Self| receipt.number)
     }
 
     /// The change that replaces `held`, the record under `key`.
-    pub(in crate::replica) fn change(&self, key: &RecordKey, held: &Record) -> Change {
+    pub(in crate::replica) fn change(&self, key: &RecordKey, held: &Record, events: Option<&[KeyEvent]>) -> Change {
         let supersedes: Vec<Dot> = held.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect();
-        let effect = Effect::Put(forward::encode(self));
+        let value = events.map_or_else(|| forward::encode(self), |events| forward::encode(&(self, events)));
+        let effect = Effect::Put(value);
         Change { keyspace: key.keyspace(), key: key.key_bytes(), field: FieldPath::opaque(), supersedes, effect }
     }
+}
+
+/// The key events of a certified write set, if this last change of it has them.
+pub(in crate::replica) fn recorded_key_events(change: &Change) -> Option<Vec<KeyEvent>> {
+    if change.keyspace != KeyspaceId::RECEIPTS || change.key.get(size_of::<u128>()) != Some(&SEPARATOR) {
+        return None;
+    }
+    forward::decode(change.effect.value()?).map(|(_, events): (Receipt, _)| events)
 }
 
 #[cfg(test)]
@@ -59,7 +72,11 @@ mod tests {
         assert_eq!(key, Receipt::key(Ticket { number: 10, ..ticket }, 0));
         assert_eq!(receipt_ms(&key), Some(77));
         let receipt = Receipt { number: 9, outcomes: vec!["first".into(), "second".into()] };
-        let change = receipt.change(&key, &record("earlier".into()));
+        let change = receipt.change(&key, &record("earlier".into()), None);
+        assert_eq!(recorded_key_events(&change), None);
+        let events = vec![KeyEvent::new(3, KeyEvent::DEL, "k".into())];
+        let change = receipt.change(&key, &record("earlier".into()), Some(&events));
+        assert_eq!(recorded_key_events(&change), Some(events));
         assert_eq!(change.supersedes, [dot(1)]);
         assert_eq!(Receipt::read(&record(change.effect.value().unwrap().clone())), Some(receipt));
     }

@@ -30,6 +30,7 @@ struct Run {
     receipts: u16,
     recorded: usize,
     draft: Option<Draft>,
+    records_events: bool,
 }
 
 impl<S: Storage> Replica<S> {
@@ -46,7 +47,9 @@ impl<S: Storage> Replica<S> {
             self.coordination.counters.replayed_writes += 1;
             return Ok(Some(outcomes));
         }
-        let mut run = Run { stream, ticket: batch.ticket, outcomes: Vec::new(), receipts: 0, recorded: 0, draft: None };
+        let Batch { ticket, records_events, .. } = *batch;
+        let mut run =
+            Run { stream, ticket, outcomes: Vec::new(), receipts: 0, recorded: 0, draft: None, records_events };
         self.with_leader_watches(|this, watches| {
             batch.ended_watches.drain(..).for_each(|id| watches.remove(id));
             this.run_requests(&mut run, &mut batch.requests, watches, now);
@@ -60,7 +63,7 @@ impl<S: Storage> Replica<S> {
         {
             let (key, held) = self.held_receipt(ticket, 0)?;
             let receipt = Receipt { number: ticket.number, outcomes: Vec::new() };
-            self.propose(now, |_, _| vec![receipt.change(&key, &held)])?;
+            self.propose(now, |_, _| vec![receipt.change(&key, &held, None)])?;
         }
         Ok(Some(run.outcomes))
     }
@@ -161,7 +164,7 @@ impl<S: Storage> Replica<S> {
             Mode::Single | Mode::Transaction | Mode::Watched => {}
             _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
-        let outcome = match self.decide_commands(run.stream, request, now)? {
+        let outcome = match self.decide_commands(run.stream, request, run.records_events, now)? {
             Decision::Later => return Ok(None),
             Decision::After(deletes) if run.draft.is_none() => return self.propose(now, |_, _| deletes).map(|_| None),
             Decision::After(_) => None,
@@ -180,11 +183,11 @@ impl<S: Storage> Replica<S> {
         &mut self,
         run: &mut Run,
         request: &Commands,
-        Effects { values, changes, modified }: Effects,
+        Effects { values, changes, modified, events }: Effects,
         watches: &mut Watches,
         now: Now,
     ) -> Result<Option<Bytes>, Refusal> {
-        if changes.is_empty() {
+        if changes.is_empty() && events.as_ref().is_none_or(Vec::is_empty) {
             // It may have created a key and deleted it again.
             abort_watches(watches, &modified);
             return Ok(Some(outcome(request.replies(values, unwritten()))));
@@ -195,7 +198,7 @@ impl<S: Storage> Replica<S> {
         };
         let written = Written { dot: Some(self.next_certified_dot()), hlc: Some(hlc), ..unwritten() };
         let own = outcome(request.replies(values, written));
-        let part = Part { index: run.outcomes.len(), changes, modified };
+        let part = Part { index: run.outcomes.len(), changes, modified, events };
         if let Some(draft) = &mut run.draft {
             return Ok(draft.add(request, part, own.len()).then_some(own));
         }
@@ -225,7 +228,7 @@ impl<S: Storage> Replica<S> {
             let (key, held) = self.held_receipt(ticket, run.receipts)?;
             let first = if seeded_bug("receipt-omits-earlier-replies") { draft.parts[0].index } else { run.recorded };
             let receipt = Receipt { number: ticket.number, outcomes: run.outcomes[first..=last].to_vec() };
-            changes.push(receipt.change(&key, &held));
+            changes.push(receipt.change(&key, &held, draft.take_events().as_deref()));
         }
         self.propose_at(draft.hlc, now, |_, _| changes)?;
         if ticket.is_some() {

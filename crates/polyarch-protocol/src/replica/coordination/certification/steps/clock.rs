@@ -18,6 +18,11 @@ impl<S: Storage> Replica<S> {
         self.coordination.certifier.clock.time_ms(self.writes.mono_ms())
     }
 
+    /// The same, if this node is a voter that knows it.
+    pub(in crate::replica) fn voters_time_ms(&self, now: Now) -> Option<u64> {
+        self.is_time_agreed(now).then(|| self.coordination.certifier.clock.time_ms(now.mono_ms))
+    }
+
     pub(super) fn is_time_agreed(&self, now: Now) -> bool {
         self.coordination.certifier.clock.admission(now) == Admission::All
     }

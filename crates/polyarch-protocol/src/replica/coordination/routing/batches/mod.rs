@@ -64,6 +64,8 @@ pub(super) struct OpenBatch {
     has_copy: bool,
     /// Whether it gets no second copy, and does not wait for a leader.
     is_impatient: bool,
+    /// See [`Batch::records_events`].
+    pub(super) records_events: bool,
 }
 
 type Responses = Vec<(Requester, Result<Response, Refusal>)>;
@@ -224,6 +226,7 @@ impl Router<'_> {
             deadline_ms: now.mono_ms + BATCH_MS,
             has_copy: false,
             is_impatient: false,
+            records_events: false,
         }
     }
 
@@ -276,8 +279,10 @@ impl Router<'_> {
             is_repeat: batch.is_uncertain,
             requests,
             ended_watches: std::mem::take(&mut self.state.batches.ended_watches),
+            records_events: batch.records_events,
         };
-        forward::encode(&("", timeout_ms as u32, COPY_WAIT_MS, Work::Batch(copy)))
+        let request = ("", timeout_ms as u32, COPY_WAIT_MS, Work::Batch(copy));
+        if batch.records_events { forward::encode(&(request, true)) } else { forward::encode(&request) }
     }
 
     fn ticket(&mut self, slot: u32, now: Now) -> Ticket {

@@ -1,0 +1,166 @@
+//! The deadlines of one database in order, so that `expired` follows the deadline and not the sweep.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use polyarch_crdt::expiry::NEVER;
+
+/// The memory of one database's deadlines. The latest ones are dropped beyond it, and a later scan finds them again.
+const BYTES_MAX: usize = 128 << 20;
+/// What a deadline uses in addition to the length of its key.
+const ENTRY_BYTES: usize = 80;
+/// A clock that is set back by more than this has made expired keys readable again.
+const SETBACK_MS_MAX: u64 = 1_000;
+
+/// A deadline with its key.
+type Entry = (u64, Bytes);
+
+#[derive(Debug)]
+pub(super) struct Deadlines {
+    /// Entries below this one were announced, or had passed before there was a subscriber.
+    next: Entry,
+    entries: BTreeSet<Entry>,
+    bytes: usize,
+    bytes_max: usize,
+    /// Entries from this one on are not kept.
+    limit: Option<Entry>,
+    /// The last record key that the running scan has read. It is empty at the start.
+    scanned: Option<Bytes>,
+}
+
+impl Deadlines {
+    /// Starts with a scan for the deadlines after `time_ms`.
+    pub(super) fn after(time_ms: u64) -> Self {
+        let next = (time_ms + 1, Bytes::new());
+        let scanned = Some(Bytes::new());
+        Self { next, entries: BTreeSet::new(), bytes: 0, bytes_max: BYTES_MAX, limit: None, scanned }
+    }
+
+    /// Whether the expiry of a key is still to be announced.
+    pub(super) fn is_pending(&self, deadline_ms: u64, key: &[u8]) -> bool {
+        (deadline_ms, key) >= (self.next.0, &self.next.1[..])
+    }
+
+    pub(super) fn insert(&mut self, deadline_ms: u64, key: &[u8]) {
+        let is_beyond = self.limit.as_ref().is_some_and(|limit| (deadline_ms, key) >= (limit.0, &limit.1[..]));
+        if deadline_ms == NEVER || is_beyond || !self.is_pending(deadline_ms, key) {
+            return;
+        }
+        if self.entries.insert((deadline_ms, Bytes::copy_from_slice(key))) {
+            self.bytes += ENTRY_BYTES + key.len();
+        }
+        while self.bytes > self.bytes_max
+            && let Some(last) = self.entries.pop_last()
+        {
+            self.bytes -= ENTRY_BYTES + last.1.len();
+            self.limit = Some(last);
+        }
+    }
+
+    pub(super) fn remove(&mut self, deadline_ms: u64, key: &Bytes) {
+        if self.entries.remove(&(deadline_ms, key.clone())) {
+            self.bytes -= ENTRY_BYTES + key.len();
+        }
+    }
+
+    /// Where the running scan continues.
+    pub(super) fn scanned(&self) -> Option<&Bytes> {
+        self.scanned.as_ref()
+    }
+
+    /// With `None`, the scan has ended.
+    pub(super) fn set_scanned(&mut self, record_key: Option<Bytes>) {
+        self.scanned = record_key;
+    }
+
+    /// Reads all deadlines again. None of them is announced twice.
+    pub(super) fn rescan(&mut self) {
+        self.entries.clear();
+        self.bytes = 0;
+        self.limit = None;
+        self.scanned = Some(Bytes::new());
+    }
+
+    /// The time from which there is work.
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        if self.scanned.is_some() {
+            return Some(0);
+        }
+        self.entries.first().or(self.limit.as_ref()).map(|(deadline_ms, _)| *deadline_ms)
+    }
+
+    /// Removes the next entry that has passed. There is none during a scan, which may still find an earlier one.
+    pub(super) fn pop_passed(&mut self, time_ms: u64) -> Option<Entry> {
+        if time_ms + SETBACK_MS_MAX < self.next.0 {
+            *self = Self { bytes_max: self.bytes_max, ..Self::after(time_ms) };
+        }
+        if self.scanned.is_some() {
+            return None;
+        }
+        if self.due_ms().is_none_or(|due_ms| due_ms > time_ms) {
+            self.next = self.next.clone().max((time_ms + 1, Bytes::new()));
+            return None;
+        }
+        let Some((deadline_ms, key)) = self.entries.pop_first() else {
+            self.rescan();
+            return None;
+        };
+        self.bytes -= ENTRY_BYTES + key.len();
+        self.next = (deadline_ms, [&key[..], &[0]].concat().into());
+        Some((deadline_ms, key))
+    }
+
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if self.entries.first().is_some_and(|first| *first < self.next) {
+            return Err("an announced deadline is still kept");
+        }
+        if self.entries.is_empty() != (self.bytes == 0) || self.bytes > self.bytes_max {
+            return Err("the bytes of deadlines are miscounted");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STORED: [(u64, &str); 6] =
+        [(5_030, "c"), (5_000, "old"), (5_010, "b"), (NEVER, "d"), (5_010, "a"), (5_040, "e")];
+
+    /// The keys that expire until a time, with as many scans as that takes.
+    fn expired(deadlines: &mut Deadlines, time_ms: u64) -> String {
+        let mut keys = String::new();
+        loop {
+            if let Some((_, key)) = deadlines.pop_passed(time_ms) {
+                keys.push_str(str::from_utf8(&key).unwrap());
+            } else if deadlines.scanned().is_some() {
+                STORED.iter().for_each(|(deadline_ms, key)| deadlines.insert(*deadline_ms, key.as_bytes()));
+                deadlines.set_scanned(None);
+            } else {
+                return keys;
+            }
+            assert_eq!(deadlines.validate(), Ok(()));
+        }
+    }
+
+    #[test]
+    fn each_deadline_passes_once_and_in_order_however_little_memory_there_is() {
+        for entries_max in [1, 2, 100] {
+            let mut deadlines = Deadlines { bytes_max: entries_max * (ENTRY_BYTES + 1), ..Deadlines::after(5_000) };
+            assert_eq!(expired(&mut deadlines, 5_009), "");
+            assert_eq!(expired(&mut deadlines, 5_030), "abc");
+            deadlines.rescan();
+            assert_eq!(expired(&mut deadlines, 9_000), "e");
+            assert_eq!(deadlines.due_ms(), None);
+        }
+    }
+
+    #[test]
+    fn a_key_that_a_wrong_clock_has_expired_expires_again_at_its_deadline() {
+        let mut deadlines = Deadlines::after(5_000);
+        assert_eq!(expired(&mut deadlines, 90_000), "abce");
+        assert_eq!(expired(&mut deadlines, 5_020), "");
+        assert_eq!(expired(&mut deadlines, 5_040), "ce");
+    }
+}
