@@ -8,6 +8,7 @@
 
 mod cache;
 mod calls;
+mod interrupt;
 mod libraries;
 mod machine;
 mod meter;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use cache::ScriptCache;
+pub use interrupt::Interrupt;
 use machine::Machine;
 use meter::Stopwatch;
 use polyarch_redis::{ErrorReply, Host, Script, Scripts, Stop, Value};
@@ -37,12 +39,20 @@ thread_local! {
 pub struct Interpreter {
     stopwatch: Stopwatch,
     cache: Arc<ScriptCache>,
+    interrupt: Arc<Interrupt>,
 }
 
 impl Interpreter {
     /// An interpreter that gives each request `time_max`, and removes invalid scripts from `cache`.
     pub fn new(time_max: Duration, cache: Arc<ScriptCache>) -> Self {
-        Self { stopwatch: Stopwatch::start(time_max), cache }
+        Self { stopwatch: Stopwatch::start(time_max), cache, interrupt: Arc::default() }
+    }
+
+    /// Makes scripts stop with [`Stop::Killed`] while `interrupt` is raised.
+    #[must_use]
+    pub fn with_interrupt(mut self, interrupt: Arc<Interrupt>) -> Self {
+        self.interrupt = interrupt;
+        self
     }
 
     fn with_compiled(
@@ -50,7 +60,12 @@ impl Interpreter {
         source: &Bytes,
         then: impl FnOnce(&Machine, &mlua::Function) -> mlua::Result<Value>,
     ) -> Result<Value, Stop> {
+        // Stopping a script that has started costs a new state.
+        if self.interrupt.is_raised() {
+            return Err(Stop::Killed);
+        }
         let mut machine = MACHINE.take().unwrap_or_else(|| Machine::new().expect("the sandbox is valid"));
+        machine.observe(&self.interrupt);
         machine.meter.start(self.stopwatch);
         machine.watchdog.arm(self.stopwatch.deadline());
         let result = machine.compile(source).and_then(|compiled| match compiled {

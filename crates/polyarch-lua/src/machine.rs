@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, Result, StdLib, Value as LuaValue, VmState};
@@ -9,6 +10,7 @@ use polyarch_redis::{ErrorReply, Host, SCRIPT_MEMORY_BYTES_MAX, Script, Stop, Va
 
 use crate::cache::sha1;
 use crate::calls::Calls;
+use crate::interrupt::Interrupt;
 use crate::libraries::{self, Settings};
 use crate::meter::Meter;
 use crate::replies::{self, FromScript, Tags};
@@ -62,6 +64,14 @@ impl Machine {
             run,
             lua,
         })
+    }
+
+    /// Makes `interrupt` stop the following scripts. The interpreters of a thread share its state.
+    pub(crate) fn observe(&self, interrupt: &Arc<Interrupt>) {
+        if !self.meter.observes(interrupt) {
+            self.meter.observe(interrupt.clone());
+            self.watchdog.observe(interrupt.clone());
+        }
     }
 
     pub(crate) fn is_reusable(&self) -> bool {

@@ -1,10 +1,13 @@
 //! The limits of a running script.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mlua::{Error, Result};
 use polyarch_redis::Stop;
+
+use crate::interrupt::Interrupt;
 
 /// The longest string that a library function returns.
 pub(crate) const STRING_BYTES_MAX: usize = 32 << 20;
@@ -48,6 +51,7 @@ impl Stopwatch {
 #[derive(Default)]
 pub(crate) struct Meter {
     stopwatch: Cell<Option<Stopwatch>>,
+    interrupt: RefCell<Arc<Interrupt>>,
     stop: Cell<Option<Stop>>,
     work: Cell<usize>,
     /// The work that a merge rule may still do. It has no stopwatch, because a busy node must get the same result.
@@ -58,6 +62,14 @@ impl Meter {
     pub(crate) fn start(&self, stopwatch: Stopwatch) {
         self.stopwatch.set(Some(stopwatch));
         self.stop.set(None);
+    }
+
+    pub(crate) fn observe(&self, interrupt: Arc<Interrupt>) {
+        self.interrupt.replace(interrupt);
+    }
+
+    pub(crate) fn observes(&self, interrupt: &Arc<Interrupt>) -> bool {
+        Arc::ptr_eq(&self.interrupt.borrow(), interrupt)
     }
 
     pub(crate) fn start_counting(&self, steps: usize) {
@@ -86,6 +98,7 @@ impl Meter {
     pub(crate) fn check(&self) -> Result<()> {
         match (self.stop.get(), self.stopwatch.get()) {
             (Some(stop), _) => Err(self.stop(stop)),
+            (None, _) if self.interrupt.borrow().is_raised() => Err(self.stop(Stop::Killed)),
             (None, Some(stopwatch)) if stopwatch.has_expired() => Err(self.stop(Stop::Time(stopwatch.time_max))),
             _ => Ok(()),
         }

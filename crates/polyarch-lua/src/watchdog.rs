@@ -2,15 +2,18 @@
 //!
 //! One instruction can copy or compare megabytes, so a count of instructions bounds the time only if it is tiny, and the
 //! hook then costs more than the script. The hook therefore runs rarely, until a thread shortens its interval at the
-//! deadline. Only the hook stops a script. (Rejected: a timer signal, whose handler would belong to the whole process.)
+//! deadline or at an [`Interrupt`]. Only the hook stops a script. (Rejected: a timer signal, whose handler would belong to
+//! the whole process.)
 #![expect(unsafe_code, reason = "the safe interface cannot change the hook of a running script")]
 
 use std::ffi::c_int;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use mlua::{Lua, Result, ffi};
+
+use crate::interrupt::Interrupt;
 
 /// The instructions between two checks while the thread watches the deadline.
 const WATCHED_INSTRUCTIONS: c_int = 10_000;
@@ -19,7 +22,7 @@ const UNWATCHED_INSTRUCTIONS: c_int = 4;
 /// The interpreter counts down in the same field, and can overwrite a change. The change is repeated after this time.
 const REPEAT: Duration = Duration::from_millis(1);
 
-/// Makes a Lua state call its hook at every instruction after a deadline.
+/// Makes a Lua state call its hook at every instruction after a deadline or an interrupt.
 pub(crate) struct Watchdog {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -27,6 +30,10 @@ pub(crate) struct Watchdog {
     /// Keeps the state open until the thread has ended.
     _lua: Lua,
 }
+
+/// Makes the thread of a watchdog examine its interrupt.
+#[derive(Debug)]
+pub(crate) struct Waker(Weak<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -38,6 +45,7 @@ struct Shared {
 struct Schedule {
     /// It outlasts its script, so that the thread keeps a timer and the next script need not wake it.
     deadline: Option<Instant>,
+    interrupt: Arc<Interrupt>,
     is_running: bool,
     /// When the thread wakes by itself.
     wakes_at: Option<Instant>,
@@ -59,6 +67,12 @@ impl Watchdog {
         let watched = shared.clone();
         let thread = thread::Builder::new().name("script-watchdog".to_owned()).spawn(move || watched.watch(state)).ok();
         Ok(Self { shared, thread, state, _lua: lua.clone() })
+    }
+
+    /// Replaces the interrupt that the thread watches.
+    pub(crate) fn observe(&self, interrupt: Arc<Interrupt>) {
+        interrupt.subscribe(Waker(Arc::downgrade(&self.shared)));
+        self.shared.lock().interrupt = interrupt;
     }
 
     /// Watches the script that starts now.
@@ -88,18 +102,35 @@ impl Drop for Watchdog {
     }
 }
 
+impl Waker {
+    pub(crate) fn wake(&self) {
+        if let Some(shared) = self.0.upgrade() {
+            // With the lock, the thread is not between its look at the flag and its wait.
+            let _schedule = shared.lock();
+            shared.changed.notify_one();
+        }
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    pub(crate) fn wakes_same(&self, other: &Self) -> bool {
+        self.0.ptr_eq(&other.0)
+    }
+}
+
 impl Shared {
     fn watch(&self, state: State) {
         let mut schedule = self.lock();
         while !schedule.is_closed {
             let now = Instant::now();
-            schedule.wakes_at = match schedule.deadline {
-                Some(deadline) if now < deadline => Some(deadline),
-                Some(_) if schedule.is_running => {
-                    state.set_interval(1);
-                    Some(now + REPEAT)
-                }
-                _ => None,
+            let has_expired = schedule.deadline.is_some_and(|deadline| deadline <= now);
+            schedule.wakes_at = if schedule.is_running && (has_expired || schedule.interrupt.is_raised()) {
+                state.set_interval(1);
+                Some(now + REPEAT)
+            } else {
+                schedule.deadline.filter(|_| !has_expired)
             };
             let wakes_at = schedule.wakes_at;
             schedule = match wakes_at {

@@ -1,5 +1,6 @@
 //! The interpreter, on a host that returns the arguments of each command.
 
+mod interrupt;
 mod libraries;
 mod sandbox;
 
@@ -50,6 +51,12 @@ fn run(source: &str) -> Result<Value, Stop> {
         static SHARED: RefCell<Interpreter> = Interpreter::new(Duration::from_secs(300), Default::default()).into();
     }
     SHARED.with_borrow_mut(|interpreter| run_on(interpreter, source))
+}
+
+/// A script by itself, and inside everything that catches errors.
+fn with_catchers(body: &str) -> [String; 5] {
+    ["f()", "pcall(f)", "xpcall(f, f)", "coroutine.resume(coroutine.create(f))", "pcall(coroutine.wrap(f))"]
+        .map(|call| format!("local function f() {body} end {call} redis.call('forbidden')"))
 }
 
 /// The reply to a script, as compact text.

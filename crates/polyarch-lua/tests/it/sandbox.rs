@@ -4,13 +4,7 @@ use std::time::Duration;
 
 use polyarch_redis::Stop;
 
-use crate::{assert_fails, reply, run, run_within};
-
-/// A script by itself, and inside everything that catches errors.
-fn with_catchers(body: &str) -> [String; 5] {
-    ["f()", "pcall(f)", "xpcall(f, f)", "coroutine.resume(coroutine.create(f))", "pcall(coroutine.wrap(f))"]
-        .map(|call| format!("local function f() {body} end {call} redis.call('forbidden')"))
-}
+use crate::{assert_fails, reply, run, run_within, with_catchers};
 
 #[test]
 fn endless_work_is_stopped() {
