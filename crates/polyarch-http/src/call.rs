@@ -111,7 +111,11 @@ impl Client {
     ) -> Result<Principal, Problem> {
         // The root's connector finds the placement of any token, so that the error can name the mismatch.
         let connector = self.gateway.connector_of(placement.filter(|_| !matches!(login, Login::Token { .. })))?;
-        let principal = connector.log_in(polyarch_node::Gateway::Http, login, self.address).await?;
+        let principal = match login {
+            // No user's token has a dot.
+            Login::Token { token, .. } if token.contains(&b'.') => connector.log_in_with_jwt(token, self.address)?,
+            _ => connector.log_in(polyarch_node::Gateway::Http, login, self.address).await?,
+        };
         if let Some(placement) = placement.filter(|placement| principal.placement() != Some(placement)) {
             let detail = format!("the token does not belong to placement `{placement}`, which `{PLACEMENT}` names");
             return Err(Problem::new(StatusCode::FORBIDDEN, "other-placement", detail));

@@ -56,7 +56,9 @@ impl Description {
     pub(crate) fn new(routes: &OpenApi) -> Self {
         let (mut document, mut operations) = (json!(routes), HashMap::<_, Vec<_>>::new());
         document["security"] = json!([{"token": []}]);
-        document["components"]["securitySchemes"] = json!({"token": {"type": "http", "scheme": "bearer"}});
+        let description = "A user's token, or a JWT of the issuer that the node's `[http.jwt]` names.";
+        let token = json!({"type": "http", "scheme": "bearer", "description": description});
+        document["components"]["securitySchemes"] = json!({"token": token});
         document["components"]["responses"] = error_responses();
         add_documents_to_reads(&mut document);
         for (path, methods) in members(&mut document["paths"]) {

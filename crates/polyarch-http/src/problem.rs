@@ -7,7 +7,7 @@ use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use polyarch_model::client::{Refusal, RefusalKind};
-use polyarch_node::AuthError;
+use polyarch_node::{AuthError, JWT_NAME_PREFIX};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -23,6 +23,7 @@ pub(crate) struct Problem {
     status: StatusCode,
     code: String,
     detail: String,
+    reason: Option<&'static str>,
     retry_seconds: Option<u64>,
     /// The name and value of a header that lists what the route accepts.
     header: Option<&'static (&'static str, &'static str)>,
@@ -51,6 +52,10 @@ pub(crate) struct ProblemObject {
     status: u16,
     /// The cause and the remedy, for people.
     detail: String,
+    /// If a JWT is rejected: `malformed`, `algorithm`, `unknown-key`, `signature`, `issuer`, `audience`,
+    /// `missing-expiry`, `expired`, `not-yet-valid` or `claims`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<&'static str>,
     /// If a read finds no key in an `lww`, `mv` or `doc` keyspace: the context of a write that has seen nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     context: Option<String>,
@@ -65,7 +70,7 @@ impl Problem {
         let mut detail = detail.to_string();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         let retry_seconds = (status == StatusCode::SERVICE_UNAVAILABLE).then_some(1);
-        Self { status, code: code.to_owned(), detail, retry_seconds, header: None, absent: None }
+        Self { status, code: code.to_owned(), detail, reason: None, retry_seconds, header: None, absent: None }
     }
 
     /// The detail, if the problem has this code.
@@ -128,10 +133,10 @@ impl Problem {
     }
 
     pub(crate) fn into_json(self) -> String {
-        let Self { status, code, detail, absent, .. } = self;
+        let Self { status, code, detail, reason, absent, .. } = self;
         let AbsentKey { context, remnants } = *absent.unwrap_or_default();
         let (r#type, title) = (format!("urn:polyarch:problem:{code}"), status.canonical_reason().unwrap_or_default());
-        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail, context, remnants };
+        let object = ProblemObject { r#type, code, title, status: status.as_u16(), detail, reason, context, remnants };
         serde_json::to_string(&object).expect("strings and numbers are serializable")
     }
 
@@ -172,6 +177,7 @@ impl From<AuthError> for Problem {
                 Self::new(StatusCode::TOO_MANY_REQUESTS, "rate-limited", error).retry_after(retry_after)
             }
             AuthError::Unavailable(refusal) => refusal.into(),
+            AuthError::Jwt(error) => Self { reason: Some(error.reason()), ..Self::unauthenticated(error) },
             _ => Self::unauthenticated(error),
         }
     }
@@ -179,7 +185,15 @@ impl From<AuthError> for Problem {
 
 impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
-        Self::new(status_of(refusal.kind()), refusal.code(), refusal.http_message())
+        let detail = match &refusal {
+            Refusal::Forbidden { name, verb } if name.starts_with(JWT_NAME_PREFIX) => {
+                format!(
+                    "`{name}` is not permitted to {verb}; /v1/me lists the grants that [http.jwt] gives to this JWT"
+                )
+            }
+            _ => refusal.http_message(),
+        };
+        Self::new(status_of(refusal.kind()), refusal.code(), detail)
     }
 }
 

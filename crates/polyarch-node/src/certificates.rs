@@ -51,6 +51,8 @@ struct Health {
     files_failure: Option<String>,
     /// Why the last reload of the configuration file failed.
     config_failure: Option<String>,
+    /// Why the last reload of the keys of JWTs failed.
+    jwt_failure: Option<String>,
     /// The active alarms that the event log already has.
     logged: Vec<Event>,
 }
@@ -82,6 +84,10 @@ impl Certificates {
 
     pub(crate) fn set_memberships(&self, placements: Vec<PlacementName>) {
         *self.memberships.lock() = placements;
+    }
+
+    pub(crate) fn set_jwt_failure(&self, reason: Option<String>) {
+        self.health.lock().jwt_failure = reason;
     }
 
     /// Adds a gateway's certificate to the alarms and metrics.
@@ -180,7 +186,7 @@ impl Certificates {
     pub(crate) fn alarms(&self) -> Vec<Event> {
         let (current, health) = (self.credentials.current(), self.health.lock());
         let revoked = self.credentials.is_current_revoked().then_some(Event::CertificateRevoked);
-        let failures = [&health.config_failure, &health.files_failure].into_iter().flatten();
+        let failures = [&health.config_failure, &health.files_failure, &health.jwt_failure].into_iter().flatten();
         let failures = failures.map(|reason| Event::ReloadFailed { reason: reason.clone() });
         let gateways = self.gateway_expiries().into_iter();
         let gateways =

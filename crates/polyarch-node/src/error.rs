@@ -98,6 +98,12 @@ pub enum StartError {
         /// What is wrong.
         problem: String,
     },
+    /// `[http.jwt]` or its file with keys is invalid.
+    #[error("{problem}")]
+    Jwt {
+        /// What is wrong.
+        problem: String,
+    },
     /// The data cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),

@@ -31,6 +31,9 @@ const STOP_MAX: Duration = Duration::from_secs(15);
 const TAIL_LINES: usize = 3;
 const TAIL_BYTES: usize = 4 << 10;
 
+/// The start of the only variables of settings that nodes inherit.
+const JWT_VARIABLES: &str = "POLYARCH_HTTP_JWT_";
+
 /// Whether node processes end with this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lifetime {
@@ -147,9 +150,11 @@ fn command(verb: &str, config: &Path, lifetime: Lifetime) -> Result<Command, Fai
     let executable = std::env::current_exe().map_err(|error| Failure::system("find this executable", &error))?;
     let mut command = Command::new(executable);
     command.args([verb, "--config"]).arg(config).env_remove(PROFILE_ENV).kill_on_drop(true);
-    // These would give all nodes the same directory or port.
+    // Other settings could give all nodes the same directory or port.
     for (name, _) in std::env::vars_os().filter(|(name, _)| ConfigSource::is_setting(name)) {
-        command.env_remove(name);
+        if !name.to_string_lossy().starts_with(JWT_VARIABLES) {
+            command.env_remove(name);
+        }
     }
     // Ctrl-C signals the whole foreground process group, but only this process should handle it.
     command.process_group(0);

@@ -35,7 +35,7 @@ pub(super) fn router() -> OpenApiRouter {
 ///
 /// The first event is `ready`. Each unnamed event is one write, and its data is a `WatchObject`. An event `problem` ends
 /// the stream. Every `id` is a cursor that is valid on all nodes. The status is 410 if the node's log no longer has all
-/// changes after the cursor.
+/// changes after the cursor. When the caller's JWT expires, the problem has the `reason` `expired`: resume with a new one.
 ///
 /// With `state`, the stream is live state instead. After an event `reset`, discard your copy and its cursor: a listing
 /// follows. The data of each unnamed event is a `StateObject`. The event `synced`, whose data has the `cursor`, ends a
@@ -84,8 +84,8 @@ impl Watch {
     }
 
     async fn next(&mut self) -> Result<String, Problem> {
-        let wait = self.wait() + Duration::from_millis(1);
         let call = &self.call;
+        let wait = self.wait().min(call.caller()?.expires_in().unwrap_or(HEARTBEAT)) + Duration::from_millis(1);
         let events = tokio::select! {
             events = self.source.next(call, wait) => events?,
             () = call.client.gateway.shutdown.wait() => return Err(Refusal::Stopping.into()),

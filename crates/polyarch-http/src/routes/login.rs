@@ -20,6 +20,7 @@ pub(super) fn router() -> OpenApiRouter {
 
 #[derive(Serialize, ToSchema)]
 struct Caller {
+    /// With a JWT, `jwt:` and its subject.
     name: String,
     /// `admin` or `operate`; else `write` or `read` if that is granted for all keys; else `none`.
     role: &'static str,

@@ -150,11 +150,15 @@ impl Server {
                 return Err(Problem::unauthenticated("a page of another site needs a token, not a client certificate"));
             }
         }
-        let caller = client.authenticate(&head.headers).await;
+        let mut caller = client.authenticate(&head.headers).await;
         let (body, _reservation) = match &caller {
             Ok(_) => self.bodies.read(body, bodies::BYTES_MAX).await?,
             Err(unknown) => self.bodies.read(body, bodies::SMALL_BYTES).await.map_err(|_| unknown.clone())?,
         };
+        // A slow body must not prolong a JWT.
+        if caller.as_ref().is_ok_and(|caller| caller.expires_in() == Some(Duration::ZERO)) {
+            caller = client.authenticate(&head.headers).await;
+        }
         head.extensions.insert(Admitted { client, caller, body });
         let Ok(response) = self.router.call(Request::from_parts(head, Body::empty())).await;
         Ok(response.headers().get(ALLOW).map(unknown_method).unwrap_or(response))

@@ -19,6 +19,8 @@ const LISTS: &[&str] = &[
     "redis.cache_databases",
     "http.allowed_hosts",
     "http.allowed_origins",
+    "http.jwt.read",
+    "http.jwt.write",
     "bootstrap.voters",
 ];
 /// The beginning of a PEM file, as text and in Base64.

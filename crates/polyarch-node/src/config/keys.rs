@@ -19,12 +19,7 @@ struct Setting<'a> {
 impl ConfigError {
     /// Fails for the first key of `file` that is not a setting of its table.
     pub(crate) fn check_keys(path: &Path, file: &toml::Table) -> Result<(), Self> {
-        let written = file.iter().flat_map(|(name, value)| {
-            let keys = value.as_table().filter(|_| is_table(name)).into_iter().flat_map(toml::Table::keys);
-            let inner = keys.map(|key| Setting { table: Some(name), key });
-            std::iter::once(Setting { table: None, key: name }).chain(inner)
-        });
-        let Some(unknown) = written.into_iter().find(|setting| !known().any(|known| known == *setting)) else {
+        let Some(unknown) = first_unknown(None, file) else {
             return Ok(());
         };
         let path = path.to_owned();
@@ -48,8 +43,8 @@ impl Setting<'_> {
     /// Where a known setting must be written.
     fn place(self) -> String {
         match self.table {
+            _ if is_table(&self.name()) => format!("in a separate table, [{}]", self.name()),
             Some(table) => format!("under [{table}]"),
-            None if is_table(self.key) => format!("in a separate table, [{}]", self.key),
             None => "at the top of the file, before the first table".to_owned(),
         }
     }
@@ -73,7 +68,19 @@ impl Setting<'_> {
 
 /// The names of all settings that have a value, each prefixed with its table.
 pub(super) fn names() -> impl Iterator<Item = String> {
-    known().filter(|setting| setting.table.is_some() || !is_table(setting.key)).map(Setting::name)
+    known().map(Setting::name).filter(|name| !is_table(name))
+}
+
+/// Searches the table of this name, and the tables within it.
+fn first_unknown<'a>(table: Option<&'a str>, contents: &'a toml::Table) -> Option<Setting<'a>> {
+    contents.iter().find_map(|(key, value)| {
+        let setting = Setting { table, key };
+        if !known().any(|known| known == setting) {
+            return Some(setting);
+        }
+        let (inner, _) = SECTIONS.iter().find(|(inner, _)| *inner == setting.name())?;
+        first_unknown(Some(inner), value.as_table()?)
+    })
 }
 
 fn known<'a>() -> impl Iterator<Item = Setting<'a>> {

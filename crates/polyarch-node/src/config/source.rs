@@ -15,6 +15,9 @@ use super::placeholders::Placeholders;
 use super::settings::{self, NodeSettings};
 use super::{ConfigError, keys};
 
+/// With `{server_id}`, every node would be the founder. In the other settings, braces enclose the claims of a JWT.
+const WITHOUT_PLACEHOLDERS: [&str; 4] = ["bootstrap.founder", "http.jwt.read", "http.jwt.write", "http.jwt.placement"];
+
 /// Where a node's settings come from: a file, `POLYARCH_` environment variables, or both.
 ///
 /// The variable of `http.tls` is `POLYARCH_HTTP_TLS`, and it overrides the file. Text values may contain `{hostname}`,
@@ -102,12 +105,10 @@ impl ConfigSource {
 impl Merged<'_> {
     fn expand(&mut self, hostname: &str) -> Result<(), ConfigError> {
         let placeholders = Placeholders::new(hostname, &self.section("replica")?);
-        // With `{server_id}`, every node would be the founder.
-        for key in keys::names().filter(|key| key != "bootstrap.founder") {
-            let value = match key.split_once('.') {
-                Some((table, key)) => self.table.get_mut(table).and_then(|table| table.get_mut(key)),
-                None => self.table.get_mut(&key),
-            };
+        for key in keys::names().filter(|key| !WITHOUT_PLACEHOLDERS.contains(&key.as_str())) {
+            let mut path = key.split('.');
+            let outermost = path.next().and_then(|name| self.table.get_mut(name));
+            let value = outermost.and_then(|value| path.try_fold(value, |table, name| table.get_mut(name)));
             if let Some(Err(problem)) = value.map(|value| placeholders.expand(value)) {
                 return Err(self.invalid(&key, &problem));
             }
@@ -160,11 +161,12 @@ impl Merged<'_> {
     }
 
     fn malformed(&self, table: Option<&str>, error: &figment::Error) -> ConfigError {
-        if let Kind::MissingField(key) = &error.kind {
-            return self.invalid(key, "is required");
-        }
         let path = table.into_iter().chain(error.path.iter().map(String::as_str));
-        let key: Vec<&str> = path.filter(|part| part.parse::<usize>().is_err()).collect();
+        let mut key: Vec<&str> = path.filter(|part| part.parse::<usize>().is_err()).collect();
+        if let Kind::MissingField(field) = &error.kind {
+            key.push(field);
+            return self.invalid(&key.join("."), "is required");
+        }
         self.invalid(&key.join("."), &format!("is invalid: {}", error.kind))
     }
 
@@ -192,7 +194,7 @@ struct StorageRest {
 
 fn has_key(file: &Table, key: &str) -> bool {
     match key.split_once('.') {
-        Some((table, key)) => file.get(table).is_some_and(|table| table.get(key).is_some()),
+        Some((table, key)) => file.get(table).and_then(Value::as_table).is_some_and(|table| has_key(table, key)),
         None => file.contains_key(key),
     }
 }

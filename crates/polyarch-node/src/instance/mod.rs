@@ -20,6 +20,7 @@ use crate::config::settings::NodeSettings;
 use crate::driver::{RestartVotes, hand_over};
 use crate::gateway_stats::AllGatewayStats;
 use crate::host::LineCounter;
+use crate::jwt::Verifier;
 use crate::metrics::Collector;
 use crate::peers::dialling::Seeds;
 use crate::service::Service;
@@ -40,6 +41,7 @@ pub(crate) struct Process {
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) placements: Arc<Registry>,
     pub(crate) passwords: Arc<Passwords>,
+    pub(crate) jwt: Option<Arc<Verifier>>,
     pub(crate) gateways: Arc<AllGatewayStats>,
     pub(crate) scan_permits: Arc<Semaphore>,
     pub(crate) index_memory: Arc<crate::service::query::IndexMemory>,

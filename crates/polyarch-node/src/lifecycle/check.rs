@@ -10,6 +10,7 @@ use crate::certificates::{expiry_alarms, gateway_expiry_alarm};
 use crate::config::gateway::Gateway;
 use crate::config::settings::NodeSettings;
 use crate::error::StartError;
+use crate::jwt::Verifier;
 
 /// The result of [`check`].
 #[derive(Debug, Clone)]
@@ -45,6 +46,7 @@ pub fn check(settings: &NodeSettings) -> Result<Checked, StartError> {
         let certificate = gateway.config(settings).certificate()?;
         alarms.extend(certificate.and_then(|own| gateway_expiry_alarm(*gateway, own.not_after(), warning_days)));
     }
+    Verifier::load(&settings.http)?;
     let wanted = config.storage.state_backend;
     if let Ok(Some(found)) = StateBackend::of_directory(&config.data_dir)
         && found != wanted

@@ -142,6 +142,7 @@ impl Node {
         Connector::new(
             &self.root.service,
             self.process.settings.clone(),
+            self.process.jwt.clone(),
             self.root.running.clone(),
             self.runtime.clone(),
         )

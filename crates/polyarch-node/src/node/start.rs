@@ -17,6 +17,7 @@ use crate::first_voters::FirstVoters;
 use crate::host::descriptors;
 use crate::instance::data::Data;
 use crate::instance::{Instance, Process};
+use crate::jwt::Verifier;
 use crate::lifecycle::init::{NodeIdentity, identified};
 use crate::lifecycle::placements::stored;
 use crate::metrics::{self, Monitor};
@@ -39,6 +40,7 @@ impl Node {
         let files_version = config.credential_files().version();
         let (credentials, identity) = identified(config)?;
         let NodeIdentity { cluster, server_id, .. } = identity.clone();
+        let jwt = Verifier::load(&settings.http)?.map(Arc::new);
         let data = Data::open(settings, identity, &rules)?;
         let stored = stored(&config.data_dir)?;
 
@@ -61,6 +63,7 @@ impl Node {
             certificates: certificates.clone(),
             placements: registry.clone(),
             passwords: Arc::new(Passwords::new()),
+            jwt: jwt.clone(),
             gateways: Arc::default(),
             scan_permits: scan_permits(),
             index_memory: Arc::new(crate::service::query::IndexMemory::new(settings.indexes.memory_bytes())),
@@ -80,9 +83,10 @@ impl Node {
         let mut tasks = vec![
             tokio::spawn(accept(endpoint, registry)),
             tokio::spawn(certificates.clone().watch_revocations(service.view.clone())),
-            tokio::spawn(certificates.watch_files()),
+            tokio::spawn(certificates.clone().watch_files()),
             tokio::spawn(first_voters.clone().set(service.clone())),
         ];
+        tasks.extend(jwt.map(|verifier| tokio::spawn(verifier.watch_file(certificates))));
         if let Some((listener, collector)) = listener.zip(root.collector.clone()) {
             let monitor = Monitor { root: collector, placements: of_placements, first_voters };
             tasks.push(tokio::spawn(metrics::serve(listener, Some(monitor))));

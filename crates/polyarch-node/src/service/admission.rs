@@ -6,7 +6,7 @@
 //! bounded windows. A stalled request releases its permit when its connection closes.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -34,13 +34,20 @@ pub(crate) struct Clients {
     by_name: Mutex<HashMap<String, Arc<Client>>>,
     /// Clients without a certificate, to which `[roles]` does not apply.
     unlisted: Mutex<HashMap<NameAndRole, Arc<Client>>>,
+    /// The holders of JWTs. Their number has no limit, so each is kept only while it is connected.
+    bearers: Mutex<HashMap<String, Weak<Client>>>,
 }
 
 type NameAndRole = (String, Option<Access>);
 
 impl Clients {
     pub(crate) fn new(roles: Roles) -> Self {
-        Self { roles: RwLock::new(roles), by_name: Mutex::default(), unlisted: Mutex::default() }
+        Self {
+            roles: RwLock::new(roles),
+            by_name: Mutex::default(),
+            unlisted: Mutex::default(),
+            bearers: Mutex::default(),
+        }
     }
 
     pub(crate) fn of(&self, name: &str) -> Arc<Client> {
@@ -56,6 +63,23 @@ impl Clients {
     pub(crate) fn unlisted(&self, name: &str, role: Option<Access>) -> Arc<Client> {
         let new = || Arc::new(Client::new(name, role.map(Verb::from)));
         self.unlisted.lock().entry((name.to_owned(), role)).or_insert_with(new).clone()
+    }
+
+    /// The holder of a JWT.
+    pub(crate) fn bearer(&self, name: &str) -> Arc<Client> {
+        let mut bearers = self.bearers.lock();
+        if let Some(client) = bearers.get(name).and_then(Weak::upgrade) {
+            return client;
+        }
+        if bearers.len() == bearers.capacity() {
+            bearers.retain(|_, client| client.strong_count() > 0);
+            // The next pruning then follows as many insertions as it costs.
+            let connected = bearers.len();
+            bearers.reserve(connected);
+        }
+        let client = Arc::new(Client::new(name, None));
+        bearers.insert(name.to_owned(), Arc::downgrade(&client));
+        client
     }
 
     /// The roles that apply in placements too. With the others, one site's client could open the data of all sites.
@@ -74,7 +98,8 @@ impl Clients {
     pub(crate) fn request_bytes(&self) -> usize {
         let listed = self.by_name.lock();
         let unlisted = self.unlisted.lock();
-        let clients = listed.values().chain(unlisted.values());
+        let bearers: Vec<_> = self.bearers.lock().values().filter_map(Weak::upgrade).collect();
+        let clients = listed.values().chain(unlisted.values()).chain(&bearers);
         clients.map(|client| CLIENT_BYTES_MAX - client.budget.available_permits() * PERMIT_UNIT_BYTES).sum()
     }
 }
@@ -139,4 +164,21 @@ pub(crate) type RequestPermit = Option<OwnedSemaphorePermit>;
 fn units(len: usize) -> u32 {
     // A large Redis transaction is in memory already. It excludes a second one, but not the client's small requests.
     (1 + len.min(CLIENT_BYTES_MAX / 2) / PERMIT_UNIT_BYTES) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_holder_of_a_jwt_has_one_budget_and_is_forgotten_after_its_connections() {
+        let clients = Clients::new(Roles { read: vec!["*".to_owned()], ..Roles::default() });
+        let connected = clients.bearer("jwt:ada");
+        for subject in 0..10_000 {
+            clients.bearer(&format!("jwt:{subject}"));
+        }
+        assert!(clients.bearers.lock().len() < 100);
+        assert!(Arc::ptr_eq(&connected, &clients.bearer("jwt:ada")));
+        assert_eq!(connected.role(), None);
+    }
 }

@@ -37,7 +37,8 @@ and the client profile client.toml. It also creates one keyspace of each kind: l
 The first three nodes become voters, so that `polyarch keyspace create --certified` works. \
 Redis database 15 is certified, for locks and queues.
 
-Each node also serves Redis and HTTP on loopback, where any local process can read and write without credentials.
+Each node also serves Redis and HTTP on loopback, where any local process can read and write without credentials. \
+To accept JWTs too, set the POLYARCH_HTTP_JWT_ variables, which all nodes inherit.
 
 Later runs continue with the same data, nodes and ports. To start over, delete the directory.
 

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::tokens;
+use crate::jwt::JwtError;
 use crate::random_bytes;
 use crate::service::blocking;
 
@@ -47,6 +48,9 @@ pub enum AuthError {
     /// The credential was not checked, because the node's users are incomplete or outdated.
     #[error(transparent)]
     Unavailable(Refusal),
+    /// A JSON Web Token is invalid.
+    #[error(transparent)]
+    Jwt(JwtError),
 }
 
 pub(crate) struct Passwords {

@@ -9,6 +9,7 @@ use polyarch_protocol::commit::Commit;
 use polyarch_protocol::users::{Access, Account, Grant, Role};
 use polyarch_redis::{CHANNELS, Invocation, KeySpec};
 
+use crate::jwt::{Bearer, JWT_NAME_PREFIX};
 use crate::service::admission::Client;
 use crate::service::authorize::Verb;
 
@@ -18,6 +19,7 @@ use crate::service::authorize::Verb;
 #[derive(Clone)]
 pub struct Permissions {
     client: Arc<Client>,
+    bearer: Option<Arc<Bearer>>,
     is_valid: bool,
     /// The role from the configuration file.
     pub(super) listed: Option<Verb>,
@@ -26,13 +28,23 @@ pub struct Permissions {
 }
 
 impl Permissions {
-    pub(super) fn new(client: &Arc<Client>, is_valid: bool, catalog: Arc<Catalog>) -> Self {
-        let account = catalog.users().get(&client.name).filter(|_| is_valid).map(|user| Arc::new(user.account.clone()));
-        Self { client: client.clone(), is_valid, listed: client.role().filter(|_| is_valid), account, catalog }
+    pub(super) fn new(
+        client: &Arc<Client>,
+        bearer: Option<Arc<Bearer>>,
+        is_valid: bool,
+        catalog: Arc<Catalog>,
+    ) -> Self {
+        let account = match &bearer {
+            Some(bearer) => Some(bearer.account.clone()),
+            None => catalog.users().get(&client.name).filter(|_| is_valid).map(|user| Arc::new(user.account.clone())),
+        };
+        Self { client: client.clone(), bearer, is_valid, listed: client.role().filter(|_| is_valid), account, catalog }
     }
 
-    pub(crate) fn client_name(&self) -> &str {
-        &self.client.name
+    /// The name under which the client's scripts are cached. The holders of JWTs share one, because their number has no
+    /// limit, and they run only the HTTP API's own script.
+    pub(crate) fn script_owner(&self) -> &str {
+        if self.bearer.is_some() { JWT_NAME_PREFIX } else { &self.client.name }
     }
 
     /// How often a user with the client's name has been removed. It distinguishes a user from earlier ones of that name.
@@ -220,11 +232,17 @@ impl Permissions {
     }
 
     fn demand(&self, is_allowed: bool, action: impl FnOnce() -> String) -> Result<(), Refusal> {
-        match is_allowed {
-            true => Ok(()),
-            false if self.is_valid => Err(Refusal::Forbidden { name: self.client.name.clone(), verb: action() }),
-            false => Err(Refusal::Unauthenticated),
+        if is_allowed {
+            return Ok(());
         }
+        if !self.is_valid {
+            return Err(Refusal::Unauthenticated);
+        }
+        let verb = match self.bearer.as_ref().and_then(|bearer| bearer.ignored.as_ref()) {
+            Some(ignored) => format!("{} ({ignored})", action()),
+            None => action(),
+        };
+        Err(Refusal::Forbidden { name: self.client.name.clone(), verb })
     }
 
     fn own_grants(&self) -> impl Iterator<Item = &Grant> {

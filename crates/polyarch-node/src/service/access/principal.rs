@@ -3,6 +3,7 @@
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+use std::time::Duration;
 
 use polyarch_protocol::catalog::Catalog;
 use polyarch_protocol::users::{Access, PasswordHash, Role};
@@ -11,6 +12,8 @@ use tokio::sync::watch;
 
 use super::permissions::Permissions;
 use crate::audit::Source;
+use crate::config::derived::now;
+use crate::jwt::Bearer;
 use crate::service::Service;
 use crate::service::admission::Client;
 use crate::service::scope::Scope;
@@ -22,6 +25,8 @@ use crate::service::scope::Scope;
 pub struct Principal {
     pub(crate) client: Arc<Client>,
     pub(crate) credential: Credential,
+    /// Only with a JWT.
+    pub(crate) bearer: Option<Arc<Bearer>>,
     pub(crate) scope: Arc<Scope>,
     pub(crate) source: Source,
 }
@@ -35,13 +40,21 @@ pub(crate) enum Credential {
     Certificate([u8; 32]),
     /// The hash of a token.
     Token([u8; 32]),
+    /// The hash of a JWT.
+    Jwt([u8; 32]),
     Password(PasswordHash),
     Anonymous(Access),
 }
 
 impl Principal {
     pub(crate) fn trusted(client: Arc<Client>, service: &Service) -> Self {
-        Self { client, credential: Credential::Trusted, scope: service.scope.clone(), source: Source::LOCAL }
+        Self {
+            client,
+            credential: Credential::Trusted,
+            bearer: None,
+            scope: service.scope.clone(),
+            source: Source::LOCAL,
+        }
     }
 
     /// The name of the user or client, or `anonymous`.
@@ -65,10 +78,16 @@ impl Principal {
         self.is_valid_in(&catalog) && !self.scope.is_closed()
     }
 
+    /// The time until the client's JWT expires, which is zero afterwards. `None` for any other credential.
+    #[doc(hidden)]
+    pub fn expires_in(&self) -> Option<Duration> {
+        self.bearer.as_ref().map(|bearer| Duration::from_millis(bearer.expires_ms.saturating_sub(now().wall_ms)))
+    }
+
     /// What the client may do now.
     pub fn permissions(&self) -> Permissions {
         let catalog = self.scope.catalog.borrow().clone();
-        Permissions::new(&self.client, self.is_valid_in(&catalog), catalog)
+        Permissions::new(&self.client, self.bearer.clone(), self.is_valid_in(&catalog), catalog)
     }
 
     /// Records the login if it is an administrator's. Others log in too often, and can change less.
@@ -82,7 +101,7 @@ impl Principal {
 
     fn is_valid_in(&self, catalog: &Catalog) -> bool {
         match &self.credential {
-            Credential::Trusted | Credential::Anonymous(_) => true,
+            Credential::Trusted | Credential::Anonymous(_) | Credential::Jwt(_) => true,
             Credential::Certificate(key) => !self.scope.root_catalog.borrow().schema().revoked().contains_key(key),
             Credential::Token(hash) => catalog.users().token_holder(hash) == Some(self.name()),
             Credential::Password(hash) => {

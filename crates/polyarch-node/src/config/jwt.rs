@@ -1,0 +1,87 @@
+//! The settings for JSON Web Tokens: `[http.jwt]`.
+
+use std::path::PathBuf;
+
+use polyarch_protocol::users::Access;
+use polyarch_transport::PlacementName;
+use serde::Deserialize;
+
+use super::claim_template::{ClaimTemplate, GrantTemplate};
+
+/// `[http.jwt]`
+///
+/// With this table, the HTTP API accepts JSON Web Tokens: see `docs/deployment/jwt.md`.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct JwtConfig {
+    /// The exact value of a token's claim `iss`. Default: none; the table needs it.
+    pub issuer: String,
+    /// The value that a token's claim `aud` must be or contain. Default: none; the table needs it.
+    pub audience: String,
+    /// The file with the issuer's JSON Web Key Set. The node reads it again when it changes. Default: none; the table
+    /// needs this setting or `secret`.
+    pub jwks: Option<PathBuf>,
+    /// The file with a secret that the node shares with the issuer. The node reads it again when it changes. Default:
+    /// none; the table needs this setting or `jwks`.
+    pub secret: Option<PathBuf>,
+    /// The keys that a token may read, as `KEYSPACE[:PREFIX]`. A prefix can contain claims, as in `boards:{team}/`.
+    /// Default: none.
+    #[serde(default)]
+    pub read: Vec<String>,
+    /// The keys that a token may read and write, in the form of `read`. Default: none.
+    #[serde(default)]
+    pub write: Vec<String>,
+    /// The placement in which a token is valid. It can contain one claim, as in `shop-{region}`. Default: the root.
+    pub placement: Option<String>,
+}
+
+/// The settings that are templates over claims.
+pub(crate) struct Templates {
+    pub(crate) grants: Vec<GrantTemplate>,
+    pub(crate) placement: Option<ClaimTemplate>,
+}
+
+impl JwtConfig {
+    /// Checks all settings, and parses the templates. The error follows the name of the table.
+    pub(crate) fn templates(&self) -> Result<Templates, String> {
+        if self.issuer.is_empty() || self.audience.is_empty() {
+            return Err("needs an `issuer` and an `audience` that are not empty".to_owned());
+        }
+        if self.jwks.is_some() == self.secret.is_some() {
+            return Err("needs exactly one of `jwks` and `secret`, each the path of a file".to_owned());
+        }
+        if self.jwks.as_ref().is_some_and(|path| path.to_string_lossy().contains("://")) {
+            return Err("has a URL as `jwks`, but the node fetches nothing; download it to a file".to_owned());
+        }
+        let placement = self.placement.as_deref().map(parse_placement).transpose()?;
+        Ok(Templates { grants: self.grants()?, placement })
+    }
+
+    fn grants(&self) -> Result<Vec<GrantTemplate>, String> {
+        let mut grants = Vec::<GrantTemplate>::new();
+        for (access, texts) in [(Access::Read, &self.read), (Access::Write, &self.write)] {
+            for text in texts {
+                let invalid = |problem| format!("has {text:?} in `{}`: {problem}", access.as_str());
+                let grant = GrantTemplate::parse(access, text).map_err(invalid)?;
+                if grants.iter().any(|other| other.collides_with(&grant)) {
+                    return Err(invalid(
+                        "it differs from another grant where one of them has a claim, so a claim could name the other's \
+                         keys; put a fixed word before the claim, as in `teams/{team}/`",
+                    ));
+                }
+                grants.push(grant);
+            }
+        }
+        Ok(grants)
+    }
+}
+
+fn parse_placement(text: &str) -> Result<ClaimTemplate, String> {
+    let invalid = |problem| format!("has {text:?} as `placement`: {problem}");
+    let template = ClaimTemplate::parse(text).map_err(invalid)?;
+    if template.shape().replacen("{}", "x", 1).parse::<PlacementName>().is_err() {
+        return Err(invalid("write the name of a placement, with at most one claim in it"));
+    }
+    Ok(template)
+}

@@ -1,0 +1,50 @@
+//! Logins with a JSON Web Token.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::Connector;
+use crate::audit::{Category, Source};
+use crate::config::gateway::Gateway;
+use crate::jwt::JwtError;
+use crate::service::access::passwords::AuthError;
+use crate::service::access::principal::{Credential, Principal};
+
+impl Connector {
+    /// Verifies a JWT at the root's connector. The principal does not expire by itself, so that no request stops
+    /// halfway: the gateway verifies the token again for each request and each event of a stream.
+    ///
+    /// # Errors
+    /// If the token is invalid, or the node does not serve its placement.
+    #[doc(hidden)]
+    pub fn log_in_with_jwt(&self, token: &[u8], from: IpAddr) -> Result<Principal, AuthError> {
+        let source = Source::remote(Some(Gateway::Http.as_str()), from);
+        let verifier = self.shared.jwt.as_ref().ok_or(JwtError::Disabled);
+        let verified = verifier.and_then(|verifier| verifier.verify(token));
+        let bearer = verified.inspect_err(|error| self.record_rejected_jwt(error, source)).map_err(AuthError::Jwt)?;
+        let scope = match &bearer.placement {
+            Some(placement) => self.placement(placement.as_str()).map_err(AuthError::Unavailable)?.scope,
+            None => self.scope.clone(),
+        };
+        Ok(Principal {
+            client: scope.clients.bearer(&bearer.name),
+            credential: Credential::Jwt(blake3::hash(token).into()),
+            bearer: Some(Arc::new(bearer)),
+            scope,
+            source,
+        })
+    }
+
+    /// An expiry is no failed login, because clients renew their tokens only after it.
+    fn record_rejected_jwt(&self, error: &JwtError, source: Source) {
+        if matches!(error, JwtError::Expired { .. }) {
+            return;
+        }
+        self.stats(Gateway::Http).failed_logins.add(1);
+        let mut entry = source.entry(None, "login", format!("with a JWT ({})", error.reason()));
+        "unauthenticated".clone_into(&mut entry.outcome);
+        if let Some(service) = self.scope.service.upgrade() {
+            service.audit.record(Category::Rejections, entry);
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! What the claims of a verified JWT mean: a name, a lifetime, a placement and grants.
+
+use std::sync::Arc;
+
+use polyarch_protocol::users::Account;
+use polyarch_transport::PlacementName;
+use serde_json::Value;
+
+use super::JwtError;
+use crate::config::claim_template::{ClaimTemplate, GrantTemplate};
+use crate::config::jwt::Templates;
+
+/// The start of the name of each JWT's holder. No user or certificate can have a colon in its name.
+pub const JWT_NAME_PREFIX: &str = "jwt:";
+/// How far the issuer's clock may be ahead. An expiry has no leeway, because a client can get a new token.
+const NOT_BEFORE_LEEWAY_MS: u64 = 60_000;
+/// The year 5138. A later expiry is a time in milliseconds.
+const EXPIRY_SECONDS_MAX: f64 = 1e11;
+/// A member accepts a forwarded write only if the name of its client has at most 255 bytes.
+const VALUE_BYTES_MAX: usize = 250;
+const GRANTS_MAX: usize = 256;
+
+/// The holder of a valid JWT.
+pub(crate) struct Bearer {
+    pub(crate) name: String,
+    pub(crate) expires_ms: u64,
+    pub(crate) placement: Option<PlacementName>,
+    /// It never has a role.
+    pub(crate) account: Arc<Account>,
+    /// Why a claim of a grant was ignored, if any was.
+    pub(crate) ignored: Option<String>,
+}
+
+impl Bearer {
+    pub(super) fn of(claims: &Value, templates: &Templates, now_ms: u64) -> Result<Self, JwtError> {
+        let expires_ms = check_times(claims, now_ms)?;
+        let subject = text_of(&claims["sub"], &[]).map_err(|problem| unusable(format!("`sub` {problem}")))?;
+        let placement = templates.placement.as_ref().map(|template| placement_of(claims, template)).transpose()?;
+        // With only its own template's separators, team `a.old` of `{team}/` would reach `{team}.old/` of team `a`.
+        let separators = templates.grants.iter().flat_map(GrantTemplate::separators).collect();
+        let mut expansion = Expansion { claims, separators, ignored: None };
+        let mut grants = Vec::new();
+        for template in &templates.grants {
+            let prefixes = expansion.texts(&template.prefix)?;
+            grants.extend(prefixes.into_iter().map(|prefix| template.grant(prefix)));
+            check_count(grants.len())?;
+        }
+        Ok(Self {
+            name: format!("{JWT_NAME_PREFIX}{subject}"),
+            expires_ms,
+            placement,
+            account: Arc::new(Account { role: None, grants }),
+            ignored: expansion.ignored,
+        })
+    }
+}
+
+/// Returns the expiry, in Unix milliseconds. `iat` is ignored, because it only fails where clocks differ.
+fn check_times(claims: &Value, now_ms: u64) -> Result<u64, JwtError> {
+    let in_ms = |seconds: f64| (seconds * 1e3) as u64;
+    let expiry = claims["exp"].as_f64().filter(|seconds| *seconds < EXPIRY_SECONDS_MAX);
+    let expires_ms = expiry.map(in_ms).ok_or(JwtError::MissingExpiry)?;
+    if expires_ms <= now_ms {
+        return Err(JwtError::Expired { seconds: (now_ms - expires_ms) / 1_000 });
+    }
+    let not_before_ms = match &claims["nbf"] {
+        Value::Null => 0,
+        time => time.as_f64().map(in_ms).ok_or_else(|| unusable("`nbf` is not a number".to_owned()))?,
+    };
+    if not_before_ms > now_ms + NOT_BEFORE_LEEWAY_MS {
+        return Err(JwtError::NotYetValid { seconds: (not_before_ms - now_ms) / 1_000 });
+    }
+    Ok(expires_ms)
+}
+
+fn placement_of(claims: &Value, template: &ClaimTemplate) -> Result<PlacementName, JwtError> {
+    let mut expansion = Expansion { claims, separators: Vec::new(), ignored: None };
+    let name = match expansion.texts(template)?.as_slice() {
+        [name] => name.parse().ok(),
+        _ => None,
+    };
+    name.ok_or_else(|| unusable("they must give one valid name for `http.jwt.placement`".to_owned()))
+}
+
+/// The replacement of claims with their values.
+struct Expansion<'a> {
+    claims: &'a Value,
+    separators: Vec<char>,
+    ignored: Option<String>,
+}
+
+impl Expansion<'_> {
+    /// One text for each combination of the values of a template's claims.
+    fn texts(&mut self, template: &ClaimTemplate) -> Result<Vec<String>, JwtError> {
+        let mut texts = vec![template.start.clone()];
+        for (name, following) in &template.claims {
+            let values = self.values(name);
+            check_count(texts.len() * values.len())?;
+            let mut longer = Vec::new();
+            for text in &texts {
+                longer.extend(values.iter().map(|value| format!("{text}{value}{following}")));
+            }
+            texts = longer;
+        }
+        Ok(texts)
+    }
+
+    /// An unusable value does not reject the token, so that one team's name cannot lock its members out of the others.
+    fn values(&mut self, name: &str) -> Vec<String> {
+        // Any other name is literal, because the names of custom claims are often URLs.
+        let claim = if name.starts_with('/') { self.claims.pointer(name) } else { self.claims.get(name) };
+        let claim = claim.unwrap_or(&Value::Null);
+        let mut values = Vec::new();
+        for element in claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice) {
+            match text_of(element, &self.separators) {
+                Ok(value) => values.push(value),
+                Err(problem) => self.ignored = Some(format!("the claim `{name}` grants nothing if it {problem}")),
+            }
+        }
+        values
+    }
+}
+
+/// The error follows the name of the claim.
+fn text_of(value: &Value, separators: &[char]) -> Result<String, String> {
+    let text = match value {
+        Value::String(text) => text.clone(),
+        Value::Number(number) if !number.is_f64() => number.to_string(),
+        Value::Null => return Err("is missing".to_owned()),
+        _ => return Err("is neither a string nor an integer".to_owned()),
+    };
+    if text.is_empty() || text.len() > VALUE_BYTES_MAX {
+        return Err(format!("is empty or longer than {VALUE_BYTES_MAX} bytes"));
+    }
+    match text.chars().find(|character| character.is_control() || separators.contains(character)) {
+        Some(character) => Err(format!("contains {character:?}")),
+        None => Ok(text),
+    }
+}
+
+fn check_count(grants: usize) -> Result<(), JwtError> {
+    if grants > GRANTS_MAX {
+        return Err(unusable(format!("they give more than {GRANTS_MAX} grants")));
+    }
+    Ok(())
+}
+
+fn unusable(problem: String) -> JwtError {
+    JwtError::Claims { problem }
+}

@@ -1,0 +1,180 @@
+//! The verification of JSON Web Tokens, and the reload of their keys.
+
+mod backend;
+mod bearer;
+mod error;
+mod keys;
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, Validation};
+use parking_lot::Mutex;
+use polyarch_protocol::Event;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::certificates::Certificates;
+use crate::config::derived::now;
+use crate::config::gateway::GatewayConfig;
+use crate::config::jwt::{JwtConfig, Templates};
+use crate::error::StartError;
+pub(crate) use bearer::Bearer;
+pub use bearer::JWT_NAME_PREFIX;
+pub use error::JwtError;
+use keys::{Key, KeyFile};
+
+/// How often the file with the keys is read.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The most tokens whose valid signature is remembered.
+const VERIFIED_MAX: usize = 16_384;
+
+/// Verifies the tokens of the configured issuer.
+pub(crate) struct Verifier {
+    config: JwtConfig,
+    templates: Templates,
+    file: KeyFile,
+    keys: ArcSwap<KeySet>,
+}
+
+/// One version of the file with the keys.
+struct KeySet {
+    text: String,
+    keys: Vec<Key>,
+    /// The hashes of tokens with a valid signature, issuer and audience. A stream presents its token for each event.
+    verified: Mutex<HashSet<blake3::Hash>>,
+}
+
+/// The library's own type cannot represent the algorithm `none`.
+#[derive(Deserialize)]
+struct Header {
+    alg: String,
+    kid: Option<String>,
+}
+
+impl Verifier {
+    /// Reads the keys. Returns `None` if the gateway is disabled or accepts no JWTs.
+    pub(crate) fn load(http: &GatewayConfig) -> Result<Option<Self>, StartError> {
+        let Some(config) = http.listen.and(http.jwt.clone()) else { return Ok(None) };
+        let invalid = |problem| StartError::Jwt { problem };
+        let templates = config.templates().map_err(|problem| invalid(format!("`http.jwt` {problem}")))?;
+        let file = config.jwks.clone().map(KeyFile::Jwks).or_else(|| config.secret.clone().map(KeyFile::Secret));
+        let file = file.expect("valid settings name a file");
+        let keys = file.read().and_then(|text| KeySet::parse(&file, text)).map_err(invalid)?;
+        backend::install();
+        Ok(Some(Self { config, templates, file, keys: ArcSwap::from_pointee(keys) }))
+    }
+
+    pub(crate) fn verify(&self, token: &[u8]) -> Result<Bearer, JwtError> {
+        let set = self.keys.load();
+        let hash = blake3::hash(token);
+        let is_verified = set.verified.lock().contains(&hash);
+        let claims = if is_verified {
+            jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| JwtError::Malformed)?
+        } else {
+            let claims = self.decode(token, &set.keys)?;
+            set.remember(hash);
+            claims
+        };
+        Bearer::of(&claims, &self.templates, now().wall_ms)
+    }
+
+    /// Checks the signature, the issuer and the audience, and returns the claims.
+    fn decode(&self, token: &[u8], keys: &[Key]) -> Result<Value, JwtError> {
+        let header = Header::of(token).ok_or(JwtError::Malformed)?;
+        let has_id = |key: &&Key| key.id.is_none() || header.kid.is_none() || key.id == header.kid;
+        let keys: Vec<&Key> = keys.iter().filter(has_id).collect();
+        if keys.is_empty() {
+            return Err(JwtError::UnknownKey);
+        }
+        let accepted = || keys.iter().flat_map(|key| &key.algorithms);
+        let Some(algorithm) = header.alg.parse().ok().filter(|named| accepted().any(|one| one == named)) else {
+            let names: BTreeSet<String> = accepted().map(|algorithm| format!("{algorithm:?}")).collect();
+            return Err(JwtError::Algorithm { accepted: Vec::from_iter(names).join(", ") });
+        };
+        let validation = self.validation(algorithm);
+        for key in keys.iter().filter(|key| key.algorithms.contains(&algorithm)) {
+            match jsonwebtoken::decode(token, &key.material, &validation) {
+                Ok(decoded) => return Ok(decoded.claims),
+                Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
+                Err(error) => return Err(self.rejection(error.kind())),
+            }
+        }
+        Err(JwtError::Signature)
+    }
+
+    fn validation(&self, algorithm: Algorithm) -> Validation {
+        let mut validation = Validation::new(algorithm);
+        validation.set_issuer(&[&self.config.issuer]);
+        validation.set_audience(&[&self.config.audience]);
+        validation.set_required_spec_claims(&["iss", "aud"]);
+        // Times are checked at each use of a token, by `Bearer`.
+        validation.validate_exp = false;
+        validation
+    }
+
+    fn rejection(&self, kind: &ErrorKind) -> JwtError {
+        let is_missing = |name| matches!(kind, ErrorKind::MissingRequiredClaim(claim) if claim == name);
+        if is_missing("iss") || matches!(kind, ErrorKind::InvalidIssuer) {
+            JwtError::Issuer { expected: self.config.issuer.clone() }
+        } else if is_missing("aud") || matches!(kind, ErrorKind::InvalidAudience) {
+            JwtError::Audience { expected: self.config.audience.clone() }
+        } else {
+            JwtError::Malformed
+        }
+    }
+
+    /// Reloads a changed file, until the task is aborted. `certificates` has the alarm for an invalid one.
+    pub(crate) async fn watch_file(self: Arc<Self>, certificates: Arc<Certificates>) {
+        let mut previous = None;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let file = self.file.clone();
+            // An error means that the runtime is shutting down.
+            let Ok(text) = spawn_blocking(move || file.read()).await else { return };
+            // A file counts only after a whole interval without a change, so that none is used half-written.
+            if previous.as_ref() == Some(&text) {
+                let reloaded = text.and_then(|text| self.reload(text, &certificates));
+                certificates.set_jwt_failure(reloaded.err());
+            } else {
+                previous = Some(text);
+            }
+        }
+    }
+
+    fn reload(&self, text: String, certificates: &Certificates) -> Result<(), String> {
+        if text != self.keys.load().text {
+            self.keys.store(Arc::new(KeySet::parse(&self.file, text)?));
+            certificates.log(Event::Reloaded { what: "the keys of JWTs".to_owned() });
+        }
+        Ok(())
+    }
+}
+
+impl KeySet {
+    fn parse(file: &KeyFile, text: String) -> Result<Self, String> {
+        Ok(Self { keys: file.parse(&text)?, text, verified: Mutex::default() })
+    }
+
+    fn remember(&self, hash: blake3::Hash) {
+        let mut verified = self.verified.lock();
+        if verified.len() >= VERIFIED_MAX {
+            verified.clear();
+        }
+        verified.insert(hash);
+    }
+}
+
+impl Header {
+    fn of(token: &[u8]) -> Option<Self> {
+        let encoded = token.split(|byte| *byte == b'.').next()?;
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
+    }
+}
