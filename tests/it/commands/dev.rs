@@ -14,27 +14,27 @@ use crate::support::programs::{self, send_signal};
 use crate::support::{EQUAL_MAX, Finished, START_MAX, STOP_MAX, command, eventually, finish, http};
 
 /// An empty working directory, and ports for the clusters in it.
-struct Project {
+pub(crate) struct Project {
     directory: TempDir,
     ports: ReservedPorts,
 }
 
 /// A running `polyarch dev`. It is killed when it is dropped.
-struct Dev {
+pub(crate) struct Dev {
     child: Child,
     output: tempfile::NamedTempFile,
 }
 
 impl Project {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { directory: TempDir::with_prefix("polyarch-test-").unwrap(), ports: ReservedPorts::reserve(8).unwrap() }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = command();
         command.current_dir(self.directory.path());
         command.args(line.replace("PORT", &self.ports.base().to_string()).split(' '));
@@ -46,9 +46,12 @@ impl Project {
     }
 
     fn spawn(&self, line: &str) -> Dev {
+        Self::launch(self.command(line))
+    }
+
+    pub(crate) fn launch(mut command: Command) -> Dev {
         let output = tempfile::NamedTempFile::new().unwrap();
         let file = File::options().append(true).open(output.path()).unwrap();
-        let mut command = self.command(line);
         let child = command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap();
         Dev { child, output }
     }
@@ -74,13 +77,13 @@ impl Project {
 }
 
 impl Dev {
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         self.output.reopen().unwrap().read_to_string(&mut text).unwrap();
         text
     }
 
-    fn wait_for(&mut self, words: &str) {
+    pub(crate) fn wait_for(&mut self, words: &str) {
         eventually(words, START_MAX, || {
             let has_ended = self.child.try_wait().unwrap().is_some();
             let text = self.text();
@@ -99,7 +102,7 @@ impl Dev {
         eventually("dev to end", STOP_MAX, || self.child.try_wait().unwrap()).code()
     }
 
-    fn interrupt(&mut self) -> Option<i32> {
+    pub(crate) fn interrupt(&mut self) -> Option<i32> {
         send_signal("INT", self.child.id());
         self.exit_code()
     }

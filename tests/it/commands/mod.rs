@@ -4,7 +4,7 @@ mod certificates;
 mod cluster;
 mod config;
 mod data;
-mod dev;
+pub(crate) mod dev;
 mod offline;
 mod ranges;
 mod terminal;

@@ -11,7 +11,7 @@ mod keys;
 mod lifetimes;
 mod load;
 mod nginx;
-mod roles;
+pub(crate) mod roles;
 mod security;
 mod sites;
 mod state;

@@ -10,7 +10,7 @@ use crate::http::api::{Sites, column};
 ///
 /// The callers are a guest without credentials, a user with no grants, a reader, a writer, an operator and an
 /// administrator.
-const TABLE: &str = r#"
+pub(crate) const TABLE: &str = r#"
 gnrwoa 200 GET /openapi.json
 gnrwoa 200 POST /login {"name":"chief","password":"ADMIN_TOKEN"}
 gnrwoa 204 DELETE /login

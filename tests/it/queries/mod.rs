@@ -12,5 +12,5 @@ mod paging;
 mod properties;
 mod results;
 mod sites;
-mod stream;
+pub(crate) mod stream;
 mod views;

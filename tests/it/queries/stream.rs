@@ -9,21 +9,21 @@ use serde_json::Value;
 use crate::coordination::ring::WITHIN;
 use crate::http::api::{Api, column, text};
 
-pub(super) struct Stream {
+pub(crate) struct Stream {
     lines: Lines<BufReader<Box<dyn Read>>>,
     /// The last `id`.
-    pub(super) cursor: String,
+    pub(crate) cursor: String,
 }
 
 impl Stream {
     /// `parameters` are those of `/v1/changes`.
-    pub(super) fn open(api: &Api, parameters: &str) -> Self {
+    pub(crate) fn open(api: &Api, parameters: &str) -> Self {
         Self { lines: BufReader::new(api.stream(&format!("/changes?{parameters}"))).lines(), cursor: String::new() }
     }
 
     /// The name and data of the next event that has data. Heartbeats let it reach its deadline.
     #[track_caller]
-    pub(super) fn event(&mut self) -> (String, Value) {
+    pub(crate) fn event(&mut self) -> (String, Value) {
         let deadline = Instant::now() + WITHIN;
         let mut name = "message".to_owned();
         loop {
@@ -40,31 +40,31 @@ impl Stream {
     }
 }
 
-pub(super) struct View {
-    pub(super) stream: Stream,
-    pub(super) items: BTreeMap<String, Value>,
+pub(crate) struct View {
+    pub(crate) stream: Stream,
+    pub(crate) items: BTreeMap<String, Value>,
     /// Every key that an event has named.
-    pub(super) named: BTreeSet<String>,
-    pub(super) resets: usize,
+    pub(crate) named: BTreeSet<String>,
+    pub(crate) resets: usize,
     is_synced: bool,
 }
 
 impl View {
     /// Returns when the copy is complete.
     #[track_caller]
-    pub(super) fn open(api: &Api, parameters: &str) -> Self {
+    pub(crate) fn open(api: &Api, parameters: &str) -> Self {
         Self::continuing(api, parameters, BTreeMap::new())
     }
 
     /// The documents of `doc` that match these conditions.
     #[track_caller]
-    pub(super) fn filtered(api: &Api, conditions: &Value) -> Self {
+    pub(crate) fn filtered(api: &Api, conditions: &Value) -> Self {
         Self::open(api, &filter_parameters(conditions))
     }
 
     /// A new view that begins with the copy and the cursor of this one.
     #[track_caller]
-    pub(super) fn resumed(&self, api: &Api, conditions: &Value) -> Self {
+    pub(crate) fn resumed(&self, api: &Api, conditions: &Value) -> Self {
         let api = api.with("Last-Event-ID", &self.stream.cursor);
         Self::continuing(&api, &filter_parameters(conditions), self.items.clone())
     }
@@ -79,7 +79,7 @@ impl View {
 
     /// Applies events until the copy is complete and as wanted.
     #[track_caller]
-    pub(super) fn until(&mut self, is_so: impl Fn(&BTreeMap<String, Value>) -> bool) {
+    pub(crate) fn until(&mut self, is_so: impl Fn(&BTreeMap<String, Value>) -> bool) {
         while !(self.is_synced && is_so(&self.items)) {
             let (name, data) = self.stream.event();
             match name.as_str() {
@@ -97,7 +97,7 @@ impl View {
 
     /// Applies events until the copy has exactly these keys.
     #[track_caller]
-    pub(super) fn reaches(&mut self, keys: &[&str]) {
+    pub(crate) fn reaches(&mut self, keys: &[&str]) {
         self.until(|items| items.keys().eq(keys));
     }
 
