@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use polyarch_node::{Connector, Gateway, GatewayConfig};
 use polyarch_transport::CredentialsError;
 use polyarch_transport::tcp::ServerCertificate;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -32,6 +32,8 @@ pub struct Listener {
     gateway: Gateway,
     socket: TcpListener,
     address: SocketAddr,
+    /// The Redis gateway's second port. It shares the TLS settings and the connection limit.
+    sentinel: Option<(SocketAddr, TcpListener)>,
     connector: Connector,
     handshake: Arc<Handshake>,
     connections: ConnectionCount,
@@ -81,13 +83,18 @@ impl Listener {
         // An application can build settings without parsing a file.
         settings.problem().map_or(Ok(()), |problem| Err(BindError::Settings(problem)))?;
         let handshake = Arc::new(Handshake::new(connector, settings)?);
-        let (address, socket) = listen(address).map_err(|cause| BindError::Address { address, cause })?;
+        let bind = |address| listen(address).map_err(|cause| BindError::Address { address, cause });
+        let (address, socket) = bind(address)?;
+        let sentinel = settings.sentinel_listen.filter(|_| gateway == Gateway::Redis).map(bind).transpose()?;
         if let Some(certificate) = handshake.certificate() {
             connector.monitor_certificate(gateway, certificate);
         }
         let rejections_max = (connector.descriptors_max() / 8).clamp(1, REJECTIONS_MAX);
         let max = connector.descriptors_max().saturating_sub(rejections_max).clamp(1, settings.connections_max);
         info!(gateway = %name, %address, tls = settings.tls, "serving a gateway");
+        if let Some((address, _)) = &sentinel {
+            info!(gateway = %"sentinel", %address, tls = settings.tls, "serving a gateway");
+        }
         if max < settings.connections_max {
             warn!(gateway = %name, "the limit of open files allows only {max} connections; raise it to reach `connections_max`");
         }
@@ -96,7 +103,17 @@ impl Listener {
         }
         let connections = ConnectionCount { free: Arc::new(Semaphore::new(max)), max };
         let (connector, rejections) = (connector.clone(), Arc::new(Semaphore::new(rejections_max)));
-        Ok(Some(Self { gateway, socket, address, connector, handshake, connections, rejections, warned_at: None }))
+        Ok(Some(Self {
+            gateway,
+            socket,
+            address,
+            sentinel,
+            connector,
+            handshake,
+            connections,
+            rejections,
+            warned_at: None,
+        }))
     }
 
     /// The node that the gateway serves.
@@ -117,6 +134,11 @@ impl Listener {
     /// The bound address.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The bound address of `sentinel_listen`.
+    pub fn sentinel_address(&self) -> Option<SocketAddr> {
+        self.sentinel.as_ref().map(|(address, _)| *address)
     }
 
     /// A handle that counts the open connections.
@@ -149,7 +171,7 @@ impl Listener {
                     continue;
                 }
                 Some(_) = background.join_next() => continue,
-                accepted = self.socket.accept() => accepted,
+                accepted = self.accept() => accepted,
             };
             let Ok((socket, peer)) = accepted.inspect_err(|error| self.warn(&error.to_string())) else {
                 sleep(ACCEPT_RETRY).await;
@@ -182,6 +204,14 @@ impl Listener {
         drop(self);
         // Dropping the sets aborts the remaining tasks.
         let _ = timeout(DRAIN_TIME_MAX, async { while connections.join_next().await.is_some() {} }).await;
+    }
+
+    async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        let Some((_, sentinel)) = &self.sentinel else { return self.socket.accept().await };
+        tokio::select! {
+            accepted = self.socket.accept() => accepted,
+            accepted = sentinel.accept() => accepted,
+        }
     }
 
     fn warn(&mut self, reason: &str) {

@@ -92,6 +92,7 @@ impl Connection<'_> {
             if self.session.is_undecided() || self.session.is_orphaned() {
                 return self.close().await;
             }
+            self.session.receive_sentinel_events();
             gateway.memory.await_turn(self.session.unread_message_bytes()).await;
             let next = next.and_then(|next| self.session.receive_messages(MESSAGE_OUTPUT_BYTES).map(|()| next));
             match next.and_then(|next| self.account().map(|()| next)) {

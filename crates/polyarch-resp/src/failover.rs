@@ -26,6 +26,14 @@ pub(crate) enum Service {
     Certified,
 }
 
+/// The node that a Sentinel client is sent to.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Master {
+    pub(crate) server_id: u32,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
 /// The hosts that have looked up the certified service: a newer and an older generation.
 #[derive(Default)]
 pub(crate) struct SentinelHosts(Mutex<[HashSet<IpAddr>; 2]>);
@@ -49,7 +57,7 @@ pub(crate) enum Need {
 }
 
 impl Service {
-    /// Whether a node names itself as the master.
+    /// Whether this node can be the master.
     pub(crate) fn is_served_by(self, connector: &Connector) -> bool {
         let accepts_writes = connector.availability() == Availability::ReadWrite && !connector.is_stuck();
         accepts_writes && (self == Self::ActiveActive || connector.has_quorum())

@@ -12,6 +12,7 @@ mod memory;
 mod monitor;
 mod output;
 mod parser;
+mod sentinel_port;
 mod session;
 mod table;
 
@@ -23,6 +24,7 @@ use std::time::Instant;
 pub use parser::{Parser, ProtocolError, RequestLimits};
 use polyarch_gateway::{ConnectionCount, Listener, Shutdown};
 use polyarch_node::{Connector, GatewayStats};
+use tokio::task::JoinSet;
 
 /// What all connections share.
 struct Gateway {
@@ -34,6 +36,7 @@ struct Gateway {
     stream_reads: session::StreamReads,
     monitoring: monitor::Monitoring,
     sentinel_hosts: failover::SentinelHosts,
+    sentinel_port: Option<sentinel_port::SentinelPort>,
     /// The number of connections so far, which gives each its id.
     accepted: AtomicI64,
     started: Instant,
@@ -62,9 +65,15 @@ fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + S
             stream_reads: session::StreamReads::new(),
             monitoring: monitor::Monitoring::new(listener.connector().stats(polyarch_node::Gateway::Redis)),
             sentinel_hosts: failover::SentinelHosts::default(),
+            sentinel_port: sentinel_port::SentinelPort::of(&listener),
             accepted: AtomicI64::new(0),
             started: Instant::now(),
         });
+        // Dropping the set ends its task.
+        let mut background = JoinSet::new();
+        if let Some(port) = gateway.sentinel_port.clone() {
+            background.spawn(port.announce(gateway.connector.clone()));
+        }
         let busy = "-ERR max number of clients reached\r\n";
         listener.serve(busy, move |accepted| connection::serve(gateway.clone(), accepted)).await;
     })

@@ -8,7 +8,7 @@ use polyarch_redis::{Arguments, ErrorReply, Invocation, Value, check_arity, comm
 
 use crate::monitor::slowlog;
 use crate::session::info::info;
-use crate::session::sentinel::sentinel;
+use crate::session::sentinel::{role, sentinel};
 use crate::session::server::{self, Client};
 
 #[derive(Clone, Copy)]
@@ -100,7 +100,7 @@ pub(crate) static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         spec("polyarch.token", 1, Control(Token)),
         spec("quit", -1, Control(Quit)),
         spec("reset", 1, Control(Reset)),
-        spec("role", 1, Local(server::role)),
+        spec("role", 1, Local(role)),
         spec("select", 2, Local(server::select)),
         spec("sentinel", -2, Local(sentinel)),
         spec("slowlog", -2, Local(slowlog::slowlog)),

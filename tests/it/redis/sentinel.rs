@@ -12,26 +12,26 @@ use crate::certified::group::{SLOW_ELECTIONS, VOTERS, monitored, other_voters};
 use crate::support::redis::{Redis, open_gateway};
 use crate::support::{Cluster, eventually, finish, gateways};
 
-const FIND_PLAIN: &str = "SENTINEL get-master-addr-by-name polyarch";
-const FIND_CERTIFIED: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME polyarch-certified";
+pub(super) const FIND_PLAIN: &str = "SENTINEL get-master-addr-by-name polyarch";
+pub(super) const FIND_CERTIFIED: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME polyarch-certified";
 
-fn own_address(cluster: &Cluster, server_id: u32) -> String {
+pub(super) fn own_address(cluster: &Cluster, server_id: u32) -> String {
     format!("[127.0.0.1 {}]", cluster.gateway(server_id, "redis").port())
 }
 
 #[track_caller]
-fn await_reply(client: &mut Redis, command: &str, reply: &str) {
+pub(super) fn await_reply(client: &mut Redis, command: &str, reply: &str) {
     eventually(&format!("`{command}` to return {reply}"), WITHIN, || (client.run(command) == reply).then_some(()));
 }
 
 #[track_caller]
-fn assert_closed(mut client: Redis) {
+pub(super) fn assert_closed(mut client: Redis) {
     let error = client.0.recv_response().expect_err("the connection gets no reply");
     assert!(!error.is_timeout(), "the connection stays open");
 }
 
 /// A client of the certified database 1.
-fn client_of(cluster: &Cluster, server_id: u32) -> Redis {
+pub(super) fn client_of(cluster: &Cluster, server_id: u32) -> Redis {
     let mut client = cluster.redis(server_id);
     client.expect("SELECT 1", "OK");
     client
@@ -101,6 +101,21 @@ fn a_node_names_itself_for_the_services_that_it_can_serve_in_the_placement_of_th
         Some(Redis(client.get_connection().ok()?).run(FIND_PLAIN)).filter(|reply| reply != "nil")
     });
     assert_eq!(announced, "[db-1.example.com 16379]");
+}
+
+#[test]
+fn node_redis_learns_that_its_node_is_drained_and_then_gets_an_error() {
+    let cluster = super::cluster(2);
+    let port = cluster.gateway(1, "redis").port();
+    let mut listener = cluster.redis(1);
+    listener.expect("PSUBSCRIBE switch-master [-+]sdown", "[psubscribe switch-master 1]");
+    assert_eq!(listener.receive(), "[psubscribe [-+]sdown 2]");
+    cluster.redis(1).expect("PUBLISH +sdown forged", "0");
+
+    cluster.decided(1, "node drain 1").ok();
+    assert_eq!(listener.receive(), format!("[pmessage [-+]sdown +sdown master polyarch 127.0.0.1 {port}]"));
+    cluster.redis(1).rejects("SENTINEL MASTER polyarch", "no master for 'polyarch': this node accepts no writes");
+    cluster.redis(1).expect(FIND_PLAIN, "nil");
 }
 
 #[test]

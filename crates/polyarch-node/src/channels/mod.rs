@@ -4,6 +4,7 @@ pub(crate) mod answers;
 pub(crate) mod call_router;
 pub(crate) mod calls;
 pub(crate) mod link;
+mod sentinels;
 
 use std::sync::mpsc;
 

@@ -4,6 +4,7 @@ use polyarch_node::Availability;
 use polyarch_redis::{Arguments, ErrorReply, Value};
 
 use super::server::{Client, REDIS_VERSION};
+use crate::failover::Service;
 use crate::monitor::overview::Overview;
 use crate::table::COMMANDS;
 
@@ -23,12 +24,15 @@ const SECTIONS: &[(&str, Fields)] = &[
     ("Keyspace", keyspace),
 ];
 
+const SENTINEL_PORT_SECTIONS: &[(&str, Fields)] = &[("Server", server), ("Clients", clients), ("Sentinel", sentinel)];
+
 pub(crate) fn info(client: &mut Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
     let is_named = |name: &str| arguments.all[1..].iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
     let is_all = is_named("all") || is_named("everything");
     let is_default = arguments.all.len() == 1 || is_named("default");
     let mut sections = Vec::new();
-    for (name, fields) in SECTIONS {
+    let known = if client.sentinel_port().is_some() { SENTINEL_PORT_SECTIONS } else { SECTIONS };
+    for (name, fields) in known {
         if is_all || is_named(name) || (is_default && *name != "Commandstats") {
             let lines: String = fields(client).split_whitespace().flat_map(|field| [field, "\r\n"]).collect();
             sections.push(format!("# {name}\r\n{lines}"));
@@ -45,9 +49,10 @@ fn server(client: &Client) -> String {
     let uptime = client.gateway.started.elapsed().as_secs();
     format!(
         "redis_version:{REDIS_VERSION} server_name:polyarch polyarch_version:{} polyarch_server_id:{} \
-         redis_mode:standalone os:{} arch_bits:{} process_id:{} tcp_port:{} uptime_in_seconds:{uptime} uptime_in_days:{}",
+         redis_mode:{} os:{} arch_bits:{} process_id:{} tcp_port:{} uptime_in_seconds:{uptime} uptime_in_days:{}",
         env!("CARGO_PKG_VERSION"),
         client.connector.server_id(),
+        client.mode(),
         std::env::consts::OS,
         usize::BITS,
         std::process::id(),
@@ -64,6 +69,10 @@ fn clients(Client { gateway, .. }: &Client) -> String {
         gateway.stats().blocked.get(),
         gateway.stats().subscribed.get(),
     )
+}
+
+fn sentinel(_: &Client) -> String {
+    format!("sentinel_masters:{}", Service::ALL.len())
 }
 
 /// `used_memory` and `used_memory_rss` are one measurement, so their ratio is 1.
@@ -113,7 +122,7 @@ fn stats(client: &Client) -> String {
     fields.map(|(name, value)| format!("{name}:{value}")).join(" ")
 }
 
-/// There are no lines `slaveN`, because a node does not know the gateway addresses of other members.
+/// There are no lines `slaveN`, because tools would treat those members as read-only replicas.
 fn replication(client: &Client) -> String {
     match client.connector.availability() {
         Availability::ReadWrite => {

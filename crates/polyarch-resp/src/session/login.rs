@@ -11,7 +11,14 @@ use crate::errors::{NO_AUTH, unavailable};
 use crate::table::{Control, Handler, Spec};
 
 impl Session<'_> {
-    pub(super) fn check_login(&self, spec: &Spec) -> Result<(), ErrorReply> {
+    /// Checks that this connection may send a command.
+    pub(super) fn admit(&self, spec: &'static Spec) -> Result<&'static Spec, ErrorReply> {
+        self.client.check_port(spec)?;
+        self.check_login(spec)?;
+        Ok(spec)
+    }
+
+    fn check_login(&self, spec: &Spec) -> Result<(), ErrorReply> {
         // `NOAUTH` would hide the cause, because no client can log in. Load balancers probe with `PING`.
         if let Some(refusal) = self.client.connector.availability().refusal()
             && (matches!(spec.handler, Handler::Data(..)) || spec.name == "ping")
@@ -105,15 +112,17 @@ impl Session<'_> {
             None => self.check_credentials()?,
         }
         (self.client.is_resp3, self.client.name) = (is_resp3, name);
-        Ok(Value::map([
+        let fields = [
             ("server", Value::bulk("redis")),
             ("version", Value::bulk(REDIS_VERSION)),
             ("proto", Value::Integer(self.client.protocol())),
             ("id", Value::Integer(self.client.id)),
-            ("mode", Value::bulk("standalone")),
+            ("mode", Value::bulk(self.client.mode())),
             ("role", Value::bulk(if self.client.is_master() { "master" } else { "replica" })),
             ("modules", Value::Array(Vec::new())),
-        ]))
+        ];
+        // A Sentinel has no role.
+        Ok(Value::map(fields.into_iter().filter(|(name, _)| *name != "role" || self.client.sentinel_port().is_none())))
     }
 
     pub(super) async fn reset(&mut self) -> Value {

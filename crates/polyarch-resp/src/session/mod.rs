@@ -9,6 +9,7 @@ mod pubsub;
 mod replication;
 mod replies;
 pub(crate) mod sentinel;
+mod sentinel_events;
 pub(crate) mod server;
 mod transaction;
 
@@ -34,6 +35,7 @@ pub(crate) use blocking::StreamReads;
 pub(crate) use pubsub::MESSAGE_OUTPUT_BYTES;
 pub(crate) use replication::Wait;
 use replies::{Layout, ReplyQueue};
+use sentinel_events::SentinelEvents;
 use server::Client;
 use transaction::{Queue, Watch};
 
@@ -49,8 +51,10 @@ pub(crate) struct Session<'a> {
     watch: Watch,
     blocked: Option<Box<Blocked>>,
     subscriber: Option<Subscriber>,
+    sentinel_events: Option<Box<SentinelEvents>>,
     replies: ReplyQueue,
-    /// Whether the client's host had looked up the certified Sentinel service when it connected.
+    /// Whether the client's host had looked up the certified Sentinel service when it connected, or may have done so at
+    /// another node's Sentinel port.
     can_fail_over: bool,
     need: watch::Sender<Need>,
 }
@@ -67,7 +71,7 @@ impl<'a> Session<'a> {
     pub(crate) fn new(gateway: &'a Gateway, client: Client, initial: Option<Principal>) -> Self {
         let (login, retries, queue, watch, blocked, subscriber) = Default::default();
         let replies = ReplyQueue::new(Monitor::new(&client), Output::new(gateway.memory.clone()));
-        let can_fail_over = gateway.sentinel_hosts.contains(client.peer.ip());
+        let can_fail_over = gateway.sentinel_port.is_some() || gateway.sentinel_hosts.contains(client.peer.ip());
         let mut session = Self {
             gateway,
             client,
@@ -78,6 +82,7 @@ impl<'a> Session<'a> {
             watch,
             blocked,
             subscriber,
+            sentinel_events: None,
             replies,
             can_fail_over,
             need: watch::Sender::new(Need::Nothing),
@@ -121,11 +126,15 @@ impl<'a> Session<'a> {
     /// Records that a Sentinel client uses its selected database, and returns whether it must go to another node instead.
     /// Other commands do not count, because every connection starts in database 0.
     fn must_fail_over(&self, spec: &Spec) -> bool {
-        if !self.can_fail_over || self.client.uses_sentinel {
+        if !self.can_fail_over {
             return false;
         }
-        let uses_database =
-            matches!(spec.handler, Handler::Data(..) | Handler::Control(Control::Watch | Control::PubSub(_)));
+        let uses_database = match spec.handler {
+            // StackExchange.Redis sends `SENTINEL MASTERS` on its data connections too.
+            Handler::Data(..) | Handler::Control(Control::Watch) => true,
+            Handler::Control(Control::PubSub(_)) => !self.client.uses_sentinel,
+            _ => false,
+        };
         let Some(connection) = self.retries().filter(|_| uses_database) else { return false };
         let mut need = Need::Quorum { connection, database: self.client.database };
         let is_unmet = need.is_unmet();
@@ -153,8 +162,11 @@ impl<'a> Session<'a> {
             + self.subscriber.as_ref().map_or(0, Subscriber::memory_bytes)
     }
 
-    /// Ready when [`Session::resume`] or [`Session::receive_messages`] has work.
+    /// Ready when [`Session::resume`], [`Session::receive_messages`] or [`Session::receive_sentinel_events`] has work.
     pub(crate) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if self.sentinel_events.as_mut().is_some_and(|events| events.poll(&self.client, context).is_ready()) {
+            return Poll::Ready(());
+        }
         if let Some(subscriber) = &self.subscriber {
             subscriber.register(context.waker());
             if subscriber.unread().is_none_or(|unread| unread > 0 && self.replies.output.len() < MESSAGE_OUTPUT_BYTES) {
@@ -168,6 +180,7 @@ impl<'a> Session<'a> {
     pub(crate) fn stop_listening(&mut self) {
         self.blocked = None;
         self.subscriber = None;
+        self.sentinel_events = None;
         self.monitor().set_blocked(false);
         self.monitor().set_subscriptions([0; 3]);
     }
@@ -192,16 +205,19 @@ impl<'a> Session<'a> {
         if let Some(spec) = known {
             self.report_large_message(spec, &request);
         }
-        let result = match spec.and_then(|spec| self.check_login(spec).map(|()| spec)) {
+        let result = match spec.and_then(|spec| self.admit(spec)) {
             // A web page can send HTTP to this port, with commands in the body.
             Err(_) if [&b"post"[..], b"host:"].iter().any(|word| request[0].eq_ignore_ascii_case(word)) => {
                 Ok(Next::Close)
             }
             Err(error) => Err(Box::pin(self.fail_transaction(&request, error)).await),
+            Ok(spec) if let Some(command) = self.sentinel_subscription(spec, &request) => {
+                Box::pin(self.change_sentinel_subscription(command, Arguments::new(spec.name, &request))).await
+            }
             // No error makes every library reconnect.
             Ok(spec) if self.must_fail_over(spec) => Ok(Next::Close),
             Ok(spec)
-                if self.only_subscribes()
+                if (self.only_subscribes() || self.only_follows_sentinel_events())
                     && let Some(result) = Self::reply_of_subscriber(spec, &request) =>
             {
                 self.reply(result);
