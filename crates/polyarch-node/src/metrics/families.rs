@@ -1,4 +1,7 @@
-//! The node's metric families. `docs/operations/metrics.md` must describe each of them.
+//! The node's metric families.
+//!
+//! `docs/reference/metrics.md` is generated from the sources of this folder. A function that registers metrics is a section
+//! of that page: the first line of its doc comment is the heading, and the rest introduces the table.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -50,15 +53,7 @@ pub(super) struct Measured<'a> {
 impl Measured<'_> {
     /// The metrics that a process has once, however many placements it holds.
     pub(super) fn of_process(&self, text: &mut Exposition) {
-        text.counter(
-            "polyarch_log_lines_dropped_total",
-            "Log lines that were dropped because standard error was blocked.",
-        )
-        .value(self.dropped_log_lines);
-        let server_id = self.status.server_id.to_string();
-        let version = self.status.version.as_str();
-        let labels = [("version", version), ("server_id", server_id.as_str()), ("cluster", self.cluster)];
-        text.gauge("polyarch_build_info", "The node's identity and version; always 1.").labelled(&labels, 1);
+        self.process(text);
         self.certificates(text);
         super::gateways::register(self.gateways, text);
     }
@@ -73,63 +68,112 @@ impl Measured<'_> {
         self.feeds(text);
         self.coordination(text);
         self.certification(text);
-        self.eviction(text);
-        text.counter("polyarch_redis_limit_rejections_total", "Redis requests that were rejected at a limit.")
-            .by("limit", self.rejections.iter().copied());
+        self.redis_databases(text);
     }
 
+    /// Process.
+    ///
+    /// These metrics exist once, however many placements the node holds.
+    fn process(&self, text: &mut Exposition) {
+        text.counter(
+            "polyarch_log_lines_dropped_total",
+            "Log lines that were dropped because standard error was blocked.",
+        )
+        .value(self.dropped_log_lines);
+        let identity = [self.status.version.clone(), self.status.server_id.to_string(), self.cluster.to_owned()];
+        text.gauge("polyarch_build_info", "The node's identity and version; always 1.")
+            .by_all(["version", "server_id", "cluster"], [(identity, 1)]);
+    }
+
+    /// Node.
     fn node(&self, text: &mut Exposition) {
         text.gauge(
             "polyarch_takes_writes",
             "Whether this node accepts writes. If not, `polyarch status` gives the reason.",
         )
         .value(u32::from(self.status.writes_refused.is_none()));
-        text.counter("polyarch_alarms_total", "Alarms raised by this node.").value(self.alarms_raised);
+        text.counter("polyarch_alarms_total", "Alarms raised by this node. `polyarch events --alarms` lists them.")
+            .value(self.alarms_raised);
         let mut alarms: BTreeMap<&str, usize> = BTreeMap::new();
         self.alarms.iter().for_each(|alarm| *alarms.entry(&alarm.name).or_default() += 1);
-        text.gauge("polyarch_active_alarms", "Alarms that are currently active.").by("alarm", alarms);
-        text.histogram("polyarch_request_duration_seconds", "Latency of client reads and writes on this node.")
-            .by("kind", [("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
-        text.gauge("polyarch_request_bytes", "Memory used by client requests in flight.").value(self.request_bytes);
+        text.gauge("polyarch_active_alarms", "Active alarms, by name.").by("alarm", alarms);
+        text.histogram(
+            "polyarch_request_duration_seconds",
+            "Latency of a `read` or `write` in the node. It excludes waiting for a session token, and scans count as \
+             reads.",
+        )
+        .by("kind", [("read", &self.latencies.reads), ("write", &self.latencies.writes)]);
+        text.gauge(
+            "polyarch_request_bytes",
+            "Memory used by client requests in flight. A client at its limit of 64 MiB sends faster than the node \
+             responds.",
+        )
+        .value(self.request_bytes);
         let doubtful = self.condition.merge_rules.iter().filter(|rule| !rule.members.is_empty());
         text.gauge(
             "polyarch_unapplied_merge_rules",
-            "Merge rules that are disabled because some members do not have them.",
+            "Merge rules that are disabled because some members do not have them (`rule-not-applied`). It should be 0 \
+             except during an upgrade.",
         )
         .value(doubtful.count());
     }
 
+    /// Process.
     fn certificates(&self, text: &mut Exposition) {
         let CertificatesView { not_after_ms, authority_not_after_ms, revoked, .. } = self.certificates;
         let own = [("node", not_after_ms / 1_000), ("ca", authority_not_after_ms / 1_000)];
         let seconds = |time: &SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let gateways = self.gateway_expiries.iter().map(|(gateway, not_after)| (gateway.as_str(), seconds(not_after)));
-        text.gauge("polyarch_certificate_expiry_timestamp_seconds", "Unix time at which the certificate expires.")
-            .by("certificate", own.into_iter().chain(gateways));
+        text.gauge(
+            "polyarch_certificate_expiry_timestamp_seconds",
+            "Unix time at which a certificate expires: `node`, `ca` (the earliest of the issuing and intermediate \
+             CAs), and `redis` or `http` if that gateway has its own.",
+        )
+        .by("certificate", own.into_iter().chain(gateways));
         text.gauge("polyarch_revoked_keys", "Revocations that this node has applied.").value(revoked.len());
     }
 
+    /// Replication.
+    ///
+    /// `docs/deployment/topologies.md#loop-prevention` explains skipped and returned write sets.
     fn write_sets(&self, text: &mut Exposition) {
         let counters = &self.status.counters;
-        text.counter("polyarch_write_sets_written_total", "Write sets written on this node, one per write or batch.")
-            .value(counters.written);
+        text.counter(
+            "polyarch_write_sets_written_total",
+            "Write sets created on this node: one per write, batch or change of cluster metadata.",
+        )
+        .value(counters.written);
         text.counter("polyarch_write_sets_received_total", "Write sets from other nodes that this node applied.")
             .value(counters.received);
-        text.counter("polyarch_write_sets_skipped_total", "Duplicate write sets that were skipped.")
-            .value(counters.skipped);
-        text.counter("polyarch_write_sets_returned_total", "Skipped write sets that originated on this server.")
-            .value(counters.returned);
+        text.counter(
+            "polyarch_write_sets_skipped_total",
+            "Duplicate write sets that were skipped, as after a lost link. A sustained rate above a few percent wastes \
+             bandwidth.",
+        )
+        .value(counters.skipped);
+        text.counter(
+            "polyarch_write_sets_returned_total",
+            "Skipped write sets that originated on this server. Normally 0.",
+        )
+        .value(counters.returned);
     }
 
+    /// Conflicts.
     fn conflicts(&self, text: &mut Exposition) {
         let rates = || self.conflict_rates.iter();
-        text.counter("polyarch_keyspace_writes_total", "Field changes in the keyspace, from all origins.")
-            .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.writes)));
-        text.counter("polyarch_conflicts_total", "Field changes in the keyspace that conflicted with another change.")
-            .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.conflicts)));
+        text.counter(
+            "polyarch_keyspace_writes_total",
+            "Field changes in the keyspace by clients at any node, excluding counters.",
+        )
+        .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.writes)));
+        text.counter(
+            "polyarch_conflicts_total",
+            "Field changes in the keyspace that conflicted with another change (`conflict-rate`).",
+        )
+        .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.conflicts)));
         text.counter(
             "polyarch_contested_reads_total",
-            "Key reads that found siblings, whether or not they returned all of them.",
+            "Key reads that found siblings, including those that a rule merged.",
         )
         .value(self.contested_reads);
         text.counter(
@@ -139,6 +183,9 @@ impl Measured<'_> {
         .by("keyspace", rates().map(|rate| (&rate.keyspace, rate.total.benign)));
     }
 
+    /// Certification.
+    ///
+    /// The voters commit the transactions of certified keyspaces: see `docs/operations/voters.md`.
     fn certification(&self, text: &mut Exposition) {
         let CoordinationView { certification: view, counters, .. } = self.coordination;
         text.gauge("polyarch_voters", "Voters of the Raft group; 0 without a group.").value(view.voters.len());
@@ -146,10 +193,14 @@ impl Measured<'_> {
             .value(u32::from(view.has_leader));
         text.gauge("polyarch_is_leader", "Whether this node leads a majority of the voters.")
             .value(u32::from(view.voter.role == VoterRole::Leader && view.has_leader));
-        text.gauge("polyarch_raft_term", "The Raft term of the last known leader.").value(view.term);
+        text.gauge("polyarch_raft_term", "The Raft term of the last known leader. It increases with each election.")
+            .value(view.term);
         let outcomes = [("committed", counters.certified_commits), ("aborted", counters.certified_aborts)];
-        text.counter("polyarch_certified_transactions_total", "Transactions that this node decided as the leader.")
-            .by("outcome", outcomes);
+        text.counter(
+            "polyarch_certified_transactions_total",
+            "Transactions that this node decided as the leader: `committed` or `aborted`.",
+        )
+        .by("outcome", outcomes);
         text.counter("polyarch_no_quorum_total", "Requests rejected because no leader with a quorum was reached.")
             .value(counters.no_quorum);
         let lags = || view.voter.lags.iter().map(|lag| (lag.server_id.to_string(), lag));
@@ -159,20 +210,34 @@ impl Measured<'_> {
             .by("voter", lags().map(|(voter, lag)| (voter, lag.lag_ms as f64 / 1_000.0)));
     }
 
+    /// Coordination.
     fn coordination(&self, text: &mut Exposition) {
         let CoordinationView { is_upgraded, is_confirmed, quiesces, counters, .. } = self.coordination;
         text.gauge("polyarch_upgrade_finished", "Whether the cluster's upgrade is finished.")
             .value(u32::from(*is_upgraded));
-        text.gauge("polyarch_confirmed", "Whether this process is confirmed.").value(u32::from(*is_confirmed));
+        text.gauge(
+            "polyarch_confirmed",
+            "Whether this process is confirmed. 0 is normal until a request needs confirmation (`unconfirmed`).",
+        )
+        .value(u32::from(*is_confirmed));
         text.gauge("polyarch_quiesces", "Quiesces that are in force on this node.").value(quiesces.len());
         let calls =
             [("sent", counters.calls_sent), ("relayed", counters.calls_relayed), ("dropped", counters.calls_dropped)];
-        text.counter("polyarch_routed_calls_total", "Calls and responses between members.").by("outcome", calls);
+        text.counter(
+            "polyarch_routed_calls_total",
+            "Calls and responses between members: `sent`, `relayed` or `dropped`. A call is dropped if it has no route \
+             or the queue is full.",
+        )
+        .by("outcome", calls);
         text.counter("polyarch_write_concern_timeouts_total", "Writes whose write concern was not met in time.")
             .value(counters.concern_timeouts);
         text.counter("polyarch_failed_conditions_total", "Writes rejected because a condition did not hold.")
             .value(counters.conditions_failed);
-        text.counter("polyarch_swept_records_total", "Records that this node's sweeper deleted from.").by(
+        text.counter(
+            "polyarch_swept_records_total",
+            "Records from which this node's sweeper deleted values: `dropped`, `expired` or `receipt`.",
+        )
+        .by(
             "cause",
             [
                 ("dropped", counters.swept_dropped),
@@ -182,21 +247,30 @@ impl Measured<'_> {
         );
         text.counter("polyarch_late_writes_total", "Write sets that arrived for a keyspace that was already dropped.")
             .value(counters.late_writes);
-        text.counter("polyarch_forwarded_writes_total", "Writes that this node forwarded to another member.")
-            .value(counters.forwarded_writes);
+        text.counter(
+            "polyarch_forwarded_writes_total",
+            "Writes that this node forwarded to an owner, or to the member that decides their idempotency key.",
+        )
+        .value(counters.forwarded_writes);
         text.counter(
             "polyarch_misrouted_writes_total",
-            "Writes to another member's keys that this node accepted itself.",
+            "Writes to another member's keys that this node accepted under the policy `prefer`.",
         )
         .value(counters.misrouted_writes);
         text.counter("polyarch_replayed_writes_total", "Retries that this node answered from a receipt.")
             .value(counters.replayed_writes);
         text.gauge("polyarch_watchers", "Watchers that are waiting for a change.").value(self.waiting_watches);
-        text.counter("polyarch_pubsub_dropped_total", "Pub/sub packets that were dropped between members.")
-            .value(self.dropped_messages);
+        text.counter(
+            "polyarch_pubsub_dropped_total",
+            "Pub/sub packets between members that found a full queue or no route, or that a later message overtook.",
+        )
+        .value(self.dropped_messages);
     }
 
-    fn eviction(&self, text: &mut Exposition) {
+    /// Redis databases.
+    ///
+    /// `docs/redis/cache.md` describes their size limits.
+    fn redis_databases(&self, text: &mut Exposition) {
         let view = &self.coordination.eviction;
         text.gauge("polyarch_database_limit_bytes", "The size limit of a Redis database.")
             .by("keyspace", view.limits.iter().cloned());
@@ -207,37 +281,72 @@ impl Measured<'_> {
         .by("keyspace", view.sizes.iter().cloned());
         text.counter("polyarch_evicted_keys_total", "Keys that this node evicted from Redis databases.")
             .value(view.evicted_keys);
+        text.counter(
+            "polyarch_redis_limit_rejections_total",
+            "Redis requests that this node rejected at a limit (`redis-limit`): `key`, `value`, `changes`, \
+             `write_set`, `request`, `reply`, `time` or `script`.",
+        )
+        .by("limit", self.rejections.iter().copied());
     }
 
+    /// Storage.
     fn storage(&self, text: &mut Exposition) {
         let counters = &self.status.counters;
-        text.histogram("polyarch_log_sync_duration_seconds", "Latency of log syncs, one per group commit.")
-            .value(&self.latencies.syncs);
+        text.histogram(
+            "polyarch_log_sync_duration_seconds",
+            "Latency of log syncs, one per group commit. Write sets divided by its `_count` give the size of a group.",
+        )
+        .value(&self.latencies.syncs);
         text.counter("polyarch_log_bytes_total", "Bytes appended to the log.").value(counters.log_bytes);
-        text.counter("polyarch_checkpoints_total", "Checkpoints completed.").value(counters.checkpoints);
+        text.counter(
+            "polyarch_checkpoints_total",
+            "Completed checkpoints. If it stalls while the log grows, check the node's error log.",
+        )
+        .value(counters.checkpoints);
         text.gauge(
             "polyarch_memtable_bytes",
-            "Uncompressed size of the memtable records that no checkpoint has started to write.",
+            "Uncompressed size of the memtable records that no checkpoint has started to write. If it stays above \
+             `storage.memtable_mib`, checkpoints are too slow and writes will block.",
         )
         .value(self.memtable_bytes);
-        text.gauge("polyarch_disk_used_bytes", "Disk space that the data directory uses.").value(self.disk.used_bytes);
-        text.gauge("polyarch_disk_state_bytes", "Disk space that the state store uses.").value(self.disk.state_bytes);
+        text.gauge(
+            "polyarch_disk_used_bytes",
+            "Disk space allocated to the data directory. That of the root includes the placements.",
+        )
+        .value(self.disk.used_bytes);
+        text.gauge(
+            "polyarch_disk_state_bytes",
+            "Disk space that the state store uses. About as much must stay free (`disk-full`).",
+        )
+        .value(self.disk.state_bytes);
         if let Some(free_bytes) = self.disk.free_bytes {
-            text.gauge("polyarch_disk_free_bytes", "Disk space that is available to the data directory.")
-                .value(free_bytes);
+            text.gauge(
+                "polyarch_disk_free_bytes",
+                "Free space of the data directory's file system. Absent if the file system does not report it.",
+            )
+            .value(free_bytes);
         }
         text.gauge("polyarch_snapshot_in_progress", "Whether this node is fetching or merging a snapshot.")
             .value(u32::from(self.condition.snapshot.is_some()));
     }
 
+    /// Members.
+    ///
+    /// The label `member` is a server id.
     fn links(&self, text: &mut Exposition) {
         let counters = &self.status.counters;
-        text.counter("polyarch_link_sent_bytes_total", "Bytes sent on links to members.")
+        text.counter("polyarch_link_sent_bytes_total", "Bytes sent on links to members, including IP and UDP headers.")
             .value(counters.link_bytes_sent);
-        text.counter("polyarch_link_received_bytes_total", "Bytes received on links to members.")
-            .value(counters.link_bytes_received);
-        text.gauge("polyarch_member_linked", "Whether a link to the member is up.")
-            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.linked))));
+        text.counter(
+            "polyarch_link_received_bytes_total",
+            "Bytes received on links to members, including IP and UDP headers.",
+        )
+        .value(counters.link_bytes_received);
+        text.gauge(
+            "polyarch_member_linked",
+            "Whether a link to the member is up. Watch for planned links that are down.",
+        )
+        .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.linked))));
         text.gauge("polyarch_member_planned", "Whether the topology plans a link to the member.")
             .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.planned))));
         text.gauge("polyarch_member_reachable", "Whether the member is reachable, directly or through other members.")
@@ -249,13 +358,21 @@ impl Measured<'_> {
             .by("member", linked().map(|peer| (peer.server_id, peer.ahead)));
         text.gauge(
             "polyarch_member_digest_equal",
-            "Whether the member's digest matched this node's at equal applied-sets.",
+            "Whether the member's digest matched this node's (`digest-mismatch`). Present only while the applied-sets \
+             are equal.",
         )
         .by("member", self.members().filter_map(|peer| Some((peer.server_id, u32::from(peer.equal?)))));
-        text.gauge("polyarch_member_clock_offset_seconds", "The linked member's clock minus this node's clock.")
-            .by("member", self.members().filter_map(|peer| Some((peer.server_id, seconds(peer.clock_offset_ms?)))));
+        text.gauge(
+            "polyarch_member_clock_offset_seconds",
+            "The linked member's clock minus this node's clock. It should stay within 0.5 s (`clock-offset`).",
+        )
+        .by("member", self.members().filter_map(|peer| Some((peer.server_id, seconds(peer.clock_offset_ms?)))));
     }
 
+    /// Replication.
+    ///
+    /// Each restart creates a new `origin`. Old values disappear when their epochs are compacted, about every sixteenth
+    /// restart in the cluster.
     fn feeds(&self, text: &mut Exposition) {
         let feeds = || self.status.feeds.iter();
         text.gauge(
@@ -265,7 +382,7 @@ impl Measured<'_> {
         .by("origin", feeds().map(|feed| (feed.origin, feed.behind)));
         text.gauge(
             "polyarch_feed_behind_seconds",
-            "Time for which the origin's oldest missing write set has been missing on this node.",
+            "Replication lag: how long the origin's oldest missing write set has been missing on this node.",
         )
         .by("origin", feeds().map(|feed| (feed.origin, seconds(feed.behind_ms as i64))));
         text.gauge("polyarch_feed_paused", "Whether the origin's feed is quarantined.")

@@ -68,12 +68,7 @@ impl Exposition {
 impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
     /// Registers one sample without labels.
     pub(super) fn value(self, value: V) {
-        self.labelled(&[], value);
-    }
-
-    /// Registers one sample with labels.
-    pub(super) fn labelled(self, labels: &[(&'static str, &str)], value: V) {
-        self.register([(labels.iter().map(|(label, of)| (*label, (*of).to_owned())).collect(), value)]);
+        self.register([(Labels::new(), value)]);
     }
 
     /// Registers one sample for each value of a label.
@@ -94,8 +89,16 @@ impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
         }));
     }
 
-    /// Registers samples with any labels.
-    pub(super) fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
+    /// Registers samples that each have a value for every label.
+    pub(super) fn by_all<const N: usize>(
+        self,
+        labels: [&'static str; N],
+        samples: impl IntoIterator<Item = ([String; N], V)>,
+    ) {
+        self.register(samples.into_iter().map(|(of, value)| (labels.into_iter().zip(of).collect(), value)));
+    }
+
+    fn register(self, samples: impl IntoIterator<Item = (Labels, V)>) {
         let Exposition { families, placement } = self.exposition;
         let index = families.iter().position(|(name, ..)| *name == self.name).unwrap_or_else(|| {
             families.push((self.name, self.help, Samples { kind: M::TYPE, all: Vec::new() }));
@@ -108,7 +111,7 @@ impl<V, M: Metric + TypedMetric> Family<'_, V, M> {
     }
 }
 
-pub(super) type Labels = Vec<(&'static str, String)>;
+type Labels = Vec<(&'static str, String)>;
 
 /// The samples of a family. The crate's own `Family` holds only mutable metrics, in an unspecified order.
 #[derive(Debug)]
@@ -184,7 +187,7 @@ b_seconds{of=\"300\"} 7.0
     #[test]
     fn a_label_cannot_end_its_line_or_its_quotes() {
         let mut text = Exposition::default();
-        text.gauge("a", "A name.").labelled(&[("name", "1\\\"} 2\na 3"), ("more", "ä")], 1);
+        text.gauge("a", "A name.").by_all(["name", "more"], [(["1\\\"} 2\na 3", "ä"].map(String::from), 1)]);
         let sample = text.into_text().lines().skip(2).collect::<Vec<_>>().join("|");
         assert_eq!(sample, r#"a{name="1\\\"} 2\na 3",more="ä"} 1"#);
     }
