@@ -9,21 +9,29 @@ use polyarch_store::state::StateBackend;
 use polyarch_transport::ClientName;
 use serde::Deserialize;
 
-/// `[bootstrap]`: how [`bootstrap`](crate::bootstrap) creates a cluster. It has no effect on an existing cluster.
+/// `[bootstrap]`: how [`bootstrap`](crate::bootstrap) creates a cluster.
+///
+/// `polyarch start` initializes an empty data directory by this table: see
+/// `docs/deployment/configuration.md#bootstrap`. It has no effect on an existing cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BootstrapConfig {
     /// The server id of the only node that may create the cluster. Default: none, so every node joins.
     pub founder: Option<u32>,
-    /// The server ids of the first voters. Default: none.
+    /// The server ids of the first voters. Default `[]`.
     pub voters: Vec<u32>,
-    /// The name of the first administrator. Default `"admin"`.
+    /// The name of the first administrator, who has the role `admin`. Default `"admin"`.
     pub admin_user: String,
-    /// The file with the password of the first administrator. Default: none, so no user is created.
+    /// The file whose only line is the password of the first administrator, with no spaces around it. Default: none, so
+    /// no user is created.
     pub admin_password_file: Option<PathBuf>,
-    /// The backend of a new data directory, unless `storage.state_backend` is set. An existing directory keeps its
-    /// backend. It takes effect when the settings are loaded. Default `"sled"`.
+    /// The backend of a new data directory, also for `init`, `join` and `restore`, unless `storage.state_backend` is
+    /// set. An existing directory keeps its backend. The image and the Debian unit set it to `"fjall"`. Default
+    /// `"sled"`.
+    ///
+    /// It takes effect in [`NodeSettings::load`](crate::NodeSettings::load) and
+    /// [`ConfigSource::load`](crate::ConfigSource::load).
     pub state_backend: StateBackend,
 }
 

@@ -6,12 +6,14 @@ use serde::Deserialize;
 use toml::Value;
 
 /// `[replica]`
+///
+/// These settings determine the values of placeholders: see `docs/deployment/configuration.md#placeholders`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ReplicaConfig {
-    /// Default: the number at the end of the host name.
+    /// The replica's number, from 0, as in a StatefulSet. Default: the number after the host name's last hyphen.
     ordinal: Option<u32>,
-    /// The server id of ordinal 0. Default 1.
+    /// The server id of ordinal 0. Give each region its own range, such as 1, 101 and 201. Default 1.
     first_server_id: Option<NonZeroU32>,
 }
 

@@ -10,37 +10,39 @@ use super::{DurabilityConfig, LogRetention, StorageConfig};
 /// The folder of a data directory that has one data directory for each placement.
 pub(crate) const PLACEMENTS_DIRECTORY: &str = "placements";
 
-/// `[placement_storage]`: the keys of [`StorageConfig`], for each placement. A key that is not set has the value of
-/// `[storage]`, unless a default is given here.
+/// `[placement_storage]`: the keys of [`StorageConfig`], for each placement.
+///
+/// This table has the keys of `[storage]`, and applies to each placement separately: see
+/// `docs/deployment/placements.md`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PlacementStorageConfig {
-    /// As [`StorageConfig::durability`].
+    /// As `storage.durability`. Default: the value of that setting.
     pub durability: Option<DurabilityConfig>,
-    /// As [`StorageConfig::sync_interval_ms`].
+    /// As `storage.sync_interval_ms`. Default: the value of that setting.
     pub sync_interval_ms: Option<u64>,
-    /// As [`StorageConfig::segment_mib`]. Default 8.
+    /// As `storage.segment_mib`. Default 8.
     pub segment_mib: Option<u64>,
-    /// As [`StorageConfig::memtable_mib`]. Default 8.
+    /// As `storage.memtable_mib`. Default 8.
     pub memtable_mib: Option<u64>,
-    /// As [`StorageConfig::checkpoint_log_mib`]. Default 32.
+    /// As `storage.checkpoint_log_mib`. Default 32.
     pub checkpoint_log_mib: Option<u64>,
-    /// As [`StorageConfig::disk_reserve_mib`].
+    /// As `storage.disk_reserve_mib`. Default: the value of that setting.
     pub disk_reserve_mib: Option<u64>,
-    /// As [`StorageConfig::log_retention`].
+    /// As `storage.log_retention`. Default: the value of that setting.
     pub log_retention: Option<LogRetention>,
-    /// As [`StorageConfig::log_mib_max`]. Default 512.
+    /// As `storage.log_mib_max`. Default 512.
     pub log_mib_max: Option<u64>,
-    /// As [`NodeSettings::log_hours_min`].
+    /// As `storage.log_hours_min`. Default: the value of that setting.
     pub log_hours_min: Option<u32>,
-    /// As [`StorageConfig::log_hours_max`].
+    /// As `storage.log_hours_max`. Default: the value of that setting.
     pub log_hours_max: Option<u64>,
-    /// As [`StorageConfig::state_backend`]. Default: the backend that the placement has, and otherwise the root's.
+    /// As `storage.state_backend`. Default: the backend that the placement has, and otherwise the root's.
     pub state_backend: Option<StateBackend>,
-    /// As [`StorageConfig::state_cache_mib`]. Default 16.
+    /// As `storage.state_cache_mib`. Default 16.
     pub state_cache_mib: Option<u64>,
-    /// As [`StorageConfig::open_timeout_ms`].
+    /// As `storage.open_timeout_ms`. Default: the value of that setting.
     pub open_timeout_ms: Option<u64>,
 }
 

@@ -12,6 +12,8 @@ use serde::Deserialize;
 use super::validate;
 
 /// `[storage]`
+///
+/// To size a machine, see `docs/deployment/configuration.md#memory-and-disk`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StorageConfig {
@@ -20,19 +22,21 @@ pub struct StorageConfig {
     pub durability: DurabilityConfig,
     /// The time between log syncs with `durability = "interval"`, in milliseconds. Default 100.
     pub sync_interval_ms: u64,
-    /// Size of a log segment, in MiB, from 1 to 1,024. Default 64.
+    /// The size of a log segment, in MiB. Its last write set can exceed this size. Default 64.
     pub segment_mib: u64,
-    /// The memtable size that triggers a checkpoint, in MiB. Default 64.
+    /// The memtable size that triggers a checkpoint, in MiB. Conflict ledger entries can use another 50 %. Default 64.
     pub memtable_mib: u64,
     /// The log growth since the last checkpoint that triggers a checkpoint, in MiB. Default 256.
     pub checkpoint_log_mib: u64,
     /// The disk space reserved for replication, deletes and restarts, in MiB. Writes are rejected when less is free, or
-    /// less than half of it in addition to the space for a copy of the state store. 0 disables both limits. Default 128.
+    /// less than half of it in addition to the space for a copy of the state store. 0 disables both limits. See
+    /// `docs/operations/troubleshooting.md#the-disk-is-full`. Default 128.
     pub disk_reserve_mib: u64,
     /// Which log segments are deleted once two checkpoints cover them. Default `"members"`.
     ///
-    /// `"members"` deletes the segments that every member has, and the oldest segments beyond `log_mib_max` and
-    /// `log_hours_max`. A member that still needs them receives a snapshot. `"all"` keeps every segment.
+    /// `"members"` deletes the segments that every member has, except the last `storage.log_hours_min` and the newest
+    /// `watch.log_mib_min`. It also deletes the oldest segments beyond `storage.log_mib_max` and
+    /// `storage.log_hours_max`, and a member that still needs them receives a snapshot. `"all"` keeps every segment.
     pub log_retention: LogRetention,
     /// The log size above which the oldest segments are deleted even if a member still needs them, in MiB. Applies with
     /// `log_retention = "members"`. 0 means no limit. Default 4,096.
@@ -40,14 +44,19 @@ pub struct StorageConfig {
     /// The time after its last write at which a segment is deleted even if a member still needs it, in hours. Applies
     /// with `log_retention = "members"`. 0 means no limit. Default 0.
     pub log_hours_max: u64,
-    /// The state store backend. The node does not start if its data directory uses another one;
-    /// [`convert`](crate::convert) changes that. `"fjall"` requires the cargo feature `fjall`. Default: what
-    /// [`NodeConfig::load`](super::NodeConfig::load) finds in the data directory, and otherwise
-    /// `bootstrap.state_backend`.
+    /// The state store backend: see `docs/deployment/configuration.md#the-state-in-fjall`. The node does not start if
+    /// this is set and its data directory uses another backend. Default: the backend of the data directory, and for a
+    /// new directory `bootstrap.state_backend`.
+    ///
+    /// [`NodeConfig::load`](super::NodeConfig::load) determines that default, and [`convert`](crate::convert) changes a
+    /// directory's backend. `"fjall"` requires the cargo feature `fjall`.
     pub state_backend: StateBackend,
-    /// The state store's read cache, in MiB. sled also keeps written data in memory. Default 128.
+    /// The state store's read cache, in MiB. sled also keeps written data in memory, and a filter of its keys can use
+    /// another 1/16 of this size, up to 256 MiB. Default 128.
     pub state_cache_mib: u64,
-    /// The timeout for opening the state store, in milliseconds. Default 60,000.
+    /// The time after which opening the state store, or accessing one record, counts as failed, in milliseconds. The
+    /// node then reports a timeout and keeps its data: see `docs/operations/troubleshooting.md#errors-of-the-host`.
+    /// Default 60,000.
     pub open_timeout_ms: u64,
 }
 
@@ -86,79 +95,107 @@ pub enum LogRetention {
     Members,
 }
 
-/// `[roles]`: client names, as in their certificates. `"*"` matches every client of the cluster's CA. Each role
-/// includes the roles below it.
+/// `[roles]`
+///
+/// Each setting lists the names of client certificates, and `"*"` matches every client of the cluster's CA. A role
+/// includes the roles below it. Use the same roles on all nodes.
+///
+/// An unlisted client has only the permissions of the user of its name: see `docs/deployment/users.md`. Tokens and
+/// passwords never get these roles.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Roles {
-    /// May also create keyspaces and cut links. Default `["admin"]`.
+    /// Permits everything: keyspaces, ranges, merge rules, voters, placements, users, revocations, members, links,
+    /// upgrades and backups. Default `["admin"]`.
     pub admin: Vec<String>,
-    /// May also write. Default: none.
+    /// Permits all writes, `id next`, and claiming, resolving and restoring conflicts. Default `[]`.
     pub write: Vec<String>,
-    /// May read. Default: none.
+    /// Permits reads, scans, watches, listings, `log find`, and diagnostics such as `status`, `alarms`, `events` and
+    /// `doctor`. Default `[]`.
     pub read: Vec<String>,
 }
 
 /// `[limits]`
+///
+/// These limits apply to client requests. Redis commands have larger ones, such as `redis.value_bytes_max`. Replicated
+/// writes are always applied.
+///
+/// Other limits are fixed. A node accepts 1,024 connections, of which a quarter is reserved for members. It allows 256
+/// pending handshakes of up to 5 s each, and 64 per IPv4 address or IPv6 /64. It buffers 64 MiB of requests per client
+/// name, and further requests wait.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LimitsConfig {
-    /// The maximum key size, in bytes, up to 65,536. Default 4,096.
+    /// The maximum key size, in bytes. Redis keys can have 16,384 bytes unless this is below its default, and never
+    /// more than 32,766. Default 4,096.
     pub key_bytes_max: usize,
     /// The maximum value size, in bytes, up to `write_set_bytes_max` minus 512. Default 1,048,576.
     pub value_bytes_max: usize,
-    /// The maximum number of changes in a batch, up to 65,535. Default 4,096.
+    /// The maximum number of changes in a batch. Default 4,096.
     pub changes_max: usize,
-    /// The maximum batch size, in bytes, up to 8 MiB. Default 4,194,304.
+    /// The maximum batch size, in bytes. Default 4,194,304.
     pub write_set_bytes_max: usize,
     /// The maximum number of siblings of a key. A write that would add another is rejected. Default 128.
     pub siblings_max: usize,
-    /// The maximum number of requests in flight on a client connection. Further requests wait. Default 1,024.
+    /// The maximum number of requests in flight on a client's stream. Further requests wait. Default 1,024.
     pub requests_max: usize,
-    /// The maximum number of connections for each client name, up to 1,024. Default 128.
+    /// The maximum number of connections for each client name. A Rust client opens up to three per node, so raise it
+    /// for an application with many processes. Default 128.
     pub client_connections_max: usize,
     /// The time after which a client is disconnected if it does not read its responses or finish a request, in
     /// milliseconds. Default 30,000.
     pub client_stall_ms: u64,
 }
 
-/// `[gossip]`. Times are in milliseconds.
+/// `[gossip]`
+///
+/// Times are in milliseconds. Timeouts are extended on slow links: see `docs/deployment/slow-links.md#timeouts`. The
+/// *size factor* is the number of members divided by eight, rounded up.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct GossipConfig {
     /// The maximum time between heartbeats to each linked member. Default 1,000.
     pub gossip_interval_ms: u64,
-    /// Changes within this time share a heartbeat. Default 100.
+    /// Changes within this time share a heartbeat. It is multiplied by the square of the size factor, up to
+    /// `gossip_interval_ms`. Default 100.
     pub gossip_coalesce_ms: u64,
-    /// The minimum time between broadcasts of this member's replication progress, which is sent only when it has
-    /// changed. The time is 12 times as long while all reachable members are linked to this one. Default 5,000.
+    /// The minimum time between broadcasts of this member's applied-set, which is sent only when it has changed. The
+    /// time is multiplied by the size factor, and by 12 while all reachable members are linked to this one. Default
+    /// 5,000.
     pub progress_interval_ms: u64,
-    /// The interval at which bursts of writes are sent to other members in groups. A write that arrives more than half
-    /// an interval after the last group is sent immediately. At most half of `feed_stall_ms`. 0 disables grouping.
-    /// Default 2.
+    /// The interval at which bursts of writes are sent to other members in groups, which saves CPU time and fsyncs. A
+    /// write that arrives more than half an interval after the last group is sent immediately. At most half of
+    /// `feed_stall_ms`. 0 disables grouping. Default 2.
     pub feed_coalesce_ms: u64,
-    /// How long a feed may stall while a peer has more write sets. The effective time is at least 20 round trips of the
-    /// feed's link. Default 1,000.
+    /// A feed that delivers nothing for this long, while a peer has more write sets, is restarted or moved. The
+    /// effective time is at least 20 round trips of the feed's link. Raise it if a peer's disk can pause for that long.
+    /// Default 1,000.
     pub feed_stall_ms: u64,
-    /// How long the preferred peer must be caught up before a feed switches back to it. Default 3,000.
+    /// How long the nearest peer must keep up before a feed returns to it. Raise it if links flap. Default 3,000.
     pub feed_return_ms: u64,
-    /// The offset between two members' wall clocks above which an alarm is raised. Default 500.
+    /// The offset between two members' wall clocks that raises `clock-offset`. Voters whose clocks are within it agree
+    /// on the time: see `docs/redis/certified.md#deadlines`. Default 500.
     pub clock_offset_max_ms: u64,
-    /// An HLC timestamp further in the future than this does not advance this node's clock. Default 3,600,000.
+    /// A write with an HLC timestamp further ahead is applied and raises `stamp-ahead`, but does not advance this
+    /// node's clock. Default 3,600,000.
     pub hlc_ahead_max_ms: u64,
-    /// The initial backoff after a failed dial. Default 100.
+    /// The initial backoff after a failed dial. It grows exponentially. Default 100.
     pub dial_backoff_ms_min: u64,
     /// The maximum backoff between dials. Default 2,000.
     pub dial_backoff_ms_max: u64,
-    /// A link on which nothing was received for this long is lost. Each end applies its own value, and extends it on a
-    /// long or flapping link. Default 2,000.
+    /// A link closes after this time without a packet, and a keep-alive is sent after half of it. Each end applies its
+    /// own value, and extends it on a long or flapping link. For client connections the minimum is 20,000. Default
+    /// 2,000.
     pub idle_timeout_ms: u64,
-    /// The interval at which one more unreachable member is dialled, among those to which the topology plans no link.
-    /// Default 250.
+    /// The interval at which one more unreachable member is dialled, multiplied by the size factor. Members to which
+    /// the topology plans a link are dialled immediately. Default 250.
     pub dial_next_ms: u64,
-    /// How long a link stays open after the topology stops needing it. Default 3,000.
+    /// How long a link stays open after the topology stops needing it, or 20 round trips of the slowest link if that is
+    /// longer. It stays open during an initial catch-up. Raise it if link updates take longer to cross the cluster.
+    /// Default 3,000.
     pub link_hold_ms: u64,
-    /// Which members receive write sets and snapshots compressed. Default: members at addresses other than loopback.
+    /// LZ4 compression of feeds, snapshots and backups. `"remote"` compresses except to loopback addresses. Default
+    /// `"remote"`.
     pub compression: CompressionConfig,
 }
 
@@ -166,8 +203,8 @@ pub struct GossipConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RuntimeConfig {
-    /// The number of threads for connections and reads, in addition to the commit thread. Default: half the cores, at
-    /// least 1.
+    /// The number of threads for connections and single-record reads. Commits, scans and set reads use other threads.
+    /// Default: half the cores, at least 1.
     pub worker_threads: usize,
 }
 
@@ -175,22 +212,26 @@ pub struct RuntimeConfig {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MetricsConfig {
-    /// The TCP address for Prometheus scrapes and health checks, as `IP:PORT`. The endpoint has no TLS and no
-    /// authentication, so bind it to 127.0.0.1. Default: none, which disables the endpoint.
+    /// The TCP address for Prometheus scrapes and health checks, without TLS or authentication: see
+    /// `docs/operations/metrics.md`. Port 0 is not allowed. Default: none, which disables the endpoint.
     #[serde(deserialize_with = "validate::metrics_listen")]
     pub listen: Option<SocketAddr>,
 }
 
 /// `[conflicts]`
+///
+/// `docs/data/conflicts.md#retention` describes the pruning of the conflict ledger.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ConflictsConfig {
-    /// The percentage of a keyspace's writes in one minute that may conflict before an alarm is raised, from 0.0001 to
-    /// 100. 0 disables the alarm. Default 0.1.
+    /// The percentage of a keyspace's writes in one minute that may conflict before `conflict-rate` is raised. 0
+    /// disables the alarm. Default 0.1.
+    ///
+    /// Rates are tracked for up to 256 keyspaces. A keyspace without writes for a minute yields its place to another.
     pub rate_percent_max: f64,
-    /// The uncompressed size of resolved conflicts above which the oldest are pruned, in MiB, at least 1. Default 256.
+    /// The uncompressed size of resolved conflicts above which the oldest are pruned, in MiB. Default 256.
     pub ledger_mib_max: u64,
-    /// How long a resolved conflict is kept, in days, at least 1. Default 30.
+    /// How long a resolved conflict is kept, in days. Default 30.
     pub ledger_days_max: u64,
 }
 
