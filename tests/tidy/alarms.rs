@@ -10,7 +10,7 @@ const EVENTS: &str = "crates/polyarch-model/src/api/event.rs";
 /// The file with constants for the alarms that a node cannot raise about itself.
 const COMMAND: &str = "crates/polyarch-cli/src/commands/cluster/alarms.rs";
 /// The page with the sections.
-const PAGE: &str = "docs/operations/alarms.md";
+const PAGE: &str = "docs/reference/alarms.md";
 
 /// The lines of a method.
 fn method<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'a str> {

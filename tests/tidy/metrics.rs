@@ -7,7 +7,7 @@ use crate::tree::{RepositoryFile, files};
 use crate::{assert_clean, assert_objects};
 
 /// The page with the table.
-const PAGE: &str = "docs/operations/metrics.md";
+const PAGE: &str = "docs/reference/metrics.md";
 /// The sources that name the metrics.
 const SOURCES: &str = "crates/polyarch-node/src/metrics/";
 /// The suffixes of a histogram's samples.

@@ -6,7 +6,7 @@ use crate::{assert_clean, assert_objects};
 
 const FOLDER: &str = "deploy/monitoring/";
 /// The page with a section for each alarm.
-const ALARMS: &str = "docs/operations/alarms.md";
+const ALARMS: &str = "docs/reference/alarms.md";
 
 /// The values of the label matchers on `alarm`.
 fn matched_alarms(text: &str) -> impl Iterator<Item = &str> {

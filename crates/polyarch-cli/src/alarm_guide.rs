@@ -2,14 +2,22 @@
 
 use serde::Serialize;
 
-/// An alarm's description, which `alarms --explain --json` prints. A test checks that the manual has the same text.
+/// An alarm's description, which `alarms --explain` prints. `docs/reference/alarms.md` is generated from these.
 #[derive(Debug, Serialize)]
-pub(crate) struct AlarmGuide {
-    pub(crate) name: &'static str,
-    pub(crate) meaning: &'static str,
-    pub(crate) risk: &'static str,
+#[non_exhaustive]
+pub struct AlarmGuide {
+    /// The alarm's name.
+    pub name: &'static str,
+    /// What has happened.
+    pub meaning: &'static str,
+    /// What is at risk.
+    pub risk: &'static str,
+    /// What the operator should do.
     #[serde(rename = "to_do")]
-    pub(crate) action: &'static str,
+    pub action: &'static str,
+    /// Markdown that only the manual has, with links relative to `docs/reference/`. It can be empty.
+    #[serde(skip)]
+    pub notes: &'static str,
 }
 
 /// The guide for an alarm; `None` for an alarm of a newer version.
@@ -18,7 +26,7 @@ pub(crate) fn find(name: &str) -> Option<&'static AlarmGuide> {
 }
 
 /// All alarms, in alphabetical order.
-pub(crate) const GUIDES: &[AlarmGuide] = &[
+pub const GUIDES: &[AlarmGuide] = &[
     AlarmGuide {
         name: "backup-gap",
         meaning: "The node's log no longer reaches back to the last incremental backup that the node sent.",
@@ -26,6 +34,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             longer log.",
         action: "Take an increment now, or a full backup if that fails. Then take increments more often, or raise \
             `log_hours_min` and `log_mib_max`.",
+        notes: "",
     },
     AlarmGuide {
         name: "behind",
@@ -34,12 +43,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Reads at this node are stale.",
         action: "Run `polyarch status --node ADDRESS` twice. If the lag falls or a snapshot is in progress, wait. If a \
             feed has no source, check the node's other alarms and its links.",
+        notes: "",
     },
     AlarmGuide {
         name: "buckets-differ",
         meaning: "Details of a digest-mismatch alarm: the digest buckets in which two members differ.",
         risk: "The results of reads at one of the two members.",
         action: "Follow `polyarch alarms --explain digest-mismatch`.",
+        notes: "",
     },
     AlarmGuide {
         name: "certificate-expired",
@@ -48,6 +59,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "The availability of the node. No data is lost.",
         action: "Check the node's clock. Then install a new certificate and key, and a new CA if that has expired. The \
             node reloads the files within seconds.",
+        notes: "The node cannot be restarted with these files. `/readyz` returns 503, unless only a gateway's \
+            certificate has expired. See [Renewal](../../certs/README.md#renewal), [Replacing the \
+            CA](../../certs/README.md#replacing-the-ca).",
     },
     AlarmGuide {
         name: "certificate-expiring",
@@ -57,6 +71,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Issue a certificate with `polyarch certs node --server-id ID --overwrite` or `polyarch certs gateway \
             --host HOSTS --overwrite`, and install it with its key. The node reloads the files. To replace the CA, first \
             add the new one to the `ca` file of every node and client. Renew client certificates of the same age too.",
+        notes: "See [Renewal](../../certs/README.md#renewal).",
     },
     AlarmGuide {
         name: "certificate-revoked",
@@ -64,6 +79,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Writes that only this node has are unavailable to the others until it reconnects.",
         action: "If the node is to stay a member, issue a certificate with `polyarch certs node --server-id ID \
             --overwrite`, and install it with its key. Otherwise stop the node and remove the member.",
+        notes: "The node learns of this from the replicated revocation, or when a member rejects its dial. It still \
+            serves clients. See [Revocation](../../certs/README.md#revocation), \
+            [Renewal](../../certs/README.md#renewal).",
     },
     AlarmGuide {
         name: "certified-branch",
@@ -73,6 +91,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             conflicting values.",
         action: "Run `polyarch conflicts list --keyspace NAME` for each certified keyspace, check the \
             application's invariants, and write the correct value of each key.",
+        notes: "This is a one-time event. Keys that only the returned transactions wrote change without a conflict.",
     },
     AlarmGuide {
         name: "clock-ahead",
@@ -81,6 +100,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Reads at this node miss keys that have not expired at the other nodes.",
         action: "Correct the node's clock and check its time synchronization. The node accepts writes again within \
             seconds.",
+        notes: "Only direct peers are compared, so this is not detected in a cluster of two, in a ring of more than \
+            three, or on a spoke of a star.",
     },
     AlarmGuide {
         name: "clock-offset",
@@ -90,6 +111,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             Of two concurrent writes to an lww key, the one from the faster clock wins.",
         action: "Check the time synchronization on both machines. If several nodes report the same member, that \
             member's clock is wrong.",
+        notes: "`polyarch status` shows each offset. The faster clock also wins in documents and cluster settings. See \
+            [what a wrong clock does to deadlines](../data/expiry.md#clocks).",
     },
     AlarmGuide {
         name: "conflict-rate",
@@ -99,6 +122,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             until they are resolved.",
         action: "Run `polyarch doctor` for the keys, the likely cause and the remedy. After a partition or an outage, \
             the alarm ends by itself within two minutes.",
+        notes: "Conflicts that a merge rule decides are not counted. The alarm clears after a full minute below the \
+            threshold. See [Have fewer](../data/conflicts.md#have-fewer).",
     },
     AlarmGuide {
         name: "creation-dropped",
@@ -106,6 +131,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             were created concurrently with one name and kind are one keyspace, also after a rename.",
         risk: "The writes to the keyspace that the alarm names. They are deleted.",
         action: "Create the keyspace again, and repeat those writes or import them from a backup.",
+        notes: "See [Concurrent changes](../data/schema-changes.md#concurrent-changes).",
     },
     AlarmGuide {
         name: "creation-renamed",
@@ -113,6 +139,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             rename applies to both.",
         risk: "Nothing is lost, but the other member's writes are now under the new name.",
         action: "Move those writes with `polyarch export` and `polyarch import`, or use the new name.",
+        notes: "See [Renaming](../data/schema-changes.md#renaming).",
     },
     AlarmGuide {
         name: "database-over-limit",
@@ -121,6 +148,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "The disk can fill, which stops the writes to every keyspace.",
         action: "Write less to the database, end its quiesce, or raise the limit with `polyarch keyspace limit` if \
             the disks have space.",
+        notes: "See [Redis as a cache](../redis/cache.md).",
     },
     AlarmGuide {
         name: "digest-mismatch",
@@ -131,6 +159,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             the faulty node. Stop that node, copy its data directory for a bug report, run `polyarch repair --config \
             FILE`, and start it. If the repair finds nothing, stop the node, move its data directory away, and run \
             `polyarch start --config FILE` with a running member in its `peers`.",
+        notes: "See [Two nodes differ](../operations/troubleshooting.md#two-nodes-differ).",
     },
     AlarmGuide {
         name: "disk-full",
@@ -139,6 +168,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Delete keys or enlarge the file system, but delete no files in the data directory. If something \
             keeps the node from freeing space, the alarm's text names it and the action. The node resumes by itself, \
             unless state-failed is also active.",
+        notes: "See [The disk is full](../operations/troubleshooting.md#the-disk-is-full).",
     },
     AlarmGuide {
         name: "disk-low",
@@ -146,6 +176,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             filled it. The node accepts writes and replicates while its checkpoints fit.",
         risk: "No acknowledged write. If the disk fills up, deletes may not free it, and the node may not start.",
         action: "Enlarge the file system until at least as much is free as the alarm's text states.",
+        notes: "See [A disk without space for a \
+            copy](../operations/troubleshooting.md#a-disk-without-space-for-a-copy).",
     },
     AlarmGuide {
         name: "epoch-closed",
@@ -155,6 +187,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             writes are recovered automatically.",
         action: "None if a snapshot was restored on purpose. Otherwise find and stop the second machine with this \
             server id, then check for a fork alarm.",
+        notes: "",
     },
     AlarmGuide {
         name: "field-rules-lost",
@@ -163,6 +196,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No stored data. Documents may be merged differently than intended.",
         action: "Check the rules with `polyarch merge list KEYSPACE`. Setting them with `polyarch merge set`, even \
             unchanged, clears the alarm.",
+        notes: "",
     },
     AlarmGuide {
         name: "fork",
@@ -173,6 +207,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             the branches with `polyarch fork show`, and choose one. Stop all members that have the other branch, run \
             `polyarch fork keep` for each, and start them. Then run `polyarch quarantine retry` on the remaining \
             members.",
+        notes: "See [A fork](../operations/troubleshooting.md#a-fork).",
     },
     AlarmGuide {
         name: "index-dropped",
@@ -182,12 +217,14 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             lost.",
         action: "Raise `indexes.memory_mib` and restart the node. Or remove the index with `polyarch index remove`. \
             To keep the index, remove others that `polyarch index list` shows, and restart the node.",
+        notes: "See [`[indexes]`](settings.md#indexes).",
     },
     AlarmGuide {
         name: "keys-differ",
         meaning: "Details of a digest-mismatch alarm: the keys in which two members differ.",
         risk: "The results of reads at one of the two members.",
         action: "Follow `polyarch alarms --explain digest-mismatch`.",
+        notes: "",
     },
     AlarmGuide {
         name: "keyspace-name-shared",
@@ -197,6 +234,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No data is lost. The other keyspace can be reached only by its id.",
         action: "Run `polyarch keyspace list` for the id. Rename that keyspace with `polyarch keyspace rename ID \
             NEW`, or copy its data with `polyarch export` and `polyarch import` and drop it.",
+        notes: "",
     },
     AlarmGuide {
         name: "late-write",
@@ -204,6 +242,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             truncated.",
         risk: "Those writes. They are deleted with the keyspace.",
         action: "If the writes are needed, repeat them. Stop the writers before the next drop or truncation.",
+        notes: "",
     },
     AlarmGuide {
         name: "left-behind",
@@ -212,6 +251,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             own writes are kept.",
         action: "Start the member. If it is permanently gone, run `polyarch node remove ID --force`. To retain more \
             log, raise `log_mib_max`.",
+        notes: "",
     },
     AlarmGuide {
         name: "many-siblings",
@@ -219,6 +259,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "At `siblings_max` (128 by default), writes that would add a sibling to this key are rejected.",
         action: "Inspect the values with `polyarch explain KEYSPACE KEY`. Change the application to write with the \
             context of its read.",
+        notes: "",
     },
     AlarmGuide {
         name: "memory-low",
@@ -227,6 +268,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No acknowledged write. If memory runs out, the operating system kills the node.",
         action: "Add memory, or shrink such collections. With sled, you can stop the node and run `polyarch storage \
             convert --config FILE --to fjall`. Convert one node at a time.",
+        notes: "The available memory is the lower of the control group's limit and what the machine has left. The \
+            alarm ends below 50 %. See [Changing the storage \
+            backend](../operations/troubleshooting.md#changing-the-storage-backend).",
     },
     AlarmGuide {
         name: "no-answer",
@@ -237,6 +281,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             start --config FILE` starts it. If it is running, check that its advertised address is reachable over UDP, \
             and that its clock is correct, because certificates are valid only for a period. If its disk is lost, \
             start it with an empty data directory and a running member in its `peers`.",
+        notes: "See [A node does not start](../operations/troubleshooting.md#a-node-does-not-start), [Restore one \
+            node](../operations/backup.md#restore-one-node).",
     },
     AlarmGuide {
         name: "no-quorum",
@@ -248,6 +294,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             dead one and its own disk was not restored, run `polyarch confirm --without ID --node ADDRESS`. If the \
             majority is lost for good or was restored from backups, remove the lost members and run `polyarch certify \
             voters IDS --new-group`.",
+        notes: "See [Restart a voter](../operations/voters.md#restart-a-voter), [Recover from the permanent loss of the \
+            quorum](../operations/voters.md#recover-from-the-permanent-loss-of-the-quorum).",
     },
     AlarmGuide {
         name: "not-joined",
@@ -256,6 +304,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing.",
         action: "Check that a member in the node's `peers` is running and that UDP passes in both directions. The node \
             logs why it cannot connect.",
+        notes: "",
     },
     AlarmGuide {
         name: "not-reached",
@@ -265,6 +314,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             partition ends.",
         action: "Run `polyarch status --node ADDRESS`. If a link was cut, run `polyarch link heal ID --node ADDRESS` \
             at both ends. Otherwise check UDP between the members in both directions, and read the nodes' logs.",
+        notes: "",
     },
     AlarmGuide {
         name: "own-stamps-ahead",
@@ -274,6 +324,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Until then, the node's writes win concurrent writes to lww keys. Keys still expire by the wall clock.",
         action: "Check that the node's clock is now correct. Nothing else is needed, and the alarm ends when the clock \
             reaches the timestamps.",
+        notes: "",
     },
     AlarmGuide {
         name: "own-writes-lost",
@@ -282,6 +333,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Writes that only the lost disk had. All other writes are recovered automatically.",
         action: "None if the disk was restored on purpose. Otherwise look for another machine with this server id. If \
             the alarm persists, start any offline member that may have the writes.",
+        notes: "The alarm is raised once per lost epoch and process start. `polyarch status` shows the progress, and \
+            the node logs an event when it has all writes. If write sets stay missing, check the event log for a feed \
+            that a peer could no longer serve. See [twin](#twin).",
     },
     AlarmGuide {
         name: "placement-closed",
@@ -290,6 +344,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Writes that only this node has are unavailable to the other holders until it opens the placement.",
         action: "The alarm's text has the cause. For damaged data, stop the node and run `polyarch repair --config \
             FILE --placement NAME`. If the node is to hold the placement no longer, run `polyarch placement erase`.",
+        notes: "See [Placements](../deployment/placements.md#change-the-holders).",
     },
     AlarmGuide {
         name: "poisoned",
@@ -298,6 +353,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Later writes of that origin are missing here until the feed resumes; none is skipped.",
         action: "`polyarch quarantine list --node ADDRESS` shows the cause and the remedy, usually an upgrade of this \
             node. Then run `polyarch quarantine retry --node ADDRESS`.",
+        notes: "See [A feed is quarantined](../operations/troubleshooting.md#a-feed-is-quarantined).",
     },
     AlarmGuide {
         name: "ranges-lost",
@@ -306,6 +362,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No stored data. Keys may have another owner than intended, and writes of two owners may have conflicted.",
         action: "Check the result with `polyarch ranges list KEYSPACE`. Setting it again with `polyarch ranges set`, \
             `polyarch keyspace pin` or `polyarch ranges policy`, even unchanged, clears the alarm.",
+        notes: "",
     },
     AlarmGuide {
         name: "records-altered",
@@ -315,6 +372,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Stop the node, copy its data directory for a bug report, and check the disk. Run `polyarch repair \
             --config FILE` and start the node. If the repair finds nothing, stop the node, move its data directory \
             away, and run `polyarch start --config FILE` with a running member in its `peers`.",
+        notes: "See [Two nodes differ](../operations/troubleshooting.md#two-nodes-differ).",
     },
     AlarmGuide {
         name: "redis-limit",
@@ -324,6 +382,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "If an upgrade is not finished, run `polyarch upgrade finish`, which raises the limits. Otherwise \
             make the request or its key smaller, as the error advises. Under [redis], `script_ms_max` can be raised, and \
             so can a size limit that was lowered.",
+        notes: "See [Large transactions](../redis/README.md#large-transactions).",
     },
     AlarmGuide {
         name: "refused",
@@ -333,14 +392,16 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "On the other node, save any data with `polyarch export KEYSPACE FILE`. Then stop the node, move its \
             data directory away, list this cluster in its `peers`, and run `polyarch start --config FILE`. Load the \
             saved data with `polyarch import --replace`.",
+        notes: "",
     },
     AlarmGuide {
         name: "reload-failed",
-        meaning: "A certificate, key, CA or configuration file is invalid. The node uses the previous certificates or \
-            roles.",
+        meaning: "A certificate, key, CA or configuration file is invalid, or the file in `http.jwt.jwks` or \
+            `http.jwt.secret`. The node uses the previous certificates, keys or roles.",
         risk: "Nothing while the node runs. A restart with these files can fail.",
         action: "Correct the file that the alarm names, and check it with `polyarch config check FILE`. Certificates \
-            are reloaded automatically. After correcting the configuration file, send SIGHUP again.",
+            and keys are reloaded automatically. After correcting the configuration file, send SIGHUP again.",
+        notes: "",
     },
     AlarmGuide {
         name: "rule-definition-lost",
@@ -349,6 +410,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No stored data. Documents may be merged differently than intended.",
         action: "Check the rule with `polyarch merge show RULE`. Defining it with `polyarch merge define`, even \
             unchanged, clears the alarm.",
+        notes: "",
     },
     AlarmGuide {
         name: "rule-failed",
@@ -357,6 +419,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No stored data. Reads return the latest of the conflicting values of the rule's fields.",
         action: "Fix a stored rule with `polyarch merge try` and `polyarch merge define`. For a custom rule, \
             increase its version and run the new binary on all members.",
+        notes: "",
     },
     AlarmGuide {
         name: "rule-not-applied",
@@ -365,6 +428,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "No stored data. Reads return the latest of the conflicting values of the rule's fields.",
         action: "Define a missing stored rule again. For a custom rule, run the same binary on all members; during \
             an upgrade, wait. If a member is permanently gone, run `polyarch node remove ID --force`.",
+        notes: "",
     },
     AlarmGuide {
         name: "salvage-stuck",
@@ -373,6 +437,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "The recovered write sets. They are kept, and the node serves no data while they wait.",
         action: "Start any offline member, which may have the dependencies. Otherwise stop the node, save the write \
             sets with `polyarch repair --config FILE --abandon discarded.jsonl`, and start it.",
+        notes: "",
     },
     AlarmGuide {
         name: "salvage-unreadable",
@@ -381,6 +446,15 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Writes that only this node had.",
         action: "Stop the node, run `polyarch repair --config FILE --force` to keep the intact write sets, and start \
             it. Check the disk.",
+        notes: "",
+    },
+    AlarmGuide {
+        name: "slow-script",
+        meaning: "A Redis script has run for more than two seconds. The writes of its node wait for it, and at the \
+            leader all certified requests do. The alarm names the script's SHA-1, its user and the node.",
+        risk: "Nothing is lost. Requests wait until the script ends or reaches `redis.script_ms_max`.",
+        action: "Send `SCRIPT KILL` to any node, as that user or as an administrator. The script then writes nothing.",
+        notes: "Every member reports the alarm while the script runs. Afterwards its node lists it for a day.",
     },
     AlarmGuide {
         name: "snapshot-failed",
@@ -389,6 +463,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Reads at this node are stale.",
         action: "The alarm's text has the last error. Usually the disk is too small: the node temporarily stores its \
             records three times, and twice `disk_reserve_mib` must remain free. Otherwise check the network.",
+        notes: "",
     },
     AlarmGuide {
         name: "stamp-ahead",
@@ -397,6 +472,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             other clock.",
         action: "Compare the clocks of this node and of the writer with a trusted clock, and correct the wrong one. The \
             writer's server id begins the GTID; 0 stands for the leader of the voters.",
+        notes: "",
     },
     AlarmGuide {
         name: "state-damaged",
@@ -405,6 +481,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing if its log or an intact member has the data. Otherwise the damaged records, and the next start.",
         action: "None if the alarm's text says that the node fetches, restarts or has set the state store aside. \
             Afterwards, check the disk and delete `state.damaged-N` and `log.damaged-N`. Otherwise follow that text.",
+        notes: "See [A state store is damaged](../operations/troubleshooting.md#a-state-store-is-damaged).",
     },
     AlarmGuide {
         name: "state-failed",
@@ -414,6 +491,9 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             The node rejects writes once four times `memtable_mib` are in memory.",
         action: "If state-damaged is also active, follow that alarm. Otherwise free disk space or fix the disk, then \
             restart the node. If it does not start, run `polyarch repair --config FILE`.",
+        notes: "Writes also stop when one cannot read its record. See [settings](settings.md#storage), \
+            [storage-failed](#storage-failed), [A node does not \
+            start](../operations/troubleshooting.md#a-node-does-not-start).",
     },
     AlarmGuide {
         name: "storage-failed",
@@ -423,6 +503,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             \"interval\"`, also the most recent acknowledged writes.",
         action: "Fix the disk error in the node's log, then restart the node. The other members send it the missing \
             writes. If it does not start, run `polyarch repair --config FILE`.",
+        notes: "See [A node does not start](../operations/troubleshooting.md#a-node-does-not-start).",
     },
     AlarmGuide {
         name: "told-removed",
@@ -431,6 +512,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Writes that only this node has are unavailable to the others until it is readmitted.",
         action: "If the removal was intended, stop the node; if it was from a placement, erase that placement instead. \
             Otherwise run `polyarch node rejoin ID --node ADDRESS` with the address of another member.",
+        notes: "",
     },
     AlarmGuide {
         name: "topology-lost",
@@ -438,6 +520,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing.",
         action: "Check the topology with `polyarch topology show`. Setting it with `polyarch topology set`, even \
             unchanged, clears the alarm.",
+        notes: "",
     },
     AlarmGuide {
         name: "twin",
@@ -447,6 +530,8 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "Stop the unwanted process; the alarm's text has both addresses. The other accepts writes again within \
             15 seconds. To keep the second machine, give it its own certificate and an empty data directory, and run \
             `polyarch start` with a running member in its `peers`.",
+        notes: "Another cause is a backup that was restored while the original still runs. See \
+            [Join](../deployment/topologies.md#join).",
     },
     AlarmGuide {
         name: "unconfirmed",
@@ -455,6 +540,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing. Plain reads and writes continue.",
         action: "Start or reconnect the named members, or remove those that are gone for good. If those members have \
             no writes that this node needs, run `polyarch confirm --without ID --node ADDRESS`.",
+        notes: "See [Coordination](../operations/glossary.md#coordination).",
     },
     AlarmGuide {
         name: "unreadable",
@@ -462,6 +548,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             retry every 10 seconds.",
         risk: "Nothing. Without another route, the two do not receive each other's writes.",
         action: "Upgrade this node. If both run the same version, keep both logs for a bug report.",
+        notes: "",
     },
     AlarmGuide {
         name: "voter-disk-slow",
@@ -470,6 +557,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             one slow follower.",
         action: "Check the disk of the node's data directory. To replace the voter, run `polyarch certify voters` \
             with another member.",
+        notes: "See [Replace a voter](../operations/voters.md#replace-a-voter).",
     },
     AlarmGuide {
         name: "voter-failed",
@@ -478,6 +566,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         action: "The alarm's text has the error. Free disk space or fix the disk. If the Raft log is damaged, stop \
             the node, delete the directory `raft` in its data directory, and start the node while the other voters \
             run.",
+        notes: "",
     },
     AlarmGuide {
         name: "voter-lagging",
@@ -485,6 +574,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing, and commits do not wait for it. The group survives one failure less.",
         action: "Check the voter's process, disk and links. To replace it, run `polyarch certify voters` with \
             another member.",
+        notes: "See [Replace a voter](../operations/voters.md#replace-a-voter).",
     },
     AlarmGuide {
         name: "voter-restored",
@@ -492,6 +582,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
         risk: "Nothing if the alarm appears at the start. If the voter had already voted, committed transactions can \
             be missing from the group, which raises `certified-branch`.",
         action: "Start all voters. The voter catches up once each of them has responded.",
+        notes: "",
     },
     AlarmGuide {
         name: "voters-diverged",
@@ -501,5 +592,7 @@ pub(crate) const GUIDES: &[AlarmGuide] = &[
             histories wrote have conflicting values.",
         action: "Start all members, and remove those that are lost. Run `polyarch certify voters IDS --new-group` \
             with the voters from the alarm's text. Then check the data as for `certified-branch`.",
+        notes: "A restart does not end this alarm. See [After an unnoticed \
+            restore](../operations/voters.md#after-an-unnoticed-restore).",
     },
 ];

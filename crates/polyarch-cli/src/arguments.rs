@@ -67,15 +67,17 @@ Getting started:
   polyarch put lww hello world    write to it, in a second terminal
 
 Exit status:
-  0         success, or the reader closed the output early
-  1         key not found, difference found, or alarm active
-  2         usage error or local error
-  3         rejected by the node, or a condition does not hold
-  4         unreachable, timed out, or outcome of a write unknown
-  5         the write stands, but not enough members acknowledged it in time
-  6         keys or placements were left out
-  78        invalid configuration for `start`
-  130, 143  interrupted by Ctrl-C or SIGTERM")]
+  0    success, or the reader closed the output early, as `head` does
+  1    key or conflict not found, difference found, or alarm active
+  2    invalid arguments, input, configuration or certificates, or a local error
+  3    a node rejected the request or cannot run, a condition does not hold, or `verify` failed
+  4    unreachable, timed out, or outcome of a write unknown
+  5    the write or change stands, but not enough members acknowledged it in time
+  6    keys or placements were left out
+  78   invalid configuration for `start`, so a restart cannot help
+  129  interrupted by SIGHUP
+  130  interrupted by Ctrl-C
+  143  interrupted by SIGTERM")]
 pub(crate) struct Arguments {
     #[command(flatten)]
     connection: ConnectionArguments,

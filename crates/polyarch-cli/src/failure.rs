@@ -254,7 +254,7 @@ impl From<polyarch_client::Error> for Failure {
     fn from(error: polyarch_client::Error) -> Self {
         use polyarch_client::{Error, Obstacle};
         let mut failure = match &error {
-            // The exit status depends on the outcome of a write; see the table in the crate's documentation.
+            // The exit status depends on the outcome of a write; see the table in `polyarch --help`.
             _ if error.is_outcome_unknown() => Self::unreachable(&error),
             Error::Refused(refusal) => Self::of_refusal(refusal),
             Error::MembersDiffer { .. } => Self::different(&error),
@@ -334,6 +334,7 @@ impl From<StartError> for Failure {
             | StartError::NotVacant { .. }
             | StartError::Identity { .. }
             | StartError::AdminPassword { .. }
+            | StartError::Jwt { .. }
             | StartError::Placement { .. }
             | StartError::NoPeers => Self::usage(&error),
             StartError::NoMemberTrusted { tried } if tried.contains(&PeerRefusal::Revoked.to_string()) => {

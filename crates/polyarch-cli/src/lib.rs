@@ -31,17 +31,7 @@
 //!
 //! # Exit status
 //!
-//! | status | meaning |
-//! |---|---|
-//! | 0 | success; also when the reader closes the output early, as `head` does |
-//! | 1 | negative result: a key or conflict was not found, `diff` found a difference, or an alarm is active |
-//! | 2 | invalid arguments, input, configuration, profile or certificates; or a local error, such as a full disk or a port in use |
-//! | 3 | a node rejected the request or cannot run, a condition does not hold, or `verify` found a problem |
-//! | 4 | no node is reachable, the request timed out, or the outcome of a write is unknown |
-//! | 5 | the write stands, but its write concern was not met in time; or a change of owners stands, but a member has not confirmed it |
-//! | 6 | `import` left out keys, or a command left out a placement |
-//! | 78 | `start` only: the configuration is invalid, so a restart cannot help |
-//! | 129, 130, 143 | interrupted by SIGHUP, SIGINT (Ctrl-C) or SIGTERM |
+//! `polyarch --help` lists the exit statuses.
 
 mod advice;
 mod alarm_guide;
@@ -72,10 +62,12 @@ use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::process::ExitCode;
 
-use clap::Parser;
 use clap::error::{ContextKind, ContextValue};
+use clap::{CommandFactory, Parser};
 use polyarch_node::{Node, NodeBuilder};
 
+#[doc(hidden)]
+pub use crate::alarm_guide::GUIDES as ALARM_GUIDES;
 use crate::arguments::Arguments;
 pub use crate::json::{BatchChange, ImportRecord, ImportValue};
 pub use crate::local_cluster::ports::ReservedPorts;
@@ -111,6 +103,12 @@ pub fn main_with(node: NodeBuilder) -> ExitCode {
 /// Runs the command in `args`, the first of which is the program's name.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     run_with(args, Node::builder())
+}
+
+/// The definition of all commands, for the generator of `docs/reference/commands.md`. It is not stable.
+#[doc(hidden)]
+pub fn command_definition() -> clap::Command {
+    Arguments::command()
 }
 
 fn run_with(args: impl IntoIterator<Item = OsString>, node: NodeBuilder) -> ExitCode {

@@ -51,7 +51,7 @@ fn each_command_has_a_man_page() {
 
 #[test]
 fn the_binary_explains_exactly_the_alarms_of_the_manual() {
-    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/alarms.md")).unwrap();
+    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/alarms.md")).unwrap();
     let mut documented: Vec<&str> = manual.lines().filter_map(|line| line.strip_prefix("## ")).collect();
     documented.sort_unstable();
     let error = polyarch(&["alarms", "--explain", "?"]).exits(2).stderr;
@@ -60,7 +60,12 @@ fn the_binary_explains_exactly_the_alarms_of_the_manual() {
     for name in documented {
         let text = polyarch(&["alarms", "--explain", name]).ok().text();
         let text = text.replace("\nAt risk:", "\n**At risk:**").replace("\nAction:", "\n**Action:**");
-        assert!(manual.contains(&format!("\n## {text}")), "the section in alarms.md must begin with:\n## {text}");
+        let (_, from_heading) = manual.split_once(&format!("\n## {name}\n")).unwrap();
+        let section = from_heading.split("\n## ").next().unwrap();
+        // In the manual, some code spans are links.
+        for part in text.strip_prefix(&format!("{name}\n")).unwrap().split('`') {
+            assert!(section.contains(part), "the section `{name}` in alarms.md is missing: {part}");
+        }
     }
     let guide = polyarch(&["alarms", "--explain", "disk-full", "--json"]).ok().json();
     let text = polyarch(&["alarms", "--explain", "disk-full"]).ok().text();
