@@ -169,7 +169,7 @@ function parseReply(lines) {
 }
 
 /** The first of `count` free ports, below the range that the kernel assigns to clients. */
-async function freePorts(count) {
+export async function freePorts(count) {
     for (let attempt = 0; attempt < 20; attempt++) {
         const base = randomInt(8200, 9900);
         const sockets = Array.from({ length: count }, (_, index) => base + index).flatMap((port) => [

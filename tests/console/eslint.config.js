@@ -13,7 +13,7 @@ export default [
     { ignores: [CONSOLE], languageOptions: { globals: globals.node } },
     {
         // The browser tests also contain functions that run in the page.
-        files: [CONSOLE, 'tests/console/*.js', 'clients/js/example/page.js'],
+        files: [CONSOLE, 'tests/{console,retail}/*.js', 'examples/retail/page/*.js'],
         ignores: [VENDORED],
         languageOptions: { globals: globals.browser },
         rules: {
