@@ -1,13 +1,15 @@
 // BullMQ with the settings of docs/clients/failover.md. run.py describes the arguments.
 
-const { existsSync } = require('node:fs');
+const { existsSync, readFileSync } = require('node:fs');
 const { createInterface } = require('node:readline');
 const { setTimeout } = require('node:timers/promises');
 const { Queue, Worker } = require('bullmq');
 
 const [role, queueName, ports] = process.argv.slice(2);
+const { CA } = process.env;
+const tls = CA && { ca: readFileSync(CA) };
 const connection = {
-    sentinels: ports.split(',').map((port) => ({ host: '127.0.0.1', port: Number(port) })),
+    sentinels: ports.split(',').map((port) => ({ host: CA ? 'localhost' : '127.0.0.1', port: Number(port) })),
     name: 'polyarch-certified',
     db: 1,
     username: 'app',
@@ -17,6 +19,8 @@ const connection = {
     connectTimeout: 2000,
     sentinelCommandTimeout: 2000,
     socketTimeout: 15000,
+    reconnectOnError: (error) => error.message.startsWith('READONLY') && 2,
+    ...(tls && { tls, sentinelTLS: tls, enableTLSForSentinelMode: true }),
 };
 
 /** @param {import('bullmq').Job} job */

@@ -14,18 +14,29 @@ SERVER_IDS = (1, 2, 3)
 class Nodes:
     """Each fault hits node 1, which the clients list first."""
 
-    def __init__(self, binary: str, directory: Path, cleanup: ExitStack) -> None:
+    def __init__(
+        self, binary: str, setup: str, directory: Path, cleanup: ExitStack
+    ) -> None:
         self.binary = binary
+        self.setup = setup
         self.directory = directory
         self.cleanup = cleanup
         self.processes: dict[int, subprocess.Popen[bytes]] = {}
         # The nodes' UDP ports are followed by those of their gateways.
         self.base_port = free_ports()
         self.ports = [self.base_port + 2 + server_id for server_id in SERVER_IDS]
+        self.sentinel_ports = self.ports
+        if setup == "sentinel-port":
+            # The numbers of the UDP ports are also free for TCP.
+            self.sentinel_ports = [port - len(SERVER_IDS) for port in self.ports]
         self.run(f"certs dev --nodes 3 --base-port {self.base_port} --dir .")
-        for server_id, port in zip(SERVER_IDS, self.ports, strict=True):
+        self.ca = None
+        if setup == "tls":
+            self.run("certs gateway --dir . --host localhost")
+            self.ca = str(directory / "ca.pem")
+        for server_id in SERVER_IDS:
             with (directory / f"node-{server_id}.toml").open("a") as config:
-                config.write(f'\n[redis]\nlisten = "127.0.0.1:{port}"\n')
+                config.write(self.gateway_settings(server_id))
             verb = "init" if server_id == 1 else "join"
             self.run(f"{verb} --config node-{server_id}.toml")
             self.serve(server_id)
@@ -34,6 +45,17 @@ class Nodes:
         self.ask(1, "user add app --write *")
         self.token = self.ask(1, "user token app").strip()
         wait_for("the token at every node", self.have_equal_users)
+
+    def gateway_settings(self, server_id: int) -> str:
+        port = self.ports[server_id - 1]
+        settings = f'\n[redis]\nlisten = "127.0.0.1:{port}"\n'
+        if self.setup == "sentinel-port":
+            sentinel_port = self.sentinel_ports[server_id - 1]
+            settings += f'sentinel_listen = "127.0.0.1:{sentinel_port}"\n'
+        if self.setup == "tls":
+            settings += 'tls = true\ncert = "gateway.pem"\nkey = "gateway.key"\n'
+            settings += f'announce = "localhost:{port}"\n'
+        return settings
 
     def run(self, line: str) -> str:
         command = [self.binary, *line.split()]
@@ -75,6 +97,9 @@ class Nodes:
             self.processes[1].wait()
         elif fault == "pause":
             self.processes[1].send_signal(signal.SIGSTOP)
+        elif fault == "drain":
+            self.until_accepted(2, "certify voters 2,3")
+            self.until_accepted(2, "node drain 1")
         else:
             self.ask(1, "link cut 2")
             self.ask(1, "link cut 3")
@@ -84,13 +109,16 @@ class Nodes:
             self.serve(1)
         elif fault == "pause":
             self.processes[1].send_signal(signal.SIGCONT)
+        elif fault == "drain":
+            self.ask(2, "node rejoin 1")
         else:
             self.ask(1, "link heal 2")
             self.ask(1, "link heal 3")
 
     def serves_again(self) -> bool:
+        tls = {"ssl": True, "ssl_ca_certs": self.ca} if self.ca else {}
         try:
-            with Redis("127.0.0.1", self.ports[0], 1, self.token) as client:
-                return client.dbsize() > 0
+            with Redis("localhost", self.ports[0], 1, self.token, **tls) as client:
+                return bool(client.set("serves", "again"))
         except RedisError:
             return False

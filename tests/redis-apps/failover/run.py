@@ -9,20 +9,29 @@ import tempfile
 import time
 import traceback
 from contextlib import ExitStack, suppress
+from itertools import product
 from pathlib import Path
 
 from nodes import Nodes
 from servers import wait_for
 
 HERE = Path(__file__).parent.resolve()
-# Each program takes `work|produce QUEUE PORTS`, and the token in `TOKEN`. A producer reads lines of `QUEUE JOB`, and prints
-# `added JOB` or `failed JOB`. A worker prints `started JOB` and `finished JOB`. The job `held` waits for the file `released`.
+# Each program takes `work|produce QUEUE PORTS`, the token in `TOKEN`, and for TLS the path of a certificate in `CA`.
+# A producer reads lines of `QUEUE JOB`, and prints `added JOB` or `failed JOB`. A worker prints `started JOB` and
+# `finished JOB`. The job `held` waits for the file `released`.
 LIBRARIES = {
     "celery": (sys.executable, "celery_jobs.py"),
     "bullmq": ("node", "bullmq_jobs.cjs"),
     "sidekiq": ("ruby", "sidekiq_jobs.rb"),
+    "node-redis": ("node", "node_redis_jobs.cjs"),
 }
-FAULTS = ("kill", "pause", "cut")
+# The libraries that run with each setup of the nodes. The certificate for TLS names no IP address.
+SETUPS = {
+    "data-port": tuple(LIBRARIES),
+    "sentinel-port": ("bullmq", "node-redis"),
+    "tls": ("bullmq", "node-redis"),
+}
+FAULTS = ("kill", "pause", "drain", "cut")
 # The worker of the first waits for a job when its node fails. That of the second runs one, and has a backlog.
 QUEUES = ("idle", "busy")
 BATCH = 20
@@ -45,14 +54,14 @@ class Application:
         self, role: str, queue: str, nodes: Nodes, cleanup: ExitStack
     ) -> subprocess.Popen[bytes]:
         interpreter, program = LIBRARIES[self.library]
-        ports = ",".join(map(str, nodes.ports))
+        ports = ",".join(map(str, nodes.sentinel_ports))
         log_path = nodes.directory / f"{self.library}-{role}-{queue}.log"
         with self.output.open("a") as output, log_path.open("w") as log:
             process = subprocess.Popen(
                 [interpreter, str(HERE / program), role, queue, ports],
                 bufsize=0,
                 cwd=nodes.directory,
-                env={**os.environ, "TOKEN": nodes.token},
+                env={**os.environ, "TOKEN": nodes.token, "CA": nodes.ca or ""},
                 stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=log,
@@ -140,12 +149,12 @@ def scenario(nodes: Nodes, applications: list[Application], fault: str) -> None:
     run_batch(applications, "after")
 
 
-def passes(binary: str, libraries: list[str], fault: str) -> bool:
+def passes(binary: str, setup: str, libraries: list[str], fault: str) -> bool:
     with tempfile.TemporaryDirectory(prefix="polyarch-failover-") as name:
         directory = Path(name)
         try:
             with ExitStack() as cleanup:
-                nodes = Nodes(binary, directory, cleanup)
+                nodes = Nodes(binary, setup, directory, cleanup)
                 applications = [Application(it, nodes, cleanup) for it in libraries]
                 scenario(nodes, applications, fault)
         except (AssertionError, OSError, subprocess.SubprocessError):
@@ -162,17 +171,24 @@ def main() -> None:
     parser.add_argument("binary")
     parser.add_argument("--library", nargs="+", choices=LIBRARIES, default=LIBRARIES)
     parser.add_argument("--fault", nargs="+", choices=FAULTS, default=FAULTS)
+    parser.add_argument("--setup", nargs="+", choices=SETUPS, default=SETUPS)
     options = parser.parse_args()
+    if not any(set(SETUPS[it]) & set(options.library) for it in options.setup):
+        parser.error("none of these libraries runs with these setups")
     # An exception stops the processes, which the default action would leave running.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     failed = []
-    for fault in options.fault:
+    for setup, fault in product(options.setup, options.fault):
+        libraries = [it for it in SETUPS[setup] if it in options.library]
+        if not libraries:
+            continue
+        name = f"{setup} {fault}"
         started = time.monotonic()
-        is_ok = passes(options.binary, options.library, fault)
+        is_ok = passes(options.binary, setup, libraries, fault)
         seconds = time.monotonic() - started
-        print(f"{fault}: {'ok' if is_ok else 'FAILED'}, {seconds:.0f} s", flush=True)
+        print(f"{name}: {'ok' if is_ok else 'FAILED'}, {seconds:.0f} s", flush=True)
         if not is_ok:
-            failed.append(fault)
+            failed.append(name)
     if failed:
         sys.exit(f"failed: {', '.join(failed)}")
 
