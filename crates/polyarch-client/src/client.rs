@@ -273,6 +273,12 @@ impl Client {
         if_understood(alarms.await)
     }
 
+    /// The server id of the node that the client is connected to.
+    #[doc(hidden)]
+    pub fn connected_server_id(&self) -> Option<u32> {
+        self.nodes.current_link()?.1.server_id()
+    }
+
     /// Returns the conflict rate and causes of each keyspace on the current node, or `None` if the node's version does
     /// not support the request.
     ///

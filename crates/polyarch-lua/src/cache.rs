@@ -33,6 +33,11 @@ impl ScriptCache {
         use_texts(&mut UserScripts { cache: self, user, owner })
     }
 
+    /// The SHA-1 of a script, in hexadecimal.
+    pub fn name_of(source: &[u8]) -> String {
+        sha1(source).to_string()
+    }
+
     pub(crate) fn remove(&self, source: &[u8]) {
         let digest = sha1(source);
         for scripts in self.0.lock().unwrap_or_else(PoisonError::into_inner).values_mut() {

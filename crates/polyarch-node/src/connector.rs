@@ -1,5 +1,8 @@
 //! The entry point of gateways: authentication, and connections to the request pipeline.
 
+mod jwt;
+mod sentinels;
+
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ use crate::config::settings::NodeSettings;
 use crate::gateway_stats::{AllGatewayStats, GatewayStats};
 use crate::host::descriptors;
 use crate::host::memory::{self, MemoryUse};
+use crate::jwt::Verifier;
 use crate::service::Service;
 use crate::service::access::passwords::{AuthError, Passwords};
 use crate::service::access::principal::{Credential, Principal};
@@ -45,6 +49,7 @@ struct Shared {
     placements: Arc<Registry>,
     gateways: Arc<AllGatewayStats>,
     passwords: Arc<Passwords>,
+    jwt: Option<Arc<Verifier>>,
     credentials: ReloadableCredentials,
     settings: Arc<NodeSettings>,
     running: watch::Receiver<()>,
@@ -77,6 +82,7 @@ impl Connector {
     pub(crate) fn new(
         service: &Arc<Service>,
         settings: Arc<NodeSettings>,
+        jwt: Option<Arc<Verifier>>,
         running: watch::Receiver<()>,
         runtime: Handle,
     ) -> Self {
@@ -85,6 +91,7 @@ impl Connector {
             placements: service.placements.clone(),
             gateways: service.gateways.clone(),
             passwords: service.passwords.clone(),
+            jwt,
             credentials: service.certificates.credentials(),
             settings,
             running,
@@ -148,7 +155,7 @@ impl Connector {
     /// The entry has the name only if a user has it. Any other name could be a password in the wrong field.
     fn audit_login(&self, login: Login<'_>, source: Source, error: &AuthError) {
         let outcome = match error {
-            AuthError::Rejected => "unauthenticated",
+            AuthError::Rejected | AuthError::Jwt(_) => "unauthenticated",
             AuthError::RateLimited { .. } => "rate-limited",
             AuthError::Unavailable(_) => return,
         };
@@ -404,8 +411,9 @@ impl Connector {
             Credential::Trusted | Credential::Certificate(_) => self.scope.clients.of(name),
             Credential::Token(_) | Credential::Password(_) => self.scope.clients.unlisted(name, None),
             Credential::Anonymous(role) => self.scope.clients.unlisted(name, Some(role)),
+            Credential::Jwt(_) => self.scope.clients.bearer(name),
         };
-        Principal { client, credential, scope: self.scope.clone(), source: Source::LOCAL }
+        Principal { client, credential, bearer: None, scope: self.scope.clone(), source: Source::LOCAL }
     }
 }
 

@@ -31,7 +31,7 @@ const TEXT_CHARS_MAX: usize = 4_096;
 /// The number of recent events that are searched for a repeat.
 const REPEATS_AMONG: usize = 32;
 /// One-time alarms. They leave no state that shows whether an operator has dealt with them.
-const ONE_TIME_ALARMS: [&str; 11] = [
+const ONE_TIME_ALARMS: [&str; 12] = [
     "backup-gap",
     "refused",
     "epoch-closed",
@@ -43,6 +43,7 @@ const ONE_TIME_ALARMS: [&str; 11] = [
     "creation-renamed",
     "certified-branch",
     "redis-limit",
+    "slow-script",
 ];
 /// How long a one-time alarm is listed among the alarms.
 const ONE_TIME_LISTED_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -116,9 +117,8 @@ impl EventLog {
     /// The active alarms with their start times, and the last one-time alarm of each name.
     pub(crate) fn alarms(&self, holding: &[Event], now_ms: u64) -> Vec<AlarmView> {
         let view = |event: &Event| {
-            let text = shortened(event.to_string());
-            let since_ms = self.logged_ms(event.name(), &text);
-            AlarmView { name: event.name().to_owned(), since_ms, text, holds: true }
+            let alarm = active_alarm(event);
+            AlarmView { since_ms: self.logged_ms(&alarm.name, &alarm.text), ..alarm }
         };
         let is_listed = |line: &&Line| now_ms.saturating_sub(line.time_ms) < ONE_TIME_LISTED_MS;
         let one_time = ONE_TIME_ALARMS.iter().filter_map(|name| self.alarms_of(name).next()).filter(is_listed);
@@ -203,6 +203,11 @@ impl EventLog {
     }
 }
 
+/// An active alarm, without the time at which it began.
+pub(crate) fn active_alarm(event: &Event) -> AlarmView {
+    AlarmView { name: event.name().to_owned(), since_ms: None, text: shortened(event.to_string()), holds: true }
+}
+
 /// Truncates a text to the length that is kept.
 fn shortened(text: String) -> String {
     match text.char_indices().nth(TEXT_CHARS_MAX) {
@@ -281,6 +286,7 @@ mod tests {
             Event::CreationRenamed { keyspace: text(), name: text(), dot: Dot::new(origin, 1) },
             Event::CertifiedBranch { dot: Dot::new(origin, 1) },
             Event::RedisLimit { limit: "value", keyspace: text(), key: text(), reason: text() },
+            Event::SlowScript { server_id: 1, script: text(), user: text() },
         ];
         assert_eq!(moments.each_ref().map(Event::name), ONE_TIME_ALARMS);
         moments.iter().for_each(|event| event_log.log(event));

@@ -11,6 +11,7 @@
 //! - `view`: the published state that reads see.
 //! - `availability`: whether the node may serve data.
 //! - `certificates`: reload, revocation and expiry of certificates.
+//! - `jwt`: the verification of JSON Web Tokens.
 //! - `reload`: the reload of the configuration file.
 //! - `metrics`: the Prometheus and health endpoints.
 //! - `load`: the load of the last hour, for the console.
@@ -47,6 +48,7 @@ mod gateway_stats;
 mod host;
 mod index_backlog;
 mod instance;
+mod jwt;
 mod latency;
 mod lifecycle;
 mod listeners;
@@ -59,6 +61,7 @@ mod placements;
 mod pubsub;
 mod rejections;
 mod reload;
+mod script_runs;
 mod service;
 mod stalls;
 mod view;
@@ -69,6 +72,7 @@ pub use backup_reader::{BackupReadError, BackupReader};
 pub use blocking::KeyWaiter;
 pub use config::bootstrap::BootstrapConfig;
 pub use config::gateway::{Gateway, GatewayConfig};
+pub use config::jwt::JwtConfig;
 pub use config::placement::PlacementStorageConfig;
 pub use config::settings::{
     CertificatesConfig, ClusterConfig, IndexesConfig, NetworkConfig, NodeSettings, RestartCheck, WatchConfig,
@@ -81,6 +85,9 @@ pub use config::{
 pub use connector::{Connector, Login};
 pub use error::StartError;
 pub use gateway_stats::{GatewayStats, Tally};
+#[doc(hidden)]
+pub use jwt::JWT_NAME_PREFIX;
+pub use jwt::JwtError;
 pub use lifecycle::bootstrap::bootstrap;
 pub use lifecycle::check::{Checked, check};
 pub use lifecycle::convert::{ConvertDataError, convert};
@@ -97,6 +104,8 @@ pub use long_work::work_on;
 pub use metrics::serve_probes_while_joining;
 pub use node::{Node, NodeBuilder};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, RegisterError};
+#[doc(hidden)]
+pub use polyarch_protocol::call::SentinelNotice;
 pub use polyarch_store::state::StateBackend;
 pub use polyarch_store::{BackupChain, BackupLink, ChainError, StopPoint};
 pub use polyarch_transport::tcp::ClientCertificate;

@@ -95,6 +95,14 @@ fn every_data_command_has_a_template() {
     assert!(names.is_empty(), "{names:?} have no template");
 }
 
+/// A sequence on strings, hashes, sets and keys. It stores no value with a deadline that has passed, for which the versions
+/// of Redis have different events.
+pub(super) fn commands_with_events(rng: &mut Rng) -> Vec<Words> {
+    let mut commands = sequence(&MIXES[0].concat(), rng);
+    commands.retain(|words| words[0] != "SET" || !words.contains(&"1000"));
+    commands
+}
+
 /// Commands and transactions that start from an empty database.
 fn sequence(templates: &[&'static str], rng: &mut Rng) -> Vec<Words> {
     let mut commands = vec![vec!["FLUSHALL"]];
@@ -142,7 +150,7 @@ fn pick(choices: &[&'static str], rng: &mut Rng) -> &'static str {
 }
 
 /// Sends the commands as one pipeline, and returns the normalized reply to each.
-fn replies(connection: &mut Connection, commands: &[Words]) -> Vec<String> {
+pub(super) fn replies(connection: &mut Connection, commands: &[Words]) -> Vec<String> {
     let packed: Vec<u8> = commands.iter().flat_map(|words| Cmd::new().arg(words).get_packed_command()).collect();
     connection.send_packed_command(&packed).unwrap();
     let mut queued = Vec::new();

@@ -1,4 +1,5 @@
-//! The routed calls that do not wait for the driver: Raft's messages, relayed calls, and the notices of stalls.
+//! The routed calls that do not wait for the driver: Raft's messages, relayed calls, and the notices of stalls, Sentinels
+//! and scripts.
 //!
 //! The router follows the routes that the replica computed last. It leaves any other call to the replica.
 
@@ -10,15 +11,17 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 use polyarch_crdt::Dot;
 use polyarch_protocol::admin::CoordinationCounters;
-use polyarch_protocol::call::{Call, CallBody, CallRoutes};
+use polyarch_protocol::call::{Call, CallBody, CallRoutes, ScriptCall};
 use polyarch_protocol::voter::{Group, ToVoter};
 use polyarch_protocol::{LinkId, Replica, Storage};
-use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
+use tokio::sync::mpsc::{Sender, UnboundedSender, WeakUnboundedSender};
 
 use super::calls::CallQueue;
+use super::sentinels::Sentinels;
 use crate::stalls::Stalls;
 
 pub(crate) struct CallRouter {
+    pub(crate) sentinels: Sentinels,
     state: RwLock<State>,
     stalls: Arc<Stalls>,
     sent: AtomicU64,
@@ -31,11 +34,18 @@ struct State {
     queues: HashMap<LinkId, CallQueue>,
     /// The voter's group and inbox. The driver ends the voter by closing that.
     voter: Option<(Dot, WeakUnboundedSender<ToVoter>)>,
+    scripts: Option<Sender<(u32, ScriptCall)>>,
 }
 
 impl CallRouter {
     pub(crate) fn new(stalls: Arc<Stalls>) -> Self {
-        Self { state: RwLock::default(), stalls, sent: AtomicU64::new(0), relayed: AtomicU64::new(0) }
+        Self {
+            sentinels: Sentinels::default(),
+            state: RwLock::default(),
+            stalls,
+            sent: AtomicU64::new(0),
+            relayed: AtomicU64::new(0),
+        }
     }
 
     pub(crate) fn open_link(&self, link: LinkId, queue: CallQueue) {
@@ -72,14 +82,28 @@ impl CallRouter {
 
     /// Notifies all reachable members that this node's driver has been stalled for this long.
     pub(crate) fn announce_stall(&self, stall_ms: u64) {
+        self.notify_members(&CallBody::Stalled(u32::try_from(stall_ms).unwrap_or(u32::MAX)));
+    }
+
+    /// Sends a call to all reachable members whose route carries it, and returns those members.
+    pub(crate) fn notify_members(&self, notice: &CallBody) -> Vec<u32> {
+        let mut members: Vec<u32> = self.state.read().routes.members().collect();
+        members.retain(|member| self.notify(*member, notice.clone()));
+        members
+    }
+
+    /// Sends a call without an id. Returns false if no route carries it.
+    pub(crate) fn notify(&self, member: u32, notice: CallBody) -> bool {
         let state = self.state.read();
-        let notice = CallBody::Stalled(u32::try_from(stall_ms).unwrap_or(u32::MAX));
-        for member in state.routes.members() {
-            let call = state.routes.call(member, 0, notice.clone());
-            if let Some(queue) = state.queue_for(&call, None) {
-                queue.send(Box::new(call));
-            }
-        }
+        let call = state.routes.call(member, 0, notice);
+        let Some(queue) = state.queue_for(&call, None) else { return false };
+        queue.send(Box::new(call));
+        true
+    }
+
+    /// Sets the receiver of the calls about scripts, each with its sender.
+    pub(crate) fn pass_script_calls(&self, receiver: Sender<(u32, ScriptCall)>) {
+        self.state.write().scripts = Some(receiver);
     }
 
     /// See [`Stalls::note_transfer`].
@@ -121,6 +145,13 @@ impl CallRouter {
             CallBody::Stalled(stall_ms) => {
                 self.stalls.take_notice(*stall_ms);
                 true
+            }
+            CallBody::Sentinel(notice) if state.routes.members().any(|member| member == call.from) => {
+                self.sentinels.record(call.from, notice);
+                true
+            }
+            CallBody::Script(script) => {
+                state.scripts.as_ref().is_some_and(|scripts| scripts.try_send((call.from, script.clone())).is_ok())
             }
             CallBody::Raft { group, bytes } if state.routes.follows(*group) && !self.stalls.is_stuck() => {
                 let voter = state.voter.as_ref().filter(|(followed, _)| followed == group);

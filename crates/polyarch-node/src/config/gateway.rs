@@ -8,10 +8,12 @@ use polyarch_protocol::INDEX_BYTES_DEFAULT;
 use polyarch_protocol::limits::RedisLimits;
 use polyarch_protocol::redis::DatabaseId;
 use polyarch_protocol::users::Access;
+use polyarch_redis::EventFlags;
 use polyarch_transport::CredentialsError;
 use polyarch_transport::tcp::ServerCertificate;
 use serde::Deserialize;
 
+use super::jwt::JwtConfig;
 use super::settings::NodeSettings;
 
 /// A protocol that a node can serve over TCP.
@@ -46,47 +48,64 @@ impl Gateway {
 }
 
 /// `[redis]` or `[http]`
+///
+/// Clients log in as users, also on loopback, unless `anonymous_role` is set: see `docs/deployment/users.md`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GatewayConfig {
-    /// The TCP address. By default the gateway is disabled.
+    /// The gateway's TCP address. With port 0 the system chooses a port, and the node logs it. Default: none, which
+    /// disables the gateway.
     pub listen: Option<SocketAddr>,
-    /// The access of clients without credentials, to all keyspaces. Default: none.
+    /// The role of clients without credentials, in all keyspaces. Default: none.
     pub anonymous_role: Option<Access>,
-    /// Whether connections use TLS. Default `false`.
+    /// Whether connections require TLS 1.2 or 1.3. Client certificates are optional. Default `false`.
     pub tls: bool,
-    /// The server's certificate chain (PEM). Default: the node's certificate.
+    /// The server's certificate chain (PEM), from any CA. A node's certificate contains no host name, so most clients
+    /// need one from `polyarch certs gateway`. Default: the node's certificate.
     pub cert: Option<PathBuf>,
-    /// The private key of `cert` (PEM).
+    /// The private key of `cert` (PEM). Default: the node's key.
     pub key: Option<PathBuf>,
     /// Allows an address other than loopback without TLS. Default `false`.
     pub plaintext: bool,
-    /// The maximum number of connections. Default 3,000.
+    /// The maximum number of connections. Further clients receive an error. Default 3,000.
+    ///
+    /// The gateways share the file descriptors that storage and metrics do not need: three quarters of the process's
+    /// limit, less 480. If that is too few, the node logs the lower limit at startup.
     pub connections_max: usize,
-    /// `[http]` only: additional host names, without ports, that requests may be addressed to.
+    /// `[http]` only: additional host names, without ports, that requests may be addressed to. The names in `cert` are
+    /// always allowed.
     pub allowed_hosts: Vec<String>,
-    /// `[http]` only: the origins, such as `https://app.example.com`, whose pages may call the API.
+    /// `[http]` only: the origins, such as `https://app.example.com`, whose pages may call the API: see
+    /// `docs/clients/http.md#pages-of-other-sites`.
     pub allowed_origins: Vec<String>,
-    /// `[redis]` only: databases that never raise the conflict-rate alarm. It applies even without `listen`.
+    /// `[http]` only: the issuer whose JSON Web Tokens are accepted. Default: none.
+    pub jwt: Option<JwtConfig>,
+    /// `[redis]` only: the numbers of the databases that never raise `conflict-rate` on this node. It applies even
+    /// without `listen`.
     pub cache_databases: Vec<DatabaseId>,
     /// `[redis]` only: the memory for the indexes of collections, in MiB. It applies even without `listen`.
     pub index_mib: u32,
-    /// `[redis]` only: the time for the scripts and commands of one request, in milliseconds. Default 30,000. It applies
-    /// even without `listen`, as do the following limits.
+    /// `[redis]` only: the time for the scripts and commands of one request, in milliseconds: see
+    /// `docs/redis/scripts.md#limits`. It applies even without `listen`. Default 30,000.
     pub script_ms_max: Option<NonZeroU16>,
-    /// `[redis]` only: the maximum value size, in bytes, up to 16 MiB. The default of this and the next two settings is
-    /// their maximum, or the setting of the same name in `[limits]` if that is below its own default.
+    /// `[redis]` only: the maximum value size, in bytes. It applies even without `listen`. Default: the maximum, or
+    /// `limits.value_bytes_max` if that is below its own default.
     pub value_bytes_max: Option<usize>,
-    /// `[redis]` only: the maximum number of values that one request writes, up to 2,000,000.
+    /// `[redis]` only: the maximum number of values that one command, transaction or script writes. It applies even
+    /// without `listen`. Default: the maximum, or `limits.changes_max` if that is below its own default.
     pub changes_max: Option<usize>,
-    /// `[redis]` only: the maximum size of the changes of one request, in bytes, up to 320 MiB.
+    /// `[redis]` only: the maximum size of the changes of one command, transaction or script, in bytes. It applies even
+    /// without `listen`. Default: the maximum, or `limits.write_set_bytes_max` if that is below its own default.
     pub write_set_bytes_max: Option<usize>,
     /// `[redis]` only: the `HOST:PORT` that Sentinel clients are sent to. Default: the address that the client used.
     pub announce: Option<String>,
-    /// `[redis]` only: a TCP address at which the node is only a Sentinel, for libraries that need a separate port. By
-    /// default there is none.
+    /// `[redis]` only: the TCP address of the Sentinel port (`docs/clients/failover.md#the-sentinel-port`), with the IP
+    /// address of `listen`. Default: none.
     pub sentinel_listen: Option<SocketAddr>,
+    /// `[redis]` only: the keyspace notifications that subscribers receive, as Redis's letters, such as `"KEA"`.
+    /// `CONFIG SET` changes them until the next restart. Default: none.
+    pub notify_keyspace_events: String,
 }
 
 impl Default for GatewayConfig {
@@ -102,6 +121,7 @@ impl Default for GatewayConfig {
             connections_max: 3_000,
             allowed_hosts,
             allowed_origins: Vec::new(),
+            jwt: None,
             cache_databases,
             index_mib: (INDEX_BYTES_DEFAULT >> 20) as u32,
             script_ms_max: None,
@@ -110,6 +130,7 @@ impl Default for GatewayConfig {
             write_set_bytes_max: None,
             announce: None,
             sentinel_listen: None,
+            notify_keyspace_events: String::new(),
         }
     }
 }
@@ -141,6 +162,11 @@ impl GatewayConfig {
         is_valid.then(|| (host.trim_matches(['[', ']']), port.get()))
     }
 
+    /// The flags of `notify_keyspace_events`, if that is valid.
+    pub(crate) fn key_events(&self) -> EventFlags {
+        self.notify_keyspace_events.parse().unwrap_or_default()
+    }
+
     /// Why the settings are invalid, if they are. The text follows the name of the table.
     pub fn problem(&self) -> Option<String> {
         if let Some(host) = self.allowed_hosts.iter().find(|host| !is_host(host)) {
@@ -160,6 +186,12 @@ impl GatewayConfig {
                 "has {announce:?} as `announce`; write the HOST:PORT at which clients reach this node, such as \
                  \"db-1.example.com:6379\""
             ));
+        }
+        if let Some(problem) = self.sentinel_problem() {
+            return Some(problem.to_owned());
+        }
+        if let Err(problem) = self.notify_keyspace_events.parse::<EventFlags>() {
+            return Some(format!("has an invalid `notify_keyspace_events`: {problem}"));
         }
         let max = RedisLimits::MAX;
         for (name, value, range) in [
@@ -185,17 +217,38 @@ impl GatewayConfig {
         };
         Some(problem.to_owned())
     }
+
+    fn sentinel_problem(&self) -> Option<&'static str> {
+        let sentinel = self.sentinel_listen?;
+        match self.listen {
+            None => Some("has `sentinel_listen` without `listen`; set both"),
+            Some(data) if data.ip() != sentinel.ip() || (data.port() == sentinel.port() && data.port() != 0) => {
+                Some("needs a `sentinel_listen` with the IP address of `listen` and another port")
+            }
+            Some(data) if data.ip().to_canonical().is_unspecified() && self.announce.is_none() => Some(
+                "has `sentinel_listen` on all addresses, so other nodes cannot name this one; set `announce` to the \
+                 HOST:PORT at which clients reach `listen`",
+            ),
+            Some(_) => None,
+        }
+    }
 }
 
 /// The first gateway with invalid settings, and the reason.
 pub(super) fn problem(settings: &NodeSettings) -> Option<(&'static str, String)> {
+    if let Some(problem) = settings.http.jwt.as_ref().and_then(|jwt| jwt.templates().err()) {
+        return Some(("http.jwt", problem));
+    }
     let mut taken = vec![("metrics", settings.config.metrics.listen)];
     Gateway::ALL.iter().find_map(|gateway| {
         let config = gateway.config(settings);
-        let fixed = config.listen.filter(|address| address.port() != 0);
-        let other = taken.iter().find(|(_, address)| fixed.is_some() && *address == fixed);
-        let clash = other.map(|(other, _)| format!("has the same `listen` address as `{other}`; choose another port"));
-        taken.push((gateway.as_str(), fixed));
+        let own = [config.listen, config.sentinel_listen].map(|address| address.filter(|address| address.port() != 0));
+        let other = taken.iter().find(|(_, address)| address.is_some() && own.contains(address));
+        let clash = other.map(|(other, address)| {
+            let key = if *address == config.listen { "listen" } else { "sentinel_listen" };
+            format!("has the same `{key}` address as `{other}`; choose another port")
+        });
+        taken.extend(own.map(|address| (gateway.as_str(), address)));
         Some((gateway.as_str(), config.problem().or(clash)?))
     })
 }
@@ -222,6 +275,26 @@ fn is_host(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sentinel_port_needs_an_address_that_other_nodes_can_name() {
+        let problem = |listen: &str, sentinel: &str, announce: Option<&str>| {
+            let config = GatewayConfig {
+                listen: listen.parse().ok(),
+                sentinel_listen: sentinel.parse().ok(),
+                announce: announce.map(str::to_owned),
+                plaintext: true,
+                ..GatewayConfig::default()
+            };
+            config.problem().unwrap_or_default()
+        };
+        assert_eq!(problem("10.0.0.1:6379", "10.0.0.1:26379", None), "");
+        assert_eq!(problem("[::]:6379", "[::]:26379", Some("db-1:6379")), "");
+        assert!(problem("[::]:6379", "[::]:26379", None).contains("set `announce`"));
+        assert!(problem("", "10.0.0.1:26379", None).contains("without `listen`"));
+        assert!(problem("10.0.0.1:6379", "10.0.0.1:6379", None).contains("another port"));
+        assert!(problem("127.0.0.1:6379", "0.0.0.0:26379", None).contains("the IP address of `listen`"));
+    }
 
     #[test]
     fn an_announced_address_has_a_host_and_a_port() {

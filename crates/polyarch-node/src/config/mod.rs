@@ -1,12 +1,17 @@
 //! A node's configuration file, in TOML: its local settings and the addresses of other members.
 //!
 //! Cluster-wide state (members, keyspaces, keys) is replicated, and is not configured here.
+//!
+//! `docs/reference/settings.md` is generated from the doc comments of the structs in this folder and of their fields. It
+//! omits a struct's first paragraph, and each paragraph that links to a Rust item.
 
 pub(crate) mod bootstrap;
+pub(crate) mod claim_template;
 pub(crate) mod derived;
 mod environment;
 mod error;
 pub(crate) mod gateway;
+pub(crate) mod jwt;
 mod keys;
 mod placeholders;
 pub(crate) mod placement;
@@ -34,7 +39,7 @@ pub use tables::{
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// The node's display name, 1 to 64 characters. Default: `node-` followed by the server id.
+    /// The node's display name, 1 to 64 characters. It need not be unique. Default: `node-` followed by the server id.
     #[serde(default)]
     pub name: Option<String>,
     /// The data directory. Only one node can use it at a time. Required.
@@ -46,15 +51,16 @@ pub struct NodeConfig {
     /// wildcard address.
     #[serde(default)]
     pub advertise: Vec<String>,
-    /// The `HOST:PORT` addresses of other members, used to discover the cluster. One reachable member is enough, and
-    /// the node's own address is ignored. Default: none.
+    /// The `HOST:PORT` addresses of other members, used to discover the cluster. One running member is enough, and the
+    /// node's own address is ignored. Default `[]`.
     #[serde(default)]
     pub peers: Vec<String>,
     /// The PEM file of the trusted CA certificates. Required.
     pub ca: PathBuf,
-    /// The PEM file of this node's certificate, which contains the cluster name and the server id. Required.
+    /// The PEM file of this node's certificate, which contains the cluster name and the server id. The node reloads it,
+    /// `ca` and `key` when the files change. Required.
     pub cert: PathBuf,
-    /// The PEM file of this node's private key. Only its owner and its group may read it. Required.
+    /// The PEM file of this node's private key, with mode 0600 or 0640. Required.
     pub key: PathBuf,
     /// Durability, the write-ahead log and the state store.
     #[serde(default)]
@@ -152,6 +158,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "plaintext",
             "connections_max",
             "announce",
+            "sentinel_listen",
+            "notify_keyspace_events",
             "cache_databases",
             "index_mib",
             "script_ms_max",
@@ -172,8 +180,10 @@ const SECTIONS: &[(&str, &[&str])] = &[
             "connections_max",
             "allowed_hosts",
             "allowed_origins",
+            "jwt",
         ],
     ),
+    ("http.jwt", &["issuer", "audience", "jwks", "secret", "read", "write", "placement"]),
     (
         "limits",
         &[

@@ -69,8 +69,11 @@ pub struct NodeSettings {
     pub bootstrap: BootstrapConfig,
     /// `[placement_storage]`
     pub placement_storage: PlacementStorageConfig,
-    /// `[storage] log_hours_min`: for how many hours of running time the log is kept although every member has it,
-    /// within `log_mib_max` and the free disk space. Default 24.
+    /// For how many hours of running time the log is kept although every member has it, within `storage.log_mib_max`
+    /// and the free disk space. 0 keeps no history. See `docs/deployment/configuration.md#the-logs-history`. Default
+    /// 24.
+    ///
+    /// In a file, this is a key of `[storage]`, like the fields of [`NodeConfig::storage`].
     pub log_hours_min: u32,
 }
 
@@ -79,8 +82,8 @@ pub struct NodeSettings {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct CertificatesConfig {
-    /// How long before the expiry of the node's or its CA's certificate an alarm is raised, in days. 0 disables that
-    /// alarm. Default 30.
+    /// How long before a certificate's expiry `certificate-expiring` is raised, in days. 0 disables that alarm. Default
+    /// 30.
     pub expiry_warning_days: u32,
 }
 
@@ -95,21 +98,24 @@ impl Default for CertificatesConfig {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ClusterConfig {
-    /// How a process that has just started rules out that its disk is an old image. Default `"majority"`.
+    /// Whom a starting owner or voter waits for, to rule out that its disk is an old image: see
+    /// `docs/operations/voters.md#restart-a-voter`. Default `"majority"`.
     pub restart_check: RestartCheck,
-    /// How long an expired value is kept while a member is unreachable, in hours. Default 24.
+    /// How long an expired value is kept while a member is unreachable, in hours: see `docs/data/expiry.md#deletion`.
+    /// Default 24.
     pub expiry_grace_hours: u32,
-    /// The time between the Raft leader's heartbeats, in milliseconds. It must exceed the round-trip time between voters.
-    /// Default 500.
+    /// The time between the Raft leader's heartbeats, in milliseconds. It must exceed the round-trip time between
+    /// voters, and should be equal on all of them. Default 500.
     #[serde(deserialize_with = "voter_heartbeat_ms")]
     pub voter_heartbeat_ms: u64,
-    /// Whether a node with a damaged state store prepares a rebuild and requests a restart. Default true.
+    /// Whether a node with a damaged state store prepares a rebuild and restarts: see
+    /// `docs/operations/troubleshooting.md#a-state-store-is-damaged`. Default `true`.
     pub auto_rebuild: bool,
-    /// How long the thread that commits writes may be blocked before the node counts as failed, in milliseconds. It may
-    /// work on one command for 10 times as long. Default 30,000.
+    /// How long the thread that commits writes may be blocked before the node counts as stuck, in milliseconds. It may
+    /// work on one command for 10 times as long: see `docs/operations/voters.md#long-commands`. Default 30,000.
     pub stall_timeout_ms: NonZeroU32,
-    /// How long a starting voter stays unready while it cannot link to the other voters, in milliseconds. Default 40,000,
-    /// because names are commonly cached for 30 s.
+    /// How long a starting voter stays unready while it cannot link to the other voters, in milliseconds. Keep it above
+    /// the time for which host names are cached, commonly 30 s. Default 40,000.
     pub ready_wait_ms: u32,
 }
 
@@ -145,7 +151,8 @@ pub enum RestartCheck {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct WatchConfig {
-    /// How much of the newest log is kept for watchers although every member has it, in MiB. Default: one segment.
+    /// How much of the newest log is kept for watchers although every member has it, in MiB: see
+    /// `docs/data/watch.md#resets`. Default: `storage.segment_mib`.
     pub log_mib_min: Option<u32>,
 }
 
@@ -154,7 +161,8 @@ pub struct WatchConfig {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct IndexesConfig {
-    /// The memory that the indexes of all document keyspaces share, including those of placements, in MiB. Default 1,024.
+    /// The memory that the indexes of all document keyspaces share, including those of placements, in MiB. The node
+    /// drops an index that does not fit, and raises `index-dropped`. Default 1,024.
     pub memory_mib: u32,
 }
 
@@ -175,7 +183,8 @@ impl IndexesConfig {
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NetworkConfig {
-    /// The congestion controller for everything that this node sends: `"bbr"` or `"cubic"`. Default `"bbr"`.
+    /// The congestion controller for everything that this node sends: see
+    /// `docs/deployment/slow-links.md#congestion-control`. Default `"bbr"`.
     #[serde(deserialize_with = "congestion_control")]
     pub congestion_control: CongestionControl,
 }
@@ -262,6 +271,8 @@ impl NodeSettings {
 
     /// Makes each relative path start at the directory that `base` returns for its setting.
     pub(super) fn resolve_paths<'a>(&mut self, base: impl Fn(&str) -> &'a Path) -> Result<(), (&'static str, String)> {
+        let (jwks, secret) =
+            self.http.jwt.as_mut().map(|jwt| (jwt.jwks.as_mut(), jwt.secret.as_mut())).unwrap_or_default();
         let files = [
             ("data_dir", Some(&mut self.config.data_dir)),
             ("ca", Some(&mut self.config.ca)),
@@ -271,6 +282,8 @@ impl NodeSettings {
             ("redis.key", self.redis.key.as_mut()),
             ("http.cert", self.http.cert.as_mut()),
             ("http.key", self.http.key.as_mut()),
+            ("http.jwt.jwks", jwks),
+            ("http.jwt.secret", secret),
             ("bootstrap.admin_password_file", self.bootstrap.admin_password_file.as_mut()),
         ];
         for (key, file) in files.into_iter().filter_map(|(key, file)| Some((key, file?))) {

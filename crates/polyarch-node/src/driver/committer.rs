@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use polyarch_protocol::{Durability, Input, Now, Replica, Storage};
+use polyarch_protocol::{Durability, Input, LogPosition, Now, Replica, Storage};
 use polyarch_store::DiskStore;
 
 use crate::channels::ToDriverSender;
@@ -31,6 +31,7 @@ pub(crate) struct Committer {
     pub(super) started: Instant,
     /// By how much stalls have postponed the replica's deadlines so far.
     postponed_ms: u64,
+    published_end: LogPosition,
 }
 
 impl Committer {
@@ -45,6 +46,7 @@ impl Committer {
     ) -> Self {
         let (synced, started) = (Instant::now(), Instant::now());
         Self {
+            published_end: replica.storage().staged_end(),
             replica,
             view,
             events,
@@ -81,6 +83,11 @@ impl Committer {
 
     pub(super) fn is_staged(&self) -> bool {
         self.replica.storage().staged_end() > self.replica.storage().durable_end()
+    }
+
+    /// Whether readers see all that is staged.
+    pub(super) fn is_published(&self) -> bool {
+        self.published_end == self.replica.storage().staged_end()
     }
 
     pub(super) fn sync(&mut self) -> bool {
@@ -147,6 +154,7 @@ impl Committer {
             Published::new(applied.clone(), replica.catalog().clone(), replica.storage().staged_end())
         });
         drop(paused);
+        self.published_end = replica.storage().staged_end();
         view.listeners.note_published(concerned, published, is_durable);
         if has_new_catalog {
             view.waiters.follow_users(&old_catalog, replica.catalog());

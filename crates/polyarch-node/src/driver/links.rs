@@ -20,7 +20,7 @@ pub(crate) struct LinkTable {
     /// Bytes sent and received on links that are gone.
     closed_bytes: (u64, u64),
     targets: watch::Sender<Targets>,
-    broker: Arc<Broker>,
+    pub(super) broker: Arc<Broker>,
     pub(super) router: Arc<CallRouter>,
 }
 

@@ -12,6 +12,7 @@ mod checkpoints;
 mod committer;
 mod digest_scan;
 mod full_disk;
+mod key_events;
 mod last_backup;
 mod links;
 mod log_history;
@@ -52,6 +53,7 @@ use chain_hash::chain_hash;
 use checkpoints::Checkpoints;
 pub(crate) use committer::Committer;
 use digest_scan::DigestScan;
+use key_events::KeyEvents;
 use last_backup::LastBackup;
 pub(crate) use links::LinkTable;
 use log_history::LogHistory;
@@ -98,6 +100,7 @@ pub(crate) struct Driver {
     background_scans: BackgroundScans,
     prefetch: Prefetch,
     voter: Voter,
+    key_events: KeyEvents,
     availability_files: AvailabilityFiles,
 }
 
@@ -131,6 +134,7 @@ impl Driver {
         Self {
             salvage: SalvageReplay::new(&mut committer, repairs.salvage),
             voter: Voter::new(settings, &committer, links.router.clone()),
+            key_events: KeyEvents::new(links.broker.clone()),
             reclamation: Reclamation::new(committer.replica.storage_mut(), retention != Retention::All),
             keeps_ballast: !cluster_id.is_of_placement(),
             recovery: StateRecovery::new(settings, cluster_id, floor_bytes, repairs.restart, repairs.rebuilt),
@@ -198,6 +202,7 @@ impl Driver {
             if self.salvage.advance(&mut self.committer) {
                 self.flush();
             }
+            self.key_events.advance(&mut self.committer);
         }
     }
 
@@ -251,7 +256,7 @@ impl Driver {
         if self.salvage.is_due(&self.committer) {
             return Duration::ZERO;
         }
-        let until_tick = self.until_tick().min(self.until_script_turn());
+        let until_tick = self.until_tick().min(self.until_script_turn()).min(KeyEvents::due_in(&self.committer));
         match self.committer.durability {
             Durability::Interval if self.committer.is_staged() && !self.committer.failed => {
                 until_tick.min(self.sync_interval.saturating_sub(self.committer.synced.elapsed()))
@@ -365,12 +370,12 @@ impl Driver {
                     self.perform_outputs();
                 }
                 if self.committer.is_staged() && self.committer.sync() {
-                    self.committer.publish();
+                    self.key_events.publish(&mut self.committer);
                 }
             }
             Durability::Interval => {
                 if self.committer.is_staged() {
-                    self.committer.publish();
+                    self.key_events.publish(&mut self.committer);
                     // In this mode, no writer waits for the disk.
                     self.perform();
                 }
@@ -486,7 +491,7 @@ impl Driver {
 
     fn stop(mut self) {
         if !self.committer.failed && self.committer.is_staged() && self.committer.sync() {
-            self.committer.publish();
+            self.key_events.publish(&mut self.committer);
         }
         self.committer.handle(Input::Stop);
         self.perform();

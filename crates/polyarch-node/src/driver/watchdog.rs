@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use tracing::error;
 
 use crate::channels::call_router::CallRouter;
+use crate::script_runs::ScriptRuns;
 use crate::stalls::{STALL_MIN, Stalls};
 
 /// A driver that works has this many times the timeout of one that is blocked.
@@ -23,7 +24,12 @@ struct Task {
 }
 
 /// Runs until it is cancelled. `timeout` is `cluster.stall_timeout_ms`.
-pub(crate) async fn watch_driver(stalls: Arc<Stalls>, router: Arc<CallRouter>, timeout: Duration) {
+pub(crate) async fn watch_driver(
+    stalls: Arc<Stalls>,
+    router: Arc<CallRouter>,
+    scripts: Arc<ScriptRuns>,
+    timeout: Duration,
+) {
     let mut task = Task::default();
     loop {
         sleep(STALL_MIN).await;
@@ -34,6 +40,7 @@ pub(crate) async fn watch_driver(stalls: Arc<Stalls>, router: Arc<CallRouter>, t
             router.announce_stall(transfer_ms.into());
         }
         let Some(stall_ms) = stalls.own_stall() else { continue };
+        scripts.report_if_slow();
         task.check(stalls.steps(), stalls.cpu_time());
         if !task.is_stuck(timeout) {
             router.announce_stall(stall_ms);

@@ -32,6 +32,7 @@ use crate::peers::last_addresses::LastAddresses;
 use crate::peers::links::{DialConfig, Links};
 use crate::peers::snapshots::Donor;
 use crate::pubsub::Broker;
+use crate::script_runs::ScriptRuns;
 use crate::service::Service;
 use crate::service::admission::Clients;
 use crate::service::merge::Merging;
@@ -56,16 +57,19 @@ impl Instance {
         let published = data.published();
         let Data { cluster_id, mut replica, log, records, markers, salvage, rebuilt, mut availability_files } = data;
         let scripts = Arc::<ScriptCache>::default();
-        replica.set_interpreter(Box::new(Interpreter::new(settings.script_time_max(), scripts.clone())));
 
         let availability = availability_files.update(&replica);
         let view = Arc::new(View::new(records, published, availability, process.scan_permits.clone()));
         let broker = Arc::new(Broker::new(server_id, view.clone()));
+        broker.subscriptions.set_event_flags(settings.redis.key_events());
         replica.set_audience(broker.subscriptions.clone());
         let (targets_sender, targets) = watch::channel(Targets::default());
         let router = Arc::new(CallRouter::new(view.stalls.clone()));
+        let script_runs = Arc::new(ScriptRuns::new(server_id, router.clone(), driver.clone()));
+        let interpreter = Interpreter::new(settings.script_time_max(), scripts.clone());
+        replica.set_interpreter(Box::new(script_runs.supervise(interpreter)));
         let stall_timeout = Duration::from_millis(settings.cluster.stall_timeout_ms.get().into());
-        let watchdog = watch_driver(view.stalls.clone(), router.clone(), stall_timeout);
+        let watchdog = watch_driver(view.stalls.clone(), router.clone(), script_runs.clone(), stall_timeout);
         let link_table = LinkTable::new(targets_sender, broker.clone(), router.clone());
         let latencies = Arc::new(Latencies::default());
         let events = EventLog::open(&config.data_dir);
@@ -91,7 +95,8 @@ impl Instance {
         let dial = dial_config(config, seeds.clone());
         let donor = Arc::new(Donor::new(view.clone(), log, driver.clone(), cluster_id, server_id, dial.compression));
         let endpoint = process.endpoint.for_placement(placement.clone());
-        let links = Arc::new(Links::new(endpoint, server_id, router, targets, dial, donor.clone(), broker.clone()));
+        let links =
+            Arc::new(Links::new(endpoint, server_id, router.clone(), targets, dial, donor.clone(), broker.clone()));
         let root = placement.as_ref().map(|_| process.placements.root());
         let clients =
             Arc::new(Clients::new(root.map_or_else(|| config.roles.clone(), |root| root.clients.placement_roles())));
@@ -116,6 +121,7 @@ impl Instance {
             placements: process.placements.clone(),
             view,
             driver,
+            router,
             cluster_id,
             server_id,
             requests_max: config.limits.requests_max,
@@ -123,6 +129,7 @@ impl Instance {
             clients,
             passwords: process.passwords.clone(),
             scripts,
+            script_runs: script_runs.clone(),
             cursor_key: crate::random_bytes(),
             certificates: process.certificates.clone(),
             next_stream: AtomicU64::new(1),
@@ -145,6 +152,7 @@ impl Instance {
             tokio::spawn(links.clone().dial().in_current_span()),
             tokio::spawn(accept(connections, links, service.clone(), open.subscribe()).in_current_span()),
             tokio::spawn(broker.deliver_held()),
+            tokio::spawn(script_runs.serve()),
             tokio::spawn(watchdog.in_current_span()),
             tokio::spawn(service.audit.clone().maintain()),
             tokio::spawn(service.clone().maintain_indexes().in_current_span()),

@@ -198,7 +198,8 @@ async fn ask(connections: [LocalConnection; 6]) -> Option<Answers> {
         a.call(Request::Status),
         b.call(Request::Condition),
         c.call(Request::ConflictRates),
-        d.call(Request::Alarms),
+        // While a script holds up the driver, the response would come at once and omit the driver's alarms.
+        async { d.call(Request::Condition).await.and(d.call(Request::Alarms).await) },
         e.call(Request::Coordination),
         disk.call(Request::Disk),
     );

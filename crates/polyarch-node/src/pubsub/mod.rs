@@ -4,6 +4,7 @@
 //! messages that are published just after a `SUBSCRIBE`.)
 
 mod arrivals;
+mod event_patterns;
 pub(crate) mod mailboxes;
 mod streams;
 pub(crate) mod subscriptions;
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 use polyarch_crdt::Dot;
 use polyarch_protocol::pubsub::{Packet, PacketBody, PacketRoutes, Publication, SubscriptionQuery};
 use polyarch_protocol::{LinkId, Replica, Storage};
-use polyarch_redis::ChannelMessage;
+use polyarch_redis::{ChannelMessage, KeyEvent};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -86,6 +87,14 @@ impl Broker {
             self.send(members, PacketBody::Publication(publication.clone()));
         }
         self.accept(publication);
+    }
+
+    /// Delivers key events to this node's subscribers, after `publish` has made their writes visible. A message that
+    /// waits for one of those writes follows its events.
+    pub(crate) fn announce(&self, events: &[KeyEvent], publish: impl FnOnce()) {
+        let _arrivals = (!events.is_empty()).then(|| self.arrivals.lock());
+        publish();
+        events.iter().for_each(|event| self.subscriptions.deliver_event(event));
     }
 
     /// Counts the subscribers of the members that answer in time. Returns `None` if there are too many names.

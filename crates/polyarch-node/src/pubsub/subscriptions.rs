@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
-use polyarch_redis::{Audience, COMPARISON_COST, ChannelMessage, matches, search_cost};
+use polyarch_redis::{
+    Audience, COMPARISON_COST, ChannelMessage, EventChannel, EventFlags, KeyEvent, matches, search_cost,
+};
 
+use super::event_patterns::EventPatterns;
 use super::mailboxes::{Mailboxes, ReceivedMessage};
 
 /// What a subscription uses in addition to its name.
@@ -25,6 +29,10 @@ const KINDS: [SubscriptionKind; 3] = [SubscriptionKind::Channel, SubscriptionKin
 pub(crate) struct Subscriptions {
     table: RwLock<Table>,
     mailboxes: Mutex<Mailboxes>,
+    /// The bits of `notify-keyspace-events`.
+    event_flags: AtomicU16,
+    /// Whether the table has a channel or a pattern of key events.
+    has_event_subscribers: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +42,7 @@ struct Table {
     pattern_bytes: usize,
     /// The sum of the patterns' [`search_cost`].
     search_cost: usize,
+    event_patterns: EventPatterns,
 }
 
 /// The subscriptions and unread messages of one client, from [`LocalConnection::subscriber`](crate::LocalConnection::subscriber).
@@ -55,13 +64,56 @@ impl Subscriptions {
         self.mailboxes.lock().close_all();
     }
 
+    pub(crate) fn event_flags(&self) -> EventFlags {
+        EventFlags::from_bits(self.event_flags.load(Ordering::SeqCst))
+    }
+
+    pub(crate) fn set_event_flags(&self, flags: EventFlags) {
+        self.event_flags.store(flags.bits(), Ordering::SeqCst);
+    }
+
+    pub(crate) fn add_event_flags(&self, flags: EventFlags) {
+        self.event_flags.fetch_or(flags.bits(), Ordering::SeqCst);
+    }
+
     pub(super) fn deliver(&self, message: ChannelMessage) {
         let table = self.table.read();
-        let matching: Vec<_> = table.matching(&message).collect();
+        let matching = table.matching(&message).collect();
+        self.push(message, matching);
+    }
+
+    pub(super) fn deliver_event(&self, event: &KeyEvent) {
+        let table = self.table.read();
+        let [channels, patterns, _] = &table.names;
+        for message in event.messages(self.event_flags()) {
+            let exact = channels.get(&message.channel).map(|ids| (None, ids));
+            let matched = table.event_patterns.matching(&message.channel).into_iter();
+            let matching =
+                exact.into_iter().chain(matched.map(|pattern| (Some(pattern), &patterns[pattern]))).collect();
+            self.push(message, matching);
+        }
+    }
+
+    fn push(&self, message: ChannelMessage, matching: Vec<(Option<&Bytes>, &BTreeSet<u64>)>) {
         if !matching.is_empty() {
             let to = matching.into_iter().flat_map(|(pattern, ids)| ids.iter().map(move |id| (*id, pattern)));
             self.mailboxes.lock().push(message, to);
         }
+    }
+
+    /// Follows the first subscription to a name, or the end of the last one.
+    fn follow_name(&self, table: &mut Table, kind: SubscriptionKind, name: &Bytes) {
+        if EventChannel::literal_start(name).is_none() {
+            return;
+        }
+        if table.names[SubscriptionKind::Pattern as usize].contains_key(name) {
+            table.event_patterns.insert(name);
+        } else if kind == SubscriptionKind::Pattern {
+            table.event_patterns.remove(name);
+        }
+        let mut channels = table.names[SubscriptionKind::Channel as usize].range(Bytes::from(EventChannel::PREFIX)..);
+        let has_channel = channels.next().is_some_and(|(channel, _)| channel.starts_with(EventChannel::PREFIX));
+        self.has_event_subscribers.store(has_channel || !table.event_patterns.is_empty(), Ordering::SeqCst);
     }
 
     /// The names that have subscribers, each with their number. Returns `None` if they do not fit in a packet,
@@ -95,6 +147,11 @@ impl Audience for Subscriptions {
         let table = self.table.read();
         table.pattern_bytes / SUBSCRIPTION_BYTES + table.search_cost * message.channel.len() / COMPARISON_COST
     }
+
+    fn key_events(&self) -> EventFlags {
+        let has_subscribers = self.has_event_subscribers.load(Ordering::SeqCst);
+        has_subscribers.then(|| self.event_flags()).filter(|flags| flags.announces_any()).unwrap_or_default()
+    }
 }
 
 impl Table {
@@ -117,7 +174,7 @@ impl Subscriber {
     /// patterns, adds none and returns `None`.
     pub(crate) fn subscribe(&mut self, kind: SubscriptionKind, names: &[Bytes]) -> Option<Vec<usize>> {
         let table = &mut *self.all.table.write();
-        let all = &mut table.names[kind as usize];
+        let all = &table.names[kind as usize];
         if kind == SubscriptionKind::Pattern {
             let new: BTreeSet<&Bytes> = names.iter().filter(|name| !all.contains_key(*name)).collect();
             let bytes = table.pattern_bytes + new.iter().map(|name| bytes_of(name)).sum::<usize>();
@@ -132,7 +189,8 @@ impl Subscriber {
         let mut counts = Vec::with_capacity(names.len());
         for name in names {
             if own.insert(name.clone()) {
-                all.entry(name.clone()).or_default().insert(self.id);
+                table.names[kind as usize].entry(name.clone()).or_default().insert(self.id);
+                self.all.follow_name(table, kind, name);
                 self.bytes += bytes_of(name);
             }
             counts.push(own.len());
@@ -151,6 +209,7 @@ impl Subscriber {
         ids.remove(&self.id);
         if ids.is_empty() {
             table.names[kind as usize].remove(name);
+            self.all.follow_name(&mut table, kind, name);
             if kind == SubscriptionKind::Pattern {
                 table.pattern_bytes -= bytes_of(name);
                 table.search_cost -= search_cost(name);
@@ -210,6 +269,22 @@ fn bytes_of(name: &Bytes) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn key_events_are_enabled_only_while_a_subscription_may_match_them() {
+        let all = Arc::new(Subscriptions::default());
+        let flags: EventFlags = "KEA".parse().unwrap();
+        all.set_event_flags(flags);
+        let mut subscriber = all.subscriber();
+        subscriber.subscribe(SubscriptionKind::Pattern, &["news.*".into()]);
+        for (kind, name) in [(SubscriptionKind::Pattern, "*"), (SubscriptionKind::Channel, "__keyevent@0__:del")] {
+            assert_eq!(all.key_events(), EventFlags::default());
+            subscriber.subscribe(kind, &[name.into()]);
+            assert_eq!(all.key_events(), flags);
+            subscriber.unsubscribe(kind, &name.into());
+        }
+        assert_eq!(all.key_events(), EventFlags::default());
+    }
 
     #[test]
     fn a_node_takes_a_hundred_thousand_ordinary_patterns_and_frees_their_share() {

@@ -40,6 +40,7 @@ use tokio::task::spawn_blocking;
 use crate::audit::AuditTrail;
 use crate::certificates::Certificates;
 use crate::channels::ToDriverSender;
+use crate::channels::call_router::CallRouter;
 use crate::gateway_stats::AllGatewayStats;
 use crate::host::Host;
 use crate::latency::Latencies;
@@ -56,8 +57,10 @@ pub(crate) struct Service {
     pub(crate) host: Host,
     pub(crate) audit: Arc<AuditTrail>,
     pub(crate) scripts: Arc<polyarch_lua::ScriptCache>,
+    pub(crate) script_runs: Arc<crate::script_runs::ScriptRuns>,
     pub(crate) view: Arc<View>,
     pub(crate) driver: ToDriverSender,
+    pub(crate) router: Arc<CallRouter>,
     pub(crate) cluster_id: ClusterId,
     pub(crate) server_id: u32,
     pub(crate) requests_max: usize,

@@ -24,9 +24,9 @@ pub struct Batch {
     /// Watches of any connection of the sender that the leader can discard.
     #[serde(deserialize_with = "codec::link_states")]
     pub(crate) ended_watches: Vec<WatchId>,
-    /// Whether the receipts must have the key events of the requests. If so, the byte 1 follows the forwarded request.
+    /// The sender's server id, if the receipts must have the key events of the requests. It follows the forwarded request.
     #[serde(skip)]
-    pub(crate) records_events: bool,
+    pub(crate) events_for: Option<u32>,
 }
 
 /// What all copies of a batch share. It names their receipts.

@@ -30,11 +30,11 @@ impl<'a> EventChannel<'a> {
         Some(Self { database, key: of_keyspace.and(Some(key)) })
     }
 
-    /// Whether a pattern may match such a channel, as far as its start shows.
-    pub fn may_match(pattern: &[u8]) -> bool {
+    /// The number of bytes before a pattern's first wildcard, unless they show that it matches no such channel.
+    pub fn literal_start(pattern: &[u8]) -> Option<usize> {
         let literal = pattern.iter().take_while(|byte| !matches!(byte, b'*' | b'?' | b'[' | b'\\')).count();
         let (start, rest) = pattern.split_at(literal);
-        start.starts_with(Self::PREFIX) || (Self::PREFIX.starts_with(start) && !rest.is_empty())
+        (start.starts_with(Self::PREFIX) || (Self::PREFIX.starts_with(start) && !rest.is_empty())).then_some(literal)
     }
 }
 
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn only_a_pattern_that_starts_like_the_channels_may_match_them() {
         for pattern in ["*", "__key*__:*", "__keyspace*:a*", "_?keyevent@0__:set", "[_]*", "__keyevent@0__:del"] {
-            assert!(EventChannel::may_match(pattern.as_bytes()), "{pattern}");
+            assert!(EventChannel::literal_start(pattern.as_bytes()).is_some(), "{pattern}");
         }
         for pattern in ["news.*", "__", "__other*", ""] {
-            assert!(!EventChannel::may_match(pattern.as_bytes()), "{pattern}");
+            assert_eq!(EventChannel::literal_start(pattern.as_bytes()), None, "{pattern}");
         }
     }
 }

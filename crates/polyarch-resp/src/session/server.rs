@@ -13,6 +13,7 @@ use polyarch_redis::{Arguments, ErrorReply, Flag, KeySpec, Value, echoed, matche
 
 use crate::Gateway;
 use crate::cursors::Cursors;
+use crate::errors::{NO_AUTH, refused};
 use crate::failover::Service;
 use crate::monitor::{clients, slowlog};
 use crate::table::{COMMANDS, Handler, Spec};
@@ -20,6 +21,7 @@ use crate::table::{COMMANDS, Handler, Spec};
 /// The version of Redis whose behaviour the gateway has. Clients choose features by it.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
 const LABEL_BYTES_MAX: usize = 256;
+const EVENTS_SETTING: &str = "notify-keyspace-events";
 
 /// The settings of one connection.
 #[derive(Clone)]
@@ -176,8 +178,10 @@ pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
     let patterns: Vec<Vec<u8>> = match (arguments.keyword(1).as_str(), &arguments.all[2..]) {
         ("get", []) => return Err(ErrorReply::arity("config|get")),
         ("get", patterns) => patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect(),
-        _ => return Err(unknown_subcommand(arguments, "GET")),
+        ("set", _) => return set_config(client, arguments),
+        _ => return Err(unknown_subcommand(arguments, "GET and SET")),
     };
+    let event_flags = client.principal.as_ref().map(Connector::event_flags).unwrap_or_default();
     let (limit, policy) = client.size_limit();
     let settings = [
         ("appendonly", Value::bulk("yes")),
@@ -185,6 +189,7 @@ pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
         ("maxclients", Value::bulk(client.gateway.connections.max())),
         ("maxmemory", Value::bulk(limit)),
         ("maxmemory-policy", Value::bulk(policy)),
+        (EVENTS_SETTING, Value::bulk(event_flags)),
         ("save", Value::bulk("")),
         ("slowlog-log-slower-than", Value::bulk(slowlog::THRESHOLD.as_micros())),
         ("slowlog-max-len", Value::bulk(slowlog::ENTRIES_MAX)),
@@ -193,6 +198,23 @@ pub(crate) fn config(client: &mut Client, arguments: Arguments<'_>) -> Result<Va
     Ok(Value::map(
         settings.into_iter().filter(|(name, _)| patterns.iter().any(|pattern| matches(pattern, name.as_bytes()))),
     ))
+}
+
+fn set_config(client: &Client, arguments: Arguments<'_>) -> Result<Value, ErrorReply> {
+    let (pairs @ [.., [_, value]], []) = arguments.all[2..].as_chunks() else {
+        return Err(ErrorReply::arity("config|set"));
+    };
+    if let Some([name, _]) = pairs.iter().find(|[name, _]| !name.eq_ignore_ascii_case(EVENTS_SETTING.as_bytes())) {
+        return Err(ErrorReply::new(format_args!(
+            "CONFIG SET changes only {EVENTS_SETTING}, not '{}'. Other settings are in the node's configuration file",
+            echoed(name)
+        )));
+    }
+    let flags = String::from_utf8_lossy(value).parse().map_err(|problem| {
+        ErrorReply::new(format_args!("CONFIG SET failed (possibly related to argument '{EVENTS_SETTING}') - {problem}"))
+    })?;
+    Connector::set_event_flags(client.principal.as_ref().ok_or(NO_AUTH)?, flags).map_err(refused)?;
+    Ok(Value::OK)
 }
 
 /// A node has no single master and no replication offset, so those fields are empty.

@@ -5,22 +5,26 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::time::Duration;
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use clap::builder::styling::{AnsiColor, Style};
 use polyarch_client::{AlarmView, FeedView, MemberStatus, PeerView, PlacementName, Refusal, StatusView};
+use tokio::time::{sleep, timeout};
 
 use crate::advice::{explain_command, section};
 use crate::alarm_guide::{self, AlarmGuide, GUIDES};
 use crate::commands::cluster::placement::open_placements;
-use crate::connection::ConnectionArguments;
+use crate::connection::{Connection, ConnectionArguments};
 use crate::coverage::{Coverage, CoverageArguments};
 use crate::failure::Failure;
 use crate::fan_out::{FanOut, should_run};
 use crate::json::AlarmObject;
 use crate::terminal::{Output, counted, has_colours, moment, note};
 
+/// How often a node is asked for a slow script while the command waits for the members.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const NO_ANSWER: &str = "no-answer";
 const NOT_JOINED: &str = "not-joined";
 const NOT_REACHED: &str = "not-reached";
@@ -67,7 +71,13 @@ impl Alarms {
             return self.explain(guide);
         }
         connection.run(async |connection| {
-            let fan_out = FanOut::of(connection).await?;
+            let fan_out = tokio::select! {
+                fan_out = FanOut::of(connection) => fan_out?,
+                alarms = during_slow_script(connection) => {
+                    note("a script holds up a node, so this list has only what one node reports");
+                    return self.print(&FanOut::default(), &alarms);
+                }
+            };
             let mut alarms = found(&fan_out);
             for (server_id, answered) in &fan_out.answered {
                 match answered.client.alarms().await? {
@@ -95,7 +105,7 @@ impl Alarms {
     }
 
     fn explain(&self, guide: &AlarmGuide) -> Result<(), Failure> {
-        let AlarmGuide { name, meaning, risk, action } = guide;
+        let AlarmGuide { name, meaning, risk, action, .. } = guide;
         let mut output = Output::stdout();
         match self.json {
             true => output.json(guide)?,
@@ -154,6 +164,22 @@ fn described(server_id: u32, placement: Option<&str>, alarm: &AlarmView, style: 
 
 /// An alarm, with its node and its placement.
 type Found = (u32, Option<PlacementName>, AlarmView);
+
+/// Completes if a node reports a slow script, with that node's alarms. The script delays the status of its own node.
+async fn during_slow_script(connection: &Connection) -> Vec<Found> {
+    for node in connection.nodes.iter().cycle() {
+        sleep(PROBE_INTERVAL).await;
+        // A request that reaches the node before the alarm is raised waits for the script, and blocks its connection.
+        let client = connection.client.only(node);
+        if let Ok(Ok(Some(alarms))) = timeout(2 * PROBE_INTERVAL, client.alarms()).await
+            && alarms.iter().any(|alarm| alarm.holds && alarm.name == "slow-script")
+            && let Some(server_id) = client.connected_server_id()
+        {
+            return alarms.into_iter().map(|alarm| (server_id, client.placement_name().cloned(), alarm)).collect();
+        }
+    }
+    std::future::pending().await
+}
 
 /// The alarms of the placements on the nodes that responded. Each placement authorizes the request itself, because the text
 /// of an alarm can name a key.

@@ -13,7 +13,7 @@ impl<T: Transport> Pipeline<T> {
     pub(super) fn prepare_commands(&mut self, commands: &mut Commands) -> Result<(), Refusal> {
         let permissions = self.permissions.current();
         redis::restrict(commands, permissions)?;
-        self.service.prepare_scripts(commands, permissions);
+        self.service.prepare_scripts(commands, self.number, permissions);
         self.has_watched_keys |= commands.uses_watch();
         Ok(())
     }

@@ -10,8 +10,10 @@ use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
 use crate::channels::ToDriver;
+use crate::events::active_alarm;
 use crate::service::blocking;
 use crate::service::reads::Read;
+use crate::service::redis::is_script_kill;
 
 impl<T: Transport> Pipeline<T> {
     pub(super) async fn watch(&mut self, request: &WatchRequest) -> Result<Response, Refusal> {
@@ -58,7 +60,11 @@ impl<T: Transport> Pipeline<T> {
             }
             return Ok(result);
         }
+        let is_kill = is_script_kill(&request);
         let result = match request {
+            RequestV3::Frozen(Request::Commands(commands)) if is_kill => {
+                Ok(ResponseV3::Frozen(self.service.kill_script(&commands, self.permissions.current()).await))
+            }
             RequestV3::Frozen(Request::Commands(commands)) => {
                 self.read_commands(commands).await.map(ResponseV3::Frozen)
             }
@@ -168,11 +174,16 @@ impl<T: Transport> Pipeline<T> {
             Request::ConflictRates => Input::ConflictRates(tag).into(),
             Request::ChainHash { dot } => ToDriver::ChainHash(tag, dot),
             Request::Events { limit } => ToDriver::Events(tag, limit as usize),
-            Request::Alarms if service.scope.placement.is_some() => ToDriver::Alarms(tag, service.index_alarms()),
-            Request::Alarms => ToDriver::Alarms(
-                tag,
-                [service.certificates.alarms(), service.placements.alarms(), service.index_alarms()].concat(),
-            ),
+            Request::Alarms => {
+                let mut alarms = [service.index_alarms(), service.script_runs.alarms()].concat();
+                if service.scope.placement.is_none() {
+                    alarms = [service.certificates.alarms(), service.placements.alarms(), alarms].concat();
+                }
+                if service.script_runs.is_held_up() {
+                    return Ok(Response::Alarms(alarms.iter().map(active_alarm).collect()));
+                }
+                ToDriver::Alarms(tag, alarms)
+            }
             Request::Administer { command, timeout_ms } => return self.run_command(tag, command, timeout_ms).await,
             Request::Certificates => {
                 let view = service.certificates.view(&service.scope.root_catalog.borrow());

@@ -26,6 +26,7 @@ use super::Service;
 use super::access::principal::{CachedPermissions, Principal};
 use super::admission::{Client, RequestPermit};
 use super::live::Follower;
+use super::redis::is_script_kill;
 use super::watch::Watch;
 use crate::channels::answers::Answer;
 use crate::channels::{Parsed, ToDriver};
@@ -110,6 +111,7 @@ impl<T: Transport> Pipeline<T> {
     pub(super) async fn run(mut self) -> Result<(), End> {
         self.service.open_streams.send_modify(|open| *open += 1);
         let result = self.serve().await;
+        self.service.script_runs.remove_connection(self.number, !self.order.is_empty());
         self.unwatch_keys();
         // Requests before an invalid frame take effect, however the bytes were divided into packets.
         self.send_requests();
@@ -210,6 +212,7 @@ impl<T: Transport> Pipeline<T> {
         }
         let routes_writes = self.service.view.routes_writes();
         let start = match request.request.frozen() {
+            _ if is_script_kill(&request.request) => Start::Defer,
             Some(Request::Commands(commands)) if routes_writes => {
                 self.order_commands(&request.request, commands, class)
             }
@@ -282,6 +285,15 @@ impl<T: Transport> Pipeline<T> {
     /// Sends all responses that are due, some at a time.
     async fn send_answers(&mut self) -> Result<(), String> {
         while self.order.is_due() {
+            // The client's other streams may hold all turns while they wait for the script.
+            if self.order.first_deferred().is_some_and(is_script_kill)
+                && let Some(Due::Deferred(Deferred { id, request, class, since, .. })) = self.order.pop_due()
+            {
+                let result = self.evaluate(request, class, since).await?;
+                self.transport.queue(ClientResponse { id, result });
+                self.transport.flush().await?;
+                continue;
+            }
             let client = self.client.clone();
             let mut turn = client.answering().await;
             while !self.transport.is_full()
@@ -340,6 +352,7 @@ impl<T: Transport> Pipeline<T> {
 
     /// Sends the pending responses and ends the stream, after the client's last request.
     async fn finish(&mut self) -> Result<(), End> {
+        self.service.script_runs.remove_connection(self.number, !self.order.is_empty());
         while !self.order.is_empty() {
             let Some(answers) = self.answers.recv().await else { return self.stop().await };
             self.answered(answers);

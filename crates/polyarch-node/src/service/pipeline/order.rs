@@ -156,6 +156,12 @@ impl Order {
         matches!(self.pending.front(), Some(Pending::Due(_)))
     }
 
+    /// The first request, if it is deferred.
+    pub(super) fn first_deferred(&self) -> Option<&RequestV3> {
+        let Pending::Due(Due::Deferred(deferred)) = self.pending.front()? else { return None };
+        Some(&deferred.request)
+    }
+
     /// Removes the first request if it waits for nothing. The caller evaluates it before it starts another request.
     pub(super) fn pop_due(&mut self) -> Option<Due> {
         let Pending::Due(due) = self.pending.pop_front_if(|first| matches!(first, Pending::Due(_)))? else {

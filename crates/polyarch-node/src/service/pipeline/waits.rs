@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::{Pipeline, Transport};
 use crate::service::admission::RequestPermit;
+use crate::service::redis::is_script_kill;
 
 /// How long a read waits for the forwarded writes of its connection to be replicated to this node.
 const FORWARDED_WAIT_MAX: Duration = Duration::from_secs(4);
@@ -63,6 +64,9 @@ impl<T: Transport> Pipeline<T> {
 
     /// Whether a read waits for other members.
     pub(super) fn must_wait(&mut self, request: &RequestV3, class: RequestClass) -> bool {
+        if is_script_kill(request) {
+            return false;
+        }
         class.execution == Execution::Published && (!self.has_forwarded_writes() || self.needs_barrier(request, class))
     }
 

@@ -4,6 +4,7 @@
 //! state, unless it is so large that writes would wait noticeably. The driver also runs the reads that need an index.
 
 mod native;
+mod notifications;
 mod pubsub;
 mod scripts;
 mod source;
@@ -19,6 +20,7 @@ use polyarch_redis::{Flag, KeySpec, Transaction};
 use super::access::permissions::Permissions;
 use super::{Service, blocking};
 use crate::channels::ToDriver;
+pub(super) use scripts::is_script_kill;
 use source::{PublishedRecords, ReadError, Usage};
 
 /// The most records of a single command that the driver reads.
@@ -45,7 +47,9 @@ impl Attempt {
 }
 
 impl Service {
+    /// Gives up on the waiting commands of a connection whose client has left.
     pub(crate) fn stop_retries(&self, connection: u64) {
+        self.script_runs.remove_connection(connection, true);
         // The driver may have stopped.
         let _ = self.driver.send(ToDriver::Requests(vec![Input::StopRetries(connection)]));
     }

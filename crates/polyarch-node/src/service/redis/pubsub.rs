@@ -8,7 +8,7 @@ use polyarch_crdt::Dot;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::pubsub::{NAME_BYTES_MAX, NAMES_MAX, SubscriptionKind, SubscriptionQuery};
 use polyarch_protocol::users::Access;
-use polyarch_redis::{Audience, CHANNELS, ChannelMessage};
+use polyarch_redis::{Audience, CHANNELS, ChannelMessage, EventChannel};
 
 use crate::availability::Availability;
 use crate::pubsub::Broker;
@@ -50,8 +50,12 @@ impl LocalConnection {
         kind: SubscriptionKind,
         names: &[Bytes],
     ) -> Result<Vec<usize>, Refusal> {
-        self.authorize_channels(if kind == SubscriptionKind::Pattern { &[] } else { names })?;
-        subscriber.subscribe(kind, names).ok_or_else(|| {
+        let (service, permissions) = self.direct()?;
+        let permissions = permissions.lock().current().clone();
+        names.iter().try_for_each(|name| authorize_subscription(&permissions, kind, name))?;
+        let counts = subscriber.subscribe(kind, names);
+        service.follow_subscribers();
+        counts.ok_or_else(|| {
             Refusal::Malformed(format!(
                 "the subscribed patterns of a node can use at most {PATTERN_BYTES_MAX} bytes, and \
                  {PATTERN_COMPARISONS_MAX} bytes in parts between two `*` that have `?`, `[` or `\\`"
@@ -59,8 +63,8 @@ impl LocalConnection {
         })
     }
 
-    /// Takes a subscriber's next message. Returns `None` if there is none, or if a pattern matched a channel that the
-    /// client may not read.
+    /// Takes a subscriber's next message. Returns `None` if there is none, or if the client may not read its channel
+    /// or the key of its event.
     ///
     /// # Errors
     /// If the client could no longer make the subscription.
@@ -68,11 +72,20 @@ impl LocalConnection {
         let Some(received) = subscriber.pop() else { return Ok(None) };
         let mut permissions = self.direct()?.1.lock();
         let permissions = permissions.current();
-        if received.pattern.is_some() && !permissions.allows(CHANNELS, &received.message.channel, Access::Read) {
-            return permissions.require_some(CHANNELS, Access::Read).map(|()| None);
+        let ChannelMessage { is_sharded, channel, payload, .. } = &received.message;
+        let is_allowed = match EventChannel::parse(channel).filter(|_| !is_sharded) {
+            Some(events) => permissions.allows_event(events, payload),
+            None => permissions.allows(CHANNELS, channel, Access::Read),
+        };
+        if is_allowed {
+            return Ok(Some(received));
         }
-        permissions.require(CHANNELS, &received.message.channel, Access::Read)?;
-        Ok(Some(received))
+        let (kind, name) = match &received.pattern {
+            Some(pattern) => (SubscriptionKind::Pattern, pattern),
+            None if *is_sharded => (SubscriptionKind::Shard, channel),
+            None => (SubscriptionKind::Channel, channel),
+        };
+        authorize_subscription(permissions, kind, name).map(|()| None)
     }
 
     /// Counts the subscribers of all members that answer within a second, for each name that the client may read.
@@ -100,5 +113,19 @@ impl LocalConnection {
         channels.iter().try_for_each(|channel| permissions.require(CHANNELS, channel, Access::Read))?;
         permissions.require_some(CHANNELS, Access::Read)?;
         Ok((service.broker.clone(), permissions))
+    }
+}
+
+/// The messages of a pattern, and those of a keyevent channel, are also checked one by one.
+fn authorize_subscription(permissions: &Permissions, kind: SubscriptionKind, name: &[u8]) -> Result<(), Refusal> {
+    match (kind, EventChannel::parse(name)) {
+        (SubscriptionKind::Pattern, _)
+            if name.starts_with(EventChannel::PREFIX) && permissions.require_some_database().is_ok() =>
+        {
+            Ok(())
+        }
+        (SubscriptionKind::Pattern, _) => permissions.require_some(CHANNELS, Access::Read),
+        (SubscriptionKind::Channel, Some(events)) => permissions.require_events(events),
+        _ => permissions.require(CHANNELS, name, Access::Read),
     }
 }

@@ -137,7 +137,7 @@ fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
     let (client, timeout_ms, wait_ms, mut work): (String, u32, u32, Work) = request;
     match (&mut work, rest) {
         (_, []) => {}
-        (Work::Batch(batch), [1]) => batch.records_events = true,
+        (Work::Batch(batch), rest) => batch.events_for = Some(forward::decode(rest)?),
         _ => return None,
     }
     let is_local = matches!(work, Work::Ids(_)) || matches!(&work, Work::Commands(request) if request.uses_watch());

@@ -1,6 +1,6 @@
 //! Keyspace notifications. A node announces the write sets that it applies, and the deadlines that pass.
 //!
-//! A write set has *recorded* events if this node has run its commands, or if it is certified and its receipt has them. Any
+//! A write set has *recorded* events if this node has run its commands, or has requested them from the leader. Any
 //! other has the events that are nearest to its changes. Without subscribers, this part has no state.
 
 mod deadlines;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::lifetime::CLOCK_OFFSET_MS_MAX;
 use polyarch_redis::{EventClass, EventFlags, KeyEvent, KeyState, Place};
 
 use super::deadlines::Deadlines;
@@ -90,17 +89,15 @@ impl<S: Storage> Replica<S> {
         for (place, mut changed) in keys {
             let Some(database) = self.database_of(place.0) else { continue };
             changed.after = self.key_state(place.0, &place.1, now.wall_ms);
-            let is_certified = self.catalog.certification().certifies(place.0);
             // A timestamp can be far ahead of its writer's clock.
-            let latest_ms = now.wall_ms + if is_certified { CLOCK_OFFSET_MS_MAX } else { 0 };
-            let written_ms = write_set.hlc.millis().min(latest_ms);
+            let written_ms = write_set.hlc.millis().min(self.database_time_ms(place.0, now));
             let times = Times { announced_ms: self.announced_time_ms(place.0, now), written_ms };
             let transition = self.notifier.follow(&place, changed, flags, times);
             transitions.insert((database.index(), place.1), transition);
         }
         let own = std::mem::take(&mut self.notifier.cause);
-        let cause = write_set.changes.last().and_then(recorded_key_events).map_or(own, Cause::Commands);
-        self.notifier.announce(cause, transitions);
+        let recorded = write_set.changes.last().and_then(|last| recorded_key_events(last, self.config.server_id));
+        self.notifier.announce(recorded.map_or(own, Cause::Commands), transitions);
     }
 
     fn key_event_flags(&self) -> EventFlags {
@@ -115,10 +112,12 @@ impl<S: Storage> Replica<S> {
 
     /// The time up to which the deadlines of a database may be announced.
     fn announced_time_ms(&self, keyspace: KeyspaceId, now: Now) -> u64 {
-        if !self.catalog.certification().certifies(keyspace) {
-            return now.wall_ms;
-        }
-        self.voters_time_ms(now).unwrap_or(now.wall_ms).saturating_sub(CERTIFIED_DELAY_MS)
+        let delay_ms = if self.catalog.certification().certifies(keyspace) { CERTIFIED_DELAY_MS } else { 0 };
+        self.database_time_ms(keyspace, now).saturating_sub(delay_ms)
+    }
+
+    fn database_time_ms(&self, keyspace: KeyspaceId, now: Now) -> u64 {
+        self.voters_time_ms(now).filter(|_| self.catalog.certification().certifies(keyspace)).unwrap_or(now.wall_ms)
     }
 
     /// A head that cannot be read counts as absent, because a notification must not fail a write.

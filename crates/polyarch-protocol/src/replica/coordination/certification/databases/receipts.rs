@@ -4,7 +4,8 @@
 //! nothing: a retry could otherwise run a failed `SET NX` after the `DEL` that followed it. Receipts are numbered within
 //! their slot, so the next batch overwrites them, and the sweeper deletes them with the receipts of idempotency keys.
 //!
-//! If the client's node has subscribers, the key events of the write set follow its receipt in the same value.
+//! If the client's node has subscribers, its server id and the key events of the write set follow the receipt in
+//! the same value.
 
 use bytes::Bytes;
 use polyarch_crdt::{Dot, FieldPath, Record};
@@ -43,7 +44,12 @@ impl Receipt {
     }
 
     /// The change that replaces `held`, the record under `key`.
-    pub(in crate::replica) fn change(&self, key: &RecordKey, held: &Record, events: Option<&[KeyEvent]>) -> Change {
+    pub(in crate::replica) fn change(
+        &self,
+        key: &RecordKey,
+        held: &Record,
+        events: Option<(u32, Vec<KeyEvent>)>,
+    ) -> Change {
         let supersedes: Vec<Dot> = held.siblings(&FieldPath::opaque()).iter().map(|sibling| sibling.dot).collect();
         let value = events.map_or_else(|| forward::encode(self), |events| forward::encode(&(self, events)));
         let effect = Effect::Put(value);
@@ -51,12 +57,13 @@ impl Receipt {
     }
 }
 
-/// The key events of a certified write set, if this last change of it has them.
-pub(in crate::replica) fn recorded_key_events(change: &Change) -> Option<Vec<KeyEvent>> {
+/// The key events of a certified write set, if this last change of it has them for the member `server_id`.
+pub(in crate::replica) fn recorded_key_events(change: &Change, server_id: u32) -> Option<Vec<KeyEvent>> {
     if change.keyspace != KeyspaceId::RECEIPTS || change.key.get(size_of::<u128>()) != Some(&SEPARATOR) {
         return None;
     }
-    forward::decode(change.effect.value()?).map(|(_, events): (Receipt, _)| events)
+    let (_, member, events): (Receipt, u32, _) = forward::decode(change.effect.value()?)?;
+    (member == server_id).then_some(events)
 }
 
 #[cfg(test)]
@@ -73,10 +80,10 @@ mod tests {
         assert_eq!(receipt_ms(&key), Some(77));
         let receipt = Receipt { number: 9, outcomes: vec!["first".into(), "second".into()] };
         let change = receipt.change(&key, &record("earlier".into()), None);
-        assert_eq!(recorded_key_events(&change), None);
+        assert_eq!(recorded_key_events(&change, 2), None);
         let events = vec![KeyEvent::new(3, KeyEvent::DEL, "k".into())];
-        let change = receipt.change(&key, &record("earlier".into()), Some(&events));
-        assert_eq!(recorded_key_events(&change), Some(events));
+        let change = receipt.change(&key, &record("earlier".into()), Some((2, events.clone())));
+        assert_eq!([1, 2].map(|member| recorded_key_events(&change, member)), [None, Some(events)]);
         assert_eq!(change.supersedes, [dot(1)]);
         assert_eq!(Receipt::read(&record(change.effect.value().unwrap().clone())), Some(receipt));
     }

@@ -30,7 +30,10 @@ struct Run {
     receipts: u16,
     recorded: usize,
     draft: Option<Draft>,
-    records_events: bool,
+    /// See [`Batch::events_for`].
+    events_for: Option<u32>,
+    /// Whether a script was stopped. No other copy may run it again.
+    has_stopped: bool,
 }
 
 impl<S: Storage> Replica<S> {
@@ -47,15 +50,20 @@ impl<S: Storage> Replica<S> {
             self.coordination.counters.replayed_writes += 1;
             return Ok(Some(outcomes));
         }
-        let Batch { ticket, records_events, .. } = *batch;
+        let Batch { ticket, events_for, .. } = *batch;
+        let outcomes = Vec::new();
         let mut run =
-            Run { stream, ticket, outcomes: Vec::new(), receipts: 0, recorded: 0, draft: None, records_events };
+            Run { stream, ticket, outcomes, receipts: 0, recorded: 0, draft: None, events_for, has_stopped: false };
         self.with_leader_watches(|this, watches| {
             batch.ended_watches.drain(..).for_each(|id| watches.remove(id));
             this.run_requests(&mut run, &mut batch.requests, watches, now);
         });
         if run.outcomes.is_empty() {
             return Ok(None);
+        }
+        if run.has_stopped && run.recorded < run.outcomes.len() {
+            // Without the receipt, as on a full disk, the client still gets the outcomes.
+            let _ = self.propose_outcomes(&mut run, now);
         }
         // Otherwise a delayed earlier copy could still run, and for example pop a job that no client receives.
         if let Some(ticket) = batch.ticket.filter(|_| batch.is_repeat && run.receipts == 0)
@@ -66,6 +74,16 @@ impl<S: Storage> Replica<S> {
             self.propose(now, |_, _| vec![receipt.change(&key, &held, None)])?;
         }
         Ok(Some(run.outcomes))
+    }
+
+    /// Proposes a receipt of the outcomes that have none.
+    fn propose_outcomes(&mut self, run: &mut Run, now: Now) -> Result<(), Refusal> {
+        let Some(ticket) = run.ticket else { return Ok(()) };
+        let (key, held) = self.held_receipt(ticket, run.receipts)?;
+        let receipt = Receipt { number: ticket.number, outcomes: run.outcomes[run.recorded..].to_vec() };
+        self.propose(now, |_, _| vec![receipt.change(&key, &held, None)])?;
+        run.receipts += 1;
+        Ok(())
     }
 
     /// Calls `use_watches` with the leadership's watches, which no proposal aborts meanwhile.
@@ -130,6 +148,7 @@ impl<S: Storage> Replica<S> {
             if let Some(id) = watch.filter(|_| request.mode == Mode::Watched) {
                 watches.remove(id);
             }
+            run.has_stopped |= matches!(result, Err(Refusal::ScriptStopped(_)));
             let outcome = result.unwrap_or_else(rejection);
             bytes += outcome.len();
             run.outcomes.push(outcome);
@@ -164,7 +183,7 @@ impl<S: Storage> Replica<S> {
             Mode::Single | Mode::Transaction | Mode::Watched => {}
             _ => return Err(Refusal::Malformed("this node does not support the request".to_owned())),
         }
-        let outcome = match self.decide_commands(run.stream, request, run.records_events, now)? {
+        let outcome = match self.decide_commands(run.stream, request, run.events_for.is_some(), now)? {
             Decision::Later => return Ok(None),
             Decision::After(deletes) if run.draft.is_none() => return self.propose(now, |_, _| deletes).map(|_| None),
             Decision::After(_) => None,
@@ -228,7 +247,7 @@ impl<S: Storage> Replica<S> {
             let (key, held) = self.held_receipt(ticket, run.receipts)?;
             let first = if seeded_bug("receipt-omits-earlier-replies") { draft.parts[0].index } else { run.recorded };
             let receipt = Receipt { number: ticket.number, outcomes: run.outcomes[first..=last].to_vec() };
-            changes.push(receipt.change(&key, &held, draft.take_events().as_deref()));
+            changes.push(receipt.change(&key, &held, run.events_for.zip(draft.take_events())));
         }
         self.propose_at(draft.hlc, now, |_, _| changes)?;
         if ticket.is_some() {

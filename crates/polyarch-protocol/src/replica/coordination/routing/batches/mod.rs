@@ -64,7 +64,7 @@ pub(super) struct OpenBatch {
     has_copy: bool,
     /// Whether it gets no second copy, and does not wait for a leader.
     is_impatient: bool,
-    /// See [`Batch::records_events`].
+    /// Whether this node requests key events.
     pub(super) records_events: bool,
 }
 
@@ -279,10 +279,14 @@ impl Router<'_> {
             is_repeat: batch.is_uncertain,
             requests,
             ended_watches: std::mem::take(&mut self.state.batches.ended_watches),
-            records_events: batch.records_events,
+            events_for: None,
         };
         let request = ("", timeout_ms as u32, COPY_WAIT_MS, Work::Batch(copy));
-        if batch.records_events { forward::encode(&(request, true)) } else { forward::encode(&request) }
+        if batch.records_events {
+            forward::encode(&(request, self.config.server_id))
+        } else {
+            forward::encode(&request)
+        }
     }
 
     fn ticket(&mut self, slot: u32, now: Now) -> Ticket {
