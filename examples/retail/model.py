@@ -43,7 +43,7 @@ class Account(BaseModel):
 
 
 def create_keyspaces(admin: Database) -> None:
-    # With required members, a delete wins over a concurrent edit, and no read returns half a document.
+    # With required members, a delete wins over a concurrent sale, and no read returns half a document.
     admin.create_keyspace("stock", "doc", required=["/name", "/price"])
     admin.add_rule("stock", "/available", "@sum")
 

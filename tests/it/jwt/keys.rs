@@ -1,6 +1,8 @@
 //! The files with keys, and their rotation.
 
 use std::fs;
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 
 use base64::Engine as _;
@@ -39,8 +41,15 @@ fn keys_rotate_without_a_restart_and_a_removed_key_ends_its_streams() {
     sites.admin(1).put("/keyspaces/doc/keys/red%2F1", "{}").ok();
     assert_eq!(watch.event().0, "message");
 
+    let mut slow = TcpStream::connect(sites.cluster.gateway(1, "http")).unwrap();
+    let headers =
+        format!("Host: localhost\r\nAuthorization: Bearer {old_token}\r\nContent-Length: 2\r\nConnection: close");
+    write!(slow, "PUT /v1/keyspaces/doc/keys/red%2F3 HTTP/1.1\r\n{headers}\r\n\r\n{{").unwrap();
     keys.write(jwks(&[new.jwk("new")]));
     await_verdict(&sites, &old_token, "unknown-key");
+    slow.write_all(b"}").unwrap();
+    let response = io::read_to_string(slow).unwrap();
+    assert!(response.starts_with("HTTP/1.1 401"), "{response}");
     sites.admin(1).put("/keyspaces/doc/keys/red%2F2", "{}").ok();
     assert_eq!(watch.event().1["reason"], "unknown-key");
     assert_eq!(verdict(&sites, &new_token), "accepted");

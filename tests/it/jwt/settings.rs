@@ -33,6 +33,8 @@ fn an_unsafe_or_mistaken_setting_is_rejected_with_its_cause() {
         ("write = ['doc:{team/']", "write a claim as `{name}`"),
         ("write = ['doc:{{team}}/']", "write a claim as `{name}`"),
         ("read = ['doc:shared/']\nwrite = ['doc:{team}/']", "could name the other's keys"),
+        ("write = ['doc:{team}/', 'doc:{org}/{project}/']", "could name the other's keys"),
+        ("read = ['doc:{team}/']\nwrite = ['doc:{sub}/']", "could name the other's keys"),
         ("write = ['*:{org}/{team}/', 'doc:{org}/users/{sub}/']", "could name the other's keys"),
         ("placement = '{a}-{b}'", "at most one claim"),
         ("jwks = 'other.json'", "exactly one of `jwks` and `secret`"),
@@ -48,7 +50,8 @@ fn an_unsafe_or_mistaken_setting_is_rejected_with_its_cause() {
     check(&cluster, "", &url).exits(2).says("set POLYARCH_HTTP_JWT_ISSUER");
 
     fs::write(cluster.directory().join("relative"), SECRET).unwrap();
-    let grants = "read = ['doc:shared/', 'mv:{sub}/']\nwrite = ['doc:teams/{team}/', 'doc:users/{sub}/']";
+    let grants =
+        "read = ['doc:shared/', 'doc:teams/{viewed}/', 'mv:{sub}/']\nwrite = ['doc:teams/{team}/', 'doc:users/{sub}/']";
     check(&cluster, &format!("[http.jwt]\nissuer = 'i'\naudience = 'a'\nsecret = 'relative'\n{grants}"), &[]).ok();
 }
 

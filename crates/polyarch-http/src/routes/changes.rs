@@ -61,6 +61,8 @@ async fn watch_changes(call: Call) -> Reply {
     let mut source = Source::of(&call)?;
     // The first page does not wait, and its error can still be the status.
     let first = source.next(&call, Duration::ZERO).await?;
+    // It can have waited for a session token.
+    check_login(&call).await?;
     let rest = stream::unfold(Some(Watch { call, source, until }), |watch| async {
         let mut watch = watch.filter(|watch| !watch.wait().is_zero())?;
         Some(match watch.next().await {
@@ -90,12 +92,17 @@ impl Watch {
             events = self.source.next(call, wait) => events?,
             () = call.client.gateway.shutdown.wait() => return Err(Refusal::Stopping.into()),
         };
-        // A stream must not outlast its login.
-        if call.client.authenticate(call.headers()).await? != *call.caller()? {
-            return Err(Refusal::Unauthenticated.into());
-        }
+        check_login(call).await?;
         Ok(events)
     }
+}
+
+/// A stream must not outlast its login.
+async fn check_login(call: &Call) -> Result<(), Problem> {
+    if call.client.authenticate(call.headers()).await? != *call.caller()? {
+        return Err(Refusal::Unauthenticated.into());
+    }
+    Ok(())
 }
 
 enum Source {

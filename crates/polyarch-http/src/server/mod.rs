@@ -45,6 +45,8 @@ struct Server {
     allowed_origins: Vec<String>,
     certificate: Option<ServerCertificate>,
     bodies: Bodies,
+    /// Anyone may be able to get a JWT, so its holders cannot use up the memory of other users.
+    jwt_bodies: Bodies,
 }
 
 /// Serves the HTTP API and the console until the node stops.
@@ -69,6 +71,7 @@ fn serve_boxed(listener: Listener) -> Pin<Box<dyn Future<Output = ()> + Send + S
             allowed_origins: listener.settings().allowed_origins.clone(),
             certificate: listener.certificate(),
             bodies: Bodies::new(),
+            jwt_bodies: Bodies::new(),
         });
         listener.serve(busy_response(), move |connection| server.clone().serve_connection(connection)).await;
     })
@@ -151,12 +154,14 @@ impl Server {
             }
         }
         let mut caller = client.authenticate(&head.headers).await;
+        let has_jwt = caller.as_ref().is_ok_and(|caller| caller.expires_in().is_some());
         let (body, _reservation) = match &caller {
+            Ok(_) if has_jwt => self.jwt_bodies.read(body, bodies::BYTES_MAX).await?,
             Ok(_) => self.bodies.read(body, bodies::BYTES_MAX).await?,
             Err(unknown) => self.bodies.read(body, bodies::SMALL_BYTES).await.map_err(|_| unknown.clone())?,
         };
-        // A slow body must not prolong a JWT.
-        if caller.as_ref().is_ok_and(|caller| caller.expires_in() == Some(Duration::ZERO)) {
+        // A slow body must not prolong a JWT or its key.
+        if has_jwt {
             caller = client.authenticate(&head.headers).await;
         }
         head.extensions.insert(Admitted { client, caller, body });

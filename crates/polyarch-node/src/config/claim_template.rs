@@ -74,12 +74,20 @@ impl GrantTemplate {
         Grant::new(self.access, &self.keyspace, prefix)
     }
 
-    /// Whether a claim of one template can spell the fixed text of the other, as with `{team}/` and `shared/`.
+    /// Whether a claim of one template can spell the fixed text of the other, as with `{team}/` and `shared/`, or
+    /// a claim of another kind, as with `{team}/` and `{sub}/`. One claim for reading and one for writing can be of one kind.
     pub(super) fn collides_with(&self, other: &Self) -> bool {
         let includes = |one: &Self, other: &Self| one.grant(String::new()).applies(&other.keyspace, Access::Read);
         let own_shape = self.prefix.shape();
         let other_shape = other.prefix.shape();
         let difference = own_shape.chars().zip(other_shape.chars()).find(|(own, other)| own != other);
-        (includes(self, other) || includes(other, self)) && matches!(difference, Some(('{', _) | (_, '{')))
+        let is_other_kind = |((own, _), (theirs, _)): (&(String, String), &(String, String))| {
+            own != theirs && (self.access == other.access || own == "sub" || theirs == "sub")
+        };
+        let collides = match difference {
+            Some(pair) => matches!(pair, ('{', _) | (_, '{')),
+            None => self.prefix.claims.iter().zip(&other.prefix.claims).any(is_other_kind),
+        };
+        collides && (includes(self, other) || includes(other, self))
     }
 }
