@@ -5,6 +5,8 @@
 //!
 //! **Architecture Invariant:** a script cannot catch a [`Stop`], and no function that it can call runs for long without
 //! checking the time. Lua's own patterns, sorting and compiler have no such check, so they are replaced or wrapped.
+//! `build.rs` patches a check into the functions that build strings. Between two checks, a script can at most pass a few
+//! times over one string or table, or over the heap in a garbage collection.
 
 mod cache;
 mod calls;

@@ -1,6 +1,7 @@
 /*
  * Counts the bytes of strings that Lua creates, compares and converts to numbers. One instruction can process a string of
  * any length, so merge rules are charged for these bytes. Only the bytes and lengths of strings affect the count.
+ * `lua.h` includes this file as `LUA_USER_H`, and a patch in `build.rs` counts the new strings.
  */
 #include <stdlib.h>
 #include <string.h>

@@ -17,7 +17,7 @@ use crate::interrupt::Interrupt;
 
 /// The instructions between two checks while the thread watches the deadline.
 const WATCHED_INSTRUCTIONS: c_int = 10_000;
-/// The same in a coroutine, which has a hook of its own, and if the thread could not start.
+/// The same in a coroutine, which has a hook of its own, and if the thread could not start. `long_calls.h` has a copy.
 const UNWATCHED_INSTRUCTIONS: c_int = 4;
 /// The interpreter counts down in the same field, and can overwrite a change. The change is repeated after this time.
 const REPEAT: Duration = Duration::from_millis(1);

@@ -55,6 +55,7 @@ fn an_interrupt_stops_any_script_and_cannot_be_caught() {
         "string.find(('a'):rep(5000), '.-.-.-.-.-b')",
         "string.gsub(('a'):rep(5000), '(a*)a*a*a*a*b', '%1')",
         "string.gsub('a', 'a', function() while true do end end)",
+        "local t, s = {}, ('a'):rep(2e5) for i = 1, 4000 do t[i] = s end while true do table.concat(t, s) end",
         "table.sort({1, 2, 3}, function() while true do end end)",
     ] {
         for source in with_catchers(&format!("redis.call('started') {work}")) {

@@ -2,6 +2,7 @@
 
 mod interrupt;
 mod libraries;
+mod long_calls;
 mod sandbox;
 
 use std::cell::RefCell;
