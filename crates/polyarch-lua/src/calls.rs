@@ -146,7 +146,7 @@ fn command(stack: Stack<'_>, meter: &Meter) -> Result<Option<Vec<Bytes>>> {
         };
         bytes += word.len();
         meter.check_message(bytes)?;
-        meter.count(VALUE_WORK)?;
+        meter.count(VALUE_WORK + word.len())?;
         command.push(word);
     }
     Ok(Some(command))

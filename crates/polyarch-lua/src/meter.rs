@@ -118,6 +118,11 @@ impl Meter {
         self.check()
     }
 
+    /// Checks the time if a string is long. Unlike [`count`](Self::count), it costs a merge rule no steps.
+    pub(crate) fn check_if_long(&self, bytes: usize) -> Result<()> {
+        if bytes < WORK_MAX { Ok(()) } else { self.check() }
+    }
+
     /// Checks the size of a command or a reply, which is copied out of Lua's heap.
     pub(crate) fn check_message(&self, bytes: usize) -> Result<()> {
         if bytes > MESSAGE_BYTES_MAX { Err(self.stop(Stop::Length)) } else { Ok(()) }

@@ -29,7 +29,7 @@ impl ToScript<'_> {
             Value::Status(word) => self.tagged("ok", || self.string(word.as_bytes()))?,
             Value::Error(error) => self.tagged("err", || self.string(error.text().as_bytes()))?,
             Value::Integer(number) => stack.push_number(*number as f64),
-            Value::Bulk(bytes) => stack.push_string(bytes),
+            Value::Bulk(bytes) => self.string(bytes)?,
             Value::Text(text) => stack.push_string(text.as_bytes()),
             Value::Double(number) if self.is_resp3 => self.tagged("double", || {
                 stack.push_number(number.get());
@@ -54,6 +54,7 @@ impl ToScript<'_> {
     }
 
     fn string(self, bytes: &[u8]) -> Result<()> {
+        self.meter.check_if_long(bytes.len())?;
         self.stack.push_string(bytes);
         Ok(())
     }
@@ -161,6 +162,8 @@ impl<'a> FromScript<'a> {
                         }
                         Ok(())
                     })?;
+                    // An emptied table keeps its capacity, which the loop has passed over.
+                    self.meter.check()?;
                     if tag == "map" { Value::Map(items) } else { Value::Set(items) }
                 }
                 _ => continue,
@@ -178,7 +181,7 @@ impl<'a> FromScript<'a> {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
-        self.meter.count(VALUE_WORK)?;
+        self.meter.count(bytes.max(VALUE_WORK))?;
         self.meter.check_message(self.bytes)
     }
 }

@@ -36,15 +36,17 @@ end
 table.insert = unless_read_only(table.insert)
 getmetatable("").__metatable = no_metatable
 
--- Merge rules do not get this fast path, because it would change the steps that they count.
-local gsub, replace_all = string.gsub, native.replace_all
+-- Merge rules do not get the native `gsub`, because it would change the steps that they count.
+string.gsub = native.gsub
 
-function string.gsub(text, pattern, replacement, count_max)
-  if type(text) == "string" and type(pattern) == "string" and type(replacement) == "string" and not count_max then
-    local replaced, count = replace_all(text, pattern, replacement)
-    if replaced then return replaced, count end
+-- Lua's own cannot be stopped. Merge rules have no `maxn`.
+function table.maxn(source)
+  if type(source) ~= "table" then error("bad argument #1 to 'maxn' (table expected, got " .. type(source) .. ")", 2) end
+  local greatest = 0
+  for key in next, source do
+    if type(key) == "number" and key > greatest then greatest = key end
   end
-  return gsub(text, pattern, replacement, count_max)
+  return greatest
 end
 
 -- Errors. `caught` raises an error again if the script has reached a limit.

@@ -5,7 +5,8 @@
 //! holds no value with a destructor while it calls a method that *can raise*.
 #![expect(unsafe_code, reason = "the safe interface makes a protected call for each value")]
 
-use std::ffi::{c_int, c_void};
+use std::borrow::Cow;
+use std::ffi::{CStr, c_int, c_void};
 use std::fmt::Display;
 use std::io::Write;
 use std::marker::PhantomData;
@@ -14,6 +15,8 @@ use mlua::{Error, Function, Lua, Result, ffi};
 
 /// More than any number or error message of a native function needs.
 const TEXT_BYTES_MAX: usize = 512;
+/// The first capacity of a [`Buffer`].
+const BUFFER_BYTES_MIN: usize = 128;
 
 /// The stack of a running native function. Its arguments have the positions from 1.
 #[derive(Clone, Copy)]
@@ -76,7 +79,30 @@ impl<'a> Stack<'a> {
     }
 
     pub(crate) fn clear(self) {
-        unsafe { ffi::lua_settop(self.state, 0) };
+        self.set_height(0);
+    }
+
+    /// Removes values from the top, or adds nils.
+    pub(crate) fn set_height(self, height: c_int) {
+        unsafe { ffi::lua_settop(self.state, height) };
+    }
+
+    pub(crate) fn pop(self) {
+        unsafe { ffi::lua_pop(self.state, 1) };
+    }
+
+    /// One of the constants such as [`ffi::LUA_TTABLE`].
+    pub(crate) fn type_of(self, position: c_int) -> c_int {
+        unsafe { ffi::lua_type(self.state, position) }
+    }
+
+    pub(crate) fn type_name(self, position: c_int) -> Cow<'static, str> {
+        unsafe { CStr::from_ptr(ffi::luaL_typename(self.state, position)) }.to_string_lossy()
+    }
+
+    /// Whether a value is neither `nil` nor `false`.
+    pub(crate) fn is_true(self, position: c_int) -> bool {
+        unsafe { ffi::lua_toboolean(self.state, position) != 0 }
     }
 
     /// Makes room for more values. Returns false at the limit of the stack or of the memory.
@@ -85,7 +111,7 @@ impl<'a> Stack<'a> {
     }
 
     pub(crate) fn argument(self, position: c_int) -> Argument<'a> {
-        match unsafe { ffi::lua_type(self.state, position) } {
+        match self.type_of(position) {
             ffi::LUA_TNUMBER => Argument::Number(self.number(position)),
             ffi::LUA_TSTRING => Argument::String(self.string(position)),
             ffi::LUA_TNIL | ffi::LUA_TNONE => Argument::Absent,
@@ -105,6 +131,10 @@ impl<'a> Stack<'a> {
             let start = ffi::luaL_checklstring(self.state, position, &raw mut len);
             std::slice::from_raw_parts(start.cast(), len)
         }
+    }
+
+    pub(crate) fn push_copy(self, position: c_int) {
+        unsafe { ffi::lua_pushvalue(self.state, position) };
     }
 
     pub(crate) fn push_nil(self) {
@@ -144,6 +174,16 @@ impl<'a> Stack<'a> {
         unsafe { ffi::lua_rawset(self.state, -3) };
     }
 
+    /// Replaces the key on top with its value in a table. Can raise, and can run Lua code.
+    pub(crate) fn look_up(self, table: c_int) {
+        unsafe { ffi::lua_gettable_(self.state, table) };
+    }
+
+    /// Replaces a function and its arguments with its first result. Can raise, and runs Lua code.
+    pub(crate) fn call(self, arguments: c_int) {
+        unsafe { ffi::lua_call(self.state, arguments, 1) };
+    }
+
     /// Moves the top value below the `values` that precede it.
     pub(crate) fn move_below(self, values: c_int) {
         unsafe { ffi::lua_insert(self.state, -values - 1) };
@@ -152,6 +192,52 @@ impl<'a> Stack<'a> {
     /// Raises the top value as an error.
     pub(crate) fn raise(self) -> ! {
         unsafe { ffi::lua_error(self.state) }
+    }
+}
+
+/// Growing bytes in a userdata, which has no destructor and counts towards Lua's memory. The userdata must stay at its
+/// position on the stack. (Rejected: `luaL_Buffer`, which takes 8 KiB of the thread's stack in each of 200 nested calls.)
+pub(crate) struct Buffer<'a> {
+    stack: Stack<'a>,
+    position: c_int,
+    start: *mut u8,
+    len: usize,
+    capacity: usize,
+}
+
+impl<'a> Buffer<'a> {
+    /// Pushes an empty buffer. Can raise.
+    pub(crate) fn push(stack: Stack<'a>) -> Self {
+        // SAFETY: the native function has room for the value.
+        let start = unsafe { ffi::lua_newuserdata(stack.state, BUFFER_BYTES_MIN) };
+        Self { stack, position: stack.height(), start: start.cast(), len: 0, capacity: BUFFER_BYTES_MIN }
+    }
+
+    /// Needs room for one value on the stack. Can raise.
+    pub(crate) fn extend(&mut self, bytes: &[u8]) {
+        let len = self.len + bytes.len();
+        if len > self.capacity {
+            self.grow(len.max(2 * self.capacity));
+        }
+        // SAFETY: the userdata has room for `len` bytes, and `bytes` cannot borrow from it.
+        unsafe { self.start.add(self.len).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+        self.len = len;
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        // SAFETY: `extend` has written these bytes, and Lua does not move a userdata.
+        unsafe { std::slice::from_raw_parts(self.start, self.len) }
+    }
+
+    fn grow(&mut self, capacity: usize) {
+        // SAFETY: the old userdata stays on the stack until its bytes are copied to the larger one.
+        unsafe {
+            let start = ffi::lua_newuserdata(self.stack.state, capacity).cast::<u8>();
+            start.copy_from_nonoverlapping(self.start, self.len);
+            ffi::lua_replace(self.stack.state, self.position);
+            self.start = start;
+        }
+        self.capacity = capacity;
     }
 }
 

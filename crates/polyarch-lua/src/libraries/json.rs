@@ -5,21 +5,9 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mlua::{Error, LuaString, Result, Table, Value};
 
-use super::{Context, DEPTH_MAX, Library};
+use super::json_options::{self, DIGITS_MAX, InvalidNumbers, Options};
+use super::{Context, DEPTH_MAX, Library, PIECE_BYTES};
 use crate::meter::VALUE_WORK;
-
-/// The bytes of a string that are encoded between two checks of the limits.
-const PIECE_BYTES: usize = 1_024;
-
-#[derive(Clone, Copy, Default)]
-pub(super) struct Options {
-    encode_depth_max: Option<usize>,
-    decode_depth_max: Option<usize>,
-    encodes_invalid_numbers: bool,
-    /// Whether a sparse array becomes an object instead of an error.
-    encodes_sparse_arrays: bool,
-    digits: Option<usize>,
-}
 
 pub(super) fn register(library: &Library<'_>) -> Result<()> {
     library.table.raw_set("null", Value::NULL)?;
@@ -40,29 +28,11 @@ pub(super) fn register(library: &Library<'_>) -> Result<()> {
         register(&instance)?;
         Ok(instance.table)
     })?;
-    let option = |name, set: fn(&mut Options, &Value)| {
-        library.add(name, move |context, value: Value| {
-            let mut options = context.settings.json.get();
-            set(&mut options, &value);
-            context.settings.json.set(options);
-            Ok(value)
-        })
-    };
-    option("encode_max_depth", |options, value| options.encode_depth_max = value.as_usize())?;
-    option("decode_max_depth", |options, value| options.decode_depth_max = value.as_usize())?;
-    option("encode_invalid_numbers", |options, value| options.encodes_invalid_numbers = is_on(value))?;
-    option("encode_sparse_array", |options, value| options.encodes_sparse_arrays = is_on(value))?;
-    option("encode_number_precision", |options, value| options.digits = value.as_usize())?;
-    // It only tunes the use of memory.
-    option("encode_keep_buffer", |_, _| {})
+    json_options::register(library)
 }
 
-fn is_on(value: &Value) -> bool {
-    value.as_boolean() == Some(true) || value.as_string().is_some_and(|text| *text.as_bytes() == *b"on")
-}
-
-fn is_too_deep(depth: usize, max: Option<usize>) -> bool {
-    depth > DEPTH_MAX || max.is_some_and(|max| depth > max)
+fn is_too_deep(depth: usize, max: usize) -> bool {
+    depth > max.min(DEPTH_MAX)
 }
 
 struct Encoder<'a> {
@@ -87,11 +57,24 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, mut number: f64) -> Result<()> {
-        if !number.is_finite() && !self.options.encodes_invalid_numbers {
-            return Err(Error::runtime("Cannot serialise number: must not be NaN or Inf"));
+        if !number.is_finite() {
+            return match self.options.invalid_numbers {
+                InvalidNumbers::Error => Err(Error::runtime("Cannot serialise number: must not be NaN or Inf")),
+                InvalidNumbers::Word => self.put(number.to_string().to_lowercase().as_bytes()),
+                InvalidNumbers::Null => self.put(b"null"),
+            };
         }
-        if let Some(digits @ 1..14) = self.options.digits {
-            number = format!("{number:.*e}", digits - 1).parse().unwrap_or(number);
+        let digits = self.options.digits;
+        if digits < DIGITS_MAX {
+            let rounded = format!("{number:.*e}", digits - 1);
+            // C's `%g` uses an exponent if the digits end before the decimal point.
+            if let Some((mantissa, exponent)) = rounded.split_once('e')
+                && exponent.parse().is_ok_and(|exponent: usize| exponent >= digits)
+            {
+                let mantissa = mantissa.trim_end_matches('0').trim_end_matches('.');
+                return self.put(format!("{mantissa}e+{exponent:0>2}").as_bytes());
+            }
+            number = rounded.parse().unwrap_or(number);
         }
         // Lua prints 14 digits, and the sign of zero.
         let integer = number as i64;
@@ -123,14 +106,14 @@ impl Encoder<'_> {
         }
         match self.context.shape(table)? {
             (0, _) => self.put(b"{}"),
-            (count, Some(len)) if len <= 10 || len <= 2 * count => {
+            (count, Some(len)) if !self.options.is_sparse(len, count) => {
                 for index in 1..=len {
                     self.put(if index == 1 { b"[" } else { b"," })?;
                     self.value(&table.raw_get(index)?, depth)?;
                 }
                 self.put(b"]")
             }
-            (_, Some(_)) if !self.options.encodes_sparse_arrays => {
+            (_, Some(_)) if !self.options.converts_sparse_arrays => {
                 Err(Error::runtime("Cannot serialise table: excessively sparse array"))
             }
             _ => self.object(table, depth),
@@ -141,16 +124,27 @@ impl Encoder<'_> {
         self.put(b"{")?;
         let mut separator: &[u8] = b"";
         table.for_each(|key: Value, value: Value| {
-            let kind = key.type_name();
-            let Some(key) = self.context.lua.coerce_string(key)? else {
-                return Err(Error::runtime(format!("Cannot serialise {kind}: table key must be a number or string")));
-            };
             self.put(std::mem::replace(&mut separator, b","))?;
-            self.string(&key.as_bytes())?;
+            self.key(&key)?;
             self.put(b":")?;
             self.value(&value, depth)
         })?;
         self.put(b"}")
+    }
+
+    fn key(&mut self, key: &Value) -> Result<()> {
+        match key {
+            Value::String(text) => self.string(&text.as_bytes()),
+            Value::Integer(_) | Value::Number(_) => {
+                self.put(b"\"")?;
+                self.value(key, 0)?;
+                self.put(b"\"")
+            }
+            _ => {
+                let kind = key.type_name();
+                Err(Error::runtime(format!("Cannot serialise {kind}: table key must be a number or string")))
+            }
+        }
     }
 
     fn put(&mut self, bytes: &[u8]) -> Result<()> {
@@ -187,6 +181,7 @@ impl<'a> Decoder<'a> {
             word => Value::Number(word.parse().map_err(|_| self.expected("value"))?),
         };
         self.at += len;
+        self.context.meter.count(len)?;
         Ok(value)
     }
 

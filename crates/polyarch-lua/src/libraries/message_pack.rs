@@ -40,6 +40,7 @@ fn pack(context: Context<'_>, value: &Value, depth: usize, output: &mut Vec<u8>)
         }
         Value::Number(number) => encode::write_f64(output, *number).into_lua_err(),
         Value::String(text) => {
+            context.meter.check_if_long(text.as_bytes().len())?;
             encode::write_str_len(output, text.as_bytes().len() as u32).into_lua_err()?;
             output.extend_from_slice(&text.as_bytes());
             Ok(())
@@ -101,6 +102,7 @@ fn unpack(stack: Stack<'_>, meter: &Meter, input: &mut &[u8], depth: usize) -> R
         Token::Number(number) => stack.push_number(number),
         Token::String(bytes) => {
             meter.check_length(bytes.len())?;
+            meter.check_if_long(bytes.len())?;
             stack.push_string(bytes);
         }
         Token::Array(len) => {

@@ -2,7 +2,9 @@
 
 mod bit;
 mod errors;
+mod gsub;
 mod json;
+mod json_options;
 mod message_pack;
 mod patterns;
 mod structs;
@@ -11,20 +13,22 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use mlua::{Error, FromLuaMulti, IntoLuaMulti, Lua, LuaString, Result, Table, Value, ffi};
+use sha1_smol::Sha1;
 
-use crate::cache::sha1;
 use crate::meter::{Meter, VALUE_WORK};
 use crate::stack::{self, Native};
 use crate::watchdog::check_often;
 
 /// The deepest nesting of a decoded value or of JSON. Each level can take one of Lua's 200 nested native calls.
 const DEPTH_MAX: usize = 128;
+/// The bytes of a string that are encoded or hashed between two checks of the limits.
+const PIECE_BYTES: usize = 1_024;
 
 /// What a script can change in the libraries. Each run starts with the defaults.
 #[derive(Default)]
 pub(crate) struct Settings {
     random: Cell<u64>,
-    json: Cell<json::Options>,
+    json: Cell<json_options::Options>,
 }
 
 impl Settings {
@@ -45,6 +49,7 @@ struct Context<'a> {
 impl Context<'_> {
     fn string(self, bytes: &[u8]) -> Result<Value> {
         self.meter.check_length(bytes.len())?;
+        self.meter.check_if_long(bytes.len())?;
         self.lua.create_string(bytes).map(Value::String)
     }
 
@@ -110,8 +115,8 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
     message_pack::register(&native.nested("cmsgpack")?)?;
     structs::register(&native.nested("struct")?)?;
     errors::register(&native)?;
+    gsub::register(&native)?;
     native.add("search", patterns::search)?;
-    native.add("replace_all", patterns::replace_all)?;
     native.add("check_often", |context, ()| context.meter.check().and_then(|()| check_often(context.lua)))?;
     native.add("shift", shift)?;
     native.add("current_line", |context, ()| Ok(current_line(context.lua)))?;
@@ -125,8 +130,17 @@ pub(crate) fn native(lua: &Lua, meter: &Rc<Meter>, settings: &Rc<Settings>) -> R
         context.meter.check_length(text.as_bytes().len().saturating_mul(count as usize))?;
         context.string(&text.as_bytes().repeat(count as usize))
     })?;
-    native.add("sha1hex", |_, text: LuaString| Ok(sha1(&text.as_bytes()).to_string()))?;
+    native.add("sha1hex", |context, text: LuaString| sha1hex(context.meter, &text.as_bytes()))?;
     Ok(native.table)
+}
+
+fn sha1hex(meter: &Meter, bytes: &[u8]) -> Result<String> {
+    let mut hasher = Sha1::new();
+    for piece in bytes.chunks(PIECE_BYTES) {
+        meter.count(piece.len())?;
+        hasher.update(piece);
+    }
+    Ok(hasher.digest().to_string())
 }
 
 /// The fast path of `shift` in `standard.lua`. It ends at the first absent key, whose insertion could rehash the whole

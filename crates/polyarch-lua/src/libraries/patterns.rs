@@ -1,10 +1,12 @@
 //! Lua's patterns, with a check of the time. Lua's own matcher can backtrack for hours, and recurses without a limit.
 
+use std::ops::Range;
+
 use mlua::{Error, LuaString, MultiValue, Result, Value};
 use polyarch_redis::Stop;
 
 use super::Context;
-use crate::meter::{Meter, STRING_BYTES_MAX};
+use crate::meter::Meter;
 
 const CAPTURES_MAX: usize = 32;
 /// The most repetitions in a pattern that have alternatives left.
@@ -21,63 +23,98 @@ pub(super) fn search(
         from_end @ ..0 => text.len().saturating_add_signed(from_end),
         start => start.unsigned_abs().saturating_sub(1).min(text.len()),
     };
-    let is_plain = is_plain || is_literal(&pattern);
-    let anchored = pattern.strip_prefix(b"^").filter(|_| !is_plain);
-    let mut matcher = Matcher { meter: context.meter, text: &text, marks: Vec::new(), choices: Vec::new() };
-    for first in start..=if anchored.is_some() { start } else { text.len() } {
-        let end = if is_plain {
-            matcher.literal(first, &pattern)?
-        } else {
-            matcher.run(first, anchored.unwrap_or(&pattern))?
-        };
-        let Some(end) = end else { continue };
-        let number = |number: usize| Ok(Value::Number(number as f64));
-        let captures = matcher.captures().into_iter().map(|capture| match capture {
-            Capture::Open(_) => Err(Error::runtime("unfinished capture")),
-            Capture::Position(at) => number(at + 1),
-            Capture::Text(text) => context.string(text),
-        });
-        return [number(first + 1), number(end)].into_iter().chain(captures).collect();
-    }
-    Ok([Value::Nil].into_iter().collect())
+    let mut captures = Captures::default();
+    let Some(found) = Pattern::new(&pattern, is_plain).find(context.meter, &text, start, &mut captures)? else {
+        return Ok([Value::Nil].into_iter().collect());
+    };
+    let number = |number: usize| Ok(Value::Number(number as f64));
+    let captures = captures.as_slice().iter().map(|capture| match capture {
+        Capture::Open(_) => Err(unfinished_capture()),
+        Capture::Position(at) => number(at + 1),
+        Capture::Text(text) => context.string(text),
+    });
+    [number(found.start + 1), number(found.end)].into_iter().chain(captures).collect()
 }
 
-/// The fast path of `string.gsub`: the new text, and the number of matches. It returns no text for an anchor, a capture,
-/// a `%` in the replacement, or a long result, which must count towards Lua's memory.
-pub(super) fn replace_all(
-    context: Context<'_>,
-    (text, pattern, replacement): (LuaString, LuaString, LuaString),
-) -> Result<(Value, usize)> {
-    let text = text.as_bytes();
-    let pattern = pattern.as_bytes();
-    let replacement = replacement.as_bytes();
-    if pattern.starts_with(b"^") || replacement.contains(&b'%') {
-        return Ok((Value::Nil, 0));
+pub(super) fn unfinished_capture() -> Error {
+    Error::runtime("unfinished capture")
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Pattern<'a> {
+    /// Without the anchor.
+    items: &'a [u8],
+    is_plain: bool,
+    pub(super) is_anchored: bool,
+}
+
+impl<'a> Pattern<'a> {
+    pub(super) fn new(pattern: &'a [u8], is_plain: bool) -> Self {
+        let is_plain = is_plain || is_literal(pattern);
+        let anchored = pattern.strip_prefix(b"^").filter(|_| !is_plain);
+        Self { items: anchored.unwrap_or(pattern), is_plain, is_anchored: anchored.is_some() }
     }
-    let is_plain = is_literal(&pattern);
-    let mut matcher = Matcher { meter: context.meter, text: &text, marks: Vec::new(), choices: Vec::new() };
-    let mut output: Vec<u8> = Vec::new();
-    let mut count = 0;
-    let mut at = 0;
-    while at <= text.len() {
-        let end = if is_plain { matcher.literal(at, &pattern)? } else { matcher.run(at, &pattern)? };
-        if !matcher.marks.is_empty() || output.len() + replacement.len() >= STRING_BYTES_MAX {
-            return Ok((Value::Nil, 0));
+
+    /// The first match that starts at `start` or later. It replaces the `captures`.
+    pub(super) fn find(
+        self,
+        meter: &'a Meter,
+        text: &'a [u8],
+        start: usize,
+        captures: &mut Captures<'a>,
+    ) -> Result<Option<Range<usize>>> {
+        let mut matcher = Matcher { meter, text, marks: Vec::new(), choices: Vec::new() };
+        let last = if self.is_anchored { start } else { text.len() };
+        for first in start..=last {
+            let end =
+                if self.is_plain { matcher.literal(first, self.items)? } else { matcher.run(first, self.items)? };
+            if let Some(end) = end {
+                matcher.copy_captures(captures);
+                return Ok(Some(first..end));
+            }
         }
-        if end.is_some() {
-            matcher.choices.clear();
-            context.meter.count(replacement.len())?;
-            output.extend_from_slice(&replacement);
-            count += 1;
-        }
-        if let Some(end) = end.filter(|end| *end > at) {
-            at = end;
-        } else {
-            output.extend(text.get(at));
-            at += 1;
+        Ok(None)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Capture<'a> {
+    Open(usize),
+    Position(usize),
+    Text(&'a [u8]),
+}
+
+/// The captures of a match. They have no destructor, so a function on Lua's stack can hold them.
+pub(super) struct Captures<'a> {
+    items: [Capture<'a>; CAPTURES_MAX],
+    len: usize,
+}
+
+impl Default for Captures<'_> {
+    fn default() -> Self {
+        Self { items: [Capture::Open(0); CAPTURES_MAX], len: 0 }
+    }
+}
+
+impl<'a> Captures<'a> {
+    pub(super) fn as_slice(&self) -> &[Capture<'a>] {
+        &self.items[..self.len]
+    }
+
+    fn push(&mut self, capture: Capture<'a>) {
+        self.items[self.len] = capture;
+        self.len += 1;
+    }
+
+    /// Ends the innermost open capture at the end of `text`.
+    fn close(&mut self, text: &'a [u8]) {
+        for capture in self.items[..self.len].iter_mut().rev() {
+            if let Capture::Open(start) = *capture {
+                *capture = Capture::Text(&text[start..]);
+                return;
+            }
         }
     }
-    Ok((context.string(&output)?, count))
 }
 
 fn is_literal(pattern: &[u8]) -> bool {
@@ -90,12 +127,6 @@ enum Mark {
     Open,
     Close,
     Position,
-}
-
-enum Capture<'a> {
-    Open(usize),
-    Position(usize),
-    Text(&'a [u8]),
 }
 
 /// A repetition that can end elsewhere than at `end`.
@@ -154,7 +185,9 @@ impl<'a> Matcher<'a> {
             }
             [b'%', b'f', ..] => return Err(Error::runtime("missing '[' after '%f' in pattern")),
             [b'%', digit @ b'0'..=b'9', rest @ ..] => {
-                match self.captures().get(usize::from(digit.wrapping_sub(b'1'))) {
+                let mut captures = Captures::default();
+                self.copy_captures(&mut captures);
+                match captures.as_slice().get(usize::from(digit.wrapping_sub(b'1'))) {
                     Some(Capture::Text(text)) => (self.literal(at, text)?, rest),
                     Some(Capture::Position(_)) => (None, rest),
                     _ => return Err(Error::runtime("invalid capture index")),
@@ -238,23 +271,15 @@ impl<'a> Matcher<'a> {
         Ok(at)
     }
 
-    fn captures(&self) -> Vec<Capture<'a>> {
-        let mut captures = Vec::new();
+    fn copy_captures(&self, captures: &mut Captures<'a>) {
+        captures.len = 0;
         for &(mark, at) in &self.marks {
             match mark {
                 Mark::Open => captures.push(Capture::Open(at)),
                 Mark::Position => captures.push(Capture::Position(at)),
-                Mark::Close => {
-                    for capture in captures.iter_mut().rev() {
-                        if let Capture::Open(start) = *capture {
-                            *capture = Capture::Text(&self.text[start..at]);
-                            break;
-                        }
-                    }
-                }
+                Mark::Close => captures.close(&self.text[..at]),
             }
         }
-        captures
     }
 }
 

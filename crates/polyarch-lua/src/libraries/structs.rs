@@ -55,7 +55,10 @@ impl<'a> Format<'a> {
                 _ => {
                     let size = self.size(option)?;
                     let alignment = if option == b'c' { 1 } else { size.clamp(1, self.alignment_max) };
-                    return Ok(Some(Field { option, start: offset.next_multiple_of(alignment), size }));
+                    // As in Redis, this is no multiple of an alignment such as 3.
+                    let mask = alignment - 1;
+                    let padding = (alignment - (offset & mask)) & mask;
+                    return Ok(Some(Field { option, start: offset + padding, size }));
                 }
             }
         }

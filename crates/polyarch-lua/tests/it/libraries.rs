@@ -88,6 +88,69 @@ fn each_instance_of_cjson_has_its_own_options() {
     assert_eq!(reply(source), "1.2 1.23 1.2345");
 }
 
+/// The expected values are the replies of Redis 7.0.
+#[test]
+fn the_options_of_cjson_act_as_in_redis() {
+    for (statement, expressions, expected) in [
+        ("", "cjson.encode_sparse_array()", "Null 2 10"),
+        ("", "cjson.encode_sparse_array('on', nil, 4)", "1 2 4"),
+        ("", "cjson.encode_sparse_array(true, '3', 2.7)", "1 3 2"),
+        ("cjson.encode_sparse_array(true, 1, 1)", "cjson.encode({[2] = 1}), cjson.encode({1})", r#"{"2":1} [1]"#),
+        ("cjson.encode_sparse_array(true, 3, 0)", "cjson.encode({[3] = 1})", "[null,null,1]"),
+        ("cjson.encode_sparse_array(true, 3, 0)", "cjson.encode({[4] = 1})", r#"{"4":1}"#),
+        ("cjson.encode_sparse_array(false, 0)", "#cjson.encode({[20] = 1})", "98"),
+        ("cjson.encode_invalid_numbers('null')", "cjson.encode({1/0, -1/0, 0/0})", "[null,null,null]"),
+        ("cjson.encode_invalid_numbers('null')", "cjson.encode({[1/0] = 1})", r#"{"null":1}"#),
+        ("cjson.encode_invalid_numbers('null')", "cjson.encode_invalid_numbers()", "null"),
+        ("cjson.encode_invalid_numbers(true)", "cjson.encode({1/0, -1/0, 0/0, -(0/0)})", "[inf,-inf,nan,nan]"),
+        ("cjson.encode_number_precision(3)", "cjson.encode({[1.23456] = 123456})", r#"{"1.23":1.23e+05}"#),
+        ("cjson.encode_number_precision(3)", "cjson.encode({999.9, -2e5, 120, 1e-5})", "[1e+03,-2e+05,120,1e-05]"),
+        ("cjson.encode_number_precision(3)", "cjson.encode_number_precision(), cjson.encode(1.2345)", "3 1.23"),
+        ("", "cjson.encode_max_depth(), cjson.decode_max_depth(), cjson.encode_keep_buffer()", "1000 1000 1"),
+    ] {
+        assert_eq!(reply(&format!("{statement} return {{{expressions}}}")), expected, "{statement} {expressions}");
+    }
+    assert_fails("cjson.encode_sparse_array(false, 1, 1) cjson.encode({[2] = 1})", "excessively sparse");
+    assert_fails("cjson.encode_sparse_array(true, -1)", "expected integer between 0 and 2147483647");
+    assert_fails("cjson.encode_invalid_numbers('x')", "invalid option");
+    assert_fails("cjson.encode({[1/0] = 1})", "must not be NaN or Inf");
+}
+
+/// The expected values are the replies of Redis 7.0.
+#[test]
+fn integers_of_odd_sizes_are_aligned_as_in_redis() {
+    for (format, size) in [("!4i3", 5), ("!4bi3", 6), ("!4bbi3", 5), ("!4bbbi3", 6), ("!2bi3", 5), ("!8bi6", 12)] {
+        assert_eq!(reply(&format!("return struct.size('{format}')")), size.to_string(), "{format}");
+    }
+    assert_eq!(reply("return {struct.pack('>!4bbi3', 1, 2, 3):byte(1, -1)}"), "1 2 0 0 3");
+    assert_eq!(reply(r"return {struct.unpack('>!4bbi3', '\1\2\0\0\3')}"), "1 2 3 6");
+}
+
+#[test]
+fn gsub_acts_as_in_redis() {
+    for (expression, expected) in [
+        ("('ab cd'):gsub('(%w)(%w)', '%2%1%0%%')", "baab% dccd% 2"),
+        ("('abc'):gsub('()b', '%1')", "a2c 1"),
+        ("('abc'):gsub('(b', 'x')", "axc 1"),
+        ("('abc'):gsub('b', '%'):byte(2)", "0"),
+        ("('aaa'):gsub('^a', '')", "aa 1"),
+        ("('abc'):gsub('', '-', 2)", "-a-bc 2"),
+        ("string.gsub(1231, 1, 4.5)", "4.5234.5 2"),
+        ("('ab'):gsub('.', setmetatable({a = false}, {__index = function(_, key) return key .. key end}))", "abb 2"),
+        ("('a b'):gsub('%w', function(word) return (word:gsub('.', '<%0>')) end)", "<a> <b> 2"),
+        ("('a'):gsub(('()'):rep(32), function(...) return select('#', ...) end)", "32a32 2"),
+        ("('ab'):rep(1e4):gsub('(a)(b)', '%2%1%2') == ('bab'):rep(1e4)", "1"),
+        ("select(2, pcall(string.gsub, 'a', 'a', function() error({7}) end))", "7"),
+    ] {
+        assert_eq!(reply(&format!("return {{{expression}}}")), expected, "{expression}");
+    }
+    assert_fails("('a'):gsub('a', '%2')", "invalid capture index");
+    assert_fails("('a'):gsub('(a', '%1')", "unfinished capture");
+    assert_fails("('a'):gsub('a', {a = {}})", "invalid replacement value (a table)");
+    assert_fails("('a'):gsub('a', true)", "string/function/table expected");
+    assert_fails("('a'):gsub('a', function()\nredis.call('fail') end)", "on @user_script:2.");
+}
+
 /// The oracle is Lua's own library, outside the sandbox.
 #[test]
 fn the_replaced_functions_behave_as_the_originals() {

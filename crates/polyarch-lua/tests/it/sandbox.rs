@@ -16,6 +16,7 @@ fn endless_work_is_stopped() {
         "while true do redis.call('ping') end",
         "string.find(('a'):rep(5000), '.-.-.-.-.-b')",
         "('a'):rep(5000):gsub('a*a*a*a*a*b', '')",
+        "('a'):rep(1e5):gsub('', ('%1'):rep(1e5))",
         "('a'):rep(4e6):find(('a'):rep(2e6) .. 'b', 1, true)",
         "('('):rep(1e6):match('%b()')",
         "table.insert({}, -2^31, 1)",
@@ -53,6 +54,7 @@ fn a_few_slow_instructions_are_stopped() {
 fn no_other_limit_can_be_caught_either() {
     for (body, stop) in [
         ("local t, s = {}, ('a'):rep(1e6) for i = 1, 600 do t[i] = s end table.concat(t)", Stop::Memory),
+        ("local s = ('a'):rep(1e6) s:gsub('', s)", Stop::Memory),
         ("string.rep('a', 1e12)", Stop::Length),
         ("local t, s = {}, ('a'):rep(9e6) for i = 1, 30 do t[i] = s end redis.call(unpack(t))", Stop::Length),
         ("f()", Stop::Depth),
