@@ -214,3 +214,49 @@ fn native_keys_are_described_and_keep_their_deadline() {
     assert_eq!(page, json!({"type": "set", "items": [{"name": "b"}, {"name": "c"}], "next": null}));
     api.post("/elements", json!({"keyspace": "lww", "key": "k"})).fails(422, "wrong-kind");
 }
+
+#[test]
+fn short_pages_of_large_elements_omit_and_repeat_nothing() {
+    in_both_kinds(|db| {
+        let value = "v".repeat(200_000);
+        for number in 1..=30 {
+            db.redis.run(&format!("RPUSH list {value}; XADD stream {number} f {value}"));
+        }
+        assert_eq!(db.names("list", ""), Vec::from_iter((0..30).map(|index| index.to_string())));
+        assert_eq!(db.names("stream", ""), Vec::from_iter((1..=30).map(|number| format!("{number}-0"))));
+    });
+}
+
+#[test]
+#[ignore = "long; .ci/long runs it"]
+fn a_page_is_shorter_if_its_elements_exceed_the_limit_of_a_reply() {
+    let sites = Sites::start(1, &open_gateway());
+    let mut db = Database { api: sites.admin(1), redis: sites.cluster.redis(1), keyspace: "redis-0".to_owned() };
+    let large = "v".repeat(300_000);
+    for value in ["small"; 20].into_iter().chain([large.as_str(); 1_000]) {
+        db.redis.run(&format!("RPUSH list {value}"));
+    }
+    // 14 large elements fill a page.
+    for (start, len) in [("0", 34), ("20", 14)] {
+        let page = db.post("/elements", "list", json!({"start": start, "limit": 1000})).ok();
+        assert_eq!(column(&page["items"], "name").len(), len);
+        let next = db.post("/elements", "list", json!({"after": page["next"], "limit": 1})).ok();
+        assert_eq!(column(&next["items"], "name"), ["34"]);
+    }
+}
+
+#[test]
+fn the_counting_of_sets_is_bounded_for_a_whole_request() {
+    let sites = Sites::start(1, "");
+    let api = sites.admin(1);
+    let elements: Vec<String> = (0..300).map(|number| number.to_string()).collect();
+    api.post("/keyspaces/set/keys/large/edit", json!({"add": elements})).ok();
+    api.post("/keyspaces/set/keys/small/edit", json!({"add": ["a", "b"]})).ok();
+    let mut keys = vec![json!({"keyspace": "set", "key": "large"}); 101];
+    keys.push(json!({"keyspace": "set", "key": "small"}));
+    let items = api.post("/describe", json!({"keys": keys, "count": true})).ok()["items"].take();
+    for (index, length, has_more) in [(0, 300, false), (99, 300, false), (100, 100, true), (101, 2, false)] {
+        assert_eq!(items[index]["length"], length, "{index}");
+        assert_eq!(items[index]["has_more"], has_more, "{index}");
+    }
+}

@@ -19,6 +19,10 @@ use crate::problem::Problem;
 const KEYS_MAX: usize = 1_000;
 /// A `set` keyspace has no index, so its elements are counted, up to this many of each key.
 const COUNTED_MAX: u64 = 10_000;
+/// The elements in the first page, which is read for each key.
+const FIRST_PAGE_ELEMENTS: u32 = 101;
+/// The pages that one request reads in addition, for all its keys.
+const FURTHER_PAGES_MAX: usize = 100;
 
 pub(super) fn router() -> OpenApiRouter {
     OpenApiRouter::new().routes(routes!(describe_keys))
@@ -43,7 +47,8 @@ struct KeyDescription {
     r#type: Option<&'static str>,
     /// The bytes of a value, or with `count` the elements of a collection.
     length: Option<u64>,
-    /// Whether the key has more than `length` elements. In a `set` keyspace, counting stops at 10,000.
+    /// Whether the key has more than `length` elements. In a `set` keyspace, counting stops at 10,000, and earlier
+    /// if the request names many large sets.
     has_more: bool,
     /// The deadline in Unix milliseconds.
     expires_ms: Option<u64>,
@@ -68,12 +73,13 @@ async fn describe_keys(call: Call) -> Reply {
     }
     let places = input.keys.into_iter().map(KeyInput::parse).collect::<Result<Vec<_>, _>>()?;
     let mut descriptions = Vec::new();
+    let mut pages_left = FURTHER_PAGES_MAX;
     for run in places.chunk_by(|one, next| one.keyspace == next.keyspace) {
         match keyspaces::layout(&call, &run[0].keyspace).await? {
             Layout::Redis(database) => descriptions.extend(of_redis(&call, database, run, input.count).await?),
             Layout::Native(KeyspaceKind::Set) => {
                 for place in run {
-                    descriptions.push(of_set(&call, place, input.count).await?);
+                    descriptions.push(of_set(&call, place, input.count, &mut pages_left).await?);
                 }
             }
             Layout::Native(kind) => {
@@ -107,23 +113,39 @@ async fn of_record(
     Ok(description)
 }
 
-async fn of_set(call: &Call, place: &KeyspaceKey, counts: bool) -> Result<KeyDescription, Problem> {
-    let (limit, wanted) = if counts { (scans::LIMIT_MAX, COUNTED_MAX) } else { (1, 0) };
-    let mut length = 0;
+async fn of_set(
+    call: &Call,
+    place: &KeyspaceKey,
+    counts: bool,
+    pages_left: &mut usize,
+) -> Result<KeyDescription, Problem> {
+    let (mut limit, wanted) = if counts { (FIRST_PAGE_ELEMENTS, COUNTED_MAX) } else { (1, 0) };
+    let mut found = 0;
     let mut after = None;
     loop {
         let (elements, next) = scans::elements(call, place, after, limit).await?;
-        length += elements.len() as u64;
+        found += elements.len() as u64;
         after = next;
-        if after.is_none() || length > wanted {
+        if after.is_none() || found > wanted {
             break;
+        }
+        // The type is known only after the first element.
+        if found > 0 {
+            if *pages_left == 0 {
+                break;
+            }
+            *pages_left -= 1;
+            limit = scans::LIMIT_MAX;
         }
     }
     let mut description = KeyDescription::absent(&place.key);
-    if length > 0 {
+    if found > 0 {
         description.r#type = Some("set");
-        description.length = counts.then_some(length.min(wanted));
-        description.has_more = counts && length > wanted;
+    }
+    if found > 0 && counts {
+        description.has_more = after.is_some() || found > wanted;
+        // The last element that was found proves that there are more.
+        description.length = Some(if description.has_more { wanted.min(found - 1) } else { found });
     }
     Ok(description)
 }

@@ -22,6 +22,8 @@ use crate::problem::Problem;
 
 /// A page ends with the element that exceeds this.
 const PAGE_BYTES: usize = 4 << 20;
+/// The elements from whose size the length of a page is estimated.
+const SAMPLE_ELEMENTS: u32 = 16;
 
 pub(super) fn router() -> OpenApiRouter {
     OpenApiRouter::new().routes(routes!(read_elements))
@@ -79,6 +81,12 @@ struct Row {
     content: Vec<Bytes>,
     /// Where a page that ends here is continued, if that is possible.
     position: Option<Bytes>,
+}
+
+impl Row {
+    fn bytes(&self) -> usize {
+        self.name.len() + self.content.iter().map(Bytes::len).sum::<usize>()
+    }
 }
 
 /// Rows, and the position after the last one if more follow.
@@ -149,9 +157,9 @@ impl Query {
             Some(RedisType::String) => return Err(Problem::wrong_kind("the key is a string; read the key instead")),
             Some(RedisType::Hash) => self.by_name(call, database, "HSCAN", 2).await?,
             Some(RedisType::Set) => self.by_name(call, database, "SSCAN", 1).await?,
-            Some(RedisType::List) => self.by_rank(call, database, false).await?,
-            Some(RedisType::Zset) => self.by_rank(call, database, true).await?,
-            Some(RedisType::Stream) => self.by_id(call, database).await?,
+            Some(of @ (RedisType::List | RedisType::Zset | RedisType::Stream)) => {
+                self.by_range(call, database, of).await?
+            }
         };
         Ok((of, rows))
     }
@@ -182,15 +190,51 @@ impl Query {
         Ok((items.chunks(width).map(row).collect(), next))
     }
 
-    /// Reads one element more than the limit, to know whether a page follows. So does [`Query::by_id`].
-    async fn by_rank(&self, call: &Call, database: DatabaseId, has_scores: bool) -> Result<Rows, Problem> {
+    /// A range command has no limit in bytes, so a sample decides how many elements are read. One element beyond the
+    /// end of the page shows whether a page follows.
+    async fn by_range(&self, call: &Call, database: DatabaseId, of: RedisType) -> Result<Rows, Problem> {
+        let count_max = self.limit + 1;
+        let (sample, next) = self.at_most(call, database, of, count_max.min(SAMPLE_ELEMENTS)).await?;
+        let bytes: usize = sample.iter().map(Row::bytes).sum();
+        if next.is_none() || count_max <= SAMPLE_ELEMENTS || bytes > PAGE_BYTES {
+            return Ok((sample, next));
+        }
+        let fitting = PAGE_BYTES * sample.len() / bytes.max(1);
+        self.at_most(call, database, of, count_max.min(fitting as u32 + 2)).await
+    }
+
+    /// Reads `count` elements, or fewer if they exceed the limit of a reply.
+    async fn at_most(&self, call: &Call, database: DatabaseId, of: RedisType, mut count: u32) -> Result<Rows, Problem> {
+        loop {
+            let read = match of {
+                RedisType::Stream => self.by_id(call, database, count).await,
+                _ => self.by_rank(call, database, count, of == RedisType::Zset).await,
+            };
+            match read {
+                Ok(rows) => {
+                    let next = rows.get(count as usize - 1).and_then(|last| last.position.clone());
+                    return Ok((rows, next));
+                }
+                Err(problem) if count > 1 && problem.detail_of("reply-too-long").is_some() => count = count.div_ceil(4),
+                Err(problem) => return Err(problem),
+            }
+        }
+    }
+
+    async fn by_rank(
+        &self,
+        call: &Call,
+        database: DatabaseId,
+        count: u32,
+        has_scores: bool,
+    ) -> Result<Vec<Row>, Problem> {
         let first = u64::from(match (&self.after, &self.start) {
             (Some(after), _) => parse::<u32>("after", after)?,
             (None, Some(start)) => parse("start", start).map_err(|_| invalid("start", "expected an index from 0"))?,
             (None, None) => 0,
         });
         let key = self.place.key.clone();
-        let last = (first + u64::from(self.limit)).to_string();
+        let last = (first + u64::from(count) - 1).to_string();
         let range = if has_scores {
             command!["ZRANGE", key, first.to_string(), last, "WITHSCORES"]
         } else {
@@ -204,19 +248,19 @@ impl Query {
             };
             Row { name, content: vec![value], position: Some((rank + 1).to_string().into()) }
         };
-        Ok(((first..).zip(texts.chunks(1 + usize::from(has_scores))).map(row).collect(), None))
+        Ok((first..).zip(texts.chunks(1 + usize::from(has_scores))).map(row).collect())
     }
 
-    async fn by_id(&self, call: &Call, database: DatabaseId) -> Result<Rows, Problem> {
+    async fn by_id(&self, call: &Call, database: DatabaseId, count: u32) -> Result<Vec<Row>, Problem> {
         let first = self.after.clone().or_else(|| self.start.clone()).unwrap_or_else(|| "-".into());
-        let range = command!["XRANGE", self.place.key.clone(), first, "+", "COUNT", (self.limit + 1).to_string()];
+        let range = command!["XRANGE", self.place.key.clone(), first, "+", "COUNT", count.to_string()];
         let mut rows = Vec::new();
         for entry in redis::items(redis::run(call, database, range).await?) {
             let [id, fields] = <[Value; 2]>::try_from(redis::items(entry)).map_err(|_| Problem::unexpected())?;
             let name = redis::text(id);
             rows.push(Row { position: Some(redis::after_id(&name)), name, content: redis::texts(fields) });
         }
-        Ok((rows, None))
+        Ok(rows)
     }
 }
 
@@ -225,7 +269,7 @@ fn cut((mut rows, next): Rows, limit: usize) -> Rows {
     let mut bytes = 0;
     for count in 1..rows.len() {
         let last = &rows[count - 1];
-        bytes += last.name.len() + last.content.iter().map(Bytes::len).sum::<usize>();
+        bytes += last.bytes();
         if let Some(position) = last.position.clone().filter(|_| count >= limit || bytes > PAGE_BYTES) {
             rows.truncate(count);
             return (rows, Some(position));
