@@ -26,6 +26,18 @@ fn a_repeat_of_certs_cluster_adds_only_what_is_missing() {
 }
 
 #[test]
+fn a_list_of_hosts_can_end_with_a_comma_but_cannot_be_empty() {
+    let replicas = Replicas::new(1);
+    replicas.run("certs gateway --host a.test,10.0.0.1, --host b.test, --overwrite").ok();
+    let shown = replicas.run("certs show certs/gateway.pem --json").ok().json();
+    assert_eq!(shown["hosts"], json!(["a.test", "10.0.0.1", "b.test"]));
+    replicas.run("certs cluster --cluster shop --nodes 1 --host a.test, --client ada, --address a.test:7400,").ok();
+    assert!(replicas.path("certs/client-ada.pem").exists());
+    replicas.run("certs gateway --host , --overwrite").exits(2).says("the list is empty");
+    replicas.run("certs cluster --cluster shop --host ,").exits(2).says("the list is empty");
+}
+
+#[test]
 #[ignore = "needs curl; .ci/run runs it"]
 fn a_gateway_certificate_is_valid_for_its_hosts_and_its_expiry_is_monitored_across_a_reload() {
     let mut replicas = Replicas::new(1);

@@ -13,6 +13,7 @@ use polyarch_transport::{
 };
 use toml::Value;
 
+use super::list::List;
 use super::{cluster_of, placements_in, written};
 use crate::failure::Failure;
 use crate::local_cluster::files::profile_path;
@@ -51,14 +52,14 @@ pub(crate) struct Cluster {
     first_server_id: u32,
     /// Host names, wildcards and IP addresses by which clients reach the gateways, separated by commas [default:
     /// localhost,127.0.0.1,::1]
-    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
-    hosts: Vec<Host>,
+    #[arg(long = "host", value_name = "HOST")]
+    hosts: Vec<List<Host>>,
     /// Names of further clients, separated by commas
-    #[arg(long = "client", value_name = "NAME", value_delimiter = ',')]
-    clients: Vec<ClientName>,
+    #[arg(long = "client", value_name = "NAME")]
+    clients: Vec<List<ClientName>>,
     /// Addresses of the nodes for the profile client.toml, separated by commas
-    #[arg(long = "address", value_name = "HOST:PORT", value_delimiter = ',')]
-    addresses: Vec<NodeAddress>,
+    #[arg(long = "address", value_name = "HOST:PORT")]
+    addresses: Vec<List<NodeAddress>>,
     /// Directory of the CA and its certificates
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
@@ -85,8 +86,8 @@ impl Cluster {
         }
         if !gateway.certificate.exists() {
             let defaults = HOSTS_DEFAULT.map(|host| host.parse().expect("the hosts are well formed"));
-            let hosts = if self.hosts.is_empty() { &defaults[..] } else { &self.hosts };
-            written(&issue_gateway(&self.dir, None, hosts, &options)?)?;
+            let hosts = if self.hosts.is_empty() { defaults.to_vec() } else { List::join(&self.hosts) };
+            written(&issue_gateway(&self.dir, None, &hosts, &options)?)?;
         }
         let password = self.dir.join(PASSWORD_FILE);
         if !password.exists() {
@@ -120,7 +121,8 @@ impl Cluster {
         }
         if gateway.certificate.exists() {
             let covered = describe_all(&gateway.certificate)?.swap_remove(0).hosts;
-            if let Some(host) = self.hosts.iter().find(|host| !covered.iter().any(|own| own.covers(host))) {
+            let hosts = List::join(&self.hosts);
+            if let Some(host) = hosts.iter().find(|host| !covered.iter().any(|own| own.covers(host))) {
                 return Err(Failure::usage(format_args!("{} is not valid for {host}", gateway.certificate.display()))
                     .hint("replace it with `polyarch certs gateway --overwrite --host HOSTS`"));
             }
@@ -152,8 +154,7 @@ impl Cluster {
     fn identities(&self) -> impl Iterator<Item = Identity> {
         let server_ids = self.first_server_id..self.first_server_id + self.nodes;
         let nodes = server_ids.map(|server_id| Identity::Node { cluster: self.cluster.clone(), server_id });
-        let names =
-            std::iter::once(ADMIN.parse().expect("the name is well formed")).chain(self.clients.iter().cloned());
+        let names = std::iter::once(ADMIN.parse().expect("the name is well formed")).chain(List::join(&self.clients));
         nodes.chain(names.map(|name| Identity::Client { cluster: self.cluster.clone(), name }))
     }
 
@@ -162,7 +163,8 @@ impl Cluster {
             return Ok(());
         }
         let path = profile_path(&self.dir);
-        let nodes = Value::from(self.addresses.iter().map(NodeAddress::as_str).collect::<Vec<_>>());
+        let addresses = List::join(&self.addresses);
+        let nodes = Value::from(addresses.iter().map(NodeAddress::as_str).collect::<Vec<_>>());
         let text =
             format!("nodes = {nodes}\nca = \"ca.pem\"\ncert = \"client-{ADMIN}.pem\"\nkey = \"client-{ADMIN}.key\"\n");
         if !path.exists() {

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod dev;
+mod list;
 mod revoke;
 
 use std::path::{Path, PathBuf};
@@ -14,6 +15,7 @@ use polyarch_transport::{
     PlacementPattern, describe_all,
 };
 
+use self::list::List;
 use crate::connection::ConnectionArguments;
 use crate::failure::Failure;
 use crate::json::CertificateObject;
@@ -68,8 +70,8 @@ pub(crate) enum Certs {
     )]
     Gateway {
         /// Host names, wildcards and IP addresses by which clients reach the gateways, separated by commas
-        #[arg(long = "host", value_name = "HOST", required = true, value_delimiter = ',')]
-        hosts: Vec<Host>,
+        #[arg(long = "host", value_name = "HOST", required = true)]
+        hosts: Vec<List<Host>>,
         /// Write gateway-NAME.pem and gateway-NAME.key instead
         #[arg(long)]
         name: Option<ClientName>,
@@ -132,7 +134,7 @@ impl Certs {
                 written(&issue(&making.dir, &identity, &making.options())?)
             }
             Self::Gateway { hosts, name, making } => {
-                written(&issue_gateway(&making.dir, name.as_ref(), &hosts, &making.options())?)
+                written(&issue_gateway(&making.dir, name.as_ref(), &List::join(&hosts), &making.options())?)
             }
             Self::Cluster(cluster) => cluster.run(connection.placement_patterns()),
             Self::Show { file, json } => show(&describe_all(file)?, json),
