@@ -7,7 +7,10 @@ FROM docker.io/library/rust:1.95-bookworm AS build
 RUN rustup component add llvm-tools && apt-get update && apt-get install -y --no-install-recommends curl redis-tools
 WORKDIR /source
 COPY . .
-RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
+# Builds for several architectures run concurrently, and would overwrite each other's files in a shared cache.
+ARG TARGETARCH
+RUN --mount=type=cache,id=polyarch-registry-$TARGETARCH,target=/usr/local/cargo/registry \
+    --mount=type=cache,id=polyarch-target-$TARGETARCH,target=/source/target \
     deploy/build-dist.sh && cp target/dist/polyarch /polyarch
 
 # The Compose file and the chart need a shell and coreutils.

@@ -16,6 +16,10 @@ buildah() {
 mapfile -t bases < <(awk '$1 == "FROM" { print $2 }' deploy/Dockerfile)
 rust_version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 [[ ${bases[0]} == */rust:$rust_version-bookworm ]] || { echo "the Dockerfile needs Rust $rust_version" >&2; exit 1; }
+if grep -o 'type=cache[^ ]*' deploy/Dockerfile | grep -v 'id=[^,]*TARGETARCH'; then
+    echo 'these cache mounts of the Dockerfile are shared between architectures' >&2
+    exit 1
+fi
 
 base=$(buildah from scratch)
 root=$(buildah mount "$base")
