@@ -148,21 +148,42 @@ fn every_site_announces_a_change_once_with_the_nearest_event() {
 }
 
 #[test]
-fn a_write_that_arrives_after_its_deadline_is_announced_and_expires() {
+fn a_node_that_catches_up_announces_only_the_keys_that_have_expired() {
     let cluster = cluster(2);
     let mut writer = cluster.redis(1);
     writer.expect("SET first 1; WAIT 1 0", "OK; 1");
     let mut subscriber = subscribe(cluster.redis(2));
     cluster.isolate(2);
-    writer.expect("SET k v PX 50", "OK");
-    eventually("the deadline", WITHIN, || (writer.run("EXISTS k") == "0").then_some(()));
+    writer.expect(
+        "MULTI; SET a v PX 1000; SET b v PX 1000; SET c v PX 1000; EXEC; PEXPIRE a 1100; PERSIST a; DEL b",
+        "OK; QUEUED; QUEUED; QUEUED; [OK OK OK]; 1; 1; 1",
+    );
+    writer.expect("SET clock v PX 2000", "OK");
+    eventually("the deadlines", WITHIN, || (writer.run("EXISTS clock") == "0").then_some(()));
     cluster.heal(2);
-    let mut received = events(&mut subscriber, &mut writer);
-    if !received.ends_with("expired k") {
-        // The node may not have looked at its clock since the deadline.
-        received = format!("{received}, {}", next(&mut subscriber));
-    }
-    assert_eq!(received, "set k, expire k, expired k");
+    let written =
+        "set a, expire a, set b, expire b, set c, expire c, expire a, persist a, del b, set clock, expire clock";
+    let expected: Vec<&str> = written.split(", ").chain(["expired c", "expired clock"]).collect();
+    assert_eq!(expected.iter().map(|_| next(&mut subscriber)).collect::<Vec<_>>(), expected);
+    assert_eq!(events(&mut subscriber, &mut writer), "");
+}
+
+#[test]
+fn a_node_without_a_quorum_announces_no_expiry_of_a_certified_key() {
+    let cluster = super::certified::cluster(3, "");
+    let leader = cluster.wait_for_voters(&VOTERS);
+    let [cut_off, _] = other_voters(leader);
+    let mut writer = cluster.redis(leader);
+    let mut subscriber = subscribe(cluster.redis(cut_off));
+    writer.expect("MULTI; SET renewed v EX 10; SET timer v EX 11; EXEC", "OK; QUEUED; QUEUED; [OK OK]");
+    let expected = ["set renewed", "expire renewed", "set timer", "expire timer"];
+    assert_eq!(expected.map(|_| next(&mut subscriber)), expected);
+    cluster.isolate(cut_off);
+    writer.expect("PERSIST renewed", "1");
+    eventually("the deadlines", WITHIN, || (writer.run("EXISTS timer") == "0").then_some(()));
+    cluster.heal(cut_off);
+    let expected = ["persist renewed", "expired timer"];
+    assert_eq!(expected.map(|_| next(&mut subscriber)), expected);
 }
 
 #[test]

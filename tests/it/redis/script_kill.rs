@@ -43,7 +43,7 @@ fn a_script_in_a_certified_database_is_killed_at_another_node_and_other_clients_
 #[test]
 fn only_its_user_and_administrators_kill_a_script() {
     let cluster = Cluster::start_with(2, &gateways::settings("redis", ""));
-    let users = [("worker", "--write redis-0"), ("other", "--write redis-0"), ("root", "--role admin")];
+    let users = [("worker", "--write redis-3"), ("other", "--role operate"), ("root", "--role admin")];
     let [worker, other, root] = users.map(|(name, access)| add_user(&cluster, name, access));
     cluster.wait_until_equal(&[1, 2], WITHIN);
     let logged_in = |id, login: &str| {
@@ -52,18 +52,20 @@ fn only_its_user_and_administrators_kill_a_script() {
         redis
     };
     let mut script = logged_in(1, &worker);
+    script.expect("SELECT 3", "OK");
     for (id, killer) in [(1, &worker), (2, &worker), (2, &root)] {
         let mut pool: Vec<Redis> = (0..40).map(|_| logged_in(1, &worker)).collect();
         script.send(&format!("MULTI; SET first v; {ENDLESS}; EXEC"));
         assert!(kill(&mut logged_in(id, &other)).starts_with("NOPERM"));
         // Each of these waits for the driver.
-        pool.iter_mut().for_each(|redis| _ = redis.send("EVAL_RO return 0"));
+        pool.iter_mut().for_each(|redis| _ = redis.send("SELECT 3; EVAL_RO return 0"));
         logged_in(id, &other).rejects("SCRIPT KILL", "NOPERM");
         logged_in(id, killer).expect("SCRIPT KILL", "OK");
         let replies = [(); 4].map(|()| script.receive());
         assert!(replies[3].contains(KILLED), "{replies:?}");
         script.expect("EXISTS first k", "0");
     }
+    assert!(!cluster.at(1, "alarms").text().contains("redis-limit"));
 }
 
 #[test]

@@ -541,8 +541,8 @@ pub enum Refusal {
     /// A Redis watch is not possible.
     #[error("cannot use WATCH: {0}")]
     Watch(String),
-    /// A Redis script has reached a limit.
-    #[error("the script was stopped because {0}; nothing was written. Do less work in one script or transaction")]
+    /// A Redis script has reached a limit, or was killed.
+    #[error("the script was stopped because {0}; nothing was written. If that is a limit, do less work at a time")]
     ScriptStopped(String),
     /// A Redis database is being certified. Retryable.
     #[error(

@@ -178,6 +178,10 @@ impl Permissions {
         if let Some(channel) = invocation.channel() {
             return self.require(CHANNELS, channel, Access::Write);
         }
+        // It ends only the user's own scripts, in whichever database.
+        if invocation.is_script_kill() {
+            return Ok(());
+        }
         let access_of = |writes| if writes { Access::Write } else { Access::Read };
         let access = access_of(invocation.writes());
         let require_key = |(key, is_written): (&Bytes, bool)| self.require(keyspace, key, access_of(is_written));

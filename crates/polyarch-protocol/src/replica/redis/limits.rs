@@ -105,7 +105,8 @@ impl<S: Storage> Replica<S> {
     /// The same for a request that has run, in these transactions.
     pub(super) fn report_limit_of(&mut self, refusal: &Refusal, request: &Commands, opened: &[Open]) {
         let Some(limit) = RedisLimit::of(refusal) else { return };
-        if limit == RedisLimit::Time && request.has_fallback {
+        let was_killed = limit == RedisLimit::Script && !opened.is_empty() && self.scripting.was_killed();
+        if was_killed || (limit == RedisLimit::Time && request.has_fallback) {
             return;
         }
         let failed = || opened.iter().find_map(|open| Some((open.database, open.failed_key.as_ref()?.to_vec())));

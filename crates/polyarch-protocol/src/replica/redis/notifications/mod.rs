@@ -15,6 +15,9 @@ use crate::model::keyspace::KeyspaceId;
 use crate::model::write_set::Change;
 use deadlines::Deadlines;
 
+/// A node that applies an older write is catching up.
+const LAG_MS_MAX: u64 = 1_000;
+
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Notifier {
     /// The events of the staged state that the driver has not taken yet.
@@ -79,14 +82,15 @@ impl Notifier {
         let mut deadlines = flags
             .has(EventClass::Expired)
             .then(|| self.deadlines.entry(*keyspace).or_insert_with(|| Deadlines::after(times.announced_ms)));
-        let is_pending = |state: &KeyState| match &deadlines {
-            Some(deadlines) => deadlines.is_pending(state.deadline_ms, key),
+        let is_ahead = |state: &KeyState| match &deadlines {
+            Some(deadlines) => deadlines.is_ahead(state.deadline_ms, key),
             None => state.deadline_ms > times.announced_ms,
         };
+        let was_late = deadlines.as_ref().is_some_and(|deadlines| deadlines.is_late(key));
         let mut transition = Transition::default();
         let stored = before;
-        let mut before = before.filter(is_pending);
-        let is_live = after.as_ref().is_some_and(is_pending);
+        let mut before = before.filter(|state| was_late || is_ahead(state));
+        let is_live = after.as_ref().is_some_and(is_ahead) || (was_late && after == stored);
         // If the deadline stays, it is announced in its turn.
         if before != after && before.take_if(|before| before.deadline_ms <= times.written_ms).is_some() {
             transition.first.push(KeyEvent::EXPIRED);
@@ -102,6 +106,10 @@ impl Notifier {
         if let Some(deadlines) = deadlines.as_mut().filter(|_| stored != after) {
             stored.into_iter().for_each(|state| deadlines.remove(state.deadline_ms, key));
             after.into_iter().for_each(|state| deadlines.insert(state.deadline_ms, key));
+        }
+        if let Some(deadlines) = deadlines.filter(|_| times.written_ms + LAG_MS_MAX < times.announced_ms) {
+            deadlines.note_catch_up(times.announced_ms);
+            transition.is_late = transition.is_late && !deadlines.insert_late(key, times.announced_ms);
         }
         transition
     }

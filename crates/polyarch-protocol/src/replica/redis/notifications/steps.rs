@@ -8,6 +8,7 @@ use polyarch_redis::{EventClass, EventFlags, KeyEvent, KeyState, Place};
 use super::deadlines::Deadlines;
 use super::{Cause, ChangedKeys, Times, changed_keys};
 use crate::api::redis::DatabaseId;
+use crate::api::voter::Quorum;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::WriteSet;
 use crate::replica::coordination::recorded_key_events;
@@ -44,6 +45,9 @@ impl<S: Storage> Replica<S> {
             let Ok(Some(keyspace)) = database.resolve(&self.catalog) else { continue };
             let time_ms = self.announced_time_ms(keyspace, now);
             let mut deadlines = previous.remove(&keyspace).unwrap_or_else(|| Deadlines::after(time_ms));
+            if self.catalog.certification().certifies(keyspace) && self.quorum() != Quorum::Present {
+                deadlines.hold(time_ms);
+            }
             // After an error the next round starts again. The check of the state store reports damage.
             if self.scan_deadlines(keyspace, &mut deadlines, time_ms).is_ok() {
                 self.expire(database, keyspace, &mut deadlines, time_ms);
