@@ -14,7 +14,8 @@ from sandbox import eventually, sh
 
 DIRECTORY = Path("/run/kubernetes")
 SERVER = "https://127.0.0.1:6443"
-CONTROLLERS = "statefulset,deployment,replicaset,job,cronjob,disruption,serviceaccount,garbagecollector,pvc-protection"
+# Without `cronjob`, because the hourly backup of the manual would run between the jobs that the tests start.
+CONTROLLERS = "statefulset,deployment,replicaset,job,disruption,serviceaccount,garbagecollector,pvc-protection"
 # Each namespace has a context of the same name, and stands for a region.
 NAMESPACES = ("default", "us")
 STORAGE_CLASS = {
