@@ -65,8 +65,10 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
     // The key stays the same at the next node, because a browser can have repeated a request by itself.
     let key: string | undefined;
     let doubted: Request | undefined;
+    let decidingMember: string | undefined;
     const attempt = async (turn: Turn) => {
-        const member = String(await serverIdOf(transport, turn));
+        const serverId = String(await serverIdOf(transport, turn));
+        const member = decidingMember ?? serverId;
         // Nodes reject a key whose time is far from theirs, and the clock of a user's device can be wrong.
         key ??= uuid7({ msecs: Date.now() + turn.node.clockAheadMs });
         const keyed = withHeaders(plain, { 'Idempotency-Key': key, 'Polyarch-Deciding-Member': member });
@@ -79,6 +81,8 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
             const isUnavailable = error instanceof UnavailableError && error.code !== 'behind';
             if (mayCountTwice && isUnavailable) return repeat(transport, lane, keyed);
             if (REPEATS_REQUESTS && isUnavailable) doubted ??= keyed;
+            // So can a 401, if the token has just expired. Only this member is certain to have the receipt.
+            if (mayCountTwice && error instanceof RejectedError && error.status === 401) decidingMember = member;
             // Sums need a later upgrade than idempotency keys do.
             const hasNoSums = hasCode(error, ['upgrade-not-finished']) && !batch.edits.some(isIncrement);
             if ((hasNoSums || !mayCountTwice) && hasCode(error, KEY_UNAVAILABLE)) {
