@@ -88,6 +88,10 @@ impl TryFrom<String> for Decimal {
         if text.len() > FLOAT_BYTES_MAX || text.contains(['e', 'E']) {
             return Err("a decimal is too long or has an exponent");
         }
+        // A change of a sum reads the total of every process, and most totals are small integers.
+        if let Ok(integer) = text.parse::<i64>() {
+            return Ok(Self(integer.into()));
+        }
         text.parse().map(Self).map_err(|_| "a decimal is malformed")
     }
 }
@@ -120,6 +124,15 @@ mod tests {
         let printed: Vec<String> =
             texts.map(|text| format!("{:+}", Decimal::parse(text.as_bytes()).unwrap())).collect();
         assert_eq!(printed.join(" "), "+1 +0.5 -0.5 +5 +7 +1000 -0.0025 +0 +0");
+    }
+
+    #[test]
+    fn stored_numbers_are_exact_on_both_sides_of_64_bits() {
+        for text in ["0", "-7", "1000", "0.5", "9223372036854775807", "9223372036854775808", "-9223372036854775809"] {
+            let stored = Decimal::try_from(text.to_owned()).unwrap();
+            assert_eq!(stored.to_string(), text);
+            assert_eq!(Some(stored), Decimal::parse(text.as_bytes()));
+        }
     }
 
     #[test]

@@ -50,14 +50,16 @@ impl SeenTotals {
         let totals = record.siblings(&sums::totals_field(number));
         let marks =
             totals.iter().filter_map(|one| Some(Mark { dot: one.dot, sum: sums::decode::<Total>(&one.value)?.sum }));
-        let latest = sums::changes(record, number).into_iter().map(|(total, _)| (total.hlc, total.dot)).max();
         // A number among the overwrites would have taken the changes.
         let stands_alone = split.kept.siblings(&path).len() > record.siblings(&path).len();
         let is_conflicting = stands_alone
             && (split.kept.siblings(&path).len() > 1 || document::has_conflicting_shape(&split.kept, &path));
         let omitted = split.remnants.iter().find_map(|remnant| sums::folded_number(&remnant.values, &path));
         let value = omitted.or_else(|| sums::folded_number(&split.kept, &path).filter(|_| is_conflicting));
-        let conflicting = latest.zip(value).map(|((_, dot), value)| (dot, Decimal::of_json(&value)));
+        let conflicting = value.and_then(|value| {
+            let (_, latest) = sums::changes(record, number).iter().map(|(total, _)| (total.hlc, total.dot)).max()?;
+            Some((latest, Decimal::of_json(&value)))
+        });
         Self { marks: marks.collect(), conflicting }
     }
 }

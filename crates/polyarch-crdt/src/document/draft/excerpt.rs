@@ -34,7 +34,8 @@ pub fn excerpt(declarations: &Declarations, record: &Record, operation: Operatio
     selection.add_object("", &touched);
     let excerpt = Record::of_fields(selection.fields);
     // A write can discard a remnant, with all its fields.
-    declarations.required.split(&excerpt).remnants.is_empty().then_some(excerpt)
+    let required = &declarations.required;
+    (required.is_empty() || required.split(&excerpt).remnants.is_empty()).then_some(excerpt)
 }
 
 struct Selection<'a> {
