@@ -13,6 +13,7 @@ rows=()
 current=
 started=0
 may_mount=true
+background=
 
 # step NAME COMMAND...: runs a command under a heading and records its duration.
 step() {
@@ -46,7 +47,35 @@ print_summary() {
         printf '\nFailed with status %d.\n' "$status"
     fi
 }
-trap 'print_summary $?' EXIT
+
+clean_up() {
+    local status=$?
+    [ -z "$background" ] || kill -- "-$background" 2> /dev/null || true
+    print_summary "$status"
+}
+trap clean_up EXIT
+
+# start_background COMMAND...: runs a command at idle priority. It gets the CPU time that the waiting tests leave.
+start_background() {
+    background_log=$target/$(basename "$0")-background.log
+    # In a process group of its own, so that a failure of another step ends all of it.
+    set -m
+    {
+        chrt --idle --pid 0 "$BASHPID"
+        "$@"
+    } < /dev/null > "$background_log" 2>&1 &
+    background=$!
+    set +m
+}
+
+# Waits for that command, prints its output and returns its status.
+finish_background() {
+    local status=0
+    wait "$background" || status=$?
+    background=
+    cat "$background_log"
+    return "$status"
+}
 
 fail() {
     printf 'error: %s\n' "$*" >&2
