@@ -19,7 +19,11 @@ struct Shop {
 impl Shop {
     /// `declarations` are written as `PATTERN=RULE`.
     fn start(declarations: &[&str], required: &[&str]) -> Self {
-        let shop = Self { sites: Sites::start(2, "") };
+        Self::start_with(declarations, required, "")
+    }
+
+    fn start_with(declarations: &[&str], required: &[&str], settings: &str) -> Self {
+        let shop = Self { sites: Sites::start(2, settings) };
         shop.api(1).send("PUT", "/keyspaces/shop", json!({"kind": "doc", "required": required})).is(201);
         declarations.iter().for_each(|declaration| shop.declare(declaration));
         shop.sites.converge();

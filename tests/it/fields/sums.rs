@@ -149,7 +149,9 @@ async fn records(client: &Client) -> Vec<RecordOutline> {
 
 /// Adds 1 this often at site 2, in each of several processes. Then converts and deletes the document.
 async fn check_growth(processes: u64, additions: u64) {
-    let mut shop = Shop::start(&["/stock=@sum", "/items=@list:id"], &[]);
+    // One record never fills the memtable. Without checkpoints, each start would replay all earlier additions.
+    let settings = "[storage]\ncheckpoint_log_mib = 1\n";
+    let mut shop = Shop::start_with(&["/stock=@sum", "/items=@list:id"], &[], settings);
     shop.fill(&["k"], &json!({"stock": 0, "items": [{"id": 1}]}));
     for _ in 0..processes {
         let client = shop.sites.cluster.client_of(2).with_plain_increments();
