@@ -75,6 +75,31 @@ fn a_field_that_was_swept_at_a_wrong_deadline_returns() {
     assert_eq!(cluster.at(2, "get doc k").ok().json(), json!({"a": 2, "b": 1, "c": 3}));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_sweep_of_a_deleted_keys_deadline_is_not_a_later_write() {
+    let cluster = start(2);
+    let mut redis = cluster.redis(1);
+    redis.run("RPUSH list a b; EXPIRE list 18000; SET number 7 EX 18000; SADD set a; HSET hash a 1");
+    cluster.at(1, "put lww raced old --ttl 5h").ok();
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    cluster.cut(1, 2);
+    let period = period_of(|| {
+        redis.run("DEL list number; EXPIRE set 3600; SREM set a; EXPIRE hash 3600; DEL hash");
+        cluster.at(1, "delete lww raced").ok();
+        cluster.at(2, "expire lww raced 1h").ok();
+    });
+    cluster.mend(1, 2);
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    for keyspace in ["redis-0", "lww"] {
+        cluster.wait_until_swept(&cluster.keyspace_id(keyspace)).await;
+    }
+
+    assert_eq!(undo(&cluster, &period, 0), [""; 0]);
+    redis.expect("LINDEX list 0; LINDEX list 1; GET number; SISMEMBER set a; HGET hash a", "a; b; 7; 1; 1");
+    assert_eq!(["redis-0 list", "redis-0 number", "lww raced"].map(|key| hours(&cluster, key)), [Some(5); 3]);
+    redis.expect("TTL set; TTL hash", "-1; -1");
+}
+
 #[test]
 fn a_key_is_listed_if_the_log_does_not_determine_its_deadline() {
     let cluster = start(1);

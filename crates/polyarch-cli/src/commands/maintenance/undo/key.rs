@@ -155,6 +155,10 @@ impl KeyHistory {
     /// Applies a write set. They must arrive in causal order.
     pub(super) fn apply(&mut self, write: &Write<'_>, selection: &Selection) {
         let is_kept = matches!(write.writer, Writer::Application | Writer::OtherUndo);
+        if is_kept && self.is_cleanup(write) {
+            self.apply_cleanup(write);
+            return;
+        }
         let is_concurrent = self.deadlines.note_write(write.stamp, &write.changes, is_kept);
         if self.mistake_ms.is_none() && is_kept {
             self.apply_changes(write, |_| false);
@@ -189,6 +193,19 @@ impl KeyHistory {
         } else {
             self.apply_reverted(write, before, selection);
         }
+    }
+
+    /// Whether a write only removes metadata, such as the deadline that a delete has left. The sweeper does that. An
+    /// application changes content or stores a deadline, which is [`NEVER`] if it makes a key persistent.
+    fn is_cleanup(&self, Write { changes, .. }: &Write<'_>) -> bool {
+        changes.iter().all(|change| change.effect == Effect::Delete && !self.form.is_content(&change.field))
+    }
+
+    /// A cleanup is not a later write. The restored values still need their deadlines and their long names.
+    fn apply_cleanup(&mut self, write: &Write<'_>) {
+        let has_mistake = self.mistake_ms.is_some();
+        let is_needed = |change: &Change| is_deadline(&change.field) || change.field.as_str() == Part::Name.path();
+        self.apply_changes(write, |change| has_mistake && is_needed(change));
     }
 
     fn apply_reverted(&mut self, write: &Write<'_>, before: Option<u64>, selection: &Selection) {
