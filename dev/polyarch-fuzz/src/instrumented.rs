@@ -60,7 +60,13 @@ pub(crate) fn is_compiler() -> bool {
 pub(crate) fn compile() -> ExitCode {
     let mut arguments = env::args_os().skip(1);
     let compiler = arguments.next().unwrap_or_else(|| "rustc".into());
-    let error = Command::new(&compiler).args(arguments).args(INSTRUMENTATION.split_whitespace()).exec();
+    let mut command = Command::new(&compiler);
+    command.args(arguments);
+    // A build script is linked without libFuzzer, which defines the functions that instrumented code calls.
+    if !command.get_args().any(|argument| argument == "build_script_build") {
+        command.args(INSTRUMENTATION.split_whitespace());
+    }
+    let error = command.exec();
     eprintln!("{}: {error}", compiler.display());
     ExitCode::FAILURE
 }
