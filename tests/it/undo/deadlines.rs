@@ -101,6 +101,18 @@ async fn the_sweep_of_a_deleted_keys_deadline_is_not_a_later_write() {
 }
 
 #[test]
+fn a_certified_command_that_finds_a_key_expired_is_not_a_later_write() {
+    let cluster = super::start(1);
+    let mut redis = cluster.redis(1);
+    redis.run("SELECT 1; RPUSH list a b; SADD set a");
+    let period = period_of(|| _ = redis.run("PEXPIRE list 1; PEXPIRE set 1"));
+    redis.expect("LREM list 0 a; SREM set a", "0; 0");
+
+    assert_eq!(undo(&cluster, &period, 0), [""; 0]);
+    redis.expect("LINDEX list 0; LINDEX list 1; SISMEMBER set a; TTL list; TTL set", "a; b; 1; -1; -1");
+}
+
+#[test]
 fn a_key_is_listed_if_the_log_does_not_determine_its_deadline() {
     let cluster = start(1);
     let mut redis = cluster.redis(1);

@@ -4,8 +4,9 @@
 //! Concurrent deadlines also extend each other, and a revert can only give one deadline to all values.
 
 use polyarch_crdt::expiry::{self, Expiry, NEVER};
-use polyarch_crdt::{Dot, Record};
+use polyarch_crdt::{Dot, Record, Sibling};
 use polyarch_protocol::Change;
+use polyarch_redis::{Part, has_expired};
 
 use super::cell::{Stamp, is_deadline};
 
@@ -96,6 +97,14 @@ impl LatestWrites {
 pub(super) fn has_several_deadlines(record: &Record, now_ms: u64) -> bool {
     record.has_expiry()
         && expiry::deadline(record, now_ms).is_some_and(|last_ms| last_ms != expiry::next_deadline(record, now_ms))
+}
+
+/// Whether a change stores the deadline 0, with which a certified Redis database leaves a collection to the sweeper.
+pub(super) fn ends_lifetime(Stamp { dot, hlc, .. }: Stamp<'_>, change: &Change) -> bool {
+    let Some(value) = change.effect.value().filter(|_| change.field.as_str() == Part::Ttl.path()) else { return false };
+    let mut head = Record::default();
+    head.add_siblings(&change.field, [Sibling { dot, hlc, value: value.clone() }]);
+    has_expired(&head, 0)
 }
 
 fn stored_deadline(value: &[u8]) -> Option<u64> {

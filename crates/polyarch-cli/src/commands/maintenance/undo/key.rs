@@ -11,7 +11,7 @@ use polyarch_protocol::{Change, Effect};
 use polyarch_redis::{CollectionType, LIST, Part, Place, STREAM, Source, SourcePage, Transaction};
 
 use super::cell::{Cell, Form, Stamp, UNKNOWN, is_deadline};
-use super::deadlines::{DeadlineHistory, has_several_deadlines};
+use super::deadlines::{DeadlineHistory, ends_lifetime, has_several_deadlines};
 use super::declared::is_partly_expired;
 use super::selection::Selection;
 
@@ -250,7 +250,8 @@ impl KeyHistory {
         let expired = self.expired_early(write.at_ms);
         let is_sweep = |change: &Change| {
             let is_expired = !expired.is_empty() && change.supersedes.iter().all(|dot| expired.contains(dot));
-            change.effect == Effect::Delete && (has_expired_early || is_expired)
+            let removes = change.effect == Effect::Delete || ends_lifetime(write.stamp, change);
+            removes && (has_expired_early || is_expired)
         };
         self.apply_changes(write, is_sweep);
         let after = self.deadline(write.at_ms);
@@ -317,9 +318,9 @@ impl KeyHistory {
         }
     }
 
-    fn only_sets_deadline(&self, Write { changes, .. }: &Write<'_>) -> bool {
+    fn only_sets_deadline(&self, Write { stamp, changes, .. }: &Write<'_>) -> bool {
         changes.iter().any(|change| is_deadline(&change.field) && change.effect != Effect::Delete)
-            && !changes.iter().any(|change| self.form.is_content(&change.field))
+            && !changes.iter().any(|change| self.form.is_content(&change.field) || ends_lifetime(*stamp, change))
     }
 
     /// Whether a writer who knew of the mistake has deleted all that it saw of the key. A concurrent revert can remain.
