@@ -139,8 +139,13 @@ pub(super) fn is_merge(key: &KeyHistory) -> bool {
         cell.wanted_values(key.form).keys().any(|path| !live.contains_key(path))
     };
     let is_ambiguous = key.later.has_created || key.form == Form::Doc && key.later.has_written;
-    let has_changed_list = key.later.has_written && key.elements(LIST).any(|(_, cell)| cell.wanted.is_some());
-    has_changed_list || is_ambiguous && key.cells.values().any(|cell| cell.wanted.is_some() && restores(cell))
+    has_changed_list(key) || is_ambiguous && key.cells.values().any(|cell| cell.wanted.is_some() && restores(cell))
+}
+
+/// Whether a list was written after a reverted write of its elements. A later pop may have taken another element than
+/// it would have taken otherwise.
+pub(super) fn has_changed_list(key: &KeyHistory) -> bool {
+    key.later.has_written && key.elements(LIST).any(|(_, cell)| cell.wanted.is_some())
 }
 
 /// Whether reverting a key removes a value or a field of a document, because the selected writes have created it.

@@ -48,6 +48,7 @@ impl Outcome {
             Err(cause) => Some(Self::Unresolved(cause.to_string())),
             Ok(true) if plan::is_merge(key) => Some(Self::Merged),
             Ok(is_partly) if key.later.has_replaced || key.deadlines.is_uncertain => Some(Self::Kept { is_partly }),
+            Ok(false) if !key.has_own_write && plan::has_changed_list(key) => Some(Self::Kept { is_partly: false }),
             Ok(needs_write) => needs_write.then_some(Self::Reverted),
         }
     }
