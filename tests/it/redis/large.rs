@@ -4,6 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use tokio::io::AsyncReadExt;
+
 use super::{WITHIN, certified, cluster, each};
 use crate::certified::group::{SLOW_ELECTIONS, VOTERS, other_voters};
 use crate::support::redis::{Redis, open_gateway};
@@ -200,9 +202,9 @@ fn a_killed_node_has_all_of_a_large_transaction_or_nothing() {
     cluster.verify_equal_histories();
 }
 
-#[test]
+#[tokio::test]
 #[ignore = "long; .ci/long runs it"]
-fn a_large_message_for_many_subscribers_causes_no_election() {
+async fn a_large_message_for_many_subscribers_causes_no_election() {
     let cluster = certified::cluster(3, "");
     let leader = cluster.wait_for_voters(&VOTERS);
     let term = cluster.term(leader);
@@ -211,15 +213,20 @@ fn a_large_message_for_many_subscribers_causes_no_election() {
         stream.set_read_timeout(Some(WITHIN)).unwrap();
         stream.write_all(b"SUBSCRIBE c\r\n").unwrap();
         stream.read_exact(&mut [0; 30]).unwrap();
-        stream
+        stream.set_nonblocking(true).unwrap();
+        tokio::net::TcpStream::from_std(stream).unwrap()
     };
     let subscribers: Vec<_> = (0..800).map(subscribe).collect();
-    let mut message = vec![b'v'; 4 << 20];
-    cluster.redis(leader).expect(&format!("PUBLISH c {}", str::from_utf8(&message).unwrap()), "800");
-    for mut subscriber in subscribers {
-        subscriber.read_exact(&mut message).unwrap();
-        assert!(message.starts_with(b"*3\r\n$7\r\nmessage\r\n"));
-    }
+    cluster.redis(leader).expect(&format!("PUBLISH c {}", "v".repeat(4 << 20)), "800");
+    let receive = async |mut subscriber: tokio::net::TcpStream| {
+        let mut part = vec![0; 64 << 10];
+        for number in 0..64 {
+            tokio::time::timeout(WITHIN, subscriber.read_exact(&mut part)).await.unwrap().unwrap();
+            assert!(number > 0 || part.starts_with(b"*3\r\n$7\r\nmessage\r\n"));
+        }
+    };
+    // All read concurrently, because the node disconnects a subscriber whose socket stays full for 30 s.
+    futures_util::future::join_all(subscribers.into_iter().map(receive)).await;
     assert_eq!(cluster.term(leader), term);
 }
 
