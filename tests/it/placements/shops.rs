@@ -82,7 +82,7 @@ fn three_shops_have_only_their_own_data() {
 }
 
 #[test]
-#[ignore = "long; .ci/long runs it"]
+#[ignore = "long, and needs all cores; .ci/long runs it"]
 fn thirty_shops_have_only_their_own_data() {
     each_shop_has_only_its_own_data(30);
 }
