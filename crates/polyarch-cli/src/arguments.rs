@@ -73,7 +73,7 @@ Exit status:
   3    a node rejected the request or cannot run, a condition does not hold, or `verify` failed
   4    unreachable, timed out, or outcome of a write unknown
   5    the write or change stands, but not enough members acknowledged it in time
-  6    keys or placements were left out
+  6    keys or placements were left out, or a backup may be missing writes
   78   invalid configuration for `start`, so a restart cannot help
   129  interrupted by SIGHUP
   130  interrupted by Ctrl-C

@@ -25,7 +25,7 @@ Examples:
   polyarch probe ready --config /etc/polyarch/node.toml
   polyarch probe --quorum --config /etc/polyarch/node.toml")]
 pub(crate) struct Probe {
-    /// The check
+    /// The check; required without --quorum
     #[arg(value_enum, required_unless_present = "quorum")]
     check: Option<Check>,
     /// Check that the node is ready, and reaches a majority of the voters and their leader

@@ -96,7 +96,8 @@ impl Measured<'_> {
             .value(self.alarms_raised);
         let mut alarms: BTreeMap<&str, usize> = BTreeMap::new();
         self.alarms.iter().for_each(|alarm| *alarms.entry(&alarm.name).or_default() += 1);
-        text.gauge("polyarch_active_alarms", "Active alarms, by name.").by("alarm", alarms);
+        text.gauge("polyarch_active_alarms", "Active alarms, by name. An inactive alarm has no series.")
+            .by("alarm", alarms);
         text.histogram(
             "polyarch_request_duration_seconds",
             "Latency of a `read` or `write` in the node. It excludes waiting for a session token, and scans count as \
@@ -342,15 +343,18 @@ impl Measured<'_> {
             "Bytes received on links to members, including IP and UDP headers.",
         )
         .value(counters.link_bytes_received);
+        text.gauge("polyarch_member_linked", "Whether a link to the member is up.")
+            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.linked))));
         text.gauge(
-            "polyarch_member_linked",
-            "Whether a link to the member is up. Watch for planned links that are down.",
+            "polyarch_member_planned",
+            "Whether the topology plans a link to the member. The plan omits unreachable members.",
         )
-        .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.linked))));
-        text.gauge("polyarch_member_planned", "Whether the topology plans a link to the member.")
-            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.planned))));
-        text.gauge("polyarch_member_reachable", "Whether the member is reachable, directly or through other members.")
-            .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.reachable))));
+        .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.planned))));
+        text.gauge(
+            "polyarch_member_reachable",
+            "Whether the member is reachable, directly or through other members. Alert if it stays 0.",
+        )
+        .by("member", self.members().map(|peer| (peer.server_id, u32::from(peer.reachable))));
         let linked = || self.members().filter(|peer| peer.linked);
         text.gauge("polyarch_behind_write_sets", "Write sets that the linked member has and this node is missing.")
             .by("member", linked().map(|peer| (peer.server_id, peer.behind)));

@@ -52,8 +52,9 @@ Queries all members. The exit status is 1 if the cluster has voters and no leade
 A role is leader, follower, candidate, learner, checking (waits for the other voters after a start), failed, non-voter or \
 unreachable. Only a leader knows the lag.
 
-With --json: {\"group\", \"has_quorum\", \"leader\", \"term\", \"voters\", \"learners\", \"keyspaces\",
-  \"members\": [{\"server_id\", \"role\", \"lag_entries\", \"lag_ms\", \"awaited\", \"failure\"}]}
+With --json:
+  {\"group\", \"has_quorum\", \"leader\", \"term\", \"voters\", \"learners\", \"keyspaces\",
+   \"members\": [{\"server_id\", \"role\", \"lag_entries\", \"lag_ms\", \"awaited\", \"failure\"}]}
 
 Example:
   polyarch certify status")]

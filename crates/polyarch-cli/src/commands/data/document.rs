@@ -51,8 +51,9 @@ pub(crate) struct Patch {
 /// Show the writes behind a key's value, their concurrent values, and the merge rule applied
 #[derive(Debug, Args)]
 #[command(after_help = "\
-With --json: {\"kind\", \"fields\": [{\"path\", \"rule\", \"outcome\", \"value\", \"reason\",
-             \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}]}], \"token\"}
+With --json:
+  {\"kind\", \"fields\": [{\"path\", \"rule\", \"outcome\", \"value\", \"reason\",
+   \"siblings\": [{\"value\", \"gtid\", \"hlc\", \"server_id\"}]}], \"token\"}
 
 The outcome of a field is one of:
   agreed      it has one value, or equal values

@@ -44,7 +44,8 @@ If a placement cannot be backed up, for example because no node of the profile h
 the exit status is 6. --except-placement leaves one out on purpose.
 
 The backup comes from the node of the profile that has the writes of all. The exit status is also 6 if there is no such \
-node, or if that node cannot reach most members. --node backs up one node as it is.
+node, if that node is a minute behind, or if more than half of the members are unreachable. Fewer unreachable \
+members cause only a note. --node backs up one node as it is.
 
 With --since, the backup is an increment: it has only the write sets that the earlier backup is missing. Any member \
 whose log reaches back far enough can send it. A placement that the earlier backup omits is backed up in full.
@@ -61,7 +62,7 @@ owner. Protect it like a node's data directory.
 
 With --json; \"placements\" is omitted if there are none, and --all-placements prints one object for each backup:
   {\"directory\", \"cluster\", \"cluster_id\", \"donor\", \"version\", \"time\", \"records\", \"write_sets\",
-   \"bytes\", \"blake3\", \"began_with\": [GTID..], \"holds\": [GTID..], \"log_end\": SEGMENT:OFFSET,
+   \"bytes\", \"blake3\", \"began_with\": [GTID..], \"holds\": [GTID..], \"log_end\": SEGMENT:OFFSET or null,
    \"authority\": SHA-256 of the CA certificate, \"incremental\", \"placements\": {NAME: {..}}}
 
 Examples:

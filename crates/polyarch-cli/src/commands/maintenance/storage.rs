@@ -41,8 +41,9 @@ If the command is interrupted or killed, the node has either the old or the new 
 A configuration without `storage.state_backend` needs no change afterwards. The command converts the root and every \
 placement, or with --placement one placement.
 
-With --json: {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"bytes_after\",
-  \"placements\": [{\"placement\", and the same keys}] (if there are any)}
+With --json:
+  {\"converted\", \"from\", \"to\", \"records\", \"bytes_before\", \"bytes_after\",
+   \"placements\": [{\"placement\", and the same keys}] (if there are any)}
 
 Example:
   polyarch storage convert --config certs/node-1.toml --to fjall")]
