@@ -22,6 +22,10 @@ async fn start(nodes: u32, words: &str, topology: &str) -> Cluster {
         let address = cluster.address(id).parse().expect("it is an address");
         cluster.node(id).place(address, address, &seeds);
         cluster.node(id).found();
+        // A hub has as much work as all its spokes together, so an equal share of a busy machine would starve it.
+        if topology.starts_with("star") && id > 2 {
+            cluster.node(id).run_under(["nice", "-n", "15"].map(str::to_owned).to_vec());
+        }
         cluster.node(id).serve();
         if id == 2 {
             eventually("node 2 to be a member", SETTLED_WITHIN, || cluster.status(1)?["peers"].get(0).map(drop));
