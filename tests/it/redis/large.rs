@@ -203,7 +203,7 @@ fn a_killed_node_has_all_of_a_large_transaction_or_nothing() {
 }
 
 #[tokio::test]
-#[ignore = "long; .ci/long runs it"]
+#[ignore = "long, and needs all cores; .ci/long runs it"]
 async fn a_large_message_for_many_subscribers_causes_no_election() {
     let cluster = certified::cluster(3, "");
     let leader = cluster.wait_for_voters(&VOTERS);
