@@ -212,7 +212,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
         if report.replayed > 0 {
             space.measure(&*memtable.state());
         }
-        space.set_unwritten_bytes(memtable.unwritten_bytes());
+        space.set_memtable_bytes(memtable.unwritten_bytes());
         let store = Self {
             data: files.data,
             snapshot: files.snapshot,
@@ -271,7 +271,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
     pub fn publish_staged(&mut self) {
         let retired = self.staged_records.publish();
         let memtable = &self.staged_records.published().memtable;
-        self.space.set_unwritten_bytes(memtable.unwritten_bytes());
+        self.space.note_published(memtable.unwritten_bytes());
         if let Some(state) = retired {
             self.space.measure(&*memtable.state());
             self.retired = Some(RetiredState { state, succession: Arc::clone(&self.succession) });
@@ -428,9 +428,8 @@ impl<F: Files, S: StateStore> Store<F, S> {
             self.space.set_copy_bytes(&*memtable.state(), copy_bytes);
         }
         self.space.note_checkpoint(done.record_bytes);
-        let staged_bytes = self.space.unwritten_bytes().saturating_sub(memtable.unwritten_bytes());
         let summary = self.checkpointer.finish(done);
-        self.space.set_unwritten_bytes(memtable.unwritten_bytes() + staged_bytes);
+        self.space.set_memtable_bytes(memtable.unwritten_bytes());
         summary
     }
 

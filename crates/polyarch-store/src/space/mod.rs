@@ -38,8 +38,10 @@ pub(crate) struct Space {
     flush_bytes: u64,
     /// The space for a byte that the state store has yet to receive, in halves. It is written once, and then copied.
     halves_per_byte: u64,
-    /// The bytes of the memtable's unwritten records, and of the staged write sets.
-    unwritten_bytes: u64,
+    /// The bytes of the memtable's records that the state store has yet to receive.
+    memtable_bytes: u64,
+    /// The bytes of the write sets that are logged, and not yet in the memtable.
+    staged_bytes: u64,
     /// The bytes that deletes have logged on a full disk since the log was last shortened, or they last waited for that.
     deletes_log_bytes: u64,
     /// The bytes that checkpoints have written since the last attempt to rewrite.
@@ -82,7 +84,8 @@ impl Space {
             copy_bytes: 0,
             flush_bytes: 0,
             halves_per_byte: 0,
-            unwritten_bytes: 0,
+            memtable_bytes: 0,
+            staged_bytes: 0,
             deletes_log_bytes: 0,
             checkpointed_bytes: 0,
             deleted_bytes_before: 0,
@@ -110,15 +113,15 @@ impl Space {
         if !self.is_waived() {
             return None;
         }
+        let is_empty = self.copy_bytes + self.unwritten_bytes() < self.flush_bytes + EMPTY_BYTES_MAX;
         let budget = &mut self.account.as_mut()?.budget;
         let free_bytes = budget.disk.available_bytes();
         let copies_bytes = budget.disk.needed_bytes();
-        let is_empty = self.copy_bytes + self.unwritten_bytes < self.flush_bytes + EMPTY_BYTES_MAX;
         let is_ample = free_bytes >= copies_bytes + copies_bytes / 2 + self.reserve_bytes / 2;
         // A failed write is repeated with the next review.
         if (is_empty || is_ample) && budget.disk.mark_copy_reserved().is_ok() {
             budget.is_waived = false;
-            self.set_unwritten_bytes(self.unwritten_bytes);
+            self.update_need();
             return None;
         }
         let needed_bytes = budget::floor_bytes(ReserveUse::Nothing, self.reserve_bytes, copies_bytes);
@@ -141,15 +144,26 @@ impl Space {
     pub(crate) fn set_copy_bytes(&mut self, state: &impl StateStore, copy_bytes: u64) {
         self.flush_bytes = state.flush_bytes();
         self.copy_bytes = copy_bytes + self.flush_bytes;
-        self.set_unwritten_bytes(self.unwritten_bytes);
+        self.update_need();
     }
 
     pub(crate) fn unwritten_bytes(&self) -> u64 {
-        self.unwritten_bytes
+        self.memtable_bytes + self.staged_bytes
     }
 
-    pub(crate) fn set_unwritten_bytes(&mut self, bytes: u64) {
-        self.unwritten_bytes = bytes;
+    pub(crate) fn set_memtable_bytes(&mut self, bytes: u64) {
+        self.memtable_bytes = bytes;
+        self.update_need();
+    }
+
+    /// The staged write sets are now a part of `memtable_bytes`.
+    pub(crate) fn note_published(&mut self, memtable_bytes: u64) {
+        self.staged_bytes = 0;
+        self.set_memtable_bytes(memtable_bytes);
+    }
+
+    fn update_need(&mut self) {
+        let bytes = self.unwritten_bytes();
         if let Some(Account { budget, need, requirement }) = &mut self.account {
             let needed_bytes = self.copy_bytes + bytes * self.halves_per_byte / 2;
             let checkpoint_bytes = self.flush_bytes + bytes * self.halves_per_byte / 4;
@@ -175,7 +189,8 @@ impl Space {
     }
 
     pub(crate) fn note_logged(&mut self, write_set_bytes: u64) {
-        self.set_unwritten_bytes(self.unwritten_bytes + write_set_bytes);
+        self.staged_bytes += write_set_bytes;
+        self.update_need();
         if self.purpose == ReserveUse::Deletes {
             self.deletes_log_bytes += write_set_bytes;
         }
@@ -237,7 +252,7 @@ impl Space {
         let retry_bytes = needed_bytes + needed_bytes / 8;
         self.retry_bytes = Some(retry_bytes);
         self.copy_bytes = self.copy_bytes.max(retry_bytes);
-        self.set_unwritten_bytes(self.unwritten_bytes);
+        self.update_need();
     }
 
     /// Whether a rewrite fits, or has not been seen to fail. The need is only an upper bound, and writes into the log's

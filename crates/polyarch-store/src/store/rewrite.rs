@@ -51,6 +51,7 @@ impl<F: Files, S: StateStore> Store<F, S> {
             return None;
         }
         self.checkpointer.thaw();
+        self.space.set_memtable_bytes(self.staged_records.published().memtable.unwritten_bytes());
         let checkpoint = self.begin_checkpoint_now(frontier)?;
         self.space.note_rewrite_begun(self.deleted_bytes());
         let running = Arc::new(());

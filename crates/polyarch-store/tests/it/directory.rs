@@ -171,3 +171,25 @@ fn the_check_of_the_log_ends_with_the_store() {
     assert!(told.iter().all(|finding| matches!(finding, LogFinding::Done(_))));
     drop(open(&path));
 }
+
+#[test]
+fn nothing_counts_as_unwritten_after_a_rewrite_that_follows_a_failed_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut config = config();
+    config.log.reserve_bytes = 0;
+    config.checkpoint.memtable_bytes_max = 4 << 10;
+    let (store, frontier, report) = DiskStore::open_directory(dir.path(), &config).unwrap();
+    let mut node = Node { store, frontier, report };
+    // The rewrite merges two generations with the same keys, which shrinks the memtable.
+    for _ in 0..2 {
+        (0..2_000).for_each(|number| node.put(number));
+        node.store.sync().unwrap();
+        drop(node.store.begin_checkpoint_now(&node.frontier).unwrap());
+    }
+    assert!(node.store.is_memtable_overfull());
+
+    let rewrite = node.store.begin_rewrite(&node.frontier).unwrap();
+    node.store.finish_checkpoint(rewrite.run(&|| true).unwrap());
+    assert!(!node.store.is_memtable_overfull());
+    assert_eq!(node.live().len(), 2_000);
+}
