@@ -64,7 +64,9 @@ impl Fixture {
         self.data.write(&mut self.cluster.redis(1), bytes / 8);
         self.data.check(&mut self.cluster.redis(1));
         let alarms = self.cluster.at(1, "alarms").text();
-        assert!(!alarms.contains("-failed"), "{alarms}");
+        // The indented details of `disk-full` mention `state-failed`.
+        let mut headings = alarms.lines().filter(|line| !line.starts_with(' '));
+        assert!(!headings.any(|heading| heading.contains("-failed")), "{alarms}");
     }
 
     /// Overwrites a memtable of 2 MiB through one node, and waits for a checkpoint of node 1.
