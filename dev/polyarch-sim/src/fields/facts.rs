@@ -48,7 +48,7 @@ pub(super) struct Meaning {
     pub(super) address: Option<Value>,
     /// The ids of the items, if it changed those.
     pub(super) order: Vec<String>,
-    /// The items that it added or moved past another.
+    /// The items that it added, inserted again, or moved past another.
     pub(super) moved: BTreeSet<String>,
     /// The items that it may have removed.
     pub(super) removed: BTreeSet<String>,
@@ -85,6 +85,16 @@ impl History {
         let live = all.filter(|(fact, _)| !killed.contains(fact)).map(|(fact, value)| (fact.clone(), value.clone()));
         live.partition(|(fact, _)| site.now_ms < DEADLINE_MS || !expiring.contains(fact))
     }
+}
+
+/// Whether a document has a deadline for a patch to keep. One that is a single value, such as `{}`, lasts as long as any
+/// of its siblings.
+pub(super) fn has_deadline(facts: &Facts, expiring: &BTreeSet<&Fact>) -> bool {
+    let is_one_value = facts.keys().all(|fact| fact.path.is_empty());
+    if is_one_value && facts.keys().any(|fact| !expiring.contains(fact)) {
+        return false;
+    }
+    facts.keys().any(|fact| expiring.contains(fact))
 }
 
 /// The facts that reads omit, each with the path of its remnant. Inner objects are judged first.

@@ -267,7 +267,7 @@ impl Write<'_> {
         let expiring = self.history.expiring_at(self.site);
         let has_puts =
             writes.iter().any(|write| write.put.is_some() && document::sums::number_of_marks(&write.path).is_none());
-        if is_present && has_puts && self.site.now_ms < DEADLINE_MS && held.keys().any(|fact| expiring.contains(fact)) {
+        if is_present && has_puts && self.site.now_ms < DEADLINE_MS && facts::has_deadline(&held, &expiring) {
             let is_of_total = |fact: &&Fact, others: &Fact| fact.precedes(others) || others.precedes(fact);
             let continued = |fact: &&Fact| {
                 let mut listed = held.keys().filter(|other| expiring.contains(other)).chain(meaning.facts.keys());
@@ -364,13 +364,19 @@ impl Write<'_> {
         let is_swapped = |one: &String, other: &String| {
             was.contains(other) && (rank(&was, one) < rank(&was, other)) != (rank(&now, one) < rank(&now, other))
         };
+        // The read had only a change of such an item, because its insertion was removed or had not arrived.
+        let (seen, _) = self.history.facts_at(self.source);
+        let was_seen = |part: String| seen.keys().any(|fact| fact.path.contains(&part));
+        let is_list_written = edit.is_some_and(|(name, _)| name == "items");
+        let is_inserted_again =
+            |id: &String| is_list_written && was_seen(format!("]\"{id}\"/")) && !was_seen(format!("]\"{id}\"/id"));
         meaning.moved = now
             .iter()
-            .filter(|id| !was.contains(id) || now.iter().any(|other| is_swapped(id, other)))
+            .filter(|id| !was.contains(id) || is_inserted_again(id) || now.iter().any(|other| is_swapped(id, other)))
             .cloned()
             .collect();
         meaning.address = edit.and_then(|(_, after)| after.get("addr").cloned());
-        if edit.is_some_and(|(name, _)| name == "items") {
+        if is_list_written {
             meaning.order = now;
         }
     }

@@ -15,6 +15,17 @@ fn every_history_follows_the_specification() {
 }
 
 #[test]
+fn a_patch_inherits_no_deadline_from_an_empty_document_that_a_concurrent_write_keeps() {
+    assert_eq!(run(906).err(), None);
+}
+
+#[test]
+fn a_write_of_a_list_places_an_item_whose_insertion_its_read_did_not_have() {
+    assert_eq!(run(1_269).err(), None);
+    assert_eq!(run(2_107).err(), None);
+}
+
+#[test]
 fn each_seeded_bug_is_detected() {
     for bug in BUGS {
         polyarch_crdt::switch_on(Some(bug));
