@@ -1,7 +1,25 @@
 //! The scenarios for certified keyspaces.
 
 use polyarch_sim::Sink;
+use polyarch_sim::bugs::Bug;
 use polyarch_sim::certified::{BUGS, Counts, Workload, databases, run, three_faults};
+
+/// Where the search for a bug begins, because each seed that misses it takes seconds. If a change of the scenarios moves
+/// the seed that exposes it, the search continues with the following ones.
+fn first_seed(bug: Bug) -> u64 {
+    match bug.name {
+        "raft-log-not-synced" | "voter-restart-unchecked" => 1,
+        "restore-evidence-ignored" => 3,
+        "restored-voter-keeps-its-term" => 4,
+        "invited-voter-votes-for-anyone" => 7,
+        "evidence-not-stored" => 8,
+        "restored-voter-votes-for-anyone" | "restarted-voter-awaits-all" => 10,
+        "outdated-batch-runs" => 31,
+        "session-not-replaced" => 44,
+        "unconfirmed-clock-trusted" => 52,
+        _ => 0,
+    }
+}
 
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
@@ -26,7 +44,7 @@ fn the_first_seeds_break_no_invariant() {
 fn every_seeded_bug_is_detected() {
     for bug in BUGS {
         let is_detected = |seed| run(Workload::Lists, seed, Some(bug), Sink::Nowhere).violation.is_some();
-        assert!((0..100).any(is_detected), "{}", bug.name);
+        assert!((first_seed(bug)..100).any(is_detected), "{}", bug.name);
     }
 }
 
@@ -66,6 +84,7 @@ fn the_first_redis_seeds_break_no_invariant() {
 fn every_seeded_bug_of_redis_databases_is_detected() {
     for bug in databases::BUGS {
         let is_detected = |seed| run(Workload::Databases, seed, Some(bug), Sink::Nowhere).violation.is_some();
-        assert!(databases::seeds_for(bug).take(20).any(is_detected), "{}", bug.name);
+        let seeds = databases::seeds_for(bug).skip_while(|seed| *seed < first_seed(bug));
+        assert!(seeds.take(20).any(is_detected), "{}", bug.name);
     }
 }
