@@ -115,6 +115,17 @@ impl Contents {
         }
     }
 
+    /// The records that store a change of the header.
+    pub(crate) fn header_records(&self, change: impl FnOnce(&mut Header)) -> Vec<Record> {
+        let mut header = self.header.clone();
+        change(&mut header);
+        let mut records = vec![Record::Header(header)];
+        if !self.evidence.is_empty() {
+            records.push(Record::Evidence(self.evidence.clone()));
+        }
+        records
+    }
+
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
         self.entries.last_key_value().map(|(_, entry)| entry.log_id).or(self.header.purged)
     }
@@ -206,16 +217,7 @@ impl Journal {
     }
 
     pub(crate) async fn update_header(&self, change: impl FnOnce(&mut Header) + Send) -> io::Result<()> {
-        let changed = |contents: &Contents| {
-            let mut header = contents.header.clone();
-            change(&mut header);
-            let mut records = vec![Record::Header(header)];
-            if !contents.evidence.is_empty() {
-                records.push(Record::Evidence(contents.evidence.clone()));
-            }
-            records
-        };
-        self.write(changed).await
+        self.write(|contents| contents.header_records(change)).await
     }
 
     /// Waits until all earlier changes are on disk.

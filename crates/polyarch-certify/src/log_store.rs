@@ -71,8 +71,11 @@ impl RaftLogStorage<Types> for Journal {
         self.write(|_| vec![Record::Truncate(last.map_or(0, |last| last.index + 1))]).await
     }
 
+    /// Does not wait for the disk: `openraft` sends no heartbeat meanwhile, and removing the segments of a large
+    /// transaction takes seconds. A crash only brings the entries back, and an error fails the next write.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        self.update_header(|header| header.purged = Some(log_id)).await
+        self.submit(|contents| contents.header_records(|header| header.purged = Some(log_id)), Box::new(drop));
+        Ok(())
     }
 }
 
@@ -80,6 +83,7 @@ impl RaftLogStorage<Types> for Journal {
 mod tests {
     use std::sync::Arc;
 
+    use futures_util::FutureExt;
     use openraft::StorageError;
     use openraft::storage::RaftLogStorageExt;
     use openraft::testing::log::{StoreBuilder, Suite};
@@ -130,6 +134,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_purge_takes_effect_without_waiting_for_the_disk() {
+        let mut journal = open(&SimulatedDisk::new(3, 512)).await;
+        journal.blocking_append((0..500).map(|index| blank_ent::<Types>(1, 1, index))).await.unwrap();
+        journal.purge(log_id::<Types>(1, 1, 497)).now_or_never().expect("it does not wait").unwrap();
+        assert_eq!(journal.try_get_log_entries(..).await.unwrap().len(), 2);
+    }
+
+    #[tokio::test]
     async fn votes_truncations_and_purges_survive_a_power_cut_and_old_segments_are_removed() {
         let disk = SimulatedDisk::new(2, 512);
         let mut journal = open(&disk).await;
@@ -139,6 +151,7 @@ mod tests {
         journal.blocking_append([blank_ent::<Types>(2, 1, 490)]).await.unwrap();
         let segments = disk.list().unwrap().len();
         journal.purge(log_id::<Types>(1, 1, 487)).await.unwrap();
+        journal.synced().await.unwrap();
         assert!(disk.list().unwrap().len() < segments / 2);
 
         disk.crash();

@@ -8,15 +8,16 @@ use polyarch_sim::certified::{BUGS, Counts, Workload, databases, run, three_faul
 /// the seed that exposes it, the search continues with the following ones.
 fn first_seed(bug: Bug) -> u64 {
     match bug.name {
-        "raft-log-not-synced" | "voter-restart-unchecked" => 1,
+        "read-barrier-skipped" | "acknowledged-before-commit" | "raft-log-not-synced" | "voter-restart-unchecked" => 1,
         "restore-evidence-ignored" => 3,
-        "restored-voter-keeps-its-term" => 4,
         "invited-voter-votes-for-anyone" => 7,
-        "evidence-not-stored" => 8,
-        "restored-voter-votes-for-anyone" | "restarted-voter-awaits-all" => 10,
-        "outdated-batch-runs" => 31,
-        "session-not-replaced" => 44,
+        "restored-voter-keeps-its-term" | "evidence-not-stored" => 9,
+        "restarted-voter-awaits-all" => 10,
+        "restored-voter-votes-for-anyone" => 11,
+        "receipt-omits-earlier-replies" => 30,
+        "outdated-batch-runs" => 40,
         "unconfirmed-clock-trusted" => 52,
+        "session-not-replaced" => 71,
         _ => 0,
     }
 }
