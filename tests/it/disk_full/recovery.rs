@@ -11,6 +11,8 @@ use crate::support::{Cluster, bytes_of, eventually};
 const SMALL: &str = "[storage]\nmemtable_mib = 2\nsegment_mib = 1\ncheckpoint_log_mib = 4\ndisk_reserve_mib = 16\n";
 const DEFAULTS: &str = "[storage]\n";
 const SMALL_MIB: u64 = 48;
+const SMALL_BALLAST_MIB: u64 = 8;
+const DEFAULT_BALLAST_MIB: u64 = 64;
 
 const MIXED: Lengths = &[(500, 100..200), (1_000, 1_000..5_000), (1, 1 << 20..2 << 20)];
 const TINY: Lengths = &[(1, 100..101)];
@@ -90,6 +92,21 @@ impl Fixture {
         }
     }
 
+    /// Takes all free space at a moment when node 1 holds its ballast, which a checkpoint or a rewrite can release.
+    fn take_free_space(&mut self, ballast_mib: u64) {
+        let node = self.cluster.node(1);
+        let ballast = node.data_dir().join("ballast");
+        eventually("the ballast", WITHIN, || {
+            node.pause();
+            let has_ballast = ballast.metadata().is_ok_and(|metadata| metadata.len() == ballast_mib << 20);
+            if has_ballast {
+                self.disk.fill_leaving(0);
+            }
+            node.signal("CONT");
+            has_ballast.then_some(())
+        });
+    }
+
     #[track_caller]
     fn wait_for_alarm(&self, words: &str) {
         eventually(words, WITHIN, || self.cluster.at(1, "alarms").text().contains(words).then_some(()));
@@ -117,12 +134,12 @@ fn fill_and_recover(disk_mib: u64, storage: &str, lengths: Lengths, deletes: &[D
     fixture.restart();
 }
 
-fn lose_the_free_space_and_recover(disk_mib: u64, storage: &str, lengths: Lengths) {
+fn lose_the_free_space_and_recover(disk_mib: u64, ballast_mib: u64, storage: &str, lengths: Lengths) {
     let mut fixture = Fixture::start(1, disk_mib, storage, lengths);
     // A sled node is full when its values take a fifth of the disk.
     fixture.data.write(&mut fixture.cluster.redis(1), (disk_mib << 20) / 6);
     // A checkpoint that loses its space while it runs stops the state store until the restart.
-    fixture.disk.fill_leaving(0);
+    fixture.take_free_space(ballast_mib);
     fixture.restart();
     // The disk has no space for a copy of the other half.
     fixture.data.delete_half(&mut fixture.cluster.redis(1));
@@ -159,7 +176,10 @@ fn a_full_node_restarts_and_writes_again_after_half_is_deleted() {
 #[ignore = "needs mounts (`unshare -rm` or root); .ci/run runs it"]
 fn a_node_recovers_after_another_process_took_all_free_space() {
     let test = "disk_full::recovery::a_node_recovers_after_another_process_took_all_free_space";
-    run_isolated_on_each_backend(test, async || lose_the_free_space_and_recover(SMALL_MIB, SMALL, MIXED));
+    // The node keeps only the space of its data and its ballast. That must hold the reserve, and a large value four times.
+    run_isolated_on_each_backend(test, async || {
+        lose_the_free_space_and_recover(2 * SMALL_MIB, SMALL_BALLAST_MIB, SMALL, MIXED);
+    });
 }
 
 #[test]
@@ -184,7 +204,7 @@ fn a_full_node_recovers_with_values_of_any_size() {
 fn a_full_node_recovers_with_default_settings() {
     run_isolated_on_each_backend("disk_full::recovery::a_full_node_recovers_with_default_settings", async || {
         fill_and_recover(700, DEFAULTS, PAGES, &[Delete::Half, Delete::All]);
-        lose_the_free_space_and_recover(700, DEFAULTS, PAGES);
+        lose_the_free_space_and_recover(700, DEFAULT_BALLAST_MIB, DEFAULTS, PAGES);
     });
 }
 
@@ -208,11 +228,14 @@ fn an_upgraded_node_without_space_for_a_copy_keeps_working() {
 
         fixture.cluster.node(1).serve();
         fixture.wait_for_alarm("ALARM disk-low");
+        fixture.cluster.node(1).kill();
+        fixture.cluster.node(1).serve();
+        fixture.wait_for_alarm("Enlarge the file system");
+        // The alarm can end with any checkpoint, because sled truncates a file whose last slots have become free.
         for id in [1, 2, 1, 2] {
             fixture.overwrite_until_checkpoint(id);
         }
         fixture.restart();
-        fixture.wait_for_alarm("Enlarge the file system");
         fixture.data.write(&mut fixture.cluster.redis(1), 1);
 
         fixture.disk.remove_ballast();
@@ -236,7 +259,7 @@ fn an_alarm_names_what_keeps_the_disk_full() {
         fixture.cluster.wait_until_equal(&[1, 2], WITHIN);
         fixture.fill();
 
-        fixture.disk.fill_leaving(0);
+        fixture.take_free_space(SMALL_BALLAST_MIB);
         fixture.data.delete_half(&mut redis);
         fixture.wait_for_alarm("delete more data, or free disk space");
         fixture.disk.remove_ballast();
