@@ -1,4 +1,4 @@
-//! The upgrade to the newest level, with nodes and clients of the releases 0.4.0 and 0.5.0.
+//! The upgrade to the newest level, with nodes and clients of the releases since 0.4.0.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -182,4 +182,26 @@ fn declarations_wait_for_an_upgrade_from_0_5_0_and_then_serve_its_clients() {
     old_client(1, "delete d k").ok();
     assert_ne!(put(1, "[]").code, Some(0));
     old_client(1, "get d k").exits(1);
+}
+
+#[test]
+#[ignore = "needs release 0.6.0 in POLYARCH_OLD_BINARY; .ci/long runs it"]
+fn declared_forms_merge_alike_during_an_upgrade_from_0_6_0() {
+    let mut cluster = Cluster::start_of(&OldBinary::at_least((0, 6)).path, 2, "");
+    cluster.at(1, "keyspace create d --kind doc --require /name").ok();
+    cluster.at(1, "merge set d /stock=@sum /tags=@set").ok();
+    cluster.at(1, r#"put d k {"name":"tea","stock":10,"tags":["a"]} --write-concern all"#).ok();
+    upgrade(&mut cluster, 1);
+    cluster.wait_until_linked(EQUAL_MAX);
+
+    // Each release gets a context of the other.
+    let context_of = |id| cluster.at(id, "get d k --json").ok().json()["context"].as_str().unwrap().to_owned();
+    for (server_id, context, tags) in [(1, context_of(2), "[]"), (2, context_of(1), r#"["a","b"]"#)] {
+        let document = format!(r#"{{"name":"tea","stock":9,"tags":{tags}}}"#);
+        cluster.at(server_id, &format!("put d k {document} --context {context}")).ok();
+    }
+    cluster.wait_until_equal(&[1, 2], EQUAL_MAX);
+    for server_id in [1, 2] {
+        assert_eq!(cluster.at(server_id, "get d k").ok().text().trim_end(), r#"{"name":"tea","stock":8,"tags":["b"]}"#);
+    }
 }

@@ -6,12 +6,14 @@
 //!
 //! Since 0.4.0, the data has the certified database 1 and the placement `eu`, whose backup is `placements/eu/`. Since
 //! 0.5.0, it has a rule in Lua, a data directory has an audit trail, and `chain` has a backup with two increments.
+//! Since 0.6.0, the keyspace `shop` has declared forms, remnants and indexes.
 
 #[path = "../support/mod.rs"]
 mod support;
 
 mod certified_upgrade;
 mod databases_upgrade;
+mod documents;
 mod level_upgrade;
 mod messages;
 mod old_binary;
@@ -145,7 +147,31 @@ fn a_backup_of_0_5_0_is_restored_into_sled() {
 
 #[test]
 fn a_backup_chain_of_0_5_0_is_restored_into_fjall_and_continued() {
-    let fixture = Fixture::unpack("0.5.0", "chain");
+    check_chain("0.5.0");
+}
+
+#[test]
+fn a_sled_data_directory_of_0_6_0_is_read() {
+    check_raft_log(check_data_directory("0.6.0", "sled"));
+}
+
+#[test]
+fn an_fjall_data_directory_of_0_6_0_is_read() {
+    check_raft_log(check_data_directory("0.6.0", "fjall"));
+}
+
+#[test]
+fn a_backup_of_0_6_0_is_restored_into_sled() {
+    check_backup("0.6.0", "sled");
+}
+
+#[test]
+fn a_backup_chain_of_0_6_0_is_restored_into_fjall_and_continued() {
+    check_chain("0.6.0");
+}
+
+fn check_chain(version: &str) {
+    let fixture = Fixture::unpack(version, "chain");
     let mut cluster = prepare(&fixture, "fjall");
     let chain = ["data", "increment-1", "increment-2.tar"].map(|name| fixture.directory.path().join(name));
     let chain = chain.each_ref().map(PathBuf::as_path);

@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Writes sled.tar.gz, fjall.tar.gz, backup.tar.gz, chain.tar.gz and openapi.json with a released binary. Needs curl,
-# jq, redis-cli and GNU tar, and release 0.5.0 or later.
+# jq, redis-cli and GNU tar, and release 0.6.0 or later.
 #
 # Usage: make-fixtures.sh BINARY OUTPUT_DIRECTORY [BASE_PORT]
 #
 # Each archive holds a data directory or a backup as `data/`, and `expected.jsonl`: one line for each read command, with
 # its arguments and the output of the released binary. The nodes use two UDP and three TCP ports on loopback, from BASE_PORT (7401).
 # The backup of the placement `eu` is `placements/eu/`. In chain.tar.gz, `increment-1/` and `increment-2.tar` continue
-# `data/`, and all three cover the placement.
+# `data/`, and all three cover the placement. A data directory comes with `held.json`: the contexts, cursors and the
+# session token that a client holds.
 set -euo pipefail
 
 binary=$(realpath "${1:?the path of the released binary}")
@@ -25,6 +26,8 @@ for _, candidate in ipairs(candidates) do
   if not best or #value > #best.value or (#value == #best.value and value > best.value) then best = candidate end
 end
 return best'
+product='{"name": "Tea", "stock": 10, "tags": ["green", "old"], "address": {"street": "Oak", "city": "Paris"},
+    "items": [{"id": "a", "qty": 1}, {"id": "b", "qty": 2}]}'
 
 # on NODE ARGUMENT...: runs a client command on one node.
 on() { "$binary" "${@:2}" --node "127.0.0.1:$((port + $1 - 1))"; }
@@ -200,6 +203,80 @@ write_coordinated() {
     on 1 put accounts "$1" 100 --if-absent --timeout 30s
 }
 
+# create_shop [OPTION...]: creates a keyspace with every declared form, required members and indexes.
+create_shop() {
+    on 1 keyspace create shop --kind doc --require /name --require '/items/*/id' "$@"
+    on 1 put shop unconverted '{"name": "Jam", "stock": 1, "tags": ["b", "a"], "items": [{"id": "a", "qty": 1}]}' "$@"
+    on 1 merge set shop /stock=@sum /tags=@set /items=@list:id '/items/*/qty=@sum' /address=@whole /site=prefer:1 "$@"
+    on 1 index add shop /name /stock "$@"
+    on 1 index add shop '/tags/*' "$@"
+}
+
+# edit NODE KEY FILTER [OPTION...]: changes a document of `shop` with jq, and writes it with the context of its read.
+edit() {
+    local context
+    context=$(on "$1" get shop "$2" --json "${@:4}" | jq -r .context)
+    on "$1" get shop "$2" "${@:4}" | jq "$3" | on "$1" put shop "$2" - --context "$context" "${@:4}"
+}
+
+# write_shop PREFIX [OPTION...]: edits every declared form on both sides of a partition, and leaves two remnants.
+write_shop() {
+    local node key options=("${@:2}")
+    for key in merged counted remnant item-remnant form; do on 1 put shop "$1/$key" "$product" "${options[@]}"; done
+    on 1 put shop "$1/expiring" "$product" --ttl 36500d "${options[@]}"
+    eventually converged "${options[@]}"
+    on 1 link cut 2 "${options[@]}"
+    for node in 1 2; do
+        edit "$node" "$1/merged" ".stock -= $node | .items[0].qty += $node | .tags += [\"from $node\"] | .site = $node" \
+            "${options[@]}"
+        on "$node" increment shop "$1/expiring" "0.$node" --field /stock "${options[@]}"
+    done
+    edit 1 "$1/merged" '.tags -= ["old"] | .items |= reverse | .address.street = "Elm"' "${options[@]}"
+    edit 2 "$1/merged" '.items += [{id: 3, qty: 3}] | .address.city = "Rome"' "${options[@]}"
+    on 1 patch shop "$1/counted" '{"stock": 50}' "${options[@]}"
+    on 2 increment shop "$1/counted" -1 --field /stock "${options[@]}"
+    on 1 delete shop "$1/remnant" "${options[@]}"
+    edit 2 "$1/remnant" '.price = 2 | .stock -= 1' "${options[@]}"
+    edit 1 "$1/item-remnant" 'del(.items[0])' "${options[@]}"
+    edit 2 "$1/item-remnant" '.items[0].note = "gift"' "${options[@]}"
+    on 1 link heal 2 "${options[@]}"
+    eventually converged "${options[@]}"
+}
+
+# api PATH [CURL OPTION...]: sends node 1 a request about `shop`.
+api() { curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/keyspaces/shop/$1" "${@:2}"; }
+
+has_cursor() { jq -se 'any(.cursor)' "$1"; }
+
+# A watch starts at the present, so only a write after its start gives it a cursor.
+is_watched() {
+    on 1 patch shop unconverted '{"watched": true}'
+    sleep 1
+    has_cursor changes.jsonl
+}
+
+# Writes held.json. One write of `tail/form` follows the context and the cursors of the watches.
+hold_client_state() {
+    local watchers=() query='{"where": [{"path": "/name", "value": "Tea"}], "sort": "/stock", "limit": 3}'
+    "$binary" watch shop --json > changes.jsonl &
+    watchers+=($!)
+    eventually is_watched
+    "$binary" watch shop --state --where /name=Tea --json > state.jsonl &
+    watchers+=($!)
+    eventually grep -q '"synced"' state.jsonl
+    kill "${watchers[@]}"
+    wait "${watchers[@]}" || true
+    on 1 get shop tail/form --json > form.json
+    edit 1 tail/form '.stock -= 3 | .tags += ["later"]'
+    api find --json "$query" | jq "$query + {after: .next}" > query.json
+    api find --json @query.json > page.json
+    jq -n --slurpfile form form.json --slurpfile changes changes.jsonl --slurpfile state state.jsonl \
+        --slurpfile query query.json --slurpfile page page.json --argjson document "$product" '{
+            $document, context: $form[0].context, token: $form[0].token, query: $query[0], page: $page[0].items,
+            watch_cursor: $changes[-1].cursor, state_cursor: ($state | map(.cursor // empty) | last)
+        }' > held.json
+}
+
 # An SSTable needs 2 MiB of resolved conflicts in one checkpoint, in runs shorter than 8 KiB.
 write_sstable() {
     local side
@@ -244,6 +321,16 @@ record_each_type() {
     "${run[@]}" XPENDING "$2:stream" workers
 }
 
+# record_shop [OPTION...]
+record_shop() {
+    record scan shop --json "$@"
+    record keyspace require shop --json "$@"
+    record get shop tail/item-remnant --json "$@"
+    record explain shop tail/merged --json "$@"
+    record find shop /name=Tea --sort /stock --json "$@"
+    record find shop '/tags/*=old' --sum /stock --by /name --json "$@"
+}
+
 record_all() {
     local kind prefix
     eventually redis 1 -n 1 DBSIZE >&2
@@ -264,6 +351,8 @@ record_all() {
     record keyspace list --json --placement eu
     record scan local --json --placement eu
     record conflicts list --all --placement eu
+    record_shop
+    record_shop --placement eu
     record scan orders --json
     record scan accounts --stale --json
     record ranges list orders --json
@@ -291,7 +380,7 @@ make_data_directory() {
         printf '%s\n' '[redis]' "listen = '127.0.0.1:$((port + node - 1))'" 'anonymous_role = "write"' \
             >> "node-$node.toml"
     done
-    printf '%s\n' '[http]' "listen = '127.0.0.1:$((port + 2))'" >> node-1.toml
+    printf '%s\n' '[http]' "listen = '127.0.0.1:$((port + 2))'" 'anonymous_role = "read"' >> node-1.toml
     "$binary" init --config node-1.toml
     serve 1
     curl -sSf --noproxy '*' "http://127.0.0.1:$((port + 2))/v1/openapi.json" | jq -c . > "$output/openapi.json"
@@ -309,6 +398,9 @@ make_data_directory() {
     redis 1 -n 2 SET cached value
     on 1 keyspace limit redis-2 1GiB
     create_placement
+    create_shop
+    create_shop --placement eu
+    write_shop checkpointed
     write_all_kinds checkpointed
     write_redis checkpointed
     write_databases checkpointed
@@ -325,6 +417,8 @@ make_data_directory() {
     write_databases tail
     write_placement tail
     write_coordinated tail
+    write_shop tail
+    write_shop tail --placement eu
     on 1 certify voters 1 --timeout 30s
     # Without other members, a node that opens the fixture dials none of the addresses stored in it.
     on 1 node drain 2 --placement eu
@@ -332,6 +426,9 @@ make_data_directory() {
     on 1 node drain 2
     stop 2 TERM
     on 1 node remove 2
+    hold_client_state
+    mkdir "$1"
+    mv held.json "$1"
     record_all > expected.jsonl
     # A backup has no audit trail.
     for action in user rule link; do record audit --action "$action" --json; done >> expected.jsonl
@@ -373,6 +470,7 @@ write_increment() {
     on 1 put lww "$1" "in $1"
     on 1 patch doc tail/ruled "{\"$1\": true}"
     on 1 increment counter tail/sum 10
+    edit 1 tail/counted ".stock += 1 | .tags += [\"$1\"]"
     on 1 put local "$1" "in $1" --placement eu
 }
 

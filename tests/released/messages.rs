@@ -106,22 +106,42 @@ fn peer_messages_of_0_5_0_keep_their_bytes_and_can_be_sent_to_it() {
     });
 }
 
-/// The requests are those that a node of 0.5.0 accepted, and the responses are that node's. Each name ends with a
-/// variant that the message has.
 #[test]
 fn client_messages_of_0_5_0_keep_their_bytes_and_their_meaning() {
-    let client = ClientCodec::new(3);
-    let mut node = NodeCodec::new(3, false, 1);
-    let has_variant =
-        |name: &str, message: &dyn Debug| format!("{message:?}").contains(name.rsplit('/').next().unwrap());
-    for (name, bytes) in samples("0.5.0", "client_request") {
+    check_client_messages("0.5.0", 3);
+}
+
+#[test]
+fn peer_messages_of_0_6_0_keep_their_bytes_and_their_meaning() {
+    for (name, bytes) in samples("0.6.0", "peer_message") {
+        let message = PeerMessage::decode(&bytes).expect(&name);
+        assert!(has_variant(&name, &message), "{name}: {message:?}");
+        assert_eq!(message.since(), PeerVersion::V6, "{name}");
+        assert_eq!(message.encode(), bytes, "{name}");
+    }
+}
+
+#[test]
+fn client_messages_of_0_6_0_keep_their_bytes_and_their_meaning() {
+    check_client_messages("0.6.0", 4);
+}
+
+fn check_client_messages(version: &str, protocol: u8) {
+    let client = ClientCodec::new(protocol);
+    let mut node = NodeCodec::new(protocol, false, 1);
+    for (name, bytes) in samples(version, "client_request") {
         let request = node.decode(&bytes).expect(&name);
-        assert!(has_variant(&name, &request) && request.request.class().since <= 3, "{name}: {request:?}");
+        assert!(has_variant(&name, &request) && request.request.class().since <= protocol, "{name}: {request:?}");
         assert_eq!(client.encode(&request), bytes, "{name}");
     }
-    for (name, bytes) in samples("0.5.0", "client_response") {
+    for (name, bytes) in samples(version, "client_response") {
         let response = client.decode(&bytes).expect(&name);
         assert!(has_variant(&name, &response), "{name}: {response:?}");
         assert_eq!(node.encode(response), bytes, "{name}");
     }
+}
+
+/// Whether a message has the variant with which the name of its sample ends.
+fn has_variant(name: &str, message: &dyn Debug) -> bool {
+    format!("{message:?}").contains(name.rsplit('/').next().unwrap())
 }

@@ -30,10 +30,6 @@ impl OldBinary {
     pub(crate) fn is_before(&self, release: Release) -> bool {
         self.release < release
     }
-
-    pub(crate) fn is_current(&self) -> bool {
-        self.release == release_of(Path::new(BINARY))
-    }
 }
 
 /// Restarts a node with the binary under test.

@@ -15,7 +15,8 @@ export function publicNames(declarations) {
     for (const exported of checker.getExportsOfModule(module)) {
         const { name } = exported;
         const symbol = exported.flags & SymbolFlags.Alias ? checker.getAliasedSymbol(exported) : exported;
-        if (symbol.flags & SymbolFlags.Value) names.push(`value ${name}`);
+        const isTypeOnly = exported.declarations.some(ts.isTypeOnlyExportDeclaration);
+        if (symbol.flags & SymbolFlags.Value && !isTypeOnly) names.push(`value ${name}`);
         if (symbol.flags & SymbolFlags.Type) names.push(`type ${name}`);
         if (symbol.flags & (SymbolFlags.Class | SymbolFlags.Interface)) {
             const members = checker.getPropertiesOfType(checker.getDeclaredTypeOfSymbol(symbol));

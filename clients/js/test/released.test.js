@@ -1,4 +1,4 @@
-// What programs for the released clients can name.
+// What programs for the released clients can name, and what they have stored.
 
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
@@ -17,4 +17,16 @@ it('the package has every public name of the released clients', () => {
     assert.deepEqual(released.filter((name) => !declared.includes(name)), []);
     const values = released.filter((name) => name.startsWith('value ')).map((name) => name.slice('value '.length));
     assert.deepEqual(values.filter((name) => polyarch[name] === undefined), []);
+});
+
+it('the document and the view that a released client stored are restored', async () => {
+    const stored = JSON.parse(readFileSync(`${FIXTURES}/0.6.0/javascript-stored.json`, 'utf8'));
+    // Neither call sends a request.
+    const shop = polyarch.connect('http://127.0.0.1:1').documents('shop');
+    const tea = { name: 'Tea', stock: 10, tags: ['green'] };
+    assert.deepEqual(shop.restore(stored.document).value, { ...tea, stock: 9 });
+    const views = shop.live({ where: { name: 'Tea' }, stored: stored.view });
+    const first = await views.next();
+    await views.return();
+    assert.deepEqual(first.value.get('tea').value, tea);
 });

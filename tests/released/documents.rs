@@ -1,0 +1,81 @@
+//! The declarations and indexes of 0.6.0 still apply, and so do the contexts and cursors that its clients hold.
+
+use std::fs;
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+
+use crate::support::watcher::Watcher;
+use crate::support::{Cluster, EQUAL_MAX, eventually, gateways, http};
+use crate::{Fixture, PLACEMENT, extends, install, serve};
+
+fn start(fixture: &Fixture) -> Cluster {
+    let mut cluster = install(fixture, "sled");
+    cluster.node(1).configure(&gateways::settings("http", "anonymous_role = 'read'"));
+    // The watches need the fixture's log, however old it is.
+    cluster.node(1).set_environment("POLYARCH_STORAGE_LOG_RETENTION", "all");
+    serve(&mut cluster, fixture);
+    cluster
+}
+
+#[test]
+fn the_declarations_remnants_and_indexes_of_0_6_0_apply_to_new_requests() {
+    let cluster = start(&Fixture::unpack("0.6.0", "sled"));
+    for option in [String::new(), format!(" --placement {PLACEMENT}")] {
+        let run = |line: &str| cluster.at(1, &format!("{line}{option}"));
+        run("increment shop tail/expiring 0.4 --field /stock").ok();
+        assert_eq!(run("get shop tail/expiring").ok().json()["stock"], 10.7);
+        run("put shop nameless {}").exits(3).says("/name");
+
+        run("get shop tail/remnant").exits(1).says("remnant");
+        run("conflicts resolve shop/tail/remnant --field /name --value Mate").ok();
+        assert_eq!(run("get shop tail/remnant").ok().json(), json!({"name": "Mate", "price": 2, "stock": -1}));
+
+        run("merge convert shop").ok();
+        assert_eq!(run("get shop unconverted").ok().json()["tags"], json!(["a", "b"]));
+
+        for (condition, index) in [("/name=Mate", json!(["/name", "/stock"])), ("/tags/*=a", json!(["/tags/*"]))] {
+            let plan = eventually("the index", EQUAL_MAX, || {
+                let plan = run(&format!("find shop {condition} --explain --json")).ok().json();
+                (plan["index"] == index).then_some(plan)
+            });
+            assert_eq!(plan["results"], 1, "{condition}");
+        }
+    }
+}
+
+#[test]
+fn the_cursors_and_the_context_of_a_client_of_0_6_0_stay_valid() {
+    let fixture = Fixture::unpack("0.6.0", "sled");
+    let path = fixture.directory.path().join("held.json");
+    let held: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    let text = |name: &str| held[name].as_str().unwrap();
+    let cluster = start(&fixture);
+
+    let url = format!("http://{}/v1/keyspaces/shop/find", cluster.gateway(1, "http"));
+    let query = held["query"].to_string();
+    let response = http::request("POST", &url, &["Content-Type: application/json"], query.as_bytes());
+    let page: Value = serde_json::from_slice(&response.bytes()).unwrap();
+    assert!(extends(&page["items"], &held["page"]), "{page}");
+
+    let change = Watcher::start(&cluster, &["shop", "--after", text("watch_cursor")]).line();
+    assert_eq!(change["changes"][0]["key"], "tail/form", "{change}");
+
+    let view = Watcher::start(&cluster, &["shop", "--state", "--where", "/name=Tea", "--after", text("state_cursor")]);
+    let event = view.line();
+    let is_clock_behind_cursor = SystemTime::now() < fs::metadata(&path).unwrap().modified().unwrap();
+    if is_clock_behind_cursor {
+        assert_eq!(event["event"], "reset");
+    } else {
+        assert!(extends(&event["items"], &json!([{"key": "tail/form"}])), "{event}");
+    }
+
+    // Since the read of this context, another writer has sold three and added a tag.
+    let mut form = held["document"].clone();
+    form["stock"] = json!(9);
+    form["tags"] = json!(["green"]);
+    cluster.at(1, &format!("put shop tail/form {form} --context {} --token {}", text("context"), text("token"))).ok();
+    form["stock"] = json!(6);
+    form["tags"] = json!(["green", "later"]);
+    assert_eq!(cluster.at(1, "get shop tail/form").ok().json(), form);
+}
