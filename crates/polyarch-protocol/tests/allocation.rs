@@ -1,6 +1,6 @@
 //! Tests that no decoder trusts a declared length: memory is allocated only for bytes that were sent.
 //!
-//! This is a separate binary, because it counts allocations through the global allocator.
+//! This is a separate binary, because its unoptimized global allocator would slow down all other tests.
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
 
 #[path = "support/coordination_samples.rs"]

@@ -6,6 +6,7 @@ mod support;
 mod crash;
 mod directory;
 mod ledger;
+mod memory;
 mod readers;
 mod repair;
 mod snapshots;

@@ -1,7 +1,5 @@
 //! The memtable's memory is bounded, even if checkpoints stall or fail.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,7 +11,8 @@ use polyarch_store::state::{
     StateStore,
 };
 use polyarch_store::{CheckpointConfig, CheckpointError, StoreConfig};
-use support::Node;
+
+use crate::support::Node;
 
 fn config() -> StoreConfig {
     let checkpoint = CheckpointConfig {

@@ -1,9 +1,7 @@
 //! Checks that no decoder allocates memory for an announced length without receiving the data.
 //!
-//! In a binary of its own, since it counts allocations through the global allocator.
+//! The global allocator counts for each thread, so the other tests of this binary do not affect the result.
 #![allow(unsafe_code, reason = "a global allocator cannot be written without it")]
-
-mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -11,7 +9,8 @@ use std::cell::Cell;
 use polyarch_crdt::{AppliedSet, CausalContext, Record, SealedContext, SessionToken};
 use proptest::prelude::*;
 use serde::de::DeserializeOwned;
-use support::{cases, dot};
+
+use crate::support::{cases, dot};
 
 /// A decoder may allocate a small multiple of the received bytes (items are wider in memory than in postcard), plus a
 /// fixed preallocation.
