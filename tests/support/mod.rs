@@ -26,6 +26,7 @@ mod image;
 pub(crate) mod measured;
 pub(crate) mod placements;
 pub(crate) mod programs;
+pub(crate) mod project;
 pub(crate) mod records;
 pub(crate) mod redis;
 pub(crate) mod watcher;

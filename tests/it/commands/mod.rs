@@ -4,7 +4,7 @@ mod certificates;
 mod cluster;
 mod config;
 mod data;
-pub(crate) mod dev;
+mod dev;
 mod offline;
 mod ranges;
 mod terminal;

@@ -5,8 +5,8 @@ use std::fs;
 use serde_json::json;
 
 use super::issuer::{ISSUER, KeyFile, SECRET, jwks, rsa, token};
-use crate::commands::dev::Project;
 use crate::http::api::Api;
+use crate::support::project::Project;
 use crate::support::{Cluster, Finished, command, finish, gateways};
 
 /// Runs `config check` on a node's file with these additional settings.
