@@ -56,8 +56,10 @@ pub(crate) const STOP_MAX: Duration = Duration::from_secs(30);
 /// How long a new cluster may take to converge.
 pub(crate) const EQUAL_MAX: Duration = Duration::from_secs(30);
 
-/// The polling interval.
-const POLL: Duration = Duration::from_millis(20);
+/// The bounds of the polling interval. It grows with the wait, because most polls start a process, and at the shortest
+/// interval one waiting test would occupy a core.
+const POLL_MIN: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_millis(500);
 /// Lines of each node's log that a failing test prints.
 const LOG_LINES_SHOWN: usize = 40;
 
@@ -575,15 +577,15 @@ fn write_sets(applied: &Value) -> u64 {
 }
 
 fn poll<T>(within: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let deadline = Instant::now() + within;
+    let start = Instant::now();
     loop {
         if let Some(found) = look() {
             return Some(found);
         }
-        if Instant::now() >= deadline {
+        if start.elapsed() >= within {
             return None;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep((start.elapsed() / 4).clamp(POLL_MIN, POLL_MAX));
     }
 }
 
