@@ -1,9 +1,7 @@
-//! Documents, sets, counters and losing values on real nodes, and the example applications.
+//! Documents, sets, counters and losing values on real nodes.
 //!
 //! `POLYARCH_SET_ELEMENTS` sets the size of the large set (default 12,000).
 
-use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, EQUAL_MAX};
@@ -236,61 +234,4 @@ async fn assert_all_reported(client: &Client, state: ConflictState, values: &[Ve
     assert_eq!(conflicts.iter().map(|conflict| conflict.state).collect::<Vec<_>>(), [state]);
     let known = conflicts[0].values.iter().map(|value| value.known.as_ref().map(|(_, value)| &value[..]));
     assert!(known.eq(values.iter().map(|value| Some(&value[..]))), "one is missing, or another");
-}
-
-/// Runs an example that `cargo test` has built next to the binary.
-fn run(example: &str) -> String {
-    let binary = Path::new(env!("CARGO_BIN_EXE_polyarch")).with_file_name("examples").join(example);
-    let output = Command::new(&binary)
-        .output()
-        .unwrap_or_else(|error| panic!("{}: {error}; build it with `cargo build --examples`", binary.display()));
-    let said = String::from_utf8(output.stdout).expect("it is text");
-    assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
-    said
-}
-
-#[test]
-fn shopping_cart() {
-    assert!(run("shopping_cart").contains("both:   apples, bread, cheese, tea"));
-}
-
-#[test]
-#[ignore = "long; .ci/long runs it"]
-fn config_sync() {
-    assert!(run("config_sync").ends_with("The limit is 250 everywhere.\n"));
-}
-
-#[test]
-fn embedded_node() {
-    assert_eq!(run("embedded_node"), "The front door is open.\nThe front door is closed.\n");
-}
-
-#[test]
-fn order_desk() {
-    let said = run("order_desk");
-    assert!(said.contains("Site 2 took the orders 1000001 to 1000010.") && said.ends_with(" 0 conflicts.\n"), "{said}");
-}
-
-#[test]
-fn review_desk() {
-    assert!(run("review_desk").contains("Bob reads: 2 Elm Street, 3rd floor, Flat 3\n"));
-}
-
-#[test]
-fn bank() {
-    assert_eq!(run("bank").matches("total 400").count(), 3);
-}
-
-#[test]
-fn profile_editor() {
-    assert!(run("profile_editor").contains("/title has 2 values"));
-}
-
-#[test]
-fn stock_desk() {
-    let said = run("stock_desk");
-    assert!(
-        said.contains("merge rule `average` is rejected: it is not idempotent: for 1 and 2 it returns 1.5"),
-        "{said}"
-    );
 }

@@ -1,0 +1,12 @@
+//! One short test of each feature through the real binary, for `cargo test`. `tests/it` has the details and the faults.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod coordination;
+mod data;
+mod examples;
+mod gateways;
+mod operations;
+mod replication;
+mod shared;
