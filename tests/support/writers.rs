@@ -135,13 +135,9 @@ impl Rng {
         self.next() % bound
     }
 
-    /// Takes the seed from `POLYARCH_SEED` or from the clock, and prints it.
+    /// Takes the seed from `POLYARCH_SEED`, whose default is 1, and prints it.
     pub(crate) fn from_environment() -> (u64, Self) {
-        let given = std::env::var("POLYARCH_SEED").ok().and_then(|seed| seed.parse().ok());
-        let seed = given.unwrap_or_else(|| {
-            let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-            since.map_or(0, |since| since.as_nanos() as u64)
-        });
+        let seed = size("POLYARCH_SEED", 1);
         println!("POLYARCH_SEED={seed}");
         (seed, Self(seed))
     }

@@ -7,7 +7,6 @@ use polyarch_crdt::{AppliedSet, Dot};
 use polyarch_redis::{Operation, Reply};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::command;
 use super::model::{Addition, Event, Model, STRING_UNIT};
@@ -243,11 +242,7 @@ fn past_errors() -> impl Strategy<Value = [u64; 3]> {
 /// `PROPTEST_RNG_SEED` selects other histories.
 pub(crate) fn seeded(count: u32) -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(count);
-    let mut config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
-    if config.rng_seed == RngSeed::Random {
-        config.rng_seed = RngSeed::Fixed(1);
-    }
-    config
+    ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
 }
 
 proptest! {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use polyarch_redis::Transaction;
 use proptest::prelude::*;
 use proptest::sample::select;
-use proptest::test_runner::{TestCaseResult, TestRunner};
+use proptest::test_runner::{RngSeed, TestCaseResult, TestRunner};
 
 use super::{NOW_MS, READ_NEW, Site, invocation, run, words};
 use crate::histories::seeded;
@@ -136,7 +136,8 @@ fn a_group_delivers_every_entry_and_all_orders_of_delivery_give_equal_replies() 
 fn the_histories_detect_the_seeded_bugs() {
     for (bug, symptom) in [("single-group-cursor", "never delivered"), ("stream-id-without-server", "is lost")] {
         polyarch_crdt::switch_on(Some(bug));
-        let result = check_histories(ProptestConfig { max_shrink_iters: 0, ..seeded(300) });
+        let result =
+            check_histories(ProptestConfig { max_shrink_iters: 0, rng_seed: RngSeed::Fixed(1), ..seeded(300) });
         polyarch_crdt::switch_on(None);
         assert!(result.as_ref().is_err_and(|error| error.contains(symptom)), "{bug}: {result:?}");
     }
