@@ -18,7 +18,7 @@ bench() {
 harness() {
     local log=$kept/harness.log
     CARGO_TARGET_DIR=$target POLYARCH_MEASURED_BINARY=$polyarch env --chdir "$here/.." \
-        cargo test --locked --workspace --test "$1" -- --include-ignored --nocapture "${@:2}" > "$log" \
+        cargo test-all --locked --test "$1" -- --include-ignored --nocapture "${@:2}" > "$log" \
         || fail "a test has failed; see $log"
     grep -o '{.*"table":.*}$' "$log" || fail "these tests printed no result: ${*:2}"
 }

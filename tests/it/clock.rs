@@ -1,7 +1,7 @@
 //! A node whose wall clock is wrong. Needs libfaketime, which shifts the clock of a single process:
 //!
 //! ```sh
-//! POLYARCH_FAKETIME=/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1 cargo test --test it clock:: -- --ignored --nocapture
+//! POLYARCH_FAKETIME=/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1 cargo test-all --test it clock:: -- --ignored --nocapture
 //! ```
 
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Tests of real `polyarch` processes that mostly wait, and therefore run side by side. Each module is a suite:
-//! `cargo test --test it SUITE::`.
+//! `cargo test-all --test it SUITE::`.
 
 #[path = "../support/mod.rs"]
 mod support;

@@ -30,7 +30,8 @@ const LAYERS: &[(&str, u8)] = &[
 
 /// Each confined external library, and the crates that may depend on it.
 const CONFINED_LIBRARIES: &[(&str, &[&str])] = &[
-    ("crdts", &["polyarch-crdt"]),
+    // The root only selects its features for the tests.
+    ("crdts", &["polyarch-crdt", "polyarch"]),
     ("criterion", &["polyarch-bench"]),
     ("lua-src", &["polyarch-lua"]),
     ("mlua", &["polyarch-lua"]),

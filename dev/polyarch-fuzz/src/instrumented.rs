@@ -1,5 +1,5 @@
 //! The instrumented build. Only the crates of this workspace differ from the test build. All other crates are reused
-//! from `cargo test --workspace`.
+//! from `cargo test-all`.
 //!
 //! For workspace crates, cargo runs the program in `RUSTC_WORKSPACE_WRAPPER` instead of the compiler, stores the
 //! results separately, and also queries it for the build's `cfg`. This binary sets itself as that wrapper.

@@ -3,8 +3,8 @@
 //! time limit, all nodes must converge, and their contents must match the promises.
 //!
 //! ```sh
-//! POLYARCH_FAULT_SECONDS=180 cargo test --test it fault_injection:: -- --nocapture
-//! POLYARCH_FAULT_SECONDS=300 cargo test --test it fault_injection:: -- --nocapture --ignored   # as root: all faults
+//! POLYARCH_FAULT_SECONDS=180 cargo test-all --test it fault_injection:: -- --nocapture
+//! POLYARCH_FAULT_SECONDS=300 cargo test-all --test it fault_injection:: -- --nocapture --ignored   # as root: all faults
 //! ```
 //!
 //! `POLYARCH_SEED` repeats the random choices, `POLYARCH_FAULT_REPORT` names a file for the report, and

@@ -1,7 +1,7 @@
 //! List-append histories under faults, checked for strict serializability by `adya`.
 //!
 //! ```sh
-//! POLYARCH_CERTIFIED_SECONDS=600 POLYARCH_CERTIFIED_DISKS=1 cargo test --test it strictly -- --nocapture
+//! POLYARCH_CERTIFIED_SECONDS=600 POLYARCH_CERTIFIED_DISKS=1 cargo test-all --test it strictly -- --nocapture
 //! ```
 //!
 //! `POLYARCH_CERTIFIED_SECONDS` is the least duration (default 20); each kind of fault occurs at least once.
