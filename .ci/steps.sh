@@ -1,9 +1,6 @@
 # shellcheck shell=bash
 # What .ci/run and .ci/long share: the build settings, timed steps and the installation of packages.
 
-export CARGO_INCREMENTAL=0
-# A panic reports its line without debug information.
-export CARGO_PROFILE_DEV_DEBUG=false
 export CARGO_TERM_COLOR=never
 export CARGO_TERM_PROGRESS_WHEN=never
 export RUST_BACKTRACE=1
@@ -151,9 +148,8 @@ prepare_tests() {
     cargo fetch --locked
 }
 
-# Every call selects the whole workspace, because another selection would enable other features and build again.
 cargo_test() {
-    cargo test --locked --workspace --no-fail-fast "$@"
+    cargo test-all --locked --no-fail-fast "$@"
 }
 
 # Prints `NAME ... ignored, REASON` for each ignored test. The harness prints a reason only when it skips the test.
@@ -173,7 +169,15 @@ run_ignored() {
     cargo_test --tests -- --ignored --exact "${names[@]}"
 }
 
-# built NAME: the path of a binary that `cargo test --workspace` has built.
+# The ignored tests whose reason names .ci/run. The upgrades are rolling restarts here, because building a release
+# takes minutes.
+tests_with_programs() {
+    local tests
+    tests=$(ignored_tests | grep -F .ci/run)
+    POLYARCH_OLD_BINARY=$(built polyarch) run_ignored "$tests"
+}
+
+# built NAME: the path of a binary that `cargo test-all` has built.
 built() {
     printf '%s/debug/%s' "$target" "$1"
 }
