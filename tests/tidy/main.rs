@@ -21,6 +21,7 @@ mod paths;
 mod profiles;
 mod promises;
 mod purity;
+mod shell;
 mod text;
 mod tree;
 mod versions;

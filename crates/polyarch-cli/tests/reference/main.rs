@@ -12,7 +12,7 @@ use std::{env, fs};
 
 /// With this variable, the tests write the pages instead of comparing them.
 const UPDATE: &str = "UPDATE_REFERENCE";
-const REGENERATE: &str = "UPDATE_REFERENCE=1 cargo test --workspace --test reference";
+const REGENERATE: &str = "UPDATE_REFERENCE=1 cargo test --test reference";
 
 #[test]
 fn the_reference_of_commands_is_current() {

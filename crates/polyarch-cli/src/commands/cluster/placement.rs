@@ -46,11 +46,11 @@ Example:
     },
     /// Delete one node's copy of a placement
     #[command(after_help = "\
-The node is that of --node. Its certificate must no longer permit the placement, unless all other holders are removed. The other holders keep their copies.
+The node is that of --node. Its installed certificate must no longer permit the placement, unless all other holders are removed. The other holders keep their copies.
 
 Example:
   polyarch node drain 3 --placement eu && polyarch node remove 3 --placement eu
-  polyarch certs node --server-id 3 --no-placements --overwrite    # and install it
+  polyarch certs node --server-id 3 --no-placements --overwrite
   polyarch placement erase eu --node 127.0.0.1:7403")]
     Erase {
         /// The placement
