@@ -19,6 +19,8 @@ export default [
             '@typescript-eslint/await-thenable': 'error',
             '@typescript-eslint/no-floating-promises': 'error',
             '@typescript-eslint/no-misused-promises': 'error',
+            // A call without options reads a surplus argument, which must not appear in its signature.
+            'prefer-rest-params': 'off',
         },
     },
 ];

@@ -4,7 +4,7 @@ import { mayHaveWritten } from './errors.js';
 import type { Handle, Register, WriteOptions } from './handle.js';
 import { copyOf, type Json, type JsonObject } from './json.js';
 import type { Counters, Sets } from './kinds.js';
-import { checkOptions } from './options.js';
+import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import type { Transport } from './transport.js';
 import type { ConditionInput, EditInput } from './wire.js';
 import { commit } from './writes.js';
@@ -26,7 +26,7 @@ export class Batch {
     /** @internal */
     constructor(transport: Transport, options: BatchOptions) {
         this.#transport = transport;
-        this.#options = options;
+        this.#options = checkOptions(options, OPTIONS.batch);
     }
 
     put<T>(handle: Register<T, unknown>, key: Data, value: T, options?: WriteOptions): this {
@@ -36,7 +36,7 @@ export class Batch {
 
     patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, options: WriteOptions = {}): this {
         this.#check(handle);
-        const { ttl } = checkOptions(options);
+        const { ttl } = checkOptions(options, OPTIONS.patch);
         return this.#edit({ ...handle.place(key), patch: copyOf(patch), ttl });
     }
 
@@ -93,6 +93,7 @@ export class Batch {
 
     /** Writes all changes or none. A batch can be committed once. */
     async commit(): Promise<void> {
+        checkSurplus(arguments[0]);
         this.#checkOpen();
         this.#isCommitted = true;
         if (this.#edits.length + this.#conditions.length === 0) return;

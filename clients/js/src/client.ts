@@ -10,6 +10,7 @@ import { fetching } from './http.js';
 import { type Json, type JsonObject, stringify } from './json.js';
 import { Counters, Sets, Siblings, Values } from './kinds.js';
 import { Nodes } from './nodes.js';
+import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import { type Index, throwQueryError } from './queries.js';
 import { Queue } from './queue.js';
 import { Session } from './session.js';
@@ -57,6 +58,7 @@ export interface Conversion {
 /** Creates a client of the nodes at these URLs, such as `http://127.0.0.1:7405`. It sends nothing yet. */
 export function connect(urls: string | readonly string[], options: ConnectOptions = {}): Client {
     const { token, ca, placement, session: sessionToken, fetch: ownFetch, ...callOptions } = options;
+    checkOptions(callOptions, OPTIONS.client);
     if (ca !== undefined && ownFetch) throw new TypeError('give either `ca` or `fetch`');
     if (ca !== undefined && !String(ca).includes('-----BEGIN')) throw new TypeError('`ca` is PEM text, not a path');
     const headers: Record<string, string> = {};
@@ -107,7 +109,8 @@ export class Client {
      * Runs `body`, and commits its writes if the certified keys that it read are unchanged. Otherwise it runs `body`
      * again until the timeout, so `body` must have no other effects.
      */
-    transaction<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
+    async transaction<T>(body: (transaction: Transaction) => T | Promise<T>): Promise<T> {
+        checkSurplus(arguments[1]);
         return untilUnchanged(this.#transport, async () => {
             const transaction = new Transaction(this.#transport);
             const result = await body(transaction);
@@ -134,12 +137,13 @@ export class Client {
 
     /** A client with the same session and other options. */
     withOptions(options: CallOptions): Client {
+        checkOptions({ ...options }, OPTIONS.withOptions);
         const { connection, session, options: earlier } = this.#transport;
         return new Client(new Transport(connection, session, { ...earlier, ...options }));
     }
 
     async createKeyspace(name: string, kind: KeyspaceKind, options: KeyspaceOptions = {}): Promise<void> {
-        const { certified = false, existOk = false } = options;
+        const { certified = false, existOk = false } = checkOptions(options, OPTIONS.keyspace);
         const path = `/v1/keyspaces/${segment(name)}`;
         const members = patternsOf(options.required ?? []);
         // Nodes of older releases reject the member.
@@ -166,6 +170,7 @@ export class Client {
 
     /** Replaces the required members. Without `force`, throws `RejectedError` if stored documents would lose parts. */
     async setRequiredMembers(keyspace: string, members: readonly string[], options?: RequireOptions): Promise<void> {
+        checkOptions({ ...options }, OPTIONS.require);
         const body = { members: patternsOf(members), force: options?.force ?? false };
         await this.#administer('PUT', `/v1/keyspaces/${segment(keyspace)}/required`, body);
     }

@@ -11,7 +11,7 @@ import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from
 import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
 import { copyOf, isObject, type Json, type JsonObject, parse, stringify } from './json.js';
 import type { DocumentLiveOptions } from './live.js';
-import { checkOptions } from './options.js';
+import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
 import type { FindOptions, KeyRange, Plan, Total, TotalsOptions } from './queries.js';
 import { readLane } from './queue.js';
@@ -134,7 +134,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Yields keys in order with their documents, and fetches pages as needed. It is not a snapshot. */
     override scan(options: DocumentScanOptions = {}): AsyncGenerator<[Data, Document<T>]> {
-        return this.entries(options, formOf(options));
+        return this.entries(options, formOf(options, OPTIONS.scan));
     }
 
     /** Yields a map of all matching documents, in no order, and a new one after changes. It can skip versions. */
@@ -148,7 +148,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * @example orders.find({ customer: 'ada', total: atLeast(100) }, { sort: 'created', reverse: true, limit: 20 })
      */
     async *find(where: Where, options: FindOptions = {}): AsyncGenerator<[Data, Document<T>]> {
-        const form = formOf(options);
+        const form = formOf(options, OPTIONS.find);
         for await (const { items } of foundPages(this.transport, this.keyspace, where, options)) {
             for (const item of items) yield [keyOf(item), this.decode(item, form)];
         }
@@ -156,9 +156,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Like `find`, but returns `limit` documents, by default 100, with a cursor. Only the last page has fewer. */
     async findPage(where: Where, options: FindOptions = {}): Promise<Page<T>> {
-        const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options);
+        const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options, OPTIONS.find);
         if (limit === 0) throw new TypeError('the `limit` of a page must be at least 1');
-        const form = formOf(options);
+        const form = formOf(options, OPTIONS.find);
         const page: Page<T> = { items: [], next: null, index: null, examined: 0 };
         for await (const part of foundPages(this.transport, this.keyspace, where, { ...options, limit })) {
             for (const item of part.items) page.items.push([keyOf(item), this.decode(item, form)]);
@@ -172,7 +172,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** Runs a query, and returns how it was served instead of its documents. */
     async explain(where: Where, options: FindOptions = {}): Promise<Plan> {
         const plan: Plan = { index: null, examined: 0 };
-        const query = { ...checkOptions(options), context: false };
+        const query = { ...checkOptions(options, OPTIONS.find), context: false };
         for await (const part of foundPages(this.transport, this.keyspace, where, query)) {
             plan.index = part.index;
             plan.examined += part.examined;
@@ -182,14 +182,14 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** The number of matching documents. */
     async count(where: Where, range: KeyRange = {}): Promise<number> {
-        const { prefix, start, end } = checkOptions(range);
+        const { prefix, start, end } = checkOptions(range, OPTIONS.count);
         const [total] = await this.totals(where, { prefix, start, end });
         return total.count;
     }
 
     /** The sum of a field's numbers in the matching documents. The node adds exactly, and the client rounds once. */
     async sum(where: Where, field: string, range: KeyRange = {}): Promise<number | bigint> {
-        const { prefix, start, end } = checkOptions(range);
+        const { prefix, start, end } = checkOptions(range, OPTIONS.sum);
         const [total] = await this.totals(where, { prefix, start, end, sum: pathOf(field) });
         return total.sum!;
     }
@@ -205,21 +205,23 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      */
     edit(key: Data, change: (draft: T) => unknown, options: EditOptions<T> = {}): Promise<void> {
         return this.holding(key, async (hold) => {
-            const document = await this.#getResolved(hold.key, hold.waitedMs, options.resolve);
+            const { ttl, resolve } = checkOptions(options, OPTIONS.edit);
+            const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             const initial = document.text ?? stringify(options.default ?? {});
             const draft = parse(initial, true) as T;
             await hold.callBack(() => change(draft));
             const staysAbsent = !document.exists && initial === '{}' && stringify(draft) === '{}';
-            if (!staysAbsent) await this.#save(hold.write, document, draft, options);
+            if (!staysAbsent) await this.#save(hold.write, document, draft, { ttl });
         });
     }
 
     /** Like `edit`, with a function that returns the new document. An absent key is `undefined`. */
     update(key: Data, change: (current: T | undefined) => T | Promise<T>, options: UpdateOptions = {}): Promise<T> {
         return this.holding(key, async (hold) => {
-            const document = await this.#getResolved(hold.key, hold.waitedMs, options.resolve);
+            const { ttl, resolve } = checkOptions(options, OPTIONS.update);
+            const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             const value = await hold.callBack(() => change(document.value));
-            await this.#save(hold.write, document, value, options);
+            await this.#save(hold.write, document, value, { ttl });
             return value;
         });
     }
@@ -242,7 +244,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
     async patch(key: Data, patch: JsonObject, options: WriteOptions = {}): Promise<void> {
-        const { ttl } = checkOptions(options);
+        const { ttl } = checkOptions(options, OPTIONS.patch);
         await this.write({ ...this.place(key), patch: copyOf(patch), ttl });
     }
 
@@ -251,11 +253,13 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * counts once, as the exact decimal that it prints. `path` is a JSON Pointer, or begins with an `elementPath`.
      */
     async add(key: Data, path: string, amount: number | bigint): Promise<void> {
+        checkSurplus(arguments[3]);
         await this.write(this.adding(key, path, amount));
     }
 
     /** Overwrites one field. For a sum, changes that the node has not received add to the new value. */
     async set(key: Data, path: string, value: Json): Promise<void> {
+        checkSurplus(arguments[3]);
         await this.write(this.setting(key, path, value));
     }
 
@@ -264,6 +268,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * that was written since then is kept.
      */
     async resolve(target: Data | Document<T>, resolvers: Resolvers): Promise<void> {
+        checkSurplus(arguments[2]);
         const place = this.place(target instanceof Document ? target.key : target);
         await inOrder(this.transport, [claimOf(place)], async (waitedMs) => {
             if (target instanceof Document) await this.#resolve(this.own(target), resolvers);
@@ -326,7 +331,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** @internal */
     saving(document: Document<T>, value: T | undefined, options: WriteOptions = {}): EditInput | undefined {
-        const { ttl } = checkOptions(options);
+        const { ttl } = checkOptions(options, OPTIONS.write);
         const { key, context, text, conflicts, isSaved } = this.own(document);
         // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
@@ -441,8 +446,8 @@ interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'v
     remnants?: Remnant[];
 }
 
-function formOf(options: { context?: boolean }): Form {
-    return checkOptions(options).context === false ? 'lean-without-context' : 'lean';
+function formOf(options: { context?: boolean }, names: OptionNames): Form {
+    return checkOptions(options, names).context === false ? 'lean-without-context' : 'lean';
 }
 
 /** A write without the context of its read would replace values that the program has not seen. */

@@ -7,7 +7,7 @@ import type { View } from './copy.js';
 import { errorFrom, InvalidValueError, WrongKind } from './errors.js';
 import { type Form, fullForm, isPresent, JSON_HEADERS } from './items.js';
 import { live, type LiveOptions } from './live.js';
-import { checkLimit, checkOptions, checkUnfiltered } from './options.js';
+import { checkLimit, checkOptions, checkSurplus, OPTIONS } from './options.js';
 import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
@@ -53,11 +53,13 @@ export abstract class Handle<R> {
     ) {}
 
     async get(key: Data): Promise<R> {
+        checkSurplus(arguments[1], OPTIONS.read);
         return this.decode(await this.readWhole(key));
     }
 
     /** Reads any number of keys, and returns those that exist, in the given order. It is not a snapshot. */
     async getMany(keys: Iterable<Data>): Promise<Map<Data, R>> {
+        checkSurplus(arguments[1], OPTIONS.read);
         if (typeof keys === 'string') throw new TypeError('expected several keys, found one string');
         const places = [...keys].map((key): [Data, EditInput] => [key, this.place(key)]);
         const distinct = new Map(places.map(([, place]) => [identity(place), place]));
@@ -75,6 +77,7 @@ export abstract class Handle<R> {
 
     /** Deletes all values of the key that the node has. */
     async delete(key: Data): Promise<void> {
+        checkSurplus(arguments[1]);
         await this.write({ ...this.place(key), delete: true });
     }
 
@@ -95,12 +98,13 @@ export abstract class Handle<R> {
 
     /** Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions. */
     live(options: LiveOptions = {}): AsyncGenerator<View<R>> {
-        return live(this.transport, this.keyspace, checkOptions(options), this.form, (item) => this.decode(item));
+        checkOptions(options, OPTIONS.live);
+        return live(this.transport, this.keyspace, options, this.form, (item) => this.decode(item));
     }
 
     /** Yields `ready`, and then each write once. */
     watch(options: WatchOptions = {}): AsyncGenerator<WatchEvent> {
-        return watch(this.transport, this.keyspace, checkUnfiltered(options));
+        return watch(this.transport, this.keyspace, checkOptions(options, OPTIONS.watch));
     }
 
     /**
@@ -190,7 +194,7 @@ export abstract class Handle<R> {
      * @internal
      */
     protected async *list(options: ScanOptions, form: Form | undefined): AsyncGenerator<ListedKey[]> {
-        let left = checkLimit(checkUnfiltered(options).limit);
+        let left = checkLimit(checkOptions(options, OPTIONS.scan).limit);
         if (left === 0) return;
         let held: ListedKey | undefined;
         for await (const page of this.keyPages(options, form, left)) {
@@ -259,11 +263,13 @@ export abstract class Register<T, R> extends Handle<R> {
 
     /** Lets the key expire after this many seconds. */
     async expire(key: Data, ttl: number): Promise<void> {
+        checkSurplus(arguments[2]);
         await this.write({ ...this.place(key), ttl });
     }
 
     /** Removes the key's deadline. */
     async persist(key: Data): Promise<void> {
+        checkSurplus(arguments[1]);
         await this.write({ ...this.place(key), persist: true });
     }
 
@@ -275,7 +281,7 @@ export abstract class Register<T, R> extends Handle<R> {
 
     /** @internal */
     putting(key: Data, value: T, options: WriteOptions = {}): EditInput {
-        const { ttl } = checkOptions(options);
+        const { ttl } = checkOptions(options, OPTIONS.write);
         return { ...this.place(key), ...valueText(this.codec.encode(value)), ttl };
     }
 }

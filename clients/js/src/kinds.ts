@@ -4,6 +4,7 @@ import { type Data, toBase64, toBytes } from './bytes.js';
 import { type Codec, text } from './codecs.js';
 import { OpenConflictError } from './errors.js';
 import { decodeAll, Handle, nameOf, Register, type WriteOptions } from './handle.js';
+import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import type { Transport } from './transport.js';
 import type { EditInput, ListedKey } from './wire.js';
 import { hasCode } from './writes.js';
@@ -22,7 +23,8 @@ export class Values<T> extends Register<T, T | undefined> {
 /** An `mv` keyspace: a key has all its concurrent values. */
 export class Siblings<T> extends Register<T, T[]> {
     /** Replaces the siblings that `merge` received with its result, and keeps those that were written since. */
-    update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
+    async update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
+        if (options) checkOptions(options, OPTIONS.write);
         return this.holding(key, async (hold) => {
             const record = await this.read(hold.key, hold.waitedMs);
             const siblings = this.decode(record);
@@ -89,6 +91,7 @@ export class Sets<T> extends Handle<Set<T>> {
 export class Counters extends Handle<bigint> {
     /** Adds an integer, which can be negative. */
     async add(key: Data, amount: number | bigint): Promise<void> {
+        checkSurplus(arguments[2]);
         await this.write(this.adding(key, amount));
     }
 

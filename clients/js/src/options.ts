@@ -1,17 +1,84 @@
 // The options of a call.
 
-/** A prefix or a lifetime in their place would be ignored, so that a scan would yield all keys. */
-export function checkOptions<T extends object>(options: T): T {
+import { isObject } from './json.js';
+
+/** The option names of one kind of call. */
+export interface OptionNames {
+    known: readonly string[];
+    /** Other names with an evident meaning, each with a remedy. Ignoring one would give a wrong result. */
+    rejected?: Record<string, string>;
+}
+
+const NOT_IN_WRITES = {
+    ...remedy('use `db.withOptions({ writeConcern })`', ['writeConcern', 'write_concern', 'w']),
+    ...remedy('use `patch` or `edit` to keep the other fields', ['merge', 'mergeFields']),
+    ...remedy('use a batch with a condition', ['ifAbsent', 'ifMatch', 'ifValue', 'nx', 'NX', 'xx', 'XX', 'upsert']),
+    ...remedy('`put`, `patch`, `edit` and `expire` take `ttl`, in seconds', ['ttl', 'ttlMs', 'expiresAt', 'EX', 'PX']),
+    ...remedy('use `edit`', ['default', 'resolve']),
+};
+const FILTERS = remedy('pass the conditions to `find`, or to `live` as `where`', ['where', 'filter']);
+const GROUPS = remedy('use `totals` with `by`', ['by', 'groupBy']);
+const WINDOWS = {
+    ...remedy('continue with the option `after` of `findPage`', ['skip', 'offset', 'after', 'startAfter']),
+    ...remedy('use `find` or `scan`', ['limit', 'start', 'end']),
+};
+const NOT_IN_LISTINGS = {
+    ...FILTERS,
+    ...WINDOWS,
+    ...remedy('use `find` with `sort` and `reverse`', ['sort', 'orderBy', 'order', 'reverse', 'descending']),
+    ...remedy('results are complete documents', ['select', 'fields', 'projection']),
+};
+const CALL = ['timeoutMs', 'writeConcern', 'stale'];
+const RANGE = ['prefix', 'start', 'end'];
+const SCAN = [...RANGE, 'limit', 'reverse', 'context'];
+const STREAM = ['prefix', 'signal', 'onRetry', 'pauseWhenHidden'];
+
+export const OPTIONS = {
+    client: { known: CALL, rejected: remedy('use `writeConcern`', ['write_concern', 'w']) },
+    withOptions: { known: CALL, rejected: remedy('use another `connect`', ['token', 'placement', 'session']) },
+    keyspace: { known: ['certified', 'required', 'existOk'] },
+    require: { known: ['force'] },
+    read: { known: [] },
+    change: { known: [], rejected: NOT_IN_WRITES },
+    write: { known: ['ttl'], rejected: NOT_IN_WRITES },
+    // These calls keep the other fields anyway.
+    patch: { known: ['ttl', 'merge'], rejected: NOT_IN_WRITES },
+    update: { known: ['ttl', 'resolve'], rejected: NOT_IN_WRITES },
+    edit: { known: ['ttl', 'merge', 'resolve', 'default'], rejected: NOT_IN_WRITES },
+    batch: { known: ['local'], rejected: NOT_IN_WRITES },
+    scan: { known: SCAN, rejected: NOT_IN_LISTINGS },
+    find: { known: [...SCAN, 'sort', 'after'], rejected: NOT_IN_LISTINGS },
+    // A list passes the options of its page to get the number of all results.
+    count: { known: RANGE, rejected: { ...FILTERS, ...GROUPS } },
+    sum: { known: RANGE, rejected: { ...FILTERS, ...GROUPS, ...WINDOWS } },
+    totals: { known: [...RANGE, 'sum', 'by'], rejected: { ...NOT_IN_LISTINGS, ...GROUPS } },
+    live: { known: [...STREAM, 'stored', 'inPlace', 'where'], rejected: NOT_IN_LISTINGS },
+    watch: { known: [...STREAM, 'after'], rejected: NOT_IN_LISTINGS },
+} satisfies Record<string, OptionNames>;
+
+/** Names can come from a program's input, so their number needs a limit. */
+const WARNINGS_MAX = 100;
+const warned = new Set<string>();
+
+/** Throws a `TypeError` for a rejected name. Any other unknown name causes one warning. */
+export function checkOptions<T extends object>(options: T, { known, rejected = {} }: OptionNames): T {
+    // A prefix or a lifetime in their place would be ignored, so that a scan would yield all keys.
     if (typeof options !== 'object' || options === null || Symbol.iterator in options) {
         throw new TypeError('the options must be an object, such as `{ prefix }` or `{ ttl }`');
+    }
+    for (const [name, value] of Object.entries(options)) {
+        if (known.includes(name)) continue;
+        if (Object.hasOwn(rejected, name) && hasEffect(name, value)) {
+            throw new TypeError(`this call has no option \`${name}\`; ${rejected[name]}`);
+        }
+        if (value !== undefined) warnOnce(name);
     }
     return options;
 }
 
-/** For a call that cannot filter by content, and would yield all keys. */
-export function checkUnfiltered<T extends object>(options: T): T {
-    if ('where' in checkOptions(options)) throw new TypeError('this call has no option `where`; use `find` or `live`');
-    return options;
+/** Checks the argument after the last parameter of a call without options. `Array.map` passes an index there. */
+export function checkSurplus(argument: unknown, names: OptionNames = OPTIONS.change): void {
+    if (isObject(argument)) checkOptions(argument, names);
 }
 
 export function checkLimit(limit = Infinity): number {
@@ -19,4 +86,22 @@ export function checkLimit(limit = Infinity): number {
         throw new TypeError(`\`limit\` must be a whole number that is not negative; found ${String(limit)}`);
     }
     return limit;
+}
+
+/** False for a value such as `skip: 0`, which asks for what the call does anyway. */
+function hasEffect(name: string, value: unknown): boolean {
+    if (name === 'upsert') return value === false;
+    // A missing filter is more likely a mistake than a request for all keys.
+    return name === 'where' || Boolean(value);
+}
+
+function warnOnce(name: string): void {
+    if (warned.has(name) || warned.size >= WARNINGS_MAX) return;
+    warned.add(name);
+    const advice = CALL.includes(name) ? '; pass it to `connect` or `withOptions`' : '';
+    console.warn(`polyarch: this call has no option ${JSON.stringify(name)}, and ignores it${advice}`);
+}
+
+function remedy(text: string, names: string[]): Record<string, string> {
+    return Object.fromEntries(names.map((name) => [name, text]));
 }

@@ -5,7 +5,7 @@ import { conditionsOf, pathOf, type Where } from './conditions.js';
 import { RejectedError } from './errors.js';
 import type { ScanOptions } from './handle.js';
 import { type Json, stringify } from './json.js';
-import { checkLimit, checkOptions } from './options.js';
+import { checkLimit, checkOptions, OPTIONS } from './options.js';
 import { PAGE_ITEMS_MAX, pages } from './pages.js';
 import { readLane } from './queue.js';
 import type { Request, Transport } from './transport.js';
@@ -68,7 +68,7 @@ export async function* foundPages(
     where: Where,
     options: FindOptions,
 ): AsyncGenerator<FoundPage> {
-    const selection = selectionOf(transport, where, options);
+    const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.find));
     const { reverse, context } = options;
     const query = { ...selection, sort: optionalPath(options.sort), reverse, context };
     let left = checkLimit(options.limit);
@@ -90,7 +90,7 @@ export async function totals(
     where: Where,
     options: TotalsOptions,
 ): Promise<Total[]> {
-    const selection = selectionOf(transport, where, options);
+    const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.totals));
     const query = { ...selection, sum: optionalPath(options.sum), by: optionalPath(options.by) };
     // The cursor carries the partial result.
     let page = await post<TotalsPage>(transport, keyspace, 'totals', query);
@@ -118,7 +118,7 @@ function post<T>(
 }
 
 function selectionOf(transport: Transport, where: Where, range: KeyRange): object {
-    const { prefix, start, end } = checkOptions(range);
+    const { prefix, start, end } = range;
     const bounds = { ...bound('prefix', prefix), ...bound('start', start), ...bound('end', end) };
     return { where: conditionsOf(where), ...bounds, stale: transport.options.stale };
 }

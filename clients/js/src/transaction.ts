@@ -2,6 +2,7 @@ import { type Data, toBase64 } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import type { Handle, Register } from './handle.js';
 import { fullForm, isPresent } from './items.js';
+import { checkSurplus } from './options.js';
 import type { Transport } from './transport.js';
 import type { BatchInput, ConditionInput, EditInput, ListedKey } from './wire.js';
 
@@ -33,11 +34,13 @@ export class Transaction {
     }
 
     put<T>(handle: Register<T, unknown>, key: Data, value: T): void {
+        checkSurplus(arguments[3]);
         this.#edits.set(this.#idOf(handle, key), handle.putting(key, value));
     }
 
     /** Puts a document, on the condition that it is unchanged since its read. */
     save<T>(handle: Documents<T>, document: Document<T>, value = document.value): void {
+        checkSurplus(arguments[3]);
         const { key, exists, context } = handle.own(document);
         if (context) this.#require(handle, key, exists, context);
         this.put(handle, key, value as T);
