@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # What .ci/run and .ci/long share: the build settings, timed steps and the installation of packages.
 
+# For the builds of tools and of earlier releases, which have their own profiles.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 export CARGO_TERM_COLOR=never
 export CARGO_TERM_PROGRESS_WHEN=never
 export RUST_BACKTRACE=1
