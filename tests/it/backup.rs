@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::support::history::WriteHistory;
 use crate::support::programs::send_signal;
 use crate::support::writers::{Rng, Writers};
-use crate::support::{Cluster, EQUAL_MAX, Finished, command, eventually};
+use crate::support::{Cluster, EQUAL_MAX, Finished, as_soon_as, command};
 use polyarch_client::KeyspaceKind;
 use serde_json::{Value, json};
 
@@ -161,7 +161,7 @@ async fn an_interrupted_backup_resumes() {
     let mut interrupted = command();
     interrupted.env("POLYARCH_PROFILE", cluster.profile()).args(["backup".as_ref(), directory.as_os_str()]);
     let mut interrupted = interrupted.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it can be started");
-    eventually("some of the backup to be there", EQUAL_MAX, || {
+    as_soon_as("some of the backup to be there", EQUAL_MAX, || {
         fs::metadata(&file).is_ok_and(|file| file.len() > LARGE_VALUE_BYTES as u64).then_some(())
     });
     send_signal("TERM", interrupted.id());

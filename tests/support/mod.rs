@@ -209,7 +209,7 @@ impl Cluster {
     /// digests are equal too.
     pub(crate) fn wait_until_equal(&self, server_ids: &[u32], within: Duration) -> Vec<Value> {
         let mut last = Vec::new();
-        let equal = poll(within, || {
+        let equal = poll(within, POLL_MAX, || {
             last = server_ids.iter().map(|server_id| self.status(*server_id)).collect();
             let statuses: Vec<Value> = last.iter().flatten().cloned().collect();
             let is_equal = statuses.windows(2).all(|pair| pair[0]["applied"] == pair[1]["applied"]);
@@ -464,7 +464,7 @@ impl ClusterNode {
     /// Waits until its process has ended.
     pub(crate) fn wait(&mut self, within: Duration) -> ExitStatus {
         let mut process = self.process.take().expect("the node runs");
-        let ended = poll(within, || process.try_wait().expect("a child can be waited for"));
+        let ended = poll(within, POLL_MIN, || process.try_wait().expect("a child can be waited for"));
         ended.unwrap_or_else(|| {
             self.process = Some(process);
             panic!("node {} has not ended within {within:?}", self.server_id)
@@ -547,7 +547,13 @@ impl Finished {
 /// Polls until there is a value, and panics at the deadline.
 #[track_caller]
 pub(crate) fn eventually<T>(what: &str, within: Duration, look: impl FnMut() -> Option<T>) -> T {
-    poll(within, look).unwrap_or_else(|| panic!("waited {within:?} for {what}"))
+    poll(within, POLL_MAX, look).unwrap_or_else(|| panic!("waited {within:?} for {what}"))
+}
+
+/// Like [`eventually`], at the shortest interval: for a test that interrupts an operation, or measures its time.
+#[track_caller]
+pub(crate) fn as_soon_as<T>(what: &str, within: Duration, look: impl FnMut() -> Option<T>) -> T {
+    poll(within, POLL_MIN, look).unwrap_or_else(|| panic!("waited {within:?} for {what}"))
 }
 
 /// The user and system CPU time of a process.
@@ -576,7 +582,7 @@ fn write_sets(applied: &Value) -> u64 {
     gtids.map(|gtid| gtid.rsplit(':').next().and_then(|seq| seq.parse::<u64>().ok()).expect("it ends in a seq")).sum()
 }
 
-fn poll<T>(within: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+fn poll<T>(within: Duration, interval_max: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     loop {
         if let Some(found) = look() {
@@ -585,7 +591,7 @@ fn poll<T>(within: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
         if start.elapsed() >= within {
             return None;
         }
-        std::thread::sleep((start.elapsed() / 4).clamp(POLL_MIN, POLL_MAX));
+        std::thread::sleep((start.elapsed() / 4).clamp(POLL_MIN, interval_max));
     }
 }
 

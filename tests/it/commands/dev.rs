@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::support::programs::send_signal;
 use crate::support::project::{Dev, Project};
-use crate::support::{EQUAL_MAX, START_MAX, STOP_MAX, eventually, finish, http};
+use crate::support::{EQUAL_MAX, START_MAX, STOP_MAX, as_soon_as, eventually, finish, http};
 
 fn names(directory: &Path) -> Vec<String> {
     fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
@@ -142,7 +142,7 @@ fn an_interrupted_first_run_is_completed_by_the_next() {
     let project = Project::new();
     for reached in ["dev.toml", "ca.pem", "data/node-1", "data/node-2"] {
         let _killed = project.spawn("dev --nodes 2 --base-port PORT");
-        eventually(reached, START_MAX, || project.path("polyarch-dev").join(reached).exists().then_some(()));
+        as_soon_as(reached, START_MAX, || project.path("polyarch-dev").join(reached).exists().then_some(()));
     }
     let mut dev = project.start("dev");
     assert_eq!(project.keyspaces(), KEYSPACES);

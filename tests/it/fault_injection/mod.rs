@@ -4,7 +4,7 @@
 //!
 //! ```sh
 //! POLYARCH_FAULT_SECONDS=180 cargo test-all --test it fault_injection:: -- --nocapture
-//! POLYARCH_FAULT_SECONDS=300 cargo test-all --test it fault_injection:: -- --nocapture --ignored   # as root: all faults
+//! POLYARCH_FAULT_SECONDS=300 cargo test-all --test it fault_injection:: -- --nocapture --ignored
 //! ```
 //!
 //! `POLYARCH_SEED` repeats the random choices, `POLYARCH_FAULT_REPORT` names a file for the report, and

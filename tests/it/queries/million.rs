@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::documents::{Documents, Pages};
 use crate::http::api::Sites;
-use crate::support::{cpu_seconds, eventually};
+use crate::support::{as_soon_as, cpu_seconds, eventually};
 
 const COUNT: u64 = 1_000_000;
 const CUSTOMERS: u64 = 10_000;
@@ -99,7 +99,7 @@ fn a_query_of_a_million_documents_delays_no_other_client_and_ends_with_its_own()
     let resident_before = resident_mib(pid);
     let start = Instant::now();
     documents.post("indexes", json!({"paths": ["/customer", "/created"]})).ok();
-    let index = eventually("the index", WITHIN, || documents.indexes().pop().filter(|index| index["state"] == "ready"));
+    let index = as_soon_as("the index", WITHIN, || documents.indexes().pop().filter(|index| index["state"] == "ready"));
     let rate = COUNT as f64 / start.elapsed().as_secs_f64();
     let reported = index["bytes"].as_u64().unwrap() / COUNT;
     let resident = (resident_mib(pid).saturating_sub(resident_before) << 20) / COUNT;

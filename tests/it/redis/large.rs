@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt;
 use super::{WITHIN, certified, cluster, each};
 use crate::certified::group::{SLOW_ELECTIONS, VOTERS, other_voters};
 use crate::support::redis::{Redis, open_gateway};
-use crate::support::{Cluster, bytes_of, eventually, http};
+use crate::support::{Cluster, as_soon_as, bytes_of, eventually, http};
 
 /// Moves all due jobs to a list and returns them, as Laravel does before each pop.
 const MIGRATE: &str = "local jobs = redis.call('zrangebyscore', KEYS[1], '-inf', '+inf')
@@ -167,7 +167,7 @@ fn kill_during_transaction(cluster: &mut Cluster, entry: u32, victim: u32, direc
     let before = bytes_of(&directory);
     let mut redis = cluster.redis(entry);
     redis.send(&large_transaction(prefix, 40));
-    eventually("the transaction to reach the disk", WITHIN, || {
+    as_soon_as("the transaction to reach the disk", WITHIN, || {
         (bytes_of(&directory) > before + (4 << 20)).then_some(())
     });
     cluster.node(victim).kill();

@@ -7,7 +7,7 @@ use polyarch_client::Supersede;
 use serde_json::Value;
 
 use crate::storage::{WITHIN, configured, fill, names, node_with};
-use crate::support::{Cluster, Finished, bytes_of, eventually, finish, programs};
+use crate::support::{Cluster, Finished, as_soon_as, bytes_of, finish, programs};
 
 fn convert(cluster: &mut Cluster, to: &str) -> Finished {
     finish(configured(cluster, "", &["storage", "convert", "--json", "--to", to]), b"")
@@ -21,7 +21,7 @@ fn kill_conversion(cluster: &mut Cluster, to: &str) {
         configured(cluster, "", &["storage", "convert", "--to", to]).stdout(Stdio::null()).spawn().unwrap();
     // fjall's empty journal is a sparse file, and does not count.
     let records = copy.join(if to == "sled" { "slabs" } else { "keyspaces" });
-    eventually("the copy to grow", WITHIN, || (records.exists() && bytes_of(&records) > 1 << 20).then_some(()));
+    as_soon_as("the copy to grow", WITHIN, || (records.exists() && bytes_of(&records) > 1 << 20).then_some(()));
     programs::kill(&mut process);
 }
 

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::task::block_in_place;
 
 use super::{call, gtids, instant, run, start};
-use crate::support::{Cluster, EQUAL_MAX, command, eventually, finish};
+use crate::support::{Cluster, EQUAL_MAX, as_soon_as, command, finish};
 
 const ALL: [u32; 3] = [1, 2, 3];
 
@@ -143,7 +143,7 @@ async fn a_killed_undo_is_completed_by_the_next_and_subtracts_nothing_twice() {
         undo.env("POLYARCH_PROFILE", cluster.profile()).args(line.split(' ')).stderr(Stdio::null());
         let mut undo = undo.spawn().unwrap();
         let is_reverted = || cluster.at(1, &format!("get {keyspace} {key}")).ok().text().trim() == "101";
-        eventually("the first revert", 4 * EQUAL_MAX, || is_reverted().then_some(()));
+        as_soon_as("the first revert", 4 * EQUAL_MAX, || is_reverted().then_some(()));
         undo.kill().unwrap();
         undo.wait().unwrap();
     }

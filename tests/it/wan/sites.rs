@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::support::writers::Rng;
-use crate::support::{Cluster, Finished, eventually};
+use crate::support::{Cluster, Finished, as_soon_as, eventually};
 use crate::wan::links::Link;
 use crate::wan::relay::{Relay, Site};
 
@@ -84,7 +84,7 @@ impl Sites {
     pub(crate) fn converge(&self) {
         // Each look starts a process, which is too expensive to repeat for minutes without a pause.
         let applied = |id| self.cluster.status(id).map(|status| status["applied"].clone());
-        eventually("the far node to catch up", ARRIVES_WITHIN, || {
+        as_soon_as("the far node to catch up", ARRIVES_WITHIN, || {
             let is_equal = applied(1) == applied(self.far);
             if !is_equal {
                 std::thread::sleep(Duration::from_millis(200));

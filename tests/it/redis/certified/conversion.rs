@@ -18,7 +18,7 @@ use crate::client_protocols::call_on_protocol_2;
 use crate::coordination::ring::ALL;
 use crate::redis::{WITHIN, each};
 use crate::support::redis::Redis;
-use crate::support::{Cluster, command, eventually, programs};
+use crate::support::{Cluster, as_soon_as, command, eventually, programs};
 
 /// The member that is no voter.
 const NON_VOTER: u32 = 4;
@@ -256,7 +256,7 @@ impl Conversion {
         let count = || runtime.block_on(client.certification()).unwrap().keyspaces.len();
         let before = count();
         let conversion = Self::start(cluster, server_id, database);
-        eventually("the copy", WITHIN, || (count() > before).then_some(()));
+        as_soon_as("the copy", WITHIN, || (count() > before).then_some(()));
         conversion
     }
 
