@@ -4,11 +4,9 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { connect } from 'polyarch';
 
-/** A client whose requests are all rejected with the code `sent`. */
+/** A client whose requests are all rejected with status 400. */
 function open(options) {
-    const problem = JSON.stringify({ code: 'sent', status: 400, detail: 'sent' });
-    const headers = { 'Content-Type': 'application/problem+json' };
-    const fetch = async () => new Response(problem, { status: 400, headers });
+    const fetch = async () => new Response('', { status: 400 });
     return connect('http://127.0.0.1:1', { fetch, ...options });
 }
 
@@ -58,15 +56,15 @@ describe('an option that a call does not have', () => {
     it('is accepted if it asks for what the call does anyway', async (context) => {
         context.mock.method(console, 'warn', () => {});
         const defaults = { merge: false, upsert: true, writeConcern: undefined };
-        await assert.rejects(docs.put('k', {}, defaults), { code: 'sent' });
-        await assert.rejects(docs.findPage({}, { skip: 0 }), { code: 'sent' });
-        await assert.rejects(docs.count({}, { sort: 'n', limit: 20 }), { code: 'sent' });
-        await assert.rejects(['k'].map(docs.delete, docs)[0], { code: 'sent' });
+        await assert.rejects(docs.put('k', {}, defaults), { status: 400 });
+        await assert.rejects(docs.findPage({}, { skip: 0 }), { status: 400 });
+        await assert.rejects(docs.count({}, { sort: 'n', limit: 20 }), { status: 400 });
+        await assert.rejects(['k'].map(docs.delete, docs)[0], { status: 400 });
     });
 
     it('causes one warning otherwise', async (context) => {
         const warn = context.mock.method(console, 'warn', () => {});
-        for (const key of ['a', 'b']) await assert.rejects(docs.put(key, {}, { ttl: 5, label: 1 }), { code: 'sent' });
+        for (const key of ['a', 'b']) await assert.rejects(docs.put(key, {}, { ttl: 5, label: 1 }), { status: 400 });
         open({ timeout: 5, timeoutMs: 5 });
         const names = warn.mock.calls.map((call) => call.arguments[0].match(/"(\w+)"/)[1]);
         assert.deepEqual(names, ['label', 'timeout']);
