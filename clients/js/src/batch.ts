@@ -2,7 +2,7 @@ import type { Data } from './bytes.js';
 import type { Document, Documents } from './documents.js';
 import { mayHaveWritten } from './errors.js';
 import type { Handle, Register, WriteOptions } from './handle.js';
-import { copyOf, type Json, type JsonObject } from './json.js';
+import { copyOf, type JsonInput, type Patch } from './json.js';
 import type { Counters, Sets } from './kinds.js';
 import { checkOptions, checkSurplus, OPTIONS } from './options.js';
 import type { Transport } from './transport.js';
@@ -34,7 +34,7 @@ export class Batch {
         return this.#edit(handle.putting(key, value, options));
     }
 
-    patch<T>(handle: Documents<T>, key: Data, patch: JsonObject, options: WriteOptions = {}): this {
+    patch<T>(handle: Documents<T>, key: Data, patch: Patch, options: WriteOptions = {}): this {
         this.#check(handle);
         const { ttl } = checkOptions(options, OPTIONS.patch);
         return this.#edit({ ...handle.place(key), patch: copyOf(patch), ttl });
@@ -54,7 +54,7 @@ export class Batch {
     }
 
     /** As `Documents.set`. */
-    setField<T>(handle: Documents<T>, key: Data, path: string, value: Json): this {
+    setField<T>(handle: Documents<T>, key: Data, path: string, value: JsonInput): this {
         this.#check(handle);
         return this.#edit(handle.setting(key, path, value));
     }

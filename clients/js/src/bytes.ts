@@ -8,6 +8,9 @@ const ARGUMENTS_MAX = 8_192;
 /** A key or a value. A string is stored as UTF-8, and a read returns a key as a string if it is UTF-8. */
 export type Data = string | Uint8Array;
 
+/** Bytes that a read returns. This is `Uint8Array<ArrayBuffer>`, in a form that TypeScript before 5.7 can read. */
+export type Bytes = ReturnType<typeof Uint8Array.of>;
+
 export function toBytes(data: Data): Uint8Array {
     if (data instanceof Uint8Array) return data;
     if (typeof data !== 'string') throw new TypeError(`expected a string or a Uint8Array, found ${typeof data}`);

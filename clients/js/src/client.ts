@@ -1,6 +1,6 @@
 import { defaultHttp, FETCH_CACHE } from '#runtime';
 import { Batch, type BatchOptions } from './batch.js';
-import { query, segment } from './bytes.js';
+import { type Bytes, query, segment } from './bytes.js';
 import { bytes, type Codec, text } from './codecs.js';
 import { pathOf } from './conditions.js';
 import { Credentials, headerValue, type Token } from './credentials.js';
@@ -85,11 +85,15 @@ export class Client {
         return new Documents(this.#transport, keyspace);
     }
 
-    values<T = Uint8Array>(keyspace: string, codec = bytes as unknown as Codec<T>): Values<T> {
+    values(keyspace: string, codec?: typeof bytes): Values<Uint8Array, Bytes>;
+    values<T = Uint8Array>(keyspace: string, codec?: Codec<T>): Values<T>;
+    values<T>(keyspace: string, codec = bytes as unknown as Codec<T>): Values<T> {
         return new Values(this.#transport, keyspace, codec);
     }
 
-    siblings<T = Uint8Array>(keyspace: string, codec = bytes as unknown as Codec<T>): Siblings<T> {
+    siblings(keyspace: string, codec?: typeof bytes): Siblings<Uint8Array, Bytes>;
+    siblings<T = Uint8Array>(keyspace: string, codec?: Codec<T>): Siblings<T>;
+    siblings<T>(keyspace: string, codec = bytes as unknown as Codec<T>): Siblings<T> {
         return new Siblings(this.#transport, keyspace, codec);
     }
 

@@ -9,7 +9,7 @@ import { differsAt, isInArray, withWildcards } from './elements.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from './handle.js';
 import { type Form, JSON_HEADERS, siblingsOf } from './items.js';
-import { copyOf, isObject, type Json, type JsonObject, parse, stringify } from './json.js';
+import { copyOf, isObject, type Json, type JsonInput, type JsonObject, parse, type Patch, stringify } from './json.js';
 import type { DocumentLiveOptions } from './live.js';
 import { checkOptions, checkSurplus, type OptionNames, OPTIONS } from './options.js';
 import { foundPages, totals } from './queries.js';
@@ -50,7 +50,7 @@ export interface Remnant {
  * Functions by the path of a field, in which `*` can stand for every element of a list. Each returns one of the field's
  * candidates, a new value, or `REMOVE`.
  */
-export type Resolvers = Record<string, (candidates: Candidate[]) => Candidate | Json | typeof REMOVE>;
+export type Resolvers = Record<string, (candidates: Candidate[]) => Candidate | JsonInput | typeof REMOVE>;
 
 export interface UpdateOptions extends WriteOptions {
     /** Resolves these conflicts first, as a separate write. */
@@ -243,7 +243,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
-    async patch(key: Data, patch: JsonObject, options: WriteOptions = {}): Promise<void> {
+    async patch(key: Data, patch: Patch, options: WriteOptions = {}): Promise<void> {
         const { ttl } = checkOptions(options, OPTIONS.patch);
         await this.write({ ...this.place(key), patch: copyOf(patch), ttl });
     }
@@ -258,7 +258,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** Overwrites one field. For a sum, changes that the node has not received add to the new value. */
-    async set(key: Data, path: string, value: Json): Promise<void> {
+    async set(key: Data, path: string, value: JsonInput): Promise<void> {
         checkSurplus(arguments[3]);
         await this.write(this.setting(key, path, value));
     }
@@ -296,7 +296,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * Sets members inside remnants by JSON Pointer, and keeps their other values, so that reads return them again.
      * Throws `RejectedError` if a member is in no remnant, or if a required member is still missing.
      */
-    async completeRemnants(target: Data | Document<T>, members: Record<string, Json>): Promise<void> {
+    async completeRemnants(target: Data | Document<T>, members: Record<string, JsonInput>): Promise<void> {
         const fields = Object.entries(members).map(([path, value]) => ({ path, value: stringify(value, path) }));
         await this.#review(target, (document) => {
             for (const { path } of fields) checkCompletes(document, path);
@@ -325,7 +325,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     }
 
     /** @internal */
-    setting(key: Data, path: string, value: Json): EditInput {
+    setting(key: Data, path: string, value: JsonInput): EditInput {
         return { ...this.place(key), fields: [{ path, value: stringify(value, path) }] };
     }
 

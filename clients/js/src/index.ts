@@ -1,5 +1,5 @@
 export { Batch, type BatchOptions } from './batch.js';
-export type { Data } from './bytes.js';
+export type { Bytes, Data } from './bytes.js';
 export { Client, connect } from './client.js';
 export type { ConnectOptions, Conversion, KeyspaceKind, KeyspaceOptions, RequireOptions } from './client.js';
 export { bytes, type Codec, json, text } from './codecs.js';
@@ -43,7 +43,7 @@ export {
     UnreplicatedError,
 } from './errors.js';
 export { Handle, Register, type ScanOptions, type WriteOptions } from './handle.js';
-export type { Json, JsonObject } from './json.js';
+export type { Json, JsonInput, JsonObject, Patch } from './json.js';
 export { Counters, Sets, Siblings, Values } from './kinds.js';
 export type { DocumentLiveOptions, LiveOptions } from './live.js';
 export type { FindOptions, Index, KeyRange, Plan, Total, TotalsOptions } from './queries.js';

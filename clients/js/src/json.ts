@@ -10,6 +10,12 @@ export interface JsonObject {
     [name: string]: Json | undefined;
 }
 
+/** A value to store. TypeScript accepts no interface as `Json`, so objects are checked when they are written. */
+export type JsonInput = Json | object;
+
+/** A JSON merge patch: any object but an array. */
+export type Patch = JsonObject | { [name: string]: JsonInput | undefined } | (object & { [Symbol.iterator]?: never });
+
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 const DEPTH_MAX = 256;
 /** Without a quantifier, the search can skip most characters. */

@@ -10,18 +10,18 @@ import type { EditInput, ListedKey } from './wire.js';
 import { hasCode } from './writes.js';
 
 /** An `lww` keyspace: of concurrent values, the latest wins. An absent key is `undefined`. */
-export class Values<T> extends Register<T, T | undefined> {
+export class Values<T, R extends T = T> extends Register<T, R | undefined> {
     /** @internal */
-    decode(item: ListedKey): T | undefined {
+    decode(item: ListedKey): R | undefined {
         if (new Set(item.siblings?.map((sibling) => `${sibling.value}/${sibling.value_base64}`)).size > 1) {
             throw new OpenConflictError([''], `${nameOf(item)} has several values; read it with \`siblings\``);
         }
-        return decodeAll(this.codec, item)[0];
+        return decodeAll(this.codec, item)[0] as R | undefined;
     }
 }
 
 /** An `mv` keyspace: a key has all its concurrent values. */
-export class Siblings<T> extends Register<T, T[]> {
+export class Siblings<T, R extends T = T> extends Register<T, R[]> {
     /** Replaces the siblings that `merge` received with its result, and keeps those that were written since. */
     async update(key: Data, merge: (siblings: T[]) => T | Promise<T>, options?: WriteOptions): Promise<T> {
         if (options) checkOptions(options, OPTIONS.write);
@@ -35,8 +35,8 @@ export class Siblings<T> extends Register<T, T[]> {
     }
 
     /** @internal */
-    decode(item: ListedKey): T[] {
-        return decodeAll(this.codec, item);
+    decode(item: ListedKey): R[] {
+        return decodeAll(this.codec, item) as R[];
     }
 }
 
