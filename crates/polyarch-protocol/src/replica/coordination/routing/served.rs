@@ -146,3 +146,17 @@ fn decode_request(tag: Requester, encoded: &[u8], now: Now) -> Option<Queued> {
     is_valid
         .then(|| Queued::new(tag, submission, now.mono_ms + u64::from(wait_ms), now.mono_ms + u64::from(timeout_ms)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::RequestTag;
+    use crate::replica::fixture::at;
+
+    #[test]
+    fn a_batch_of_0_6_0_requests_key_events_by_a_server_id_at_its_end() {
+        let tag = Requester::Client(RequestTag { connection: 7, request: 1 });
+        let queued = decode_request(tag, b"\0\x64\x05\x07\0\0\0\0\x09", at(0)).unwrap();
+        assert!(matches!(&queued.submission.work, Work::Batch(batch) if batch.events_for == Some(9)));
+    }
+}

@@ -87,4 +87,17 @@ mod tests {
         assert_eq!(change.supersedes, [dot(1)]);
         assert_eq!(Receipt::read(&record(change.effect.value().unwrap().clone())), Some(receipt));
     }
+
+    #[test]
+    fn a_receipt_with_key_events_has_the_bytes_of_0_6_0() {
+        let key = Receipt::key(Ticket { session: 5, slot: 3, number: 9 }, 0);
+        let receipt = Receipt { number: 9, outcomes: vec!["o".into()] };
+        let events = vec![KeyEvent::new(3, KeyEvent::DEL, "k".into())];
+        let change = receipt.change(&key, &Record::default(), Some((2, events)));
+        assert_eq!(change.effect.value().unwrap()[..], *b"\x09\x01\x01o\x02\x01\x03\x00\x03del\x01k");
+
+        use polyarch_redis::EventClass::*;
+        let classes = [Generic, String, List, Set, Hash, SortedSet, Expired, Evicted, Stream, Module, New];
+        assert_eq!(forward::encode(&classes)[..], [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
+    }
 }
