@@ -1,5 +1,6 @@
 // Requests through undici's lowest interface, which costs a fraction of the CPU time of `fetch`.
 
+import { gunzipSync } from 'node:zlib';
 import type { Dispatcher } from 'undici';
 import { networkError, type Outgoing, type Reply, Watchdog } from './http.js';
 
@@ -15,6 +16,8 @@ export function dispatch(
     const target = url.slice(origin.length) + path;
     // Some firewalls reject a request without it.
     headers['User-Agent'] = 'polyarch-js';
+    // A proxy can compress responses.
+    headers['Accept-Encoding'] = 'gzip';
     return new Promise((resolve, reject) => {
         const options = { origin, path: target, method, headers, body, headersTimeout: 0, bodyTimeout: 0 };
         dispatcher.dispatch(options, new Receiver(url, silenceMs, resolve, reject));
@@ -64,7 +67,12 @@ class Receiver implements Dispatcher.DispatchHandlers {
 
     onComplete(): void {
         this.#watchdog.stop();
-        const body = this.#chunks.length === 1 ? this.#chunks[0] : Buffer.concat(this.#chunks);
+        let body = this.#chunks.length === 1 ? this.#chunks[0] : Buffer.concat(this.#chunks);
+        try {
+            if (body.length > 0 && this.#header('content-encoding')?.toLowerCase() === 'gzip') body = gunzipSync(body);
+        } catch (error) {
+            return this.onError(error as Error);
+        }
         const reply = { status: this.#status, header: (name: string) => this.#header(name), text: body.toString() };
         // undici frees the connection in an immediate of its own. An earlier request would open another connection.
         queueMicrotask(() => setImmediate(this.resolve, reply));

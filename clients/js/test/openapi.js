@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 
-const STANDARD_HEADERS = ['Accept', 'Authorization', 'Content-Type'];
+const STANDARD_HEADERS = ['Accept', 'Accept-Encoding', 'Authorization', 'Content-Type'];
 
 /** Asserts that the document has the route, parameters and members of a request, and returns the route. */
 export function checkRequest(document, { url, method, headers, body }) {

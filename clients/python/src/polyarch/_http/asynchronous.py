@@ -11,7 +11,7 @@ from yarl import URL
 
 from .._core import process
 from .._core.effects import NetworkError, Response, Send
-from . import IDLE_SECONDS, STREAM_SILENCE_SECONDS
+from . import IDLE_SECONDS, STREAM_SILENCE_SECONDS, headers_of
 
 HEADER_BYTES_MAX = 64 << 10
 # aiohttp warns about larger bodies unless they are files.
@@ -87,7 +87,7 @@ class Pool:
                 received = await self._session.request(
                     request.method,
                     URL(request.url + request.target, encoded=True),
-                    headers=request.headers,
+                    headers=headers_of(request),
                     data=io.BytesIO(request.body or b"") if is_large else request.body,
                     allow_redirects=False,
                     skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),

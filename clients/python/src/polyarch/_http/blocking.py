@@ -1,6 +1,7 @@
 """Connections of `http.client`, which needs half the CPU time of the libraries that are built on it."""
 
 import functools
+import gzip
 import queue
 import select
 import socket
@@ -8,6 +9,7 @@ import ssl
 import threading
 import time
 import weakref
+import zlib
 from collections import defaultdict, deque
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
@@ -16,7 +18,7 @@ from urllib.parse import urlsplit
 
 from .._core import process
 from .._core.effects import NetworkError, Response, Send
-from . import IDLE_SECONDS, STREAM_SILENCE_SECONDS
+from . import IDLE_SECONDS, STREAM_SILENCE_SECONDS, headers_of
 
 CHUNK_BYTES = 64 << 10
 CHUNKS_MAX = 256
@@ -90,7 +92,9 @@ class Pool:
                 sock.settimeout(request.silence_seconds)
             # A node that rejects a request can respond and close before the upload ends.
             with suppress(BrokenPipeError, ConnectionResetError):
-                connection.request(request.method, path_of(request.url) + request.target, request.body, request.headers)
+                connection.request(
+                    request.method, path_of(request.url) + request.target, request.body, headers_of(request)
+                )
             received = connection.getresponse()
             response = Response(
                 received.status, {name.lower(): text for name, text in received.headers.raw_items()}, b""
@@ -98,10 +102,12 @@ class Pool:
             if request.is_stream and response.is_success:
                 return response, self._track(Stream(connection, sock, received))
             response.body = received.read()
+            if response.headers.get("content-encoding", "").lower() == "gzip":
+                response.body = gzip.decompress(response.body)
         except BaseException as error:
             # After an interruption, the next request on this connection would receive this response.
             connection.close()
-            if isinstance(error, OSError | HTTPException):
+            if isinstance(error, OSError | HTTPException | EOFError | zlib.error):
                 raise NetworkError(error) from error
             raise
         if connection.sock:
