@@ -208,3 +208,19 @@ def test_the_comparison_with_the_openapi_document_finds_unknown_names(contract):
     contract.check_request(Send("GET", "", "/v1/batch", {}, None, 1, 1))
     assert len(contract.violations) == 4
     contract.violations.clear()
+
+
+def test_a_lone_surrogate_is_an_invalid_value_wherever_it_is(db, key):
+    text = "a\ud800"
+    documents = db.documents("doc")
+    calls = [
+        lambda: documents.get(text),
+        lambda: list(documents.scan(text)),
+        lambda: documents.put(key, {"name": text}),
+        lambda: documents.patch(key, {text: 1}),
+        lambda: db.values("lww", str).put(key, text),
+        lambda: db.sets("set").add(key, text),
+    ]
+    for call in calls:
+        with pytest.raises(polyarch.InvalidValue, match="surrogate"):
+            call()

@@ -305,7 +305,7 @@ def test_closing_a_client_ends_its_waiting_views_and_later_calls(dev, db, key):
     with ThreadPoolExecutor() as pool:
         waiting = pool.submit(next, views)
         db.close()
-        assert isinstance(waiting.exception(DEADLINE_SECONDS), RuntimeError)
+        assert isinstance(waiting.exception(DEADLINE_SECONDS), polyarch.ClientClosed)
     with pytest.raises(RuntimeError, match="closed"):
         db.values("lww").get(key)
 
@@ -316,7 +316,7 @@ def test_closing_a_client_ends_its_waiting_views_and_later_calls(dev, db, key):
         waiting = asyncio.ensure_future(anext(views))
         await asyncio.sleep(0)
         await db.close()
-        with pytest.raises(RuntimeError, match="closed"):
+        with pytest.raises(polyarch.ClientClosed):
             await asyncio.wait_for(waiting, 20)
 
     asyncio.run(main())

@@ -24,6 +24,7 @@ from ._core.views import View
 from ._documents import REMOVE, Candidate, Document, Documents, Remnant, Resolvers
 from ._drivers import Async, Blocking
 from ._errors import (
+    ClientClosed,
     ConditionFailed,
     Error,
     InvalidValue,
@@ -48,6 +49,7 @@ __all__ = [
     "Candidate",
     "Change",
     "Client",
+    "ClientClosed",
     "ConditionFailed",
     "Conversion",
     "Counters",

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from ._core.effects import Effect, Emit, Invoke, R, Receive, Response, Send, Sleep, Spawn, Steps, Wait
 from ._core.process import PerProcess
-from ._errors import OutcomeUnknown, PartialWrite
+from ._errors import ClientClosed, OutcomeUnknown, PartialWrite
 from ._http import blocking
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ class Driver(ABC):
 
     def _check_open(self) -> None:
         if self._is_closed:
-            raise RuntimeError("the client has been closed")
+            raise ClientClosed("the client has been closed", "closed")
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a client or handle cannot be pickled; use a global client, or `connect` again")

@@ -19,6 +19,10 @@ class Error(Exception):
         self.reason = reason
 
 
+class ClientClosed(Error, RuntimeError):
+    """The client was closed before or during the call. A write that was in doubt raises `OutcomeUnknown` instead."""
+
+
 class NoEffect(Error):
     """Nothing was written."""
 

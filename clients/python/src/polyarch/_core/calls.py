@@ -20,6 +20,7 @@ from typing import Any, Literal
 from urllib.parse import urlencode
 
 from .._errors import (
+    ClientClosed,
     ConditionFailed,
     Error,
     OutcomeUnknown,
@@ -33,6 +34,7 @@ from .effects import NetworkError, Response, Send, Spawn, Steps, Wait, backoff
 from .nodes import Node, Nodes
 from .queues import Lane
 from .session import Session
+from .text import utf8
 
 BODY_BYTES_MAX = 16 << 20
 NODE_WAIT_SECONDS_MAX = 60.0
@@ -195,6 +197,8 @@ class Call:
                 self._bearer = credentials.current
                 try:
                     return (yield from self._attempt(node, deadline))
+                except ClientClosed:
+                    raise
                 except Error as error:
                     if not self._may_renew(error, round_number):
                         return error
@@ -397,17 +401,17 @@ def probe(scope: Scope, node: Node, ended: Future[None]) -> Steps[None]:
     try:
         yield from call._exchange(node, time.monotonic() + PROBE_SECONDS, {})
         node.is_up = True
-    except Error as error:
-        call._judge(node, error, 0)
     except RuntimeError:
         # The client was closed.
         pass
+    except Error as error:
+        call._judge(node, error, 0)
     finally:
         ended.set_result(None)
 
 
 def encode_body(body: object) -> bytes:
-    content = encode_json(body).encode()
+    content = utf8(encode_json(body))
     # The node would close the connection during the upload, which would leave the write in doubt.
     if len(content) > BODY_BYTES_MAX:
         raise Rejected(f"the request has {len(content)} bytes, the limit is {BODY_BYTES_MAX}", "too-large")

@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar, cast
 from .._errors import InvalidValue
 from .fields import dump
 from .models import MASK, first_difference, reveal_secrets
+from .text import utf8
 
 T = TypeVar("T")
 
@@ -21,10 +22,10 @@ class Codec(Generic[T]):
         if self.model is bytes and isinstance(value, bytes | bytearray | memoryview):
             return bytes(value)
         if self.model is str and isinstance(value, str):
-            return value.encode()
+            return utf8(value)
         if self.model in (bytes, str):
             raise self._invalid("the new value", f"it is {type(value).__name__}")
-        return dump(self.to_valid_json(value)).encode()
+        return utf8(dump(self.to_valid_json(value)))
 
     def decode(self, data: bytes, key: str) -> T:
         if self.model is bytes:

@@ -12,6 +12,7 @@ from .._errors import ConditionFailed, Unavailable
 from .calls import Call, Form, Scope
 from .effects import R, Steps, backoff
 from .queues import Name, Turn
+from .text import utf8
 
 Key: TypeAlias = str | bytes
 Json: TypeAlias = dict[str, Any]
@@ -23,7 +24,7 @@ STORED_VERSION = 1
 
 def key_bytes(key: Key) -> bytes:
     if isinstance(key, str):
-        return key.encode(errors="surrogateescape")
+        return utf8(key, errors="surrogateescape")
     if isinstance(key, bytes):
         return key
     raise TypeError(f"a key must be str or bytes, not {type(key).__name__}")
