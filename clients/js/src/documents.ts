@@ -250,7 +250,8 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /**
      * Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is 0. The amount
-     * counts once, as the exact decimal that it prints. `path` is a JSON Pointer, or begins with an `elementPath`.
+     * counts once, as the exact decimal that it prints. `path` is the name of a member or a JSON Pointer, or begins
+     * with an `elementPath`.
      */
     async add(key: Data, path: string, amount: number | bigint): Promise<void> {
         checkSurplus(arguments[3]);
@@ -321,12 +322,12 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         if (!isInteger && !Number.isFinite(amount)) {
             throw new TypeError(`the amount must be a finite number, or a bigint of 64 bits; found ${String(amount)}`);
         }
-        return { ...this.place(key), fields: [{ path, add: amount }] };
+        return { ...this.place(key), fields: [{ path: path && pathOf(path), add: amount }] };
     }
 
     /** @internal */
     setting(key: Data, path: string, value: JsonInput): EditInput {
-        return { ...this.place(key), fields: [{ path, value: stringify(value, path) }] };
+        return { ...this.place(key), fields: [{ path: path && pathOf(path), value: stringify(value, path) }] };
     }
 
     /** @internal */

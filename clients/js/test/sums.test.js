@@ -122,6 +122,14 @@ describe('sums, sets and lists', () => {
         return reads;
     }
 
+    it('can be named as in a query', async () => {
+        const shop = await createShop('named');
+        await shop.set('tea', 'stock', 10);
+        await shop.add('tea', 'stock', -1);
+        await shop.set('tea', 'a/b', 1);
+        assert.deepEqual((await shop.get('tea')).value, { stock: 9, 'a/b': 1 });
+    });
+
     it('add exactly, and a stocktake keeps the changes that its node has not received', async () => {
         const shop = await createShop('exact');
         await Promise.all([0.1, 0.2, 19.99, -20n].map((amount) => shop.add('tea', '/stock', amount)));

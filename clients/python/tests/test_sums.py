@@ -91,6 +91,13 @@ def test_an_amount_that_would_be_rounded_or_is_no_number_writes_nothing(shop):
     assert shop.get("tea").value == {"stock": 2**63 + 1}
 
 
+def test_a_field_can_be_named_as_in_a_query(shop):
+    shop.set("tea", "stock", 10)
+    shop.add("tea", "stock", -1)
+    shop.set("tea", "a/b", 1)
+    assert shop.get("tea").value == {"stock": 9, "a/b": 1}
+
+
 def test_a_batch_adds_and_sets_atomically(admin, shop):
     odd = 'a/~]"\n\u00e9'
     shop.put("order", {"items": [{"id": odd, "qty": 1}, {"id": 7, "qty": 1}]})

@@ -17,6 +17,7 @@ from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
 from ._core.missing import missing_members
 from ._core.models import first_difference
+from ._core.paths import path_of
 from ._core.queues import Turn
 from ._core.rebase import Element, Rebase, elements_of
 from ._core.wire import Json, Key
@@ -197,7 +198,8 @@ class Documents(Queries[F, T, Document[T]]):
     def add(self, key: Key, path: str, amount: Number = 1) -> Steps[None]:
         """Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is 0.
 
-        The amount counts once, as an exact decimal. `path` is a JSON Pointer, or begins with an `element_path`.
+        The amount counts once, as an exact decimal.
+        `path` is a name or a JSON Pointer, or begins with an `element_path`.
         """
         return self._write(key, self._addition(path, amount))
 
@@ -406,10 +408,15 @@ class Documents(Queries[F, T, Document[T]]):
         return {"patch": json.loads(dump(dict(patch)))}
 
     def _addition(self, path: str, amount: Number) -> Json:
-        return {"fields": [{"path": path, "add": json_number(amount)}]}
+        return {"fields": [{"path": self._pointer(path), "add": json_number(amount)}]}
 
     def _assignment(self, path: str, value: object) -> Json:
-        return {"fields": [field_edit(path, json_number(value) if isinstance(value, Decimal) else value)]}
+        plain = json_number(value) if isinstance(value, Decimal) else value
+        return {"fields": [field_edit(self._pointer(path), plain)]}
+
+    def _pointer(self, path: str) -> str:
+        """The empty path is the whole document."""
+        return path and path_of(self._codec.model, path)
 
     def _decode(self, item: Json) -> Document[T]:
         document = self._undecoded(item, Document)
