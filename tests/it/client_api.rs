@@ -84,6 +84,54 @@ async fn a_typed_update_keeps_unknown_fields_and_concurrent_changes() {
 }
 
 #[tokio::test]
+async fn a_typed_update_keeps_the_unknown_members_of_line_items() {
+    #[derive(Serialize, Deserialize)]
+    struct Team {
+        users: Vec<User>,
+    }
+    let (cluster, client) = start(1).await;
+    let teams = client.documents::<Team>("doc");
+    let raw = client.documents::<Value>("doc");
+    let mut team = json!({"users": [{"name": "Ada", "city": "London"}, {"name": "Bob", "city": "Rome"}]});
+    let score = |team: &mut Team| team.users[1].score = 2.5;
+    raw.put("undeclared", &team).await.unwrap();
+    assert!(matches!(teams.update("undeclared", score).await, Err(Error::UnknownMembers { .. })));
+    assert_eq!(raw.get("undeclared").await.unwrap().as_ref(), Some(&team));
+
+    cluster.at(1, "merge add doc /users=@list:name").ok();
+    raw.put("declared", &team).await.unwrap();
+    teams.update("declared", score).await.unwrap();
+    team["users"][1]["score"] = json!(2.5);
+    assert_eq!(raw.get("declared").await.unwrap(), Some(team));
+}
+
+#[tokio::test]
+async fn an_update_resolves_no_conflict() {
+    let (cluster, client) = start(1).await;
+    cluster.at(1, r#"put doc ada {"name":"Ada","phone":{"home":"1"}}"#).ok();
+    cluster.at(1, r#"put doc ada {"name":"Augusta","phone":"2"} --nothing-seen"#).ok();
+    let users = client.documents::<User>("doc");
+    let renamed = users.update("ada", |user| user.name.push('!')).await;
+    assert!(matches!(renamed, Err(Error::OpenConflict { paths, .. }) if paths == ["/name"]));
+    let reshaped = client.update("doc", "ada", |user| user["phone"] = json!("3")).await;
+    assert!(matches!(reshaped, Err(Error::OpenConflict { .. })));
+
+    users.update("ada", |user| user.score = 1.5).await.unwrap();
+    let (ada, record) = users.get_with_record("ada").await.unwrap().unwrap();
+    assert_eq!(ada, user("Augusta", 1.5));
+    assert_eq!(record.conflicts().len(), 3);
+}
+
+#[tokio::test]
+async fn a_field_can_be_named_as_in_a_query() {
+    let (cluster, client) = start(1).await;
+    cluster.at(1, "merge add doc /hours=@sum").ok();
+    client.set_field("doc", "job", "hours", Some(&json!(2))).await.unwrap();
+    client.add_to_field("doc", "job", "hours", 1).await.unwrap();
+    assert_eq!(cluster.at(1, "get doc job").ok().json(), json!({"hours": 3}));
+}
+
+#[tokio::test]
 async fn conflicts_and_values_of_another_type_are_errors() {
     let (_cluster, client) = start(1).await;
     let (values, counters) = (client.keyspace("mv"), client.keyspace("counter"));

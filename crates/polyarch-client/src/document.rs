@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::batch::written;
 use crate::client::Client;
 use crate::error::Error;
+use crate::filter::pointer;
 use crate::record::Record;
 
 /// Operations on documents (`doc` keyspaces). [`Client::documents`] provides a typed interface.
@@ -25,6 +26,7 @@ impl Client {
     /// # Errors
     /// As [`Client::get`] and [`Client::put`]. [`Refusal::Document`] if the result is nested too deeply or is missing
     /// a required member. [`Refusal::Outdated`] if an object that `change` edits was deleted after the read.
+    /// [`Error::OpenConflict`] if a changed field has an open conflict.
     pub async fn update(
         &self,
         keyspace: &str,
@@ -36,6 +38,9 @@ impl Client {
         let before = text.map_or(Ok(Value::Null), |text| document::parse(text)).map_err(|error| invalid(&error))?;
         let mut after = before.clone();
         change(&mut after);
+        if let Some(record) = &record {
+            check_conflicts(keyspace, key.as_ref(), record, &before, &after)?;
+        }
         // The context of an absent key makes the first changes of a sum add up.
         let shown = context.map_or(Supersede::Nothing, Supersede::Shown);
         self.write_difference(keyspace, key.as_ref(), &before, &after, shown).await
@@ -71,7 +76,8 @@ impl Client {
     }
 
     /// Sets one field of a document and replaces all of its siblings on the node. `None` removes the field. `path` is a
-    /// JSON Pointer, such as `/address/city`. For a sum, this is a stocktake: changes that the node has not received add to it.
+    /// JSON Pointer, such as `/address/city`, or the name of a top-level member. For a sum, this is a stocktake:
+    /// changes that the node has not received add to it.
     ///
     /// # Errors
     /// As [`Client::put`].
@@ -82,7 +88,7 @@ impl Client {
         path: &str,
         value: Option<&Value>,
     ) -> Result<Written, Error> {
-        let edit = FieldEdit { path: FieldPath::from(path), put: value.map(document::text) };
+        let edit = FieldEdit { path: FieldPath::from(&*pointer(path)), put: value.map(document::text) };
         self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
     }
 
@@ -108,7 +114,8 @@ impl Client {
         path: &str,
         amount: impl Into<Value>,
     ) -> Result<Written, Error> {
-        let edit = FieldEdit { path: document::sums::totals_field(path), put: Some(document::text(&amount.into())) };
+        let edit =
+            FieldEdit { path: document::sums::totals_field(&pointer(path)), put: Some(document::text(&amount.into())) };
         self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
     }
 
@@ -256,6 +263,30 @@ impl Record {
             Merged::Kept(_) => None,
         }
     }
+}
+
+/// Rejects a change of a field with an open conflict. Its write would replace values that the caller has not seen.
+pub(crate) fn check_conflicts(
+    keyspace: &str,
+    key: &[u8],
+    read: &Record,
+    before: &Value,
+    after: &Value,
+) -> Result<(), Error> {
+    let open = read.conflicts().iter().map(|conflict| &conflict.path);
+    let paths: Vec<String> =
+        open.filter(|path| differs_at(before, after, path)).map(|path| path.as_str().to_owned()).collect();
+    if paths.is_empty() {
+        return Ok(());
+    }
+    Err(Error::OpenConflict { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), paths })
+}
+
+/// Whether two documents differ at a path, or else at the innermost value above it that `before` has.
+fn differs_at(before: &Value, after: &Value, path: &FieldPath) -> bool {
+    let mut paths = std::iter::once(path.as_str()).chain(path.ancestors());
+    let path = paths.find(|path| document::member_at(before, path).is_some()).unwrap_or_default();
+    document::member_at(before, path) != document::member_at(after, path)
 }
 
 fn invalid(error: &document::DocumentError) -> Error {

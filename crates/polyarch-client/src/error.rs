@@ -142,6 +142,32 @@ pub enum Error {
         #[source]
         cause: serde_json::Error,
     },
+    /// An update changes fields that have concurrent values. Nothing was written.
+    #[error("{} has an open conflict in {paths:?}, so nothing was written; resolve it first", place(keyspace, key))]
+    #[non_exhaustive]
+    OpenConflict {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+        /// The fields, for [`Client::resolve`](crate::Client::resolve).
+        paths: Vec<String>,
+    },
+    /// A typed update could lose stored members that its type does not have. Nothing was written.
+    #[error(
+        "the update of {} replaces or moves objects in {path:?} whose members the type does not all have, so nothing \
+         was written; add a `#[serde(flatten)]` map to their type, or remove and add them in separate updates",
+        place(keyspace, key)
+    )]
+    #[non_exhaustive]
+    UnknownMembers {
+        /// The keyspace.
+        keyspace: String,
+        /// The key.
+        key: Bytes,
+        /// The object or the array, as a JSON Pointer with `*` for an element.
+        path: String,
+    },
 }
 
 impl Error {

@@ -91,10 +91,12 @@ impl Filter {
 
 /// Converts the name of a top-level member into a JSON Pointer. The empty text is the pointer to the whole document.
 pub(crate) fn pointer(path: &str) -> String {
-    if path.is_empty() || path.starts_with('/') {
-        return path.to_owned();
-    }
-    format!("/{}", path.replace('~', "~0").replace('/', "~1"))
+    if path.is_empty() || path.starts_with('/') { path.to_owned() } else { member_pointer(path) }
+}
+
+/// The JSON Pointer of the top-level member with any name.
+pub(crate) fn member_pointer(name: &str) -> String {
+    format!("/{}", name.replace('~', "~0").replace('/', "~1"))
 }
 
 #[cfg(test)]

@@ -1,15 +1,20 @@
 //! Typed access to JSON documents through serde.
 
+mod rebase;
+
 use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use polyarch_crdt::document::Declarations;
 use polyarch_model::client::{Refusal, Written};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::rebase::{needs_declarations, rebase};
 use crate::client::Client;
+use crate::document::check_conflicts;
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::find::Find;
@@ -154,11 +159,12 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     /// Reads a document, applies `change`, and writes only the fields that changed. Returns the changed document. If the
     /// key does not exist, returns `None` and does not call `change`.
     ///
-    /// Concurrent changes to other fields are kept, and so are stored fields that `T` does not have. An array is a single
-    /// field, and is replaced as a whole if it changed.
+    /// Concurrent changes to other fields are kept, and so are stored fields that `T` does not have. An element of an
+    /// array keeps them if it is unchanged, or has the same id: the member that `@list` names, or else `id`.
     ///
     /// # Errors
-    /// As [`get`](Self::get) and [`put`](Self::put).
+    /// As [`get`](Self::get) and [`put`](Self::put). [`Error::OpenConflict`] if a changed field has an open conflict.
+    /// [`Error::UnknownMembers`] if the change could lose stored fields that `T` does not have.
     pub async fn update(&self, key: impl AsRef<[u8]>, change: impl FnOnce(&mut T)) -> Result<Option<T>, Error> {
         let (name, key) = (self.keyspace.name(), key.as_ref());
         let Some(record) = self.keyspace.get(key).await? else { return Ok(None) };
@@ -166,9 +172,10 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
         let mut document: T = decode(name, key, &record)?;
         let before = self.to_json(key, &document)?;
         change(&mut document);
-        let mut updated = stored.clone();
-        apply_changes(&mut updated, &before, self.to_json(key, &document)?);
+        let after = self.to_json(key, &document)?;
+        let updated = rebased(&self.keyspace, key, &stored, &before, &after).await?;
         self.read_back(key, &updated)?;
+        check_conflicts(name, key, &record, &stored, &updated)?;
         match self.keyspace.client().write_difference(name, key, &stored, &updated, record.shown()).await {
             // The document was deleted after the read.
             Err(Error::Refused(Refusal::Outdated { dots, .. })) if dots.is_empty() => Ok(None),
@@ -203,48 +210,23 @@ pub(crate) fn decode<T: DeserializeOwned>(keyspace: &str, key: &[u8], record: &R
     })
 }
 
-/// Applies the difference between `before` and `after` to `stored`.
-///
-/// `before` is `stored` after a round trip through the application's type, which can drop fields and add defaults.
-/// Neither is a change by the application.
-fn apply_changes(stored: &mut Value, before: &Value, after: Value) {
-    match (stored, before, after) {
-        (_, before, after) if *before == after => {}
-        (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
-            stored.retain(|name, _| after.contains_key(name) || !before.contains_key(name));
-            for (name, after) in after {
-                match (stored.get_mut(&name), before.get(&name)) {
-                    (Some(stored), Some(before)) => apply_changes(stored, before, after),
-                    (None, Some(default)) if *default == after => {}
-                    _ => _ = stored.insert(name, after),
-                }
-            }
-        }
-        (stored, _, after) => *stored = after,
+/// The stored document with the difference between `before` and `after`.
+async fn rebased(
+    keyspace: &Keyspace,
+    key: &[u8],
+    stored: &Value,
+    before: &Value,
+    after: &Value,
+) -> Result<Value, Error> {
+    let mut declared = Declarations::NONE;
+    if needs_declarations(stored, before, after) {
+        let rules = keyspace.client().field_rules(keyspace.name()).await?.rules.rules;
+        let forms = rules.iter().filter_map(|rule| rule.pattern.parse().ok().zip(rule.rule.parse().ok()));
+        declared.forms = forms.collect();
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_the_applications_changes_reach_the_stored_document() {
-        let cases = [
-            // Unknown fields stay, even when the last known field of their object is removed.
-            (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": {}}), json!({"a": {"y": 2}})),
-            // A default is written only when it changes.
-            (json!({}), json!({"a": 0, "b": 0}), json!({"a": 0, "b": 1}), json!({"b": 1})),
-            // An integer that was read as a float is not rewritten.
-            (json!({"a": 1, "b": 1}), json!({"a": 1.0, "b": 1}), json!({"a": 1.0, "b": 2}), json!({"a": 1, "b": 2})),
-            (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": null}), json!({"a": null})),
-            (json!([1]), json!([1]), json!([1, 2]), json!([1, 2])),
-        ];
-        for (mut stored, before, after, expected) in cases {
-            apply_changes(&mut stored, &before, after);
-            assert_eq!(stored, expected);
-        }
-    }
+    rebase(&declared, stored, before, after).map_err(|path| Error::UnknownMembers {
+        keyspace: keyspace.name().to_owned(),
+        key: Bytes::copy_from_slice(key),
+        path,
+    })
 }

@@ -1,0 +1,286 @@
+//! Applies the changes of a typed document to the stored one, which can have members that the type does not have.
+//!
+//! `stored` is the document, and `before` the same after a round trip through the type, which can drop members and add
+//! defaults. Neither is a change by the application. `after` is the JSON of the changed value.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use polyarch_crdt::document::{ArrayForm, Declarations, Form, is_same_value, normalized};
+use serde_json::{Map, Value};
+
+use crate::filter::member_pointer;
+
+/// The member that identifies the elements of an array without a declaration.
+const DEFAULT_ID: &str = "id";
+
+/// The document to store.
+///
+/// # Errors
+/// The path of a value with unknown members, if a new value may be its changed or moved form. A guess could attach the
+/// members to the wrong object.
+pub(super) fn rebase(declared: &Declarations, stored: &Value, before: &Value, after: &Value) -> Result<Value, String> {
+    let mut rebase = Rebase { declared, removed: BTreeMap::new(), added: BTreeSet::new() };
+    let result = rebase.value("", stored, before, after)?;
+    match rebase.removed.into_iter().find(|(name, _)| rebase.added.contains(name)) {
+        Some((_, path)) => Err(path),
+        None => Ok(result),
+    }
+}
+
+/// Whether the result of [`rebase`] can depend on the declared ids of lists.
+pub(super) fn needs_declarations(stored: &Value, before: &Value, after: &Value) -> bool {
+    match stored {
+        _ if before == after => false,
+        Value::Object(members) => {
+            members.iter().any(|(name, one)| needs_declarations(one, &before[name], &after[name]))
+        }
+        _ => has_unknown_members(stored, before),
+    }
+}
+
+struct Rebase<'a> {
+    declared: &'a Declarations,
+    /// The known member names of the removed values that had unknown members, each with the value's path.
+    removed: BTreeMap<String, String>,
+    /// The member names of the new values.
+    added: BTreeSet<String>,
+}
+
+type Members = Map<String, Value>;
+
+impl Rebase<'_> {
+    fn value(&mut self, path: &str, stored: &Value, before: &Value, after: &Value) -> Result<Value, String> {
+        match (stored, before, after) {
+            _ if before == after => Ok(stored.clone()),
+            (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
+                self.object(path, stored, before, after)
+            }
+            (Value::Array(items), Value::Array(read), Value::Array(after)) if has_unknown_members(stored, before) => {
+                self.array(path, items, read, after)
+            }
+            _ => {
+                self.remove(path, stored, before);
+                Ok(self.replace(before, after))
+            }
+        }
+    }
+
+    fn object(&mut self, path: &str, stored: &Members, before: &Members, after: &Members) -> Result<Value, String> {
+        let below = |name: &str| path.to_owned() + &member_pointer(name);
+        let mut result = stored.clone();
+        for (name, before) in before.iter().filter(|(name, _)| !after.contains_key(*name)) {
+            if let Some(stored) = result.remove(name) {
+                self.remove(&below(name), &stored, before);
+            }
+        }
+        for (name, after) in after {
+            let value = match (stored.get(name), before.get(name)) {
+                (Some(stored), Some(before)) => self.value(&below(name), stored, before, after)?,
+                (None, Some(default)) if default == after => continue,
+                _ => self.add(after),
+            };
+            result.insert(name.clone(), value);
+        }
+        Ok(Value::Object(result))
+    }
+
+    /// Pairs elements by their ids, or else by their equal JSON.
+    fn array(&mut self, path: &str, stored: &[Value], before: &[Value], after: &[Value]) -> Result<Value, String> {
+        let form = self.form_of(path, [stored, before, after]);
+        let Some(originals) = originals(&form, stored, before) else {
+            return if after.is_empty() { Ok(Value::Array(Vec::new())) } else { Err(path.to_owned()) };
+        };
+        let mut unpaired: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
+        for (stored, before) in originals.into_iter().zip(before) {
+            unpaired.entry(identity(&form, before)).or_default().push_back((stored, before));
+        }
+        let mut paired = BTreeSet::new();
+        let mut result = Vec::new();
+        for after in after {
+            let id = identity(&form, after);
+            result.push(match unpaired.get_mut(&id).and_then(VecDeque::pop_front) {
+                Some((stored, before)) => self.value(&format!("{path}/*"), stored, before, after)?,
+                None => self.add(after),
+            });
+            paired.insert(id);
+        }
+        for (id, removed) in unpaired {
+            // Of several elements that look equal, it is not known which ones remain.
+            if !removed.is_empty() && paired.contains(&id) {
+                return Err(path.to_owned());
+            }
+            for (stored, before) in removed {
+                self.remove(path, stored, before);
+            }
+        }
+        Ok(Value::Array(result))
+    }
+
+    fn form_of(&self, path: &str, versions: [&[Value]; 3]) -> ArrayForm {
+        let form = match self.declared.form(path) {
+            Some(Form::Array(form @ ArrayForm::List(_))) => form.clone(),
+            _ => ArrayForm::List(DEFAULT_ID.to_owned()),
+        };
+        let has_distinct_ids = |items: &[Value]| {
+            let ids: BTreeSet<String> = items.iter().filter_map(|item| identity(&form, item)).collect();
+            ids.len() == items.len()
+        };
+        if versions.into_iter().all(has_distinct_ids) { form } else { ArrayForm::Set }
+    }
+
+    /// The unchanged elements of an array are not new.
+    fn replace(&mut self, before: &Value, after: &Value) -> Value {
+        let (Value::Array(old), Value::Array(new)) = (before, after) else { return self.add(after) };
+        let old: BTreeSet<String> = old.iter().map(Value::to_string).collect();
+        let new = new.iter().filter(|item| !old.contains(&item.to_string()));
+        self.added.extend(new.flat_map(member_names));
+        after.clone()
+    }
+
+    fn add(&mut self, after: &Value) -> Value {
+        self.added.extend(member_names(after));
+        after.clone()
+    }
+
+    fn remove(&mut self, path: &str, stored: &Value, before: &Value) {
+        if has_unknown_members(stored, before) {
+            self.removed.extend(member_names(before).map(|name| (name, path.to_owned())));
+        }
+    }
+}
+
+fn identity(form: &ArrayForm, item: &Value) -> Option<String> {
+    form.id_of(item).map(|id| normalized(id.clone()).to_string())
+}
+
+/// The stored form of each element of `before`. `None` if the type has dropped elements, or reordered some without ids.
+fn originals<'a>(form: &ArrayForm, stored: &'a [Value], before: &[Value]) -> Option<Vec<&'a Value>> {
+    if stored.len() != before.len() {
+        return None;
+    }
+    if *form == ArrayForm::Set {
+        return stored.iter().zip(before).map(|(stored, before)| agrees(stored, before).then_some(stored)).collect();
+    }
+    let by_id: BTreeMap<_, _> = stored.iter().map(|item| (identity(form, item), item)).collect();
+    before.iter().map(|item| by_id.get(&identity(form, item)).copied()).collect()
+}
+
+/// Whether two values are equal in all members that both have.
+fn agrees(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Object(one), Value::Object(other)) => {
+            one.iter().all(|(name, one)| other.get(name).is_none_or(|other| agrees(one, other)))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| agrees(one, other))
+        }
+        _ => is_same_value(one, other),
+    }
+}
+
+/// Counts instead of comparing elements, because a set in the type can have another order.
+fn has_unknown_members(stored: &Value, before: &Value) -> bool {
+    let known = member_counts(before);
+    member_counts(stored).iter().any(|(path, count)| known.get(path).is_none_or(|known| known < count))
+}
+
+fn member_names(value: &Value) -> impl Iterator<Item = String> {
+    member_counts(value).into_keys().filter_map(|mut path| path.pop().map(str::to_owned))
+}
+
+/// How often each member occurs, by the names that lead to it.
+fn member_counts(value: &Value) -> BTreeMap<Vec<&str>, usize> {
+    let mut counts = BTreeMap::new();
+    let mut open = vec![(Vec::new(), value)];
+    while let Some((path, value)) = open.pop() {
+        for item in value.as_array().into_iter().flatten() {
+            open.push((path.clone(), item));
+        }
+        for (name, member) in value.as_object().into_iter().flatten() {
+            let path = [path.as_slice(), &[name.as_str()]].concat();
+            *counts.entry(path.clone()).or_default() += 1;
+            open.push((path, member));
+        }
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Rebases the change of a type that has every member but `note`.
+    fn without_notes(stored: &Value, after: &Value) -> Result<Value, String> {
+        fn read(value: &Value) -> Value {
+            match value {
+                Value::Array(items) => items.iter().map(read).collect(),
+                Value::Object(members) => {
+                    members.iter().filter(|(name, _)| *name != "note").map(|(name, one)| (name, read(one))).collect()
+                }
+                _ => value.clone(),
+            }
+        }
+        rebase(&Declarations::NONE, stored, &read(stored), after)
+    }
+
+    #[test]
+    fn only_the_applications_changes_reach_the_stored_document() {
+        let cases = [
+            // Unknown fields stay, even when the last known field of their object is removed.
+            (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": {}}), json!({"a": {"y": 2}})),
+            // A default is written only when it changes.
+            (json!({}), json!({"a": 0, "b": 0}), json!({"a": 0, "b": 1}), json!({"b": 1})),
+            // An integer that was read as a float is not rewritten.
+            (json!({"a": 1, "b": 1}), json!({"a": 1.0, "b": 1}), json!({"a": 1.0, "b": 2}), json!({"a": 1, "b": 2})),
+            (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": null}), json!({"a": null})),
+            (json!([1]), json!([1]), json!([1, 2]), json!([1, 2])),
+        ];
+        for (stored, before, after, expected) in cases {
+            assert_eq!(rebase(&Declarations::NONE, &stored, &before, &after), Ok(expected));
+        }
+    }
+
+    #[test]
+    fn an_element_with_an_id_keeps_its_unknown_members_when_it_changes_and_moves() {
+        let stored = json!([{"id": 1, "qty": 1, "note": "a"}, {"id": 2, "qty": 1, "note": "b"}]);
+        let after = json!([{"id": 3, "qty": 1}, {"id": 2, "qty": 5}, {"id": 1, "qty": 1}]);
+        let expected = json!([{"id": 3, "qty": 1}, {"id": 2, "qty": 5, "note": "b"}, stored[0]]);
+        assert_eq!(without_notes(&stored, &after), Ok(expected));
+        assert_eq!(without_notes(&stored, &json!([{"id": 2, "qty": 1}])), Ok(json!([stored[1]])));
+    }
+
+    #[test]
+    fn an_unchanged_element_without_an_id_keeps_its_unknown_members() {
+        let stored = json!([{"qty": 1, "note": "a"}, {"qty": 2}]);
+        assert_eq!(without_notes(&stored, &json!([{"qty": 3}, {"qty": 1}])), Ok(json!([{"qty": 3}, stored[0]])));
+    }
+
+    #[test]
+    fn a_change_that_could_lose_or_misplace_unknown_members_is_rejected() {
+        let item = json!({"id": 1, "note": "a"});
+        let cases = [
+            (json!({"a": [{"qty": 1, "note": "a"}]}), json!({"a": [{"qty": 2}]})),
+            (json!({"a": [{"qty": 1, "note": "a"}, {"qty": 1}]}), json!({"a": [{"qty": 1}]})),
+            (json!({"a": [item]}), json!({"a": [{"id": 2}]})),
+            (json!({"a": [item], "b": []}), json!({"a": [], "b": [{"id": 1}]})),
+            (json!({"a": item}), json!({"b": {"id": 1}})),
+        ];
+        for (stored, after) in cases {
+            assert_eq!(without_notes(&stored, &after), Err("/a".to_owned()), "{stored}");
+        }
+    }
+
+    #[test]
+    fn a_type_that_sorts_its_elements_needs_their_ids() {
+        let stored = json!([{"sku": "b", "note": 2}, {"sku": "a", "note": 1}]);
+        let before = json!([{"sku": "a"}, {"sku": "b"}]);
+        let after = json!([{"sku": "a"}]);
+        assert!(needs_declarations(&stored, &before, &after));
+        let mut declared = Declarations::NONE;
+        assert!(rebase(&declared, &stored, &before, &after).is_err());
+        declared.forms.push(("".parse().unwrap(), "@list:sku".parse().unwrap()));
+        assert_eq!(rebase(&declared, &stored, &before, &after), Ok(json!([stored[1]])));
+    }
+}
