@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `POLYARCH_SEED` repeats the random choices, `POLYARCH_FAULT_REPORT` names a file for the report, and
-//! `POLYARCH_FAULT_TRACE=1` prints each fault. As root, the test creates its own namespaces, veth pairs and disks,
+//! `POLYARCH_FAULT_TRACE=1` prints each fault. With `--ignored`, as root, it creates namespaces, veth pairs and disks,
 //! which disappear with its process. That form needs iproute2, e2fsprogs and util-linux, and adds more faults if
 //! strace, nftables and libfaketime are installed.
 
