@@ -156,7 +156,8 @@ pub enum Error {
     /// A typed update could lose stored members that its type does not have. Nothing was written.
     #[error(
         "the update of {} replaces or moves objects in {path:?} whose members the type does not all have, so nothing \
-         was written; add a `#[serde(flatten)]` map to their type, or remove and add them in separate updates",
+         was written; to keep these members, add a `#[serde(flatten)]` map to the type. To discard them, remove the \
+         objects in a separate update",
         place(keyspace, key)
     )]
     #[non_exhaustive]

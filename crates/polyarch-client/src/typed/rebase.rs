@@ -19,12 +19,11 @@ const DEFAULT_ID: &str = "id";
 /// The path of a value with unknown members, if a new value may be its changed or moved form. A guess could attach the
 /// members to the wrong object.
 pub(super) fn rebase(declared: &Declarations, stored: &Value, before: &Value, after: &Value) -> Result<Value, String> {
-    let mut rebase = Rebase { declared, removed: BTreeMap::new(), added: BTreeSet::new() };
+    let mut rebase = Rebase { declared, removed: Vec::new(), added: Vec::new(), changed: Vec::new() };
     let result = rebase.value("", stored, before, after)?;
-    match rebase.removed.into_iter().find(|(name, _)| rebase.added.contains(name)) {
-        Some((_, path)) => Err(path),
-        None => Ok(result),
-    }
+    rebase.check_replacements()?;
+    rebase.check_moves()?;
+    Ok(result)
 }
 
 /// Whether the result of [`rebase`] can depend on the declared ids of lists.
@@ -40,10 +39,25 @@ pub(super) fn needs_declarations(stored: &Value, before: &Value, after: &Value) 
 
 struct Rebase<'a> {
     declared: &'a Declarations,
-    /// The known member names of the removed values that had unknown members, each with the value's path.
-    removed: BTreeMap<String, String>,
-    /// The member names of the new values.
-    added: BTreeSet<String>,
+    removed: Vec<Original>,
+    added: Vec<Value>,
+    /// The objects that were changed in place, each with its new value.
+    changed: Vec<(Original, Value)>,
+}
+
+/// A value before the change.
+struct Original {
+    path: String,
+    before: Value,
+    has_unknown_data: bool,
+}
+
+impl Original {
+    fn new(path: &str, stored: &Value, before: &Value) -> Self {
+        // A type often omits its own empty members.
+        let is_data = |value: &Value| !value.is_null() && value.as_array().is_none_or(|items| !items.is_empty());
+        Self { path: path.to_owned(), before: before.clone(), has_unknown_data: has_more(stored, before, is_data) }
+    }
 }
 
 type Members = Map<String, Value>;
@@ -52,8 +66,12 @@ impl Rebase<'_> {
     fn value(&mut self, path: &str, stored: &Value, before: &Value, after: &Value) -> Result<Value, String> {
         match (stored, before, after) {
             _ if before == after => Ok(stored.clone()),
-            (Value::Object(stored), Value::Object(before), Value::Object(after)) => {
-                self.object(path, stored, before, after)
+            (Value::Object(members), Value::Object(read), Value::Object(new)) => {
+                let has_declared_id = path.strip_suffix("/*").is_some_and(|list| self.declared_list(list).is_some());
+                if !has_declared_id {
+                    self.changed.push((Original::new(path, stored, before), after.clone()));
+                }
+                self.object(path, members, read, new)
             }
             (Value::Array(items), Value::Array(read), Value::Array(after)) if has_unknown_members(stored, before) => {
                 self.array(path, items, read, after)
@@ -76,6 +94,9 @@ impl Rebase<'_> {
         for (name, after) in after {
             let value = match (stored.get(name), before.get(name)) {
                 (Some(stored), Some(before)) => self.value(&below(name), stored, before, after)?,
+                (Some(Value::Object(stored)), None) if let Value::Object(after) = after => {
+                    self.object(&below(name), stored, &Members::new(), after)?
+                }
                 (None, Some(default)) if default == after => continue,
                 _ => self.add(after),
             };
@@ -116,11 +137,15 @@ impl Rebase<'_> {
         Ok(Value::Array(result))
     }
 
+    fn declared_list(&self, path: &str) -> Option<ArrayForm> {
+        match self.declared.form(path) {
+            Some(Form::Array(form @ ArrayForm::List(_))) => Some(form.clone()),
+            _ => None,
+        }
+    }
+
     fn form_of(&self, path: &str, versions: [&[Value]; 3]) -> ArrayForm {
-        let form = match self.declared.form(path) {
-            Some(Form::Array(form @ ArrayForm::List(_))) => form.clone(),
-            _ => ArrayForm::List(DEFAULT_ID.to_owned()),
-        };
+        let form = self.declared_list(path).unwrap_or_else(|| ArrayForm::List(DEFAULT_ID.to_owned()));
         let has_distinct_ids = |items: &[Value]| {
             let ids: BTreeSet<String> = items.iter().filter_map(|item| identity(&form, item)).collect();
             ids.len() == items.len()
@@ -133,19 +158,46 @@ impl Rebase<'_> {
         let (Value::Array(old), Value::Array(new)) = (before, after) else { return self.add(after) };
         let old: BTreeSet<String> = old.iter().map(Value::to_string).collect();
         let new = new.iter().filter(|item| !old.contains(&item.to_string()));
-        self.added.extend(new.flat_map(member_names));
+        self.added.extend(new.cloned());
         after.clone()
     }
 
     fn add(&mut self, after: &Value) -> Value {
-        self.added.extend(member_names(after));
+        self.added.push(after.clone());
         after.clone()
     }
 
     fn remove(&mut self, path: &str, stored: &Value, before: &Value) {
-        if has_unknown_members(stored, before) {
-            self.removed.extend(member_names(before).map(|name| (name, path.to_owned())));
+        self.removed.push(Original::new(path, stored, before));
+    }
+
+    /// A new object can be a changed copy of a removed one that has some of its member names.
+    fn check_replacements(&self) -> Result<(), String> {
+        let added: BTreeSet<&str> = self.added.iter().flat_map(member_names).collect();
+        for removed in self.removed.iter().filter(|removed| removed.has_unknown_data) {
+            let names = member_names(&removed.before);
+            if !names.is_disjoint(&added) || (names.is_empty() && !added.is_empty()) {
+                return Err(removed.path.clone());
+            }
         }
+        Ok(())
+    }
+
+    /// An object that seems changed can be another one that was moved there, as when elements are renumbered.
+    fn check_moves(&self) -> Result<(), String> {
+        let added: BTreeSet<String> = self.added.iter().map(without_id).collect();
+        let mut removed = BTreeMap::<String, bool>::new();
+        for original in &self.removed {
+            *removed.entry(without_id(&original.before)).or_default() |= original.has_unknown_data;
+        }
+        for (original, after) in &self.changed {
+            let source = removed.get(&without_id(after));
+            let is_replaced = source.is_some() || added.contains(&without_id(&original.before));
+            if source == Some(&true) || (is_replaced && original.has_unknown_data) {
+                return Err(original.path.clone());
+            }
+        }
+        Ok(())
     }
 }
 
@@ -178,25 +230,37 @@ fn agrees(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// Counts instead of comparing elements, because a set in the type can have another order.
-fn has_unknown_members(stored: &Value, before: &Value) -> bool {
-    let known = member_counts(before);
-    member_counts(stored).iter().any(|(path, count)| known.get(path).is_none_or(|known| known < count))
+fn without_id(value: &Value) -> String {
+    let mut value = value.clone();
+    if let Value::Object(members) = &mut value {
+        members.remove(DEFAULT_ID);
+    }
+    value.to_string()
 }
 
-fn member_names(value: &Value) -> impl Iterator<Item = String> {
-    member_counts(value).into_keys().filter_map(|mut path| path.pop().map(str::to_owned))
+fn has_unknown_members(stored: &Value, before: &Value) -> bool {
+    has_more(stored, before, |_| true)
+}
+
+/// Counts members instead of comparing elements, because a set in the type can have another order.
+fn has_more(stored: &Value, before: &Value, is_counted: fn(&Value) -> bool) -> bool {
+    let known = member_counts(before, |_| true);
+    member_counts(stored, is_counted).iter().any(|(path, count)| known.get(path).is_none_or(|known| known < count))
+}
+
+fn member_names(value: &Value) -> BTreeSet<&str> {
+    member_counts(value, |_| true).into_keys().flatten().collect()
 }
 
 /// How often each member occurs, by the names that lead to it.
-fn member_counts(value: &Value) -> BTreeMap<Vec<&str>, usize> {
+fn member_counts(value: &Value, is_counted: fn(&Value) -> bool) -> BTreeMap<Vec<&str>, usize> {
     let mut counts = BTreeMap::new();
     let mut open = vec![(Vec::new(), value)];
     while let Some((path, value)) = open.pop() {
         for item in value.as_array().into_iter().flatten() {
             open.push((path.clone(), item));
         }
-        for (name, member) in value.as_object().into_iter().flatten() {
+        for (name, member) in value.as_object().into_iter().flatten().filter(|(_, member)| is_counted(member)) {
             let path = [path.as_slice(), &[name.as_str()]].concat();
             *counts.entry(path.clone()).or_default() += 1;
             open.push((path, member));
@@ -236,6 +300,9 @@ mod tests {
             (json!({"a": 1, "b": 1}), json!({"a": 1.0, "b": 1}), json!({"a": 1.0, "b": 2}), json!({"a": 1, "b": 2})),
             (json!({"a": {"x": 1, "y": 2}}), json!({"a": {"x": 1}}), json!({"a": null}), json!({"a": null})),
             (json!([1]), json!([1]), json!([1, 2]), json!([1, 2])),
+            // The type omits an empty object, and an absent option.
+            (json!({"a": {"y": 2}}), json!({}), json!({"a": {"x": 1}}), json!({"a": {"x": 1, "y": 2}})),
+            (json!([{"x": 1, "y": null}]), json!([{"x": 1}]), json!([{"x": 2}]), json!([{"x": 2}])),
         ];
         for (stored, before, after, expected) in cases {
             assert_eq!(rebase(&Declarations::NONE, &stored, &before, &after), Ok(expected));
@@ -245,8 +312,8 @@ mod tests {
     #[test]
     fn an_element_with_an_id_keeps_its_unknown_members_when_it_changes_and_moves() {
         let stored = json!([{"id": 1, "qty": 1, "note": "a"}, {"id": 2, "qty": 1, "note": "b"}]);
-        let after = json!([{"id": 3, "qty": 1}, {"id": 2, "qty": 5}, {"id": 1, "qty": 1}]);
-        let expected = json!([{"id": 3, "qty": 1}, {"id": 2, "qty": 5, "note": "b"}, stored[0]]);
+        let after = json!([{"id": 3, "qty": 7}, {"id": 2, "qty": 5}, {"id": 1, "qty": 1}]);
+        let expected = json!([{"id": 3, "qty": 7}, {"id": 2, "qty": 5, "note": "b"}, stored[0]]);
         assert_eq!(without_notes(&stored, &after), Ok(expected));
         assert_eq!(without_notes(&stored, &json!([{"id": 2, "qty": 1}])), Ok(json!([stored[1]])));
     }
@@ -266,9 +333,13 @@ mod tests {
             (json!({"a": [item]}), json!({"a": [{"id": 2}]})),
             (json!({"a": [item], "b": []}), json!({"a": [], "b": [{"id": 1}]})),
             (json!({"a": item}), json!({"b": {"id": 1}})),
+            (json!({"a": [{"note": "a"}]}), json!({"a": [{"qty": 1}]})),
+            (json!({"a": {"id": 2}, "b": [item]}), json!({"a": {"id": 1}, "b": []})),
+            (json!({"a": [item, {"id": 2, "qty": 2}]}), json!({"a": [{"id": 1, "qty": 2}]})),
+            (json!({"a": [item]}), json!({"a": [{"id": 1, "qty": 2}, {"id": 2}]})),
         ];
         for (stored, after) in cases {
-            assert_eq!(without_notes(&stored, &after), Err("/a".to_owned()), "{stored}");
+            assert!(without_notes(&stored, &after).is_err_and(|path| path.starts_with("/a")), "{stored}");
         }
     }
 
