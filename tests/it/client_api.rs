@@ -128,6 +128,7 @@ async fn a_field_can_be_named_as_in_a_query() {
     cluster.at(1, "merge add doc /hours=@sum").ok();
     client.set_field("doc", "job", "hours", Some(&json!(2))).await.unwrap();
     client.add_to_field("doc", "job", "hours", 1).await.unwrap();
+    assert!(client.set_field("doc", "job", "who.name", Some(&json!(2))).await.unwrap_err().is_refusal());
     assert_eq!(cluster.at(1, "get doc job").ok().json(), json!({"hours": 3}));
 }
 

@@ -148,7 +148,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * @example orders.find({ customer: 'ada', total: atLeast(100) }, { sort: 'created', reverse: true, limit: 20 })
      */
     async *find(where: Where, options: FindOptions = {}): AsyncGenerator<[Data, Document<T>]> {
-        const form = formOf(options, OPTIONS.find);
+        const form = formOf(options, OPTIONS.find, where);
         for await (const { items } of foundPages(this.transport, this.keyspace, where, options)) {
             for (const item of items) yield [keyOf(item), this.decode(item, form)];
         }
@@ -156,9 +156,9 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** Like `find`, but returns `limit` documents, by default 100, with a cursor. Only the last page has fewer. */
     async findPage(where: Where, options: FindOptions = {}): Promise<Page<T>> {
-        const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options, OPTIONS.find);
+        const { limit = PAGE_DOCUMENTS_DEFAULT } = checkOptions(options, OPTIONS.find, where);
         if (limit === 0) throw new TypeError('the `limit` of a page must be at least 1');
-        const form = formOf(options, OPTIONS.find);
+        const form = formOf(options, OPTIONS.find, where);
         const page: Page<T> = { items: [], next: null, index: null, examined: 0 };
         for await (const part of foundPages(this.transport, this.keyspace, where, { ...options, limit })) {
             for (const item of part.items) page.items.push([keyOf(item), this.decode(item, form)]);
@@ -172,7 +172,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** Runs a query, and returns how it was served instead of its documents. */
     async explain(where: Where, options: FindOptions = {}): Promise<Plan> {
         const plan: Plan = { index: null, examined: 0 };
-        const query = { ...checkOptions(options, OPTIONS.find), context: false };
+        const query = { ...checkOptions(options, OPTIONS.find, where), context: false };
         for await (const part of foundPages(this.transport, this.keyspace, where, query)) {
             plan.index = part.index;
             plan.examined += part.examined;
@@ -182,14 +182,14 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** The number of matching documents. */
     async count(where: Where, range: KeyRange = {}): Promise<number> {
-        const { prefix, start, end } = checkOptions(range, OPTIONS.count);
+        const { prefix, start, end } = checkOptions(range, OPTIONS.count, where);
         const [total] = await this.totals(where, { prefix, start, end });
         return total.count;
     }
 
     /** The sum of a field's numbers in the matching documents. The node adds exactly, and the client rounds once. */
     async sum(where: Where, field: string, range: KeyRange = {}): Promise<number | bigint> {
-        const { prefix, start, end } = checkOptions(range, OPTIONS.sum);
+        const { prefix, start, end } = checkOptions(range, OPTIONS.sum, where);
         const [total] = await this.totals(where, { prefix, start, end, sum: pathOf(field) });
         return total.sum!;
     }
@@ -322,12 +322,12 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         if (!isInteger && !Number.isFinite(amount)) {
             throw new TypeError(`the amount must be a finite number, or a bigint of 64 bits; found ${String(amount)}`);
         }
-        return { ...this.place(key), fields: [{ path: path && pathOf(path), add: amount }] };
+        return { ...this.place(key), fields: [{ path: pointerOf(path), add: amount }] };
     }
 
     /** @internal */
     setting(key: Data, path: string, value: JsonInput): EditInput {
-        return { ...this.place(key), fields: [{ path: path && pathOf(path), value: stringify(value, path) }] };
+        return { ...this.place(key), fields: [{ path: pointerOf(path), value: stringify(value, path) }] };
     }
 
     /** @internal */
@@ -447,8 +447,13 @@ interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'v
     remnants?: Remnant[];
 }
 
-function formOf(options: { context?: boolean }, names: OptionNames): Form {
-    return checkOptions(options, names).context === false ? 'lean-without-context' : 'lean';
+/** The empty path is the whole document. The node rejects a name with a dot, which may mean a nested field. */
+function pointerOf(path: string): string {
+    return path === '' || path.includes('.') ? path : pathOf(path);
+}
+
+function formOf(options: { context?: boolean }, names: OptionNames, where?: Where): Form {
+    return checkOptions(options, names, where).context === false ? 'lean-without-context' : 'lean';
 }
 
 /** A write without the context of its read would replace values that the program has not seen. */

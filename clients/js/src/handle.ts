@@ -77,7 +77,7 @@ export abstract class Handle<R> {
 
     /** Deletes all values of the key that the node has. */
     async delete(key: Data): Promise<void> {
-        checkSurplus(arguments[1]);
+        checkSurplus(arguments[1], OPTIONS.delete);
         await this.write({ ...this.place(key), delete: true });
     }
 

@@ -13,8 +13,10 @@ export interface JsonObject {
 /** A value to store. TypeScript accepts no interface as `Json`, so objects are checked when they are written. */
 export type JsonInput = Json | object;
 
-/** A JSON merge patch: any object but an array. */
-export type Patch = JsonObject | { [name: string]: JsonInput | undefined } | (object & { [Symbol.iterator]?: never });
+/** A JSON merge patch: any object but an array or a `Date`. */
+export type Patch =
+    | { [name: string]: JsonInput | undefined }
+    | (object & { [Symbol.iterator]?: never; [Symbol.toPrimitive]?: never });
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 const DEPTH_MAX = 256;

@@ -9,14 +9,14 @@ export interface OptionNames {
     rejected?: Record<string, string>;
 }
 
+const WRITE_CONCERNS = ['writeConcern', 'write_concern', 'w'];
 const NOT_IN_WRITES = {
-    ...remedy('use `db.withOptions({ writeConcern })`', ['writeConcern', 'write_concern', 'w']),
+    ...remedy('use `db.withOptions({ writeConcern })`', WRITE_CONCERNS),
     ...remedy('use `patch` or `edit` to keep the other fields', ['merge', 'mergeFields']),
     ...remedy('use a batch with a condition', ['ifAbsent', 'ifMatch', 'ifValue', 'nx', 'NX', 'xx', 'XX', 'upsert']),
     ...remedy('`put`, `patch`, `edit` and `expire` take `ttl`, in seconds', ['ttl', 'ttlMs', 'expiresAt', 'EX', 'PX']),
-    ...remedy('use `edit`', ['default', 'resolve']),
 };
-const FILTERS = remedy('pass the conditions to `find`, or to `live` as `where`', ['where', 'filter']);
+const FILTERS = remedy('conditions are the first argument of a query, or `where` of `live`', ['where', 'filter']);
 const GROUPS = remedy('use `totals` with `by`', ['by', 'groupBy']);
 const WINDOWS = {
     ...remedy('continue with the option `after` of `findPage`', ['skip', 'offset', 'after', 'startAfter']),
@@ -26,7 +26,6 @@ const NOT_IN_LISTINGS = {
     ...FILTERS,
     ...WINDOWS,
     ...remedy('use `find` with `sort` and `reverse`', ['sort', 'orderBy', 'order', 'reverse', 'descending']),
-    ...remedy('results are complete documents', ['select', 'fields', 'projection']),
 };
 const CALL = ['timeoutMs', 'writeConcern', 'stale'];
 const RANGE = ['prefix', 'start', 'end'];
@@ -34,16 +33,17 @@ const SCAN = [...RANGE, 'limit', 'reverse', 'context'];
 const STREAM = ['prefix', 'signal', 'onRetry', 'pauseWhenHidden'];
 
 export const OPTIONS = {
-    client: { known: CALL, rejected: remedy('use `writeConcern`', ['write_concern', 'w']) },
+    client: { known: CALL, rejected: remedy('use `writeConcern`', WRITE_CONCERNS) },
     withOptions: { known: CALL, rejected: remedy('use another `connect`', ['token', 'placement', 'session']) },
     keyspace: { known: ['certified', 'required', 'existOk'] },
     require: { known: ['force'] },
     read: { known: [] },
     change: { known: [], rejected: NOT_IN_WRITES },
     write: { known: ['ttl'], rejected: NOT_IN_WRITES },
+    update: { known: ['ttl', 'resolve'], rejected: { ...NOT_IN_WRITES, default: 'use `edit`' } },
+    delete: { known: ['ttl'], rejected: NOT_IN_WRITES },
     // These calls keep the other fields anyway.
     patch: { known: ['ttl', 'merge'], rejected: NOT_IN_WRITES },
-    update: { known: ['ttl', 'resolve'], rejected: NOT_IN_WRITES },
     edit: { known: ['ttl', 'merge', 'resolve', 'default'], rejected: NOT_IN_WRITES },
     batch: { known: ['local'], rejected: NOT_IN_WRITES },
     scan: { known: SCAN, rejected: NOT_IN_LISTINGS },
@@ -60,14 +60,18 @@ export const OPTIONS = {
 const WARNINGS_MAX = 100;
 const warned = new Set<string>();
 
-/** Throws a `TypeError` for a rejected name. Any other unknown name causes one warning. */
-export function checkOptions<T extends object>(options: T, { known, rejected = {} }: OptionNames): T {
+/**
+ * Throws a `TypeError` for a rejected name. Any other unknown name causes one warning. The options of a query can
+ * repeat its conditions `where`.
+ */
+export function checkOptions<T extends object>(options: T, { known, rejected = {} }: OptionNames, where?: object): T {
     // A prefix or a lifetime in their place would be ignored, so that a scan would yield all keys.
     if (typeof options !== 'object' || options === null || Symbol.iterator in options) {
         throw new TypeError('the options must be an object, such as `{ prefix }` or `{ ttl }`');
     }
     for (const [name, value] of Object.entries(options)) {
         if (known.includes(name)) continue;
+        if (where && (value === where || value === undefined)) continue;
         if (Object.hasOwn(rejected, name) && hasEffect(name, value)) {
             throw new TypeError(`this call has no option \`${name}\`; ${rejected[name]}`);
         }
@@ -91,6 +95,8 @@ export function checkLimit(limit = Infinity): number {
 /** False for a value such as `skip: 0`, which asks for what the call does anyway. */
 function hasEffect(name: string, value: unknown): boolean {
     if (name === 'upsert') return value === false;
+    if (name === 'order' && value === 'asc') return false;
+    if (WRITE_CONCERNS.includes(name) && value === 1) return false;
     // A missing filter is more likely a mistake than a request for all keys.
     return name === 'where' || Boolean(value);
 }

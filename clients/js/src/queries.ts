@@ -68,7 +68,7 @@ export async function* foundPages(
     where: Where,
     options: FindOptions,
 ): AsyncGenerator<FoundPage> {
-    const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.find));
+    const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.find, where));
     const { reverse, context } = options;
     const query = { ...selection, sort: optionalPath(options.sort), reverse, context };
     let left = checkLimit(options.limit);
@@ -90,7 +90,7 @@ export async function totals(
     where: Where,
     options: TotalsOptions,
 ): Promise<Total[]> {
-    const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.totals));
+    const selection = selectionOf(transport, where, checkOptions(options, OPTIONS.totals, where));
     const query = { ...selection, sum: optionalPath(options.sum), by: optionalPath(options.by) };
     // The cursor carries the partial result.
     let page = await post<TotalsPage>(transport, keyspace, 'totals', query);

@@ -55,9 +55,11 @@ describe('an option that a call does not have', () => {
 
     it('is accepted if it asks for what the call does anyway', async (context) => {
         context.mock.method(console, 'warn', () => {});
-        const defaults = { merge: false, upsert: true, writeConcern: undefined };
+        const defaults = { merge: false, upsert: true, writeConcern: undefined, w: 1 };
         await assert.rejects(docs.put('k', {}, defaults), { status: 400 });
-        await assert.rejects(docs.findPage({}, { skip: 0 }), { status: 400 });
+        const query = { where: { n: 1 }, skip: 0, order: 'asc' };
+        await assert.rejects(docs.count(query.where, query), { status: 400 });
+        await assert.rejects(docs.findPage(query.where, query), { status: 400 });
         await assert.rejects(docs.count({}, { sort: 'n', limit: 20 }), { status: 400 });
         await assert.rejects(['k'].map(docs.delete, docs)[0], { status: 400 });
     });

@@ -127,6 +127,7 @@ describe('sums, sets and lists', () => {
         await shop.set('tea', 'stock', 10);
         await shop.add('tea', 'stock', -1);
         await shop.set('tea', 'a/b', 1);
+        await assert.rejects(shop.set('tea', 'a.b', 1), /JSON Pointer/);
         assert.deepEqual((await shop.get('tea')).value, { stock: 9, 'a/b': 1 });
     });
 

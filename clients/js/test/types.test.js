@@ -25,6 +25,8 @@ await jobs.completeRemnants('k', { '/checklist': checklist });
 db.batch().patch(jobs, 'k', { checklist }).setField(jobs, 'k', '/current', checklist[0]);
 // @ts-expect-error: an array would replace the document.
 await jobs.patch('k', checklist);
+// @ts-expect-error: so would a date.
+await jobs.patch('k', new Date());
 
 const files = db.values('lww');
 await files.put('k', photo);

@@ -95,6 +95,8 @@ def test_a_field_can_be_named_as_in_a_query(shop):
     shop.set("tea", "stock", 10)
     shop.add("tea", "stock", -1)
     shop.set("tea", "a/b", 1)
+    with pytest.raises(polyarch.Rejected, match="JSON Pointer"):
+        shop.set("tea", "a.b", 1)
     assert shop.get("tea").value == {"stock": 9, "a/b": 1}
 
 

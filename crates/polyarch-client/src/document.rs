@@ -88,7 +88,7 @@ impl Client {
         path: &str,
         value: Option<&Value>,
     ) -> Result<Written, Error> {
-        let edit = FieldEdit { path: FieldPath::from(&*pointer(path)), put: value.map(document::text) };
+        let edit = FieldEdit { path: FieldPath::from(&*field_pointer(path)), put: value.map(document::text) };
         self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
     }
 
@@ -114,8 +114,10 @@ impl Client {
         path: &str,
         amount: impl Into<Value>,
     ) -> Result<Written, Error> {
-        let edit =
-            FieldEdit { path: document::sums::totals_field(&pointer(path)), put: Some(document::text(&amount.into())) };
+        let edit = FieldEdit {
+            path: document::sums::totals_field(&field_pointer(path)),
+            put: Some(document::text(&amount.into())),
+        };
         self.edit(keyspace, key.as_ref(), Action::SetFields(vec![edit]), Supersede::Held).await
     }
 
@@ -287,6 +289,11 @@ fn differs_at(before: &Value, after: &Value, path: &FieldPath) -> bool {
     let mut paths = std::iter::once(path.as_str()).chain(path.ancestors());
     let path = paths.find(|path| document::member_at(before, path).is_some()).unwrap_or_default();
     document::member_at(before, path) != document::member_at(after, path)
+}
+
+/// A name with a dot stays as it is, and the node rejects it: the caller may mean a nested field.
+fn field_pointer(path: &str) -> String {
+    if path.contains('.') { path.to_owned() } else { pointer(path) }
 }
 
 fn invalid(error: &document::DocumentError) -> Error {

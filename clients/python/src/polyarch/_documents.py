@@ -415,8 +415,8 @@ class Documents(Queries[F, T, Document[T]]):
         return {"fields": [field_edit(self._pointer(path), plain)]}
 
     def _pointer(self, path: str) -> str:
-        """The empty path is the whole document."""
-        return path and path_of(self._codec.model, path)
+        """The empty path is the whole document. The node rejects a name with a dot, which may mean a nested field."""
+        return path if path == "" or "." in path else path_of(self._codec.model, path)
 
     def _decode(self, item: Json) -> Document[T]:
         document = self._undecoded(item, Document)
