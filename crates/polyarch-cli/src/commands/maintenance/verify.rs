@@ -212,8 +212,9 @@ mod tests {
     #[test]
     fn an_unrelated_directory_is_not_reported_as_damaged() {
         let dir = tempfile::tempdir().unwrap();
-        for dir in [dir.path().to_owned(), dir.path().join("none"), dir.path().join("file")] {
-            fs::write(dir.with_file_name("file"), "").unwrap();
+        fs::create_dir(dir.path().join("empty")).unwrap();
+        fs::write(dir.path().join("file"), "").unwrap();
+        for dir in [dir.path().join("empty"), dir.path().join("none"), dir.path().join("file")] {
             let failure = Verify { dir: dir.clone(), increments: Vec::new(), allow_partial: false, json: false }
                 .run()
                 .unwrap_err();
