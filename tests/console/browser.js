@@ -5,6 +5,8 @@ import { delimiter, join } from 'node:path';
 import { chromium } from 'playwright-core';
 import { DEADLINE_MS, PASSWORD } from './cluster.js';
 
+/** The headless shell needs half the CPU time, because it builds no browser window. */
+const PROGRAMS = ['chromium-headless-shell', 'chromium'];
 const FLAGS = [
     '--disable-background-networking',
     '--disable-component-update',
@@ -17,7 +19,8 @@ const FLAGS = [
 ];
 
 export function launch() {
-    const candidates = process.env.PATH.split(delimiter).map((directory) => join(directory, 'chromium'));
+    const directories = process.env.PATH.split(delimiter);
+    const candidates = PROGRAMS.flatMap((program) => directories.map((directory) => join(directory, program)));
     const executablePath = process.env.CHROMIUM || candidates.find(existsSync);
     if (!executablePath) throw new Error('chromium is not on PATH; install it, or set CHROMIUM to its path');
     return chromium.launch({ executablePath, args: FLAGS });
