@@ -94,7 +94,7 @@ fn the_features_of_0_3_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_gated_features(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (5, 5));
+    assert_eq!(formats(&mut cluster, "after"), (6, 6));
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn the_features_of_0_4_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_4_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (5, 5));
+    assert_eq!(formats(&mut cluster, "after"), (6, 6));
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn the_features_of_0_5_0_work_before_and_after_the_upgrade_is_finished() {
 
     cluster.polyarch(["upgrade", "finish"]).ok();
     use_features_of_0_5_0(&cluster, "after");
-    assert_eq!(formats(&mut cluster, "after"), (5, 5));
+    assert_eq!(formats(&mut cluster, "after"), (6, 6));
 }
 
 fn use_features_of_0_5_0(cluster: &Cluster, name: &str) {

@@ -17,8 +17,10 @@ impl Level {
     pub const V5: Self = Self(5);
     /// Every member runs 0.6 or later.
     pub const V6: Self = Self(6);
+    /// Every member runs 0.7 or later.
+    pub const V7: Self = Self(7);
     /// The level that `polyarch upgrade finish` sets.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
 
     /// The level with this number in the system record `Level`.
     pub const fn from_number(number: u32) -> Self {
@@ -38,7 +40,8 @@ impl Level {
             3 => 2,
             4 => 3,
             5 => 4,
-            6.. => 5,
+            6 => 5,
+            7.. => 6,
         }
     }
 }

@@ -431,8 +431,16 @@ mod tests {
         let versions: Vec<_> = Alpn::Peer.versions().map(PeerVersion::of).collect();
         assert_eq!(
             versions,
-            [PeerVersion::V6, PeerVersion::V5, PeerVersion::V4, PeerVersion::V3, PeerVersion::V2, PeerVersion::V1]
-                .map(Some)
+            [
+                PeerVersion::V7,
+                PeerVersion::V6,
+                PeerVersion::V5,
+                PeerVersion::V4,
+                PeerVersion::V3,
+                PeerVersion::V2,
+                PeerVersion::V1
+            ]
+            .map(Some)
         );
         assert_eq!(versions[0], Some(PeerVersion::NEWEST));
     }

@@ -144,6 +144,7 @@ impl Call {
     /// The first peer protocol that has the call.
     pub(crate) fn since(&self) -> PeerVersion {
         match self.body {
+            CallBody::Reach { report: Report::NodeOfLevel7, .. } => PeerVersion::V7,
             CallBody::Reach { report: Report::NodeOfLevel6, .. } | CallBody::Sentinel(_) | CallBody::Script(_) => {
                 PeerVersion::V6
             }
@@ -226,4 +227,6 @@ pub enum Report {
     NodeOfLevel5,
     /// The same for peer protocol 6 and release 0.6.
     NodeOfLevel6,
+    /// The same for peer protocol 7 and release 0.7.
+    NodeOfLevel7,
 }

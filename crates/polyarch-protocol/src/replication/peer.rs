@@ -21,7 +21,7 @@ use crate::replication::call::Call;
 use crate::replication::digest_diff::{BucketKeys, PeerDigest};
 
 /// The protocol version of a link: the newest that both ends support, negotiated when it connects (ALPN
-/// `polyarch-peer/1` to `polyarch-peer/6`).
+/// `polyarch-peer/1` to `polyarch-peer/7`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerVersion {
     /// The protocol of 0.1.0. Its messages are frozen, and any other message closes such a link.
@@ -36,11 +36,13 @@ pub enum PeerVersion {
     V5,
     /// Version 5, and the barrier of level 6.
     V6,
+    /// Version 6, and the barrier of level 7.
+    V7,
 }
 
 impl PeerVersion {
     /// The newest.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
 
     /// The version with this number in the ALPN; `None` for an unknown number.
     pub fn of(number: u8) -> Option<Self> {
@@ -51,6 +53,7 @@ impl PeerVersion {
             4 => Some(Self::V4),
             5 => Some(Self::V5),
             6 => Some(Self::V6),
+            7 => Some(Self::V7),
             _ => None,
         }
     }

@@ -17,6 +17,7 @@ impl KnownErrors {
     const OF_0_4: Self = Self(91);
     /// Release 0.5 added no error.
     const OF_0_5: Self = Self::OF_0_4;
+    const OF_0_6: Self = Self(93);
     const ALL: Self = Self(u32::MAX);
 
     /// What every client of a connection knows. Releases 0.3 and 0.4 share protocol 2, but only 0.4 has placements.
@@ -26,7 +27,8 @@ impl KnownErrors {
             2 if is_placed => Self::OF_0_4,
             2 => Self::OF_0_3,
             3 => Self::OF_0_5,
-            4.. => Self::ALL,
+            4 => Self::OF_0_6,
+            5.. => Self::ALL,
         }
     }
 

@@ -89,7 +89,11 @@ impl<S: Storage> Replica<S> {
         for (caller, waiting) in reached {
             match waiting.report {
                 Report::Nothing => self.reply(caller, CallBody::Reached(None)),
-                Report::Node | Report::NodeOfLevel4 | Report::NodeOfLevel5 | Report::NodeOfLevel6 => {
+                Report::Node
+                | Report::NodeOfLevel4
+                | Report::NodeOfLevel5
+                | Report::NodeOfLevel6
+                | Report::NodeOfLevel7 => {
                     self.report(caller, None, self.frontier.digest.total(), now);
                 }
                 Report::Keyspace(keyspace) => self.scan_for(caller, keyspace),

@@ -72,7 +72,8 @@ fn oldest_version(level: Level) -> PeerVersion {
         3 => PeerVersion::V3,
         4 => PeerVersion::V4,
         5 => PeerVersion::V5,
-        6.. => PeerVersion::V6,
+        6 => PeerVersion::V6,
+        7.. => PeerVersion::V7,
     }
 }
 
@@ -82,6 +83,7 @@ fn oldest_release(level: Level) -> &'static str {
         ..4 => "0.3",
         4 => "0.4",
         5 => "0.5",
-        6.. => "0.6",
+        6 => "0.6",
+        7.. => "0.7",
     }
 }
