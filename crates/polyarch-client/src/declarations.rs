@@ -1,8 +1,9 @@
 //! The required members of a document keyspace, and the conversion of documents to their declared forms.
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use polyarch_model::admin::Command;
-use polyarch_model::client::{RequestV3, ResponseV3, Written};
+use polyarch_model::client::{Refusal, RequestV3, ResponseV3, Written};
 use polyarch_model::sequence::Sequence;
 use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
 
@@ -12,6 +13,7 @@ use crate::error::Error;
 
 /// The conversions that are sent before the first response, so that they share syncs.
 const CONVERSIONS_IN_FLIGHT: usize = 64;
+const REJECTIONS_REPORTED: usize = 10;
 
 /// The progress or the result of [`Client::convert`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,8 +23,20 @@ pub struct Converted {
     pub examined: u64,
     /// The number of documents that were rewritten.
     pub converted: u64,
-    /// The number of documents that still need it: they have an open conflict or a claim, or changed meanwhile.
+    /// The number of documents that still need it: they have an open conflict or a claim, or do not fit their form.
     pub skipped: u64,
+}
+
+/// The result of [`Client::convert_with`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ConversionReport {
+    /// The numbers of documents.
+    pub counts: Converted,
+    /// The number of skipped documents that have an open conflict or a claim.
+    pub conflicting: u64,
+    /// The keys of the first ten other skipped documents, each with its cause.
+    pub rejected: Vec<(Bytes, Refusal)>,
 }
 
 impl Client {
@@ -65,7 +79,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`Client::put`]. [`Refusal::DocumentsAffected`](crate::Refusal::DocumentsAffected) if reads would omit parts of the node's documents.
+    /// As [`Client::put`]. [`Refusal::DocumentsAffected`] if reads would omit parts of the node's documents.
     pub async fn set_required(&self, keyspace: &str, members: &[impl AsRef<str>]) -> Result<Written, Error> {
         if !members.is_empty() {
             let survey = Survey::new(keyspace, SurveySubject::Incomplete(owned(members)));
@@ -106,36 +120,72 @@ impl Client {
     /// Rewrites the documents of a keyspace that are not stored in their declared form. `progress` receives the sums
     /// after each page. It can be interrupted and repeated.
     ///
-    /// A rewritten value survives a concurrent delete, so call it at one node, while the keyspace is idle.
+    /// It also runs under a [quiesce](Client::quiesce), which rules out concurrent writes at other sites.
     ///
     /// # Errors
-    /// As [`Client::put`].
+    /// As [`Client::put`]. [`Refusal::MembersMissing`] while a member is unreachable.
     pub async fn convert(
         &self,
         keyspace: &str,
         progress: &mut (dyn FnMut(Converted) + Send),
     ) -> Result<Converted, Error> {
-        let mut survey = Survey::new(keyspace, SurveySubject::Conversions);
-        let mut sum = Converted::default();
-        loop {
-            let page = self.survey_page(&survey).await?;
-            sum.examined += page.examined;
-            sum.skipped += page.found.saturating_sub(page.conversions.len() as u64);
-            let writes = stream::iter(page.conversions).map(|request| self.review(request));
-            let mut results = writes.buffer_unordered(CONVERSIONS_IN_FLIGHT);
-            while let Some(result) = results.next().await {
-                match result {
-                    Ok(_) => sum.converted += 1,
-                    Err(Error::Refused(refusal)) if SurveyPage::skips(&refusal) => sum.skipped += 1,
-                    Err(error) => return Err(error),
-                }
-            }
-            progress(sum);
-            survey.after = page.next;
-            if survey.after.is_none() {
-                return Ok(sum);
+        Ok(self.convert_with(keyspace, false, progress).await?.counts)
+    }
+
+    /// Like [`Client::convert`], and reports why documents were skipped. If it `is_forced`, it also runs while a member is
+    /// unreachable. That member's edits then conflict with the conversion, and its deletes leave the converted values.
+    ///
+    /// # Errors
+    /// As [`Client::convert`].
+    pub async fn convert_with(
+        &self,
+        keyspace: &str,
+        is_forced: bool,
+        progress: &mut (dyn FnMut(Converted) + Send),
+    ) -> Result<ConversionReport, Error> {
+        if !is_forced {
+            // Without the permission for a barrier, only the node's links show an unreachable member.
+            match self.barrier(None).await {
+                Ok(_) | Err(Error::Refused(Refusal::Forbidden { .. })) => {}
+                Err(error) => return Err(error),
             }
         }
+        let mut survey = Survey::new(keyspace, SurveySubject::Conversions);
+        let mut report = ConversionReport::default();
+        loop {
+            let mut page = self.survey_page(&survey).await?;
+            if is_forced {
+                page.force();
+            }
+            survey.after = page.next.take();
+            self.convert_page(page, &mut report).await?;
+            progress(report.counts);
+            if survey.after.is_none() {
+                return Ok(report);
+            }
+        }
+    }
+
+    async fn convert_page(&self, page: SurveyPage, report: &mut ConversionReport) -> Result<(), Error> {
+        let conflicting = page.found.saturating_sub(page.conversions.len() as u64);
+        report.conflicting += conflicting;
+        report.counts.skipped += conflicting;
+        report.counts.examined += page.examined;
+        let writes =
+            stream::iter(page.conversions).map(|request| async { (request.key.clone(), self.review(request).await) });
+        let mut results = writes.buffer_unordered(CONVERSIONS_IN_FLIGHT);
+        while let Some((key, result)) = results.next().await {
+            match result {
+                Ok(_) => report.counts.converted += 1,
+                Err(Error::Refused(refusal)) if SurveyPage::skips(&refusal) => {
+                    report.counts.skipped += 1;
+                    report.rejected.push((key, refusal));
+                    report.rejected.truncate(REJECTIONS_REPORTED);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     async fn survey_page(&self, survey: &Survey) -> Result<SurveyPage, Error> {

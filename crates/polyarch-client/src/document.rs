@@ -39,7 +39,7 @@ impl Client {
         let mut after = before.clone();
         change(&mut after);
         if let Some(record) = &record {
-            check_conflicts(keyspace, key.as_ref(), record, &before, &after)?;
+            check_conflicts(keyspace, key.as_ref(), &conflict_paths(record), &before, &after)?;
         }
         // The context of an absent key makes the first changes of a sum add up.
         let shown = context.map_or(Supersede::Nothing, Supersede::Shown);
@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Writes the fields in which `after` differs from `before`. Returns `None` if there are none.
-    pub(crate) async fn write_difference(
+    async fn write_difference(
         &self,
         keyspace: &str,
         key: &[u8],
@@ -267,17 +267,20 @@ impl Record {
     }
 }
 
+pub(crate) fn conflict_paths(read: &Record) -> Vec<FieldPath> {
+    read.conflicts().iter().map(|conflict| conflict.path.clone()).collect()
+}
+
 /// Rejects a change of a field with an open conflict. Its write would replace values that the caller has not seen.
 pub(crate) fn check_conflicts(
     keyspace: &str,
     key: &[u8],
-    read: &Record,
+    open: &[FieldPath],
     before: &Value,
     after: &Value,
 ) -> Result<(), Error> {
-    let open = read.conflicts().iter().map(|conflict| &conflict.path);
     let paths: Vec<String> =
-        open.filter(|path| differs_at(before, after, path)).map(|path| path.as_str().to_owned()).collect();
+        open.iter().filter(|path| differs_at(before, after, path)).map(|path| path.as_str().to_owned()).collect();
     if paths.is_empty() {
         return Ok(());
     }

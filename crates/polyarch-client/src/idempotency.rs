@@ -120,7 +120,10 @@ impl Client {
                 // The deciding member has no receipt and the condition fails, or the write stands.
                 result @ (Ok(_)
                 | Err(Error::Refused(
-                    Refusal::Changed { .. } | Refusal::Outdated { .. } | Refusal::Unreplicated { .. },
+                    Refusal::Changed { .. }
+                    | Refusal::Outdated { .. }
+                    | Refusal::Unreplicated { .. }
+                    | Refusal::AlreadySaved,
                 ))) => {
                     return result;
                 }

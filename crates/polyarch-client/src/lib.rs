@@ -123,7 +123,7 @@ pub use batch::Batch;
 pub use builder::Builder;
 pub use client::Client;
 pub use conversion::ConversionProgress;
-pub use declarations::Converted;
+pub use declarations::{ConversionReport, Converted};
 pub use error::{Error, Tried};
 pub use filter::Filter;
 pub use find::{Find, QueryPlan};
@@ -140,7 +140,7 @@ pub use settings::ClientSettings;
 pub use snapshot::SnapshotStream;
 pub use state::{StateEvent, StateUpdate, StateWatch};
 pub use transaction::Transaction;
-pub use typed::Documents;
+pub use typed::{Document, Documents};
 pub use watch::{Watch, WatchEvent};
 
 // Types of other crates that appear in this API, so that an application needs no dependency on a matching version.

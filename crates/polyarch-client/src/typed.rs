@@ -1,5 +1,7 @@
 //! Typed access to JSON documents through serde.
 
+mod emptied;
+mod read;
 mod rebase;
 
 use std::fmt;
@@ -12,9 +14,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::emptied::from_json;
+pub use self::read::Document;
 use self::rebase::{needs_declarations, rebase};
 use crate::client::Client;
-use crate::document::check_conflicts;
 use crate::error::Error;
 use crate::filter::Filter;
 use crate::find::Find;
@@ -166,20 +169,12 @@ impl<T: Serialize + DeserializeOwned> Documents<T> {
     /// As [`get`](Self::get) and [`put`](Self::put). [`Error::OpenConflict`] if a changed field has an open conflict.
     /// [`Error::UnknownMembers`] if the change could lose stored fields that `T` does not have.
     pub async fn update(&self, key: impl AsRef<[u8]>, change: impl FnOnce(&mut T)) -> Result<Option<T>, Error> {
-        let (name, key) = (self.keyspace.name(), key.as_ref());
-        let Some(record) = self.keyspace.get(key).await? else { return Ok(None) };
-        let stored: Value = decode(name, key, &record)?;
-        let mut document: T = decode(name, key, &record)?;
-        let before = self.to_json(key, &document)?;
-        change(&mut document);
-        let after = self.to_json(key, &document)?;
-        let updated = rebased(&self.keyspace, key, &stored, &before, &after).await?;
-        self.read_back(key, &updated)?;
-        check_conflicts(name, key, &record, &stored, &updated)?;
-        match self.keyspace.client().write_difference(name, key, &stored, &updated, record.shown()).await {
+        let Some(mut document) = self.read(key).await? else { return Ok(None) };
+        change(&mut document.value);
+        match self.save(document).await {
             // The document was deleted after the read.
             Err(Error::Refused(Refusal::Outdated { dots, .. })) if dots.is_empty() => Ok(None),
-            result => result.map(|_| Some(document)),
+            result => result.map(Some),
         }
     }
 
@@ -203,11 +198,10 @@ impl<T> fmt::Debug for Documents<T> {
 
 /// Deserializes the value of a record. `keyspace` and `key` appear in errors.
 pub(crate) fn decode<T: DeserializeOwned>(keyspace: &str, key: &[u8], record: &Record) -> Result<T, Error> {
-    serde_json::from_slice(record.single_value()?).map_err(|cause| Error::Decode {
-        keyspace: keyspace.to_owned(),
-        key: Bytes::copy_from_slice(key),
-        cause,
-    })
+    let text = record.single_value()?;
+    let decoded =
+        serde_json::from_slice(text).or_else(|cause| serde_json::from_slice(text).and_then(from_json).or(Err(cause)));
+    decoded.map_err(|cause| Error::Decode { keyspace: keyspace.to_owned(), key: Bytes::copy_from_slice(key), cause })
 }
 
 /// The stored document with the difference between `before` and `after`.

@@ -12,7 +12,10 @@
 //!
 //! A write replaces what its writer saw at the leaf, above it and below it ([`field_writes`]), and nothing else.
 
+mod array_conflicts;
 mod declarations;
+pub mod defaults;
+mod directives;
 mod draft;
 pub mod elements;
 mod parsed;
@@ -29,7 +32,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
+pub use self::array_conflicts::with_conflicting_arrays;
 pub use self::declarations::{Declarations, Form, FormError};
+pub use self::directives::{Directive, ReadId};
 pub use self::draft::{Basis, Draft, Edits, Operation, WritingNode, excerpt};
 pub use self::elements::ArrayForm;
 pub use self::parsed::{ParsedWrite, parse};
@@ -139,10 +144,10 @@ pub enum DocumentError {
         /// The path of the edit.
         path: String,
     },
-    /// A field edit names a member of a declared array, such as an index.
+    /// A field edit names a member of an array, such as an index.
     #[error(
-        "`{}` is inside an array, whose elements have no index; name an element by its id, as in `/items/~[id]\"a\"/qty`, \
-         or write the whole array",
+        "`{}` is inside an array, whose elements have no index; name an element of a `@list` by its id, as in \
+         `/items/~[id]\"a\"/qty`, or write the whole array",
         printable(path)
     )]
     ArrayIndex {
@@ -162,6 +167,21 @@ pub enum DocumentError {
     Outdated {
         /// The JSON Pointer of the object.
         path: String,
+    },
+    /// The write changes a sum inside a value that is stored as one field.
+    #[error(
+        "the sum `{}` is inside `{}`, which is stored as one value, so concurrent changes would not add up; nothing was \
+         written. {remedy}",
+        printable(path),
+        printable(outer)
+    )]
+    EnclosedSum {
+        /// The path of the sum, with `*` for elements.
+        path: String,
+        /// The JSON Pointer of the array or object.
+        outer: String,
+        /// The missing step.
+        remedy: &'static str,
     },
 }
 

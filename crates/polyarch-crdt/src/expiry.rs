@@ -144,6 +144,15 @@ pub fn deadline(record: &Record, now_ms: u64) -> Option<u64> {
     content(record).map(|(path, sibling)| deadlines.of_value(path, sibling)).filter(|deadline| *deadline > now_ms).max()
 }
 
+/// The deadline that a patch of a record would inherit, which may be [`NEVER`]. Returns `None` if no value is visible.
+pub fn inherited_deadline(record: &Record, now_ms: u64) -> Option<u64> {
+    let last_ms = deadline(record, now_ms)?;
+    if last_ms != NEVER || values(record).all(|(path, _)| path.as_str().is_empty()) {
+        return Some(last_ms);
+    }
+    Some(Deadlines::of(record).last_finite(now_ms).unwrap_or(NEVER))
+}
+
 /// When the next visible value of a record expires, which may be [`NEVER`].
 pub fn next_deadline(record: &Record, now_ms: u64) -> u64 {
     let deadlines = Deadlines::of(record);
@@ -207,13 +216,10 @@ pub fn complete(
         Update::Renew if is_one_value && values(record).any(|(_, one)| deadlines.get(one.dot) == NEVER) => {
             (None, |_| false)
         }
-        Update::Renew if puts && !seeded_bug("patch-drops-deadline") => {
-            let current = content(record).map(|(path, sibling)| deadlines.of_value(path, sibling));
-            match current.filter(|deadline| *deadline > now_ms && *deadline != NEVER).max() {
-                Some(deadline_ms) => (covering(deadline_ms, finite), |held| held.deadline_ms != NEVER),
-                None => (None, |_| false),
-            }
-        }
+        Update::Renew if puts && !seeded_bug("patch-drops-deadline") => match deadlines.last_finite(now_ms) {
+            Some(deadline_ms) => (covering(deadline_ms, finite), |held| held.deadline_ms != NEVER),
+            None => (None, |_| false),
+        },
         _ => (None, |_| false),
     };
     if !is_edited && (update == Update::Renew || (!survivors.has_content && matches!(update, Update::All(_)))) {
@@ -323,6 +329,12 @@ struct Deadlines<'r> {
 impl<'r> Deadlines<'r> {
     fn of(record: &'r Record) -> Self {
         Self { record, stored: field(record).into_iter().flat_map(Field::siblings).filter_map(Stored::read).collect() }
+    }
+
+    /// The latest deadline of a visible value that expires.
+    fn last_finite(&self, now_ms: u64) -> Option<u64> {
+        let all = content(self.record).map(|(path, sibling)| self.of_value(path, sibling));
+        all.filter(|deadline| *deadline > now_ms && *deadline != NEVER).max()
     }
 
     /// The deadline of a value.

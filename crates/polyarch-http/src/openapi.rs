@@ -11,6 +11,7 @@ use crate::json::{CandidateObject, DocumentObject, WatchObject};
 use crate::media;
 use crate::problem::{self, Problem, ProblemObject};
 
+pub(crate) const SERVER_ID: &str = "Polyarch-Server-Id";
 pub(crate) const TOKEN: &str = "Polyarch-Token";
 pub(crate) const PLACEMENT: &str = "Polyarch-Placement";
 pub(crate) const CONTEXT: &str = "Polyarch-Context";
@@ -168,6 +169,8 @@ fn complete(path: &str, operation: &mut Value) {
     let headers = headers.iter().chain(&[TOKEN, TIMEOUT, PLACEMENT]).map(|name| parameter(name, "header"));
     operation["parameters"] = in_path.map(|name| parameter(name, "path")).chain(own).chain(headers).collect();
     for (_, response) in members(&mut operation["responses"]) {
+        response["headers"][SERVER_ID] =
+            json!({"description": "The responding member.", "schema": {"type": "integer"}});
         response["headers"][TOKEN] = json!({"description": "The new session token.", "schema": {"type": "string"}});
         if response["description"].as_str().is_none_or(str::is_empty) {
             response["description"] = "Success.".into();

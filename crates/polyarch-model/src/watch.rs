@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use polyarch_crdt::document::{elements, sums};
+use polyarch_crdt::document::{defaults, elements, sums};
 use polyarch_crdt::{AppliedSet, seeded_bug};
 use polyarch_redis::{Part, Place};
 
@@ -320,6 +320,10 @@ pub fn key_change(change: Change, kind: KeyspaceKind) -> Option<KeyChange> {
         }
         _ if !field.is_of_the_application() => None,
         KeyspaceKind::Lww | KeyspaceKind::Mv | KeyspaceKind::Doc => {
+            let value =
+                value.map(
+                    |value| if kind == KeyspaceKind::Doc { value.slice_ref(defaults::unmarked(&value)) } else { value },
+                );
             Some(KeyChange { key, field, operation: value.map_or(Operation::Delete, Operation::Put), supersedes })
         }
     }

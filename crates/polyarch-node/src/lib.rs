@@ -118,6 +118,8 @@ pub use service::access::permissions::Permissions;
 pub use service::access::principal::Principal;
 pub use service::authorize::Verb;
 pub use service::local::{LocalConnection, PendingResponse};
+#[doc(hidden)]
+pub use service::query::cursor::advance_forged_cursor;
 
 /// The requests and responses of a [`LocalConnection`].
 ///

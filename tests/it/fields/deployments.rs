@@ -26,7 +26,10 @@ fn a_placement_has_its_own_declarations_and_a_certified_keyspace_rejects_them() 
     for line in ["merge add d /stock=@sum", "keyspace require d /name --force"] {
         cluster.at(1, line).exits(3).says("certified");
     }
-    cluster.at(1, "increment d k 1 --field /stock").exits(3);
+    cluster.at(1, "increment d k 0.1 --field /stock").ok();
+    cluster.at(1, "increment d k 0.2 --field /stock").ok();
+    assert_eq!(cluster.at(1, "get d k").ok().text().trim_end(), r#"{"stock":0.3}"#);
+    cluster.at(1, "increment d k 1 --field /stock/inner").exits(3).says("not an object");
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Required members, whole objects, sums, sets and lists, through HTTP and the Rust client.
 
 mod arrays;
+mod conversions;
 mod deployments;
+mod ordinary;
 mod plain;
 mod remnants;
 mod sums;

@@ -1,11 +1,9 @@
 //! The context of a [printed](Printed) document.
 
 use serde::{Serialize, Serializer};
-use serde_json::Value;
 
 use super::structure::Part;
 use super::{CausalContext, ClusterKey, DOCUMENT, SealedContext, ShownHash, shown_hash};
-use crate::decimal::Decimal;
 use crate::document::print::Leaf;
 use crate::document::{self, Declarations, Printed, Split, sums};
 use crate::{Dot, Record, Sibling, append_encoded};
@@ -70,9 +68,8 @@ impl ContextSource<'_> {
         match (&leaf.form, text) {
             (Some(form), _) => Some(Part::Array(form.clone())),
             (None, [b'{', b'"', ..]) => Some(Part::Whole),
-            (None, [b'-' | b'0'..=b'9', ..]) if self.declarations.is_sum(leaf.path) => {
-                let Value::Number(number) = document::read(text) else { return None };
-                Some(Part::Number(Decimal::of_json(&number)))
+            (None, [b'"' | b'-' | b'0'..=b'9', ..]) if self.declarations.is_sum(leaf.path) => {
+                self.split.exact_sum(self.declarations, leaf.path, &document::read(text)).map(Part::Number)
             }
             _ => None,
         }

@@ -26,7 +26,7 @@ pub(super) enum Part {
     Whole,
     /// An array that is stored by elements.
     Array(ArrayForm),
-    /// The returned value of a number that the reading node declared as a sum.
+    /// The exact value of a number that the reading node declared as a sum.
     Number(Decimal),
     /// The position of an element.
     Position(Vec<u8>),
@@ -87,8 +87,8 @@ impl CausalContext {
             let part = match (shown.forms.get(&path), value) {
                 (Some(StoredForm::Whole), _) => Some(Part::Whole),
                 (Some(StoredForm::Elements(form, _)), _) => Some(Part::Array(form.clone())),
-                (None, Value::Number(number)) if declarations.is_sum(path.as_str()) => {
-                    Some(Part::Number(Decimal::of_json(number)))
+                (None, Value::Number(_) | Value::String(_)) if declarations.is_sum(path.as_str()) => {
+                    split.exact_sum(declarations, path.as_str(), value).map(Part::Number)
                 }
                 _ => None,
             };
@@ -116,6 +116,17 @@ impl CausalContext {
     /// The form of the array that the client read at a path, if it is stored by elements.
     pub(crate) fn array_form(&self, path: &str) -> Option<&ArrayForm> {
         if let Some(Part::Array(form)) = self.structure.parts.get(path) { Some(form) } else { None }
+    }
+
+    /// The paths of the whole objects, and of the arrays that are stored by elements.
+    pub(crate) fn declared_paths(&self) -> impl Iterator<Item = &FieldPath> {
+        let parts = self.structure.parts.iter();
+        parts.filter(|(_, part)| matches!(part, Part::Whole | Part::Array(_))).map(|(path, _)| path)
+    }
+
+    /// Whether the client read a sum, a set, a list or a whole object below a path.
+    pub(crate) fn has_forms_below(&self, path: &str) -> bool {
+        entries_from(&self.structure.parts, format!("{path}/")).next().is_some()
     }
 
     /// The value of the sum that the client read at a path.

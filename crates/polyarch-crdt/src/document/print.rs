@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use serde_json::Value;
 
+use super::defaults::unmarked;
 use super::elements::{self, ArrayForm, form_of};
 use super::pointer::{escaped, outer_paths, unescaped};
 use super::text::{is_normal, write_name, write_text};
@@ -106,8 +107,14 @@ impl<'a> Entry<'a> {
         let is_whole = has_whole_object(siblings) && !seeded_bug("leaves-hide-whole");
         let path = field.path().as_str();
         let value = match siblings {
-            [only] if is_normal(&only.value) => {
-                return Some(Self { path, text: Cow::Borrowed(&only.value), is_normal: true, is_whole, last });
+            [only] if is_normal(unmarked(&only.value)) => {
+                return Some(Self {
+                    path,
+                    text: Cow::Borrowed(unmarked(&only.value)),
+                    is_normal: true,
+                    is_whole,
+                    last,
+                });
             }
             [only] => read(&only.value),
             _ => merge(field.path(), &contenders(siblings)),

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use super::elements::{self, ArrayForm, unused_positions};
 use super::pointer::{below, member_at, parts, unescaped};
-use super::{EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, show, sums, value_of};
+use super::{Declarations, EMPTY_OBJECT, FIELD_BYTES_MAX, fields_below, latest, show, sums, value_of};
+use crate::decimal::Decimal;
 use crate::{FieldPath, Record, Sibling, seeded_bug};
 
 /// The most required members of a keyspace. Each read matches its fields against all of them.
@@ -63,6 +64,7 @@ pub struct Split<'a> {
     pub kept: Cow<'a, Record>,
     /// The remnants, in the order of their paths.
     pub remnants: Vec<Remnant>,
+    unrounded: sums::Unrounded,
 }
 
 impl Remnant {
@@ -121,8 +123,9 @@ impl Required {
 
     /// Prepares a record without expired values for a read: adds up its sums, and separates its remnants.
     pub fn split<'a>(&self, record: &'a Record) -> Split<'a> {
-        let (kept, only_changes) = sums::folded(record);
-        let mut split = Split { kept, remnants: Vec::new() };
+        let mut unrounded = sums::Unrounded::new();
+        let (kept, only_changes) = sums::fold(record, &mut unrounded);
+        let mut split = Split { kept, remnants: Vec::new(), unrounded };
         if !self.is_empty() {
             self.omit_values(record, &mut split);
             // A missing inner object can make its parent a remnant. A path sorts after those that contain it.
@@ -181,6 +184,14 @@ impl FromIterator<String> for Required {
 }
 
 impl Split<'_> {
+    /// The exact value of a sum, given the value that a read returns.
+    pub(crate) fn exact_sum(&self, declarations: &Declarations, path: &str, returned: &Value) -> Option<Decimal> {
+        let returned = sums::amount_of(returned).filter(|_| returned.is_number() || declarations.has_defaults)?;
+        let mut unrounded = self.unrounded.get(path).into_iter().flatten();
+        let exact = unrounded.find(|exact| Decimal::of_json(&exact.to_json()) == returned);
+        Some(exact.cloned().unwrap_or(returned))
+    }
+
     /// Moves values into the remnant at a path.
     fn omit(&mut self, path: &FieldPath, missing: FieldPath, is_omitted: impl Fn(&FieldPath, &Sibling) -> bool) {
         if self.remnants.iter().all(|remnant| remnant.path != *path) {

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Number, Value};
 
 use super::pointer::outer_paths;
-use super::{FIELD_BYTES_MAX, elements, text};
+use super::{FIELD_BYTES_MAX, defaults, elements, text, value_of};
 use crate::decimal::Decimal;
 use crate::totals::{self, Amount};
 use crate::{Field, FieldPath, Origin, Record, Sibling, append_encoded, lww, seeded_bug};
@@ -78,6 +78,25 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()
 }
 
+/// The stored form of a total. One that `counts_strings` also adds to an overwrite such as `"12"`.
+pub fn encode_total(start: u64, sum: Decimal, counts_strings: bool) -> Bytes {
+    let total = Total { start, sum };
+    if counts_strings { encode(&(total, true)) } else { encode(&total) }
+}
+
+fn counts_strings(total: &Sibling) -> bool {
+    decode::<(Total, bool)>(&total.value).is_some()
+}
+
+/// The value of a number, or of a decimal number in a string.
+pub fn amount_of(value: &Value) -> Option<Decimal> {
+    match value {
+        Value::Number(number) => Some(Decimal::of_json(number)),
+        Value::String(text) => Decimal::parse(text.trim().as_bytes()),
+        _ => None,
+    }
+}
+
 /// The paths of the numbers that have totals, each with the field of those.
 pub(crate) fn all_totals(record: &Record) -> impl Iterator<Item = (&str, &Field)> {
     let fields = record.fields_from("+/").iter().filter(|field| !field.siblings().is_empty());
@@ -103,12 +122,37 @@ pub fn changes<'a>(record: &'a Record, number: &str) -> Vec<(&'a Sibling, Decima
     record.siblings(&totals_field(number)).iter().filter_map(added).collect()
 }
 
-/// The record with the changes added to each number, and without totals and marks. Changes without a number add to 0,
-/// and the result has the dot of their latest total. Also returns the paths that have only changes.
+/// The part of a number's present changes that a read with these totals saw.
+pub(super) fn changes_until(record: &Record, number: &str, seen: &[Mark]) -> Decimal {
+    let resets = marks(record, number);
+    let mut sum = Decimal::default();
+    for sibling in record.siblings(&totals_field(number)) {
+        let origin = sibling.dot.origin;
+        let reset = resets.get(&origin);
+        let Some(total) = decode::<Total>(&sibling.value) else { continue };
+        let Some(seen) = seen.iter().find(|seen| seen.applies_to(origin, &total)) else { continue };
+        if reset.is_none_or(|reset| reset.dot < seen.dot) {
+            sum = sum.plus(&Total { sum: seen.sum.clone(), ..total }.added(origin, reset));
+        }
+    }
+    sum
+}
+
+/// The exact values of the sums that a JSON number can only approximate.
+pub(crate) type Unrounded = BTreeMap<FieldPath, Vec<Decimal>>;
+
+/// The record with the changes added to each number, and without totals, marks and defaults that have yielded. Changes
+/// without a number add to 0, and the result has the dot of their latest total. Also returns the paths that have only
+/// changes.
 pub fn folded(record: &Record) -> (Cow<'_, Record>, BTreeSet<FieldPath>) {
+    fold(record, &mut Unrounded::new())
+}
+
+pub(super) fn fold<'a>(record: &'a Record, unrounded: &mut Unrounded) -> (Cow<'a, Record>, BTreeSet<FieldPath>) {
     let mut only_changes = BTreeSet::new();
+    let counting = defaults::without_yielded(record);
     if record.fields_from("+/").is_empty() && !has_marks(record) {
-        return (Cow::Borrowed(record), only_changes);
+        return (counting, only_changes);
     }
     let mut numbers: BTreeMap<FieldPath, Vec<Sibling>> = BTreeMap::new();
     for (number, _) in all_totals(record) {
@@ -118,21 +162,28 @@ pub fn folded(record: &Record) -> (Cow<'_, Record>, BTreeSet<FieldPath>) {
         };
         let sum = changes.iter().fold(Decimal::default(), |sum, (_, added)| sum.plus(added));
         let path = FieldPath::from(number);
-        let mut values = record.siblings(&path).to_vec();
+        let base_of = |value: &Sibling| {
+            let counts = !value.value.starts_with(b"\"") || changes.iter().any(|(total, _)| counts_strings(total));
+            amount_of(&value_of(value)).filter(|_| counts)
+        };
+        let mut values = counting.siblings(&path).to_vec();
         if values.is_empty() {
             only_changes.insert(path.clone());
         }
-        if values.iter().all(|value| number_of(value).is_none()) {
+        if values.iter().all(|value| base_of(value).is_none()) {
             values.push(Sibling { value: Bytes::from_static(b"0"), ..*latest });
         }
         for value in &mut values {
-            if let Some(base) = number_of(value) {
-                value.value = text(&Value::Number(Decimal::of_json(&base).plus(&sum).to_json()));
+            let Some(exact) = base_of(value).map(|base| base.plus(&sum)) else { continue };
+            let nearest = exact.to_json();
+            if nearest.is_f64() && Decimal::of_json(&nearest) != exact {
+                unrounded.entry(path.clone()).or_default().push(exact);
             }
+            value.value = text(&Value::Number(nearest));
         }
         numbers.insert(path, values);
     }
-    let mut folded = record.clone();
+    let mut folded = counting.into_owned();
     folded.retain_siblings(|path, _| {
         !numbers.contains_key(path) && number_of_totals(path).is_none() && number_of_marks(path).is_none()
     });
@@ -160,7 +211,7 @@ pub fn meets_changes(record: &Record, field: &FieldPath) -> bool {
         && (has_totals(record, field.as_str()) || has_clashing_totals(record, field.as_str()))
 }
 
-fn has_totals(record: &Record, number: &str) -> bool {
+pub(super) fn has_totals(record: &Record, number: &str) -> bool {
     !record.siblings(&totals_field(number)).is_empty()
 }
 

@@ -36,6 +36,19 @@ impl PathPattern {
         names.next().is_none()
     }
 
+    /// Whether the pattern matches a path, or any below it.
+    pub(crate) fn matches_within(&self, path: &str) -> bool {
+        let mut parts = self.0.split('/').skip(1);
+        for name in path.split('/').skip(1) {
+            match parts.next() {
+                Some("**") => return true,
+                Some(part) if part == "*" || part == name => {}
+                _ => return false,
+            }
+        }
+        true
+    }
+
     /// Whether the pattern matches every field that `other` matches.
     pub fn covers(&self, other: &Self) -> bool {
         let mut others = other.0.split('/').skip(1);

@@ -135,7 +135,7 @@ function declarationsCard(target, declarations, startConversion) {
     }
     const confirm = () => dialog('Convert the stored documents?', 'Convert', () => startConversion,
         h('p', {}, 'This rewrites each value that is not stored in its declared form.'),
-        hint('Convert at one node, while the keyspace is idle: a rewritten value survives a concurrent delete. ',
+        hint('Every member must be reachable. A quiesce rules out concurrent writes at other sites. ',
             'Leaving this page stops the conversion.'));
     return card('Declarations', target.isAdmin && [button('Convert', confirm), button('Add a declaration', add)],
         hint('A declaration makes a field a whole object, a sum, a set or a list. ',

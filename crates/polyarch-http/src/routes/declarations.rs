@@ -1,7 +1,7 @@
 //! The required members of a document keyspace, and the conversion of documents to their declared forms.
 
 use polyarch_model::admin::Command;
-use polyarch_model::client::{Request, RequestV3, ResponseV3};
+use polyarch_model::client::{Refusal, Request, RequestV3, ResponseV3};
 use polyarch_model::survey::{Survey, SurveyPage, SurveySubject};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -72,13 +72,16 @@ async fn set_required(call: Call) -> Reply {
 struct ConvertInput {
     /// `next` of the previous response.
     after: Option<String>,
+    /// Converts even while a member is unreachable.
+    #[serde(default)]
+    force: bool,
 }
 
 #[derive(Serialize, ToSchema)]
 struct Converted {
     /// The number of documents that were rewritten.
     converted: u64,
-    /// The number of documents that still need it: they have an open conflict or a claim, or changed meanwhile.
+    /// The number of documents that still need it: they have an open conflict or a claim, or do not fit their form.
     skipped: u64,
     /// The `after` of the next request, or null at the end.
     next: Option<String>,
@@ -86,15 +89,27 @@ struct Converted {
 
 /// Convert the next documents of a keyspace to their declared forms
 ///
-/// A rewritten value survives a concurrent delete, so convert at one node, while the keyspace is idle.
+/// It also runs under a quiesce. While a member is unreachable, the status is 503 with the code `members-missing`.
 #[utoipa::path(
     post, path = "/v1/keyspaces/{keyspace}/convert", tag = "keyspaces", request_body = ConvertInput,
     responses((status = 200, body = Converted)),
 )]
 async fn convert(call: Call) -> Reply {
     let mut survey = Survey::new(call.keyspace()?, SurveySubject::Conversions);
-    survey.after = edits::position(call.json::<ConvertInput>()?.after.as_deref())?;
-    let page = survey_page(&call, &survey).await?;
+    let ConvertInput { after, force } = call.json()?;
+    survey.after = edits::position(after.as_deref())?;
+    if !force && survey.after.is_none() {
+        // Without the permission for a barrier, only the node's links show an unreachable member.
+        let barrier = Request::Administer { command: Command::Barrier { keyspace: None }, timeout_ms: call.timeout_ms };
+        match call.send(barrier).await {
+            Ok(_) | Err(Refusal::Forbidden { .. }) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    let mut page = survey_page(&call, &survey).await?;
+    if force {
+        page.force();
+    }
     let mut converted = 0;
     for request in page.conversions {
         match call.send(Request::Review(request)).await {

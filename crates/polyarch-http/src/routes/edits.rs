@@ -4,7 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use polyarch_crdt::SealedContext;
-use polyarch_crdt::document::{FieldEdit, sums};
+use polyarch_crdt::document::{Directive, DocumentError, FieldEdit, sums};
+use polyarch_model::client::Refusal;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -58,12 +59,30 @@ pub(super) struct FieldInput {
     /// Instead of `value`: adds this number to a field that is declared as `@sum`. It needs no context.
     #[schema(value_type = Option<f64>)]
     add: Option<Box<RawValue>>,
+    /// JSON text: the value that the program started from, with the defaults that the read did not have. A sum adds only
+    /// the difference from its default, and an unchanged default yields to a concurrent value.
+    default: Option<String>,
+}
+
+pub(super) fn field_edits(fields: Vec<FieldInput>) -> Result<Vec<FieldEdit>, Problem> {
+    let mut edits = Vec::with_capacity(fields.len());
+    for field in fields {
+        if let Some(default) = &field.default {
+            edits.push(Directive::Default { path: &field.path, text: default.as_bytes() }.into());
+        }
+        let edit: FieldEdit = field.try_into()?;
+        if Directive::of(&edit).is_some() {
+            return Err(Refusal::from(DocumentError::NotAPointer(edit.path.as_str().to_owned())).into());
+        }
+        edits.push(edit);
+    }
+    Ok(edits)
 }
 
 impl TryFrom<FieldInput> for FieldEdit {
     type Error = Problem;
 
-    fn try_from(FieldInput { path, value, add }: FieldInput) -> Result<Self, Problem> {
+    fn try_from(FieldInput { path, value, add, .. }: FieldInput) -> Result<Self, Problem> {
         match (value, add) {
             (Some(_), Some(_)) => Err(Problem::malformed("give either `value` or `add` for a field")),
             (None, Some(amount)) => {
@@ -101,7 +120,7 @@ macro_rules! with_value_actions {
 
         impl $name {
             fn take_actions(&mut self) -> Result<Vec<Action>, Problem> {
-                let fields = self.fields.take().map(|all| all.into_iter().map(TryInto::try_into).collect());
+                let fields = self.fields.take().map(edits::field_edits);
                 let actions = [
                     edits::bytes("value", self.value.take(), self.value_base64.take())?.map(Action::Put),
                     self.document.take().map(|document| Action::Put(document.get().to_owned().into())),

@@ -48,6 +48,7 @@ pub(super) fn explain(call: &Call, refusal: Refusal) -> Problem {
     };
     Problem::from(refusal).with_detail(format!(
         "{cause}, so this attempt wrote nothing. Retry later with the same headers. With a new `{IDEMPOTENCY}`, \
-         `{DECIDING_MEMBER}` selects another member for keys without an owner"
+         `{DECIDING_MEMBER}` selects another member for keys without an owner. To save a stored read at \
+         another member, read the document again"
     ))
 }

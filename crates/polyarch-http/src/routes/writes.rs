@@ -3,7 +3,7 @@
 use std::num::NonZeroU32;
 
 use axum::http::StatusCode;
-use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::document::{Directive, FieldEdit};
 use polyarch_model::client::{Request, Supersede};
 use polyarch_model::commit::{Check, Commit, Condition, KeyExpiry, WriteConcern};
 use polyarch_model::edit::{Action, Edit, EditRequest};
@@ -78,14 +78,16 @@ with_value_actions! {
         key_base64: Option<String>,
         /// The context of a read. The change replaces the values that the read returned.
         context: Option<String>,
+        /// With `fields`: the identity of the read, as its `Polyarch-Server-Id`, a colon and 32 random hexadecimal digits.
+        /// For a day after its first write, the same request has no effect, and another one gets `already-saved`.
+        read_id: Option<String>,
         /// Seconds until the key expires.
         #[schema(value_type = Option<u32>, minimum = 1)]
         ttl: Option<NonZeroU32>,
         /// Removes the deadline.
         #[serde(default)]
         persist: bool,
-        /// With `value` or `document` in an `lww`, `mv` or `doc` keyspace: keeps the deadline, which a put removes. All
-        /// fields of a document are written.
+        /// With `value` or `document` in an `lww`, `mv` or `doc` keyspace: keeps the deadline, which a put removes.
         #[serde(default)]
         keep_ttl: bool,
         /// Adds this number to a counter.
@@ -111,6 +113,12 @@ impl EditInput {
                 return Err(Problem::malformed("`keep_ttl` needs `value` or `document`, and no `ttl` or `persist`"));
             };
             actions = vec![Action::SetFields(vec![FieldEdit { path: "".into(), put: Some(value.clone()) }])];
+        }
+        if let Some(text) = &self.read_id {
+            let [Action::SetFields(fields)] = &mut actions[..] else {
+                return Err(invalid("read_id", "it needs `fields`"));
+            };
+            fields.push(Directive::Read(parse("read_id", text.as_bytes())?).into());
         }
         match actions[..] {
             _ if self.persist && self.ttl.is_some() => {
@@ -285,7 +293,9 @@ fn conditional(mut commit: Commit, KeyspaceKey { keyspace, key }: KeyspaceKey, c
 
 /// A write without options takes the node's shorter path.
 fn request(commit: Commit) -> Request {
-    let has_options = commit.concern.is_some() || commit.idempotency.is_some();
+    let has_options = commit.concern.is_some()
+        || commit.idempotency.is_some()
+        || commit.edits.iter().any(|edit| edit.action.read_id().is_some());
     match has_options || !commit.conditions.is_empty() || !commit.expiries.is_empty() {
         true => Request::Commit(Box::new(commit)),
         false => EditRequest { edits: commit.edits }.into(),

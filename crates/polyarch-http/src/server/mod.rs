@@ -26,7 +26,7 @@ use polyarch_gateway::{Connection, Listener, ServerCertificate};
 
 use crate::call::{Admitted, Client, Gateway};
 use crate::logins::Logins;
-use crate::openapi::{Description, TOKEN};
+use crate::openapi::{Description, SERVER_ID, TOKEN};
 use crate::problem::{self, NoQuorum, Problem};
 use bodies::Bodies;
 use stream::TimedStream;
@@ -119,6 +119,7 @@ impl Server {
         }
         if let Some(token) = client.token.lock().take() {
             response.headers_mut().insert(TOKEN, HeaderValue::try_from(BASE64.encode(token)).expect("base64 is ASCII"));
+            response.headers_mut().insert(SERVER_ID, self.gateway.connector.server_id().into());
         }
         browser::protect(response.headers_mut());
         if let Some(origin) = origin {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use polyarch_crdt::FieldPath;
-use polyarch_crdt::document::FieldEdit;
+use polyarch_crdt::document::{Directive, FieldEdit, ReadId};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Request, SiblingView, Supersede, WriteChange, WriteRequest};
@@ -60,6 +60,22 @@ pub enum Action {
 }
 
 impl Action {
+    /// What field edits state about their write.
+    pub fn directives(&self) -> impl Iterator<Item = Directive<'_>> {
+        let edits = if let Self::SetFields(edits) = self { &edits[..] } else { &[] };
+        edits.iter().filter_map(Directive::of)
+    }
+
+    /// The stored read that the action saves.
+    pub fn read_id(&self) -> Option<ReadId> {
+        self.directives().find_map(|directive| if let Directive::Read(id) = directive { Some(id) } else { None })
+    }
+
+    /// Whether the action converts a document to its declared forms.
+    pub fn is_conversion(&self) -> bool {
+        self.directives().any(|directive| matches!(directive, Directive::Convert { .. }))
+    }
+
     /// The action's name in error messages.
     #[doc(hidden)]
     pub fn name(&self) -> &'static str {
@@ -78,7 +94,7 @@ impl Action {
     pub fn changes(&self) -> usize {
         match self {
             Self::Add(elements) | Self::Remove(elements) => elements.len(),
-            Self::SetFields(edits) => edits.len(),
+            Self::SetFields(edits) => edits.len() - self.directives().count(),
             Self::Put(_) | Self::Delete | Self::Patch(_) | Self::Increment(_) => 1,
         }
     }

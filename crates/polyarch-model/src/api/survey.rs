@@ -1,9 +1,11 @@
 //! Surveys of a keyspace's documents: for remnants, and for values that are not stored in their declared form.
 
 use bytes::Bytes;
+use polyarch_crdt::document::Directive;
 use serde::{Deserialize, Serialize};
 
-use crate::api::conflict::ReviewRequest;
+use crate::api::conflict::{ReviewAction, ReviewRequest};
+use crate::api::edit::Action;
 use crate::api::{Refusal, RefusalKind};
 use crate::codec;
 
@@ -66,6 +68,17 @@ impl SurveyPage {
         self.found += page.found;
         self.first = self.first.take().or_else(|| page.first.clone());
         self.next.clone_from(&page.next);
+    }
+
+    /// Lets the conversions run while a member is unreachable.
+    pub fn force(&mut self) {
+        for request in &mut self.conversions {
+            if let ReviewAction::Resolve { action: Action::SetFields(edits), .. } = &mut request.action {
+                for edit in edits.iter_mut().filter(|edit| Directive::of(edit).is_some()) {
+                    *edit = Directive::Convert { is_forced: true }.into();
+                }
+            }
+        }
     }
 
     /// Whether the error of a conversion concerns only its document, so that the others can continue.

@@ -138,6 +138,10 @@ pub enum Feature {
     Indexes,
     /// The key events in the receipt of a certified batch, and the request for them. An older member could decode neither.
     CertifiedKeyEvents,
+    /// Defaults that yield, and changes that add to a number in a string. An older member would return a conflict.
+    Defaults,
+    /// The receipts of saved reads, which an older member would neither check nor delete.
+    SavedReads,
 }
 
 impl Feature {
@@ -193,6 +197,8 @@ impl Feature {
             Self::Indexes => (Level::V6, "an index"),
             Self::CertifiedKeyEvents => (Level::V6, "the events of certified commands"),
             Self::AgreeingNumbers => (Level::V6, "merging equal numbers without their rule"),
+            Self::Defaults => (Level::V7, "a default that yields"),
+            Self::SavedReads => (Level::V7, "the identity of a read"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),
             Self::AccountHistory => (Level::V4, "merging concurrent grants"),

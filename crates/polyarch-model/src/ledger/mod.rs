@@ -111,6 +111,11 @@ impl Settled {
 
     /// Whether a field of the entry was part of a remnant.
     pub fn is_of_remnant(&self, field: &FieldPath) -> bool {
+        self.is_marked(field) && !self.is_marked(&remnants::of_shape(field))
+    }
+
+    /// Whether the write set has named a field as part of a remnant or of a removed shape.
+    pub fn is_marked(&self, field: &FieldPath) -> bool {
         remnants::marker_fields(field).any(|marker| self.values.field(&marker).is_some())
     }
 

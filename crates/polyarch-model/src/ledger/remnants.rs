@@ -3,6 +3,8 @@
 //! The ledger knows no required members, and must follow from the write sets alone. A marker is a change that deletes a
 //! nonexistent field of the document: `!` and the remnant's path. The ledger keeps all values that the write set
 //! supersedes at that path and below it.
+//!
+//! The removal of one of two conflicting shapes has such a marker too, and a second one with `!!`.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +20,11 @@ const PREFIX: char = '!';
 pub fn marker(key: &RecordKey, remnant: &FieldPath) -> Change {
     let field = marker_fields(remnant).find(|field| field.as_str().len() <= wire::FIELD_BYTES_MAX).unwrap_or_default();
     Change { keyspace: key.keyspace(), key: key.key_bytes(), field, supersedes: Vec::new(), effect: Effect::Delete }
+}
+
+/// What a write set marks in addition to a path, if the values there are a shape instead of a remnant.
+pub fn of_shape(path: &FieldPath) -> FieldPath {
+    FieldPath::from(&*format!("{PREFIX}{}", path.as_str()))
 }
 
 /// The fields of the markers that would cover a field, nearest first.

@@ -202,7 +202,7 @@ impl Service {
         let now_ms = self.view.expiry_clock();
         let required = &found.declarations().required;
         let is_remnant = !required.is_empty() && required.split(&record.visible(now_ms)).kept.is_deleted();
-        let lifetime = lifetime_at(expiry::deadline(&record, now_ms).filter(|_| !is_remnant), now_ms);
+        let lifetime = lifetime_at(expiry::inherited_deadline(&record, now_ms).filter(|_| !is_remnant), now_ms);
         Ok(Response::Lifetime { lifetime, token: self.view.published().token })
     }
 

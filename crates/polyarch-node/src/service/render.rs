@@ -156,15 +156,24 @@ impl Renderer<'_> {
             !field.path().is_of_the_application()
                 || (is_anchor && !document::has_conflicting_shape(record, field.path()))
         };
-        let fields = record.fields().iter().filter(|field| !field.siblings().is_empty() && !has_yielded(field));
+        let presented = document::with_conflicting_arrays(record);
+        let fields = presented.fields().iter().filter(|field| !field.siblings().is_empty() && !has_yielded(field));
         let fields = fields.filter(|field| !is_structure(field));
         let explained = |field: &Field| {
             let (rule, outcome) = match (&document, self.kind) {
+                // No rule merges two forms of an array.
+                (Some(_), _) if field.siblings().len() > record.siblings(field.path()).len() => {
+                    let shown = leaves.get(field.path()).map(|shown| document::text(shown));
+                    (None, shown.map_or(FieldOutcome::Hidden, FieldOutcome::Kept))
+                }
                 (Some(_), _) => self.field_outcome(leaves.get(field.path()).copied(), field),
                 (None, KeyspaceKind::Lww) => (Some("lww".to_owned()), opaque_outcome(field, true)),
                 (None, _) => (None, opaque_outcome(field, false)),
             };
-            let siblings = field.siblings().iter().cloned().map(view).collect();
+            let mut siblings: Vec<SiblingView> = field.siblings().iter().cloned().map(view).collect();
+            for sibling in siblings.iter_mut().filter(|_| document.is_some()) {
+                sibling.value.truncate(document::defaults::unmarked(&sibling.value).len());
+            }
             ExplainedField { path: field.path().clone(), siblings, outcome, rule }
         };
         fields.map(explained).collect()
@@ -221,10 +230,14 @@ fn open_conflicts(
         hlc: sibling.hlc,
         value: document::text(&document::value_of(sibling)),
     };
-    let open = record
-        .fields()
-        .iter()
-        .filter(|field| !field.siblings().is_empty() && may_conflict(field) && is_open(field.path()));
+    if !record.fields().iter().any(|field| !field.siblings().is_empty() && may_conflict(field) && is_open(field.path()))
+    {
+        return Vec::new();
+    }
+    let presented = document::with_conflicting_arrays(record);
+    let is_array = |field: &Field| field.siblings().len() > record.siblings(field.path()).len();
+    let live = presented.fields().iter().filter(|field| !field.siblings().is_empty());
+    let open = live.filter(|field| is_array(field) || (may_conflict(field) && is_open(field.path())));
     open.map(|field| OpenConflict::new(field.path().clone(), field.siblings().iter().map(json).collect())).collect()
 }
 

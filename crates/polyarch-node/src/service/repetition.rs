@@ -1,21 +1,72 @@
-//! Whether the repetition of a write would count twice.
+//! Whether the repetition of a write would count twice, and the directives that prevent it.
 
-use polyarch_crdt::document::{self, Basis, Draft, Operation, WritingNode};
+use polyarch_crdt::document::{self, Basis, Directive, Draft, Operation, WritingNode, sums};
 use polyarch_crdt::{Dot, Origin, Record};
-use polyarch_protocol::client::Supersede;
+use polyarch_protocol::client::{Request, RequestV3, Supersede};
+use polyarch_protocol::commit::Commit;
+use polyarch_protocol::conflict::ReviewAction;
 use polyarch_protocol::edit::{Action, Edit};
-use polyarch_protocol::{RecordKey, context_scope};
+use polyarch_protocol::{Feature, RecordKey, context_scope};
 
 use super::Service;
+use super::reads::Found;
 
 impl Service {
-    /// Whether a put or a patch would add to a sum. That follows from its context and the declarations alone. An invalid
-    /// write adds nothing.
-    pub(crate) fn adds_to_sum(&self, edit: &Edit) -> Option<bool> {
-        let (Supersede::Shown(context), Action::Put(text) | Action::Patch(text)) = (&edit.supersede, &edit.action)
-        else {
-            return None;
+    /// Removes the directives that the member which runs a write may not know, and selects that member for a saved read.
+    pub(super) fn prepare_directives(&self, request: &mut RequestV3) {
+        if let Some(commit) = request.commit_mut() {
+            for edit in &mut commit.edits {
+                self.remove_unsupported(&edit.keyspace, &mut edit.action);
+            }
+            self.route_saved_read(commit);
+        } else if let RequestV3::Frozen(Request::Edit(request)) = request {
+            for edit in &mut request.edits {
+                self.remove_unsupported(&edit.keyspace, &mut edit.action);
+            }
+        } else if let RequestV3::Frozen(Request::Review(review)) = request
+            && let ReviewAction::Resolve { action, .. } = &mut review.action
+        {
+            self.remove_unsupported(&review.keyspace, action);
+        }
+    }
+
+    fn remove_unsupported(&self, keyspace: &str, action: &mut Action) {
+        if action.directives().next().is_none() {
+            return;
+        }
+        let (Ok(Found { catalog, keyspace, .. }), Action::SetFields(fields)) = (self.resolve(keyspace), action) else {
+            return;
         };
+        if catalog.schema().supports(Feature::SavedReads) {
+            return;
+        }
+        let runs_here = !catalog.certification().certifies(keyspace) && catalog.ownership(keyspace).is_none();
+        fields.retain(|field| Directive::of(field).is_none_or(|one| runs_here && !matches!(one, Directive::Read(_))));
+    }
+
+    /// Two nodes could both accept the save of one read. If it would then count twice, the read's own member decides.
+    fn route_saved_read(&self, commit: &mut Commit) {
+        let Some(read) = commit.edits.iter().find_map(|edit| edit.action.read_id()) else { return };
+        let counts = |edit: &Edit| match &edit.action {
+            Action::Increment(_) => true,
+            Action::SetFields(fields) if fields.iter().any(|field| sums::number_of_totals(&field.path).is_some()) => {
+                true
+            }
+            _ => self.adds_to_sum(edit) == Some(true),
+        };
+        if let Some(key) = &mut commit.idempotency
+            && read.member != 0
+            && key.home != Some(read.member)
+            && commit.edits.iter().any(counts)
+        {
+            key.home = Some(read.member);
+        }
+    }
+
+    /// Whether a write with a context would add to a sum. That follows from its context and the declarations alone. An
+    /// invalid write adds nothing.
+    pub(crate) fn adds_to_sum(&self, edit: &Edit) -> Option<bool> {
+        let Supersede::Shown(context) = &edit.supersede else { return None };
         let found = self.resolve(&edit.keyspace).ok()?;
         let declarations = found.declarations();
         if declarations.forms.is_empty() && !context.has_structure() {
@@ -29,10 +80,13 @@ impl Service {
         // A node that has applied nothing rejects no edit of a deleted object, which the owner may not have deleted.
         let node =
             WritingNode { declarations, applied: &Default::default(), dot: Dot::new(Origin::RESERVED, 1), now_ms: 0 };
-        let value = document::parse(text).ok()?;
-        let operation =
-            if matches!(edit.action, Action::Put(_)) { Operation::Put(&value) } else { Operation::Patch(&value) };
-        let edits = Draft::new(node, &record, Basis::Context(&context)).edits(operation, &|_| false);
+        let draft = Draft::new(node, &record, Basis::Context(&context));
+        let edits = match &edit.action {
+            Action::Put(text) => draft.edits(Operation::Put(&document::parse(text).ok()?), &|_| false),
+            Action::Patch(text) => draft.edits(Operation::Patch(&document::parse(text).ok()?), &|_| false),
+            Action::SetFields(fields) => draft.edits(Operation::Fields(fields), &|_| false),
+            _ => return None,
+        };
         Some(edits.ok()?.adds())
     }
 }

@@ -65,7 +65,8 @@ fn of_record(key: &[u8], record: &Record, found: &Found, now_ms: u64) -> Keyspac
                 KeyspaceKind::Doc => document::conflicting(&visible).next().is_some(),
                 _ => visible.contested().next().is_some(),
             });
-            stats.expiring_keys = u64::from(expiry::deadline(record, now_ms).is_some_and(|at| at != expiry::NEVER));
+            stats.expiring_keys =
+                u64::from(expiry::inherited_deadline(record, now_ms).is_some_and(|at| at != expiry::NEVER));
         }
     }
     stats.conflicting_keys |= u64::from(!remnants.is_empty());

@@ -1,7 +1,7 @@
 //! Surveys of a keyspace's documents, one page per request.
 
 use polyarch_crdt::Record;
-use polyarch_crdt::document::{self, Required};
+use polyarch_crdt::document::{self, Directive, Required};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::{Refusal, Supersede};
 use polyarch_protocol::conflict::{ReviewAction, ReviewRequest};
@@ -80,7 +80,9 @@ impl Service {
         }
         let (shown, _) = self.renderer(found).shown(&found.declarations().required.split(record).kept);
         let (Some(shown), Some(context)) = (shown, &read.view.context) else { return Ok(None) };
-        let action = Action::SetFields(found.declarations().conversion(record, &shown));
+        let mut edits = found.declarations().conversion(record, &shown);
+        edits.push(Directive::Convert { is_forced: false }.into());
+        let action = Action::SetFields(edits);
         let action = ReviewAction::Resolve { action, supersede: Supersede::Shown(context.clone()) };
         Ok(Some(ReviewRequest { keyspace: keyspace.to_owned(), key: key.key_bytes(), action }))
     }

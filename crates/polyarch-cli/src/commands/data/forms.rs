@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::Args;
-use polyarch_client::{Client, Error, Survey, SurveyPage, SurveySubject};
+use polyarch_client::{Client, Error, Refusal, Survey, SurveyPage, SurveySubject};
 use serde::Serialize;
 
 use crate::commands::spinner;
@@ -31,10 +31,10 @@ Examples:
 Reads return the same documents afterwards, except that sets are sorted. The command also compacts sums that many \
 processes have changed. It can be interrupted and repeated.
 
-Run it at one node, while the keyspace is idle: a rewritten value survives a concurrent delete.
+Every member must be reachable. The command also runs under `polyarch quiesce`, which rules out writes that other \
+sites accept at the same moment.
 
-A document is skipped if it has an open conflict, a claim or a list without distinct ids, or if it changes meanwhile. \
-The exit status is then 6.
+A document is skipped if it has an open conflict or a claim, or does not fit its form. The exit status is then 6.
 
 With --json: {\"keyspace\", \"examined\", \"converted\", \"skipped\"}
 
@@ -43,6 +43,9 @@ Example:
 pub(crate) struct Convert {
     /// Keyspace name or id
     keyspace: String,
+    /// Convert even while a member is unreachable; its edits will conflict, and its deletes will leave fragments
+    #[arg(long)]
+    force: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -65,15 +68,19 @@ impl Convert {
             so_far = sum.converted;
             progress.set_position(sum.examined);
         };
-        let ended = client.session().convert(keyspace, &mut report).await;
+        let ended = client.session().convert_with(keyspace, self.force, &mut report).await;
         progress.finish_and_clear();
-        let sum = ended.map_err(|error| {
+        let report = ended.map_err(|error| {
+            if matches!(error.refusal(), Some(Refusal::MembersMissing { .. })) {
+                return Failure::from(error).hint("repeat the command when every member is reachable, or pass --force");
+            }
             if so_far == 0 {
                 return Failure::from(error);
             }
             let stopped = format!("the conversion stopped after {}", counted(so_far, "document"));
             Failure::from(error).after(stopped).or_hint("the command is safe to repeat")
         })?;
+        let sum = report.counts;
         if self.json {
             let mut output = Output::stdout();
             let object =
@@ -86,16 +93,21 @@ impl Convert {
         if sum.skipped == 0 {
             return Ok(());
         }
+        for (key, cause) in &report.rejected {
+            note(&format!("`{}` does not convert: {cause}", escaped(key)));
+        }
         let skipped = counted(sum.skipped, "document");
+        if report.conflicting == 0 {
+            return Err(
+                Failure::incomplete(format_args!("skipped {skipped}")).hint("correct them, and repeat the command")
+            );
+        }
         let first =
             survey(client, Survey::new(keyspace, SurveySubject::Unconverted)).await.ok().and_then(|sum| sum.first);
         let example = first.map(|key| format!(", such as `{}`", escaped(&key))).unwrap_or_default();
-        Err(Failure::incomplete(format_args!(
-            "skipped {skipped} with an open conflict, a claim, a list without distinct ids or a concurrent write{example}"
-        ))
-        .hint(format_args!(
-            "correct the lists, resolve what `polyarch conflicts list --keyspace {} --state open,claimed` shows, and \
-             repeat the command",
+        let message = format!("skipped {skipped}{example}; {} with an open conflict or a claim", report.conflicting);
+        Err(Failure::incomplete(message).hint(format_args!(
+            "resolve what `polyarch conflicts list --keyspace {} --state open,claimed` shows, and repeat the command",
             shell_word(Path::new(keyspace))
         )))
     }

@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use serde_json::{Number, Value};
+use serde_json::Value;
 
-use super::{Edits, WritingNode};
-use crate::decimal::Decimal;
+use super::{Assumed, Edits, WritingNode};
 use crate::document::pointer::{below, is_within};
 use crate::document::{ArrayForm, DocumentError, FIELD_BYTES_MAX, PATHS_BYTES_MAX, text, value_of};
 use crate::position::{self, End};
-use crate::totals::Amount;
 use crate::{CausalContext, FieldPath, Record, seeded_bug};
 
 /// Collects the edits that turn the read into new values.
@@ -19,6 +17,7 @@ pub(super) struct Comparison<'a> {
     pub(super) record: &'a Record,
     /// It is empty for a rewrite.
     pub(super) read: &'a CausalContext,
+    pub(super) assumed: &'a Assumed,
     /// Whether a changed sum is added to, instead of overwritten.
     pub(super) adds: bool,
     /// The fields that are written even if they are equal.
@@ -51,9 +50,14 @@ impl Comparison<'_> {
     /// Writes a value other than an object that is stored by its members.
     pub(super) fn store(&mut self, path: &str, new: &Value) -> Result<(), DocumentError> {
         match new {
-            Value::Number(number) if self.adds && self.add(path, number) => {}
+            Value::Number(_) | Value::String(_) if self.adds && self.add(path, new)? => {}
             Value::Array(items) if let Some(form) = self.array_form(path) => self.store_elements(path, &form, items)?,
-            _ => self.put(path, text(new)),
+            _ => {
+                if self.adds {
+                    self.check_enclosed_sums(path, new)?;
+                }
+                self.put(path, text(new));
+            }
         }
         Ok(())
     }
@@ -62,7 +66,7 @@ impl Comparison<'_> {
         self.node.declarations.is_whole(path) && !(seeded_bug("leaves-stay-leaves") && self.read.shows(path))
     }
 
-    fn differs(&self, path: &str, new: &Value) -> bool {
+    pub(super) fn differs(&self, path: &str, new: &Value) -> bool {
         if self.forced.iter().any(|field| is_within(field, path)) {
             return true;
         }
@@ -76,48 +80,16 @@ impl Comparison<'_> {
         }
     }
 
-    fn put(&mut self, path: &str, value: Bytes) {
+    pub(super) fn put(&mut self, path: &str, value: Bytes) {
         self.edits.puts.insert(path.into(), value);
     }
 
     fn checked(&mut self, path: String) -> Result<String, DocumentError> {
         self.bytes += path.len();
-        // The field of a position is one byte longer.
-        if path.len() >= FIELD_BYTES_MAX {
-            return Err(DocumentError::PathTooLong { len: path.len() + 1 });
+        if path.len() > FIELD_BYTES_MAX {
+            return Err(DocumentError::PathTooLong { len: path.len() });
         }
         if self.bytes > PATHS_BYTES_MAX { Err(DocumentError::TooManyFields) } else { Ok(path) }
-    }
-
-    /// Adds the difference from the read to a sum. Returns false if the number must be overwritten instead.
-    fn add(&mut self, path: &str, new: &Number) -> bool {
-        let mut amount = Decimal::of_json(new);
-        if let Some(read) = self.read.number(path) {
-            amount = amount.minus(read);
-        } else if let Some(read) = self.number_in_string(path) {
-            // Two sites that both overwrote "12" with 11 would lose a change without a conflict.
-            amount = amount.minus(&Decimal::of_json(&read));
-            self.put(path, text(&Value::Number(read)));
-        } else if self.read.shows(path) || !self.node.declarations.is_sum(path) {
-            return false;
-        } else if !seeded_bug("no-first-zero") {
-            // Concurrent first changes then agree on their base, and the number counts as a required member.
-            self.put(path, Bytes::from_static(b"0"));
-        }
-        if amount != Decimal::default() {
-            self.edits.amounts.insert(path.into(), amount);
-        }
-        true
-    }
-
-    /// The number that the writer read as a string at the path of a sum, as an import of CSV stores it.
-    fn number_in_string(&self, path: &str) -> Option<Number> {
-        if !self.node.declarations.is_sum(path) {
-            return None;
-        }
-        let field = FieldPath::from(path);
-        let mut values = self.record.siblings(&field).iter().map(value_of);
-        values.find(|value| self.read.has_shown(&field, value))?.as_str()?.trim().parse().ok()
     }
 
     /// The form in which an array is stored, unless it is one value. An array that has elements keeps its form, because
@@ -156,7 +128,11 @@ impl Comparison<'_> {
             removed.remove(&*element);
             self.change(&element, if *form == ArrayForm::Set { &Value::Bool(true) } else { item })?;
             if let ArrayForm::List(id) = form {
+                // The field of its position is no longer than that of its id.
+                self.checked(below(&element, id))?;
                 self.restore_id(&element, id, item);
+            } else if self.adds && !self.read.shows(&element) {
+                self.check_enclosed_sums(&element, item)?;
             }
             elements.push(element);
         }

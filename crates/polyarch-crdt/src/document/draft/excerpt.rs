@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Operation;
 use crate::document::elements::form_of;
-use crate::document::{DOCUMENT_DEPTH_MAX, Declarations, leaves, sums};
+use crate::document::{DOCUMENT_DEPTH_MAX, Declarations, Directive, leaves, sums};
 use crate::{Field, FieldPath, Record};
 
 /// What precedes a path in its fields: nothing for values, and the prefixes of totals, marks and positions.
@@ -22,7 +22,8 @@ pub fn excerpt(declarations: &Declarations, record: &Record, operation: Operatio
             patched.keys().map(FieldPath::as_str).collect()
         }
         Operation::Fields(edits) => {
-            edits.iter().map(|edit| sums::number_of_totals(&edit.path).unwrap_or(edit.path.as_str())).collect()
+            let fields = edits.iter().filter(|edit| Directive::of(edit).is_none());
+            fields.map(|edit| sums::number_of_totals(&edit.path).unwrap_or(edit.path.as_str())).collect()
         }
         _ => return None,
     };

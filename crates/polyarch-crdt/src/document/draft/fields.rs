@@ -7,12 +7,13 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use super::comparison::Comparison;
-use super::{Basis, Draft, Edits, is_addition};
+use super::{Assumed, Basis, Draft, Edits, is_addition};
 use crate::decimal::Decimal;
-use crate::document::pointer::{self, is_within, member_at, outer_paths, parts};
+use crate::document::pointer::{self, below, is_within, member_at, outer_paths, parts};
 use crate::document::{
     ArrayForm, DocumentError, FieldEdit, checked_with, elements, normalized, parse, patch_edits, read, sums, text,
 };
+use crate::totals::Amount;
 use crate::{CausalContext, Field, FieldPath, seeded_bug};
 
 impl Draft<'_> {
@@ -52,14 +53,73 @@ impl Draft<'_> {
         Ok(Edits::new(patch_edits(&target, patch)?))
     }
 
+    /// Replaces the edit of an object that the writer read with those of its changed members. A rewrite would overwrite
+    /// sums, and bring back elements that were removed concurrently.
+    pub(super) fn narrowed(&self, edits: Vec<FieldEdit>) -> Result<Vec<FieldEdit>, DocumentError> {
+        let Basis::Context(context) = self.basis else { return Ok(edits) };
+        let mut narrowed = Vec::with_capacity(edits.len());
+        for edit in edits {
+            let path = edit.path.as_str();
+            let is_compared = || {
+                let is_declared = path.is_empty() || context.has_forms_below(path);
+                // An object that was deleted since the read is written again.
+                is_declared && context.shows(path) && (self.returns(path, "") || self.is_behind(path))
+            };
+            match &edit.put {
+                Some(text) if is_compared() => self.narrow(path, &parse(text)?, &mut narrowed),
+                _ => narrowed.push(edit),
+            }
+        }
+        Ok(narrowed)
+    }
+
+    fn narrow(&self, path: &str, new: &Value, edits: &mut Vec<FieldEdit>) {
+        if !self.differs(path, new) {
+            return;
+        }
+        let mut removed = self.context.members(path);
+        let is_unit = removed.is_empty() || self.context.shows_leaf(path) || self.node.declarations.is_whole(path);
+        let Some(members) = new.as_object().filter(|members| !members.is_empty() && !is_unit) else {
+            return edits.push(FieldEdit { path: path.into(), put: Some(text(new)) });
+        };
+        for (name, member) in members {
+            let path = below(path, name);
+            removed.remove(&*path);
+            self.narrow(&path, member, edits);
+        }
+        edits.extend(removed.into_iter().map(|path| FieldEdit { path: path.into(), put: None }));
+    }
+
+    /// Rejects a value at an index of an array that is stored as one field. It would turn the array into an object.
+    pub(super) fn check_indexes(&self, edits: &[FieldEdit]) -> Result<(), DocumentError> {
+        let removed: BTreeSet<&str> =
+            edits.iter().filter(|edit| edit.put.is_none()).map(|edit| edit.path.as_str()).collect();
+        for path in edits.iter().filter(|edit| edit.put.is_some()).map(|edit| edit.path.as_str()) {
+            let steps = outer_paths(path).zip(parts(path)).take_while(|(outer, _)| !removed.contains(outer));
+            let mut indexed = steps.filter(|(_, name)| *name == "-" || name.parse::<usize>().is_ok());
+            let was_array = |outer: &str| {
+                let held = self.value().and_then(|document| member_at(document, outer));
+                held.is_some_and(Value::is_array) && self.context.shown_below(outer).next().is_none()
+            };
+            if indexed.any(|(outer, _)| was_array(outer)) {
+                return Err(DocumentError::ArrayIndex { path: path.to_owned() });
+            }
+        }
+        Ok(())
+    }
+
     /// The leaves and the additions of an application's field edits.
     pub(super) fn field_edits(&self, edits: &[FieldEdit]) -> Result<Edits, DocumentError> {
-        let mut amounts = BTreeMap::new();
+        let mut amounts: BTreeMap<FieldPath, Decimal> = BTreeMap::new();
         // An addition is checked like the put of the number that it starts from.
         let mut plain: Vec<FieldEdit> = edits.iter().filter(|edit| !is_addition(edit)).cloned().collect();
         for FieldEdit { path, put } in edits {
             let Some(number) = sums::number_of_totals(path) else { continue };
             let amount = self.amount(number, put.as_ref())?;
+            if let Some(earlier) = amounts.get_mut(number) {
+                *earlier = earlier.plus(&amount);
+                continue;
+            }
             if plain.iter().any(|edit| is_within(number, edit.path.as_str())) {
                 return Err(DocumentError::Overlap { above: number.to_owned(), below: path.as_str().to_owned() });
             }
@@ -73,7 +133,6 @@ impl Draft<'_> {
         }
         leaves.puts.retain(|path, _| !amounts.contains_key(path) || !self.context.shows(path.as_str()));
         leaves.amounts = amounts;
-        leaves.amounts.retain(|_, amount| *amount != Decimal::default());
         Ok(leaves)
     }
 
@@ -83,7 +142,7 @@ impl Draft<'_> {
             "it is not declared as `@sum`"
         } else if outer_paths(number).any(|outer| declarations.is_whole(outer) || self.context.is_whole(outer)) {
             "it is inside a whole object"
-        } else if self.context.shows(number) && self.context.number(number).is_none() {
+        } else if self.comparison(&mut Edits::default()).start_sum(number).is_none() {
             "its value is not a number"
         } else if self.replaced_values(number).any(|value| !self.is_array(value)) {
             "it is inside a value that is not an object"
@@ -167,6 +226,7 @@ impl Draft<'_> {
     pub(super) fn stored(
         &self,
         mut leaves: Edits,
+        assumed: &Assumed,
         has_rule: &dyn Fn(&FieldPath) -> bool,
         is_resolution: bool,
     ) -> Result<Edits, DocumentError> {
@@ -192,10 +252,21 @@ impl Draft<'_> {
             }
         }
         let nothing = CausalContext::empty();
+        // An object that replaces `null` is new, so its sums start like any others.
+        let is_rewritten = |path: &str| {
+            leaves.cleared.contains(path)
+                && self.context.shows(path)
+                && !self.context.has_shown(&path.into(), &Value::Null)
+        };
+        edits.amounts.retain(|_, amount| *amount != Decimal::default());
+        for path in leaves.amounts.keys() {
+            values.remove(path);
+            Comparison { assumed, ..self.comparison(&mut edits) }.start_sum(path.as_str());
+        }
         for (path, value) in &values {
             let mut paths = outer_paths(path.as_str()).chain([path.as_str()]);
-            let is_rewrite = is_resolution || paths.any(|at| leaves.cleared.contains(at) && self.context.shows(at));
-            let mut comparison = self.comparison(&mut edits);
+            let is_rewrite = is_resolution || paths.any(is_rewritten);
+            let mut comparison = Comparison { assumed, ..self.comparison(&mut edits) };
             if is_rewrite {
                 comparison = Comparison { read: &nothing, adds: false, ..comparison };
             }

@@ -4,7 +4,9 @@
 //! [`Edits`] of stored fields in the declared forms, which are checked against the required members and against what the
 //! node now returns. The edits then become writes, which supersede what the writer read.
 
+mod changes;
 mod comparison;
+mod conversion;
 mod excerpt;
 mod fields;
 mod writes;
@@ -16,12 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde_json::Value;
 
+use self::changes::Assumed;
 use self::comparison::Comparison;
 pub use self::excerpt::excerpt;
-use super::pointer::{member_at, outer_paths};
+use super::pointer::{is_within, member_at, outer_paths};
 use super::{
-    Declarations, DocumentError, FieldEdit, FieldWrite, ParsedWrite, ShownDocument, Split, StoredForm, checked,
-    conflicting, elements, has_whole_object, latest, patch_edits, replacing_held, replacing_shown, show, sums,
+    Declarations, Directive, DocumentError, FieldEdit, FieldWrite, ParsedWrite, ShownDocument, Split, StoredForm,
+    checked, conflicting, elements, has_whole_object, latest, patch_edits, replacing_held, replacing_shown, show, sums,
     value_of,
 };
 use crate::decimal::Decimal;
@@ -35,7 +38,8 @@ pub enum Operation<'a> {
     Put(&'a Value),
     /// Applies a JSON merge patch.
     Patch(&'a Value),
-    /// Sets or removes these fields. An edit of a [`sums::totals_field`] adds to a sum.
+    /// Sets or removes these fields. An edit of a [`sums::totals_field`] adds to a sum, and a [`Directive`] describes
+    /// the write.
     Fields(&'a [FieldEdit]),
     /// Rewrites or removes these fields. An edit inside a remnant keeps the remnant's other values.
     Resolve(&'a [FieldEdit]),
@@ -45,6 +49,9 @@ pub enum Operation<'a> {
     ResolveByPut(&'a Value),
     /// Removes the document.
     Delete,
+    /// Rewrites the values that are not in their declared form. With a context, these edits must have them as they were
+    /// read, and the document must be unchanged.
+    Convert(&'a [FieldEdit]),
 }
 
 /// The read on which a write is based.
@@ -98,6 +105,8 @@ pub struct Edits {
     anchors: BTreeSet<FieldPath>,
     /// What is added to sums.
     amounts: BTreeMap<FieldPath, Decimal>,
+    /// The sums whose new value replaces only their base.
+    rebased: BTreeSet<FieldPath>,
     /// The new positions of elements.
     positions: BTreeMap<FieldPath, Bytes>,
 }
@@ -127,6 +136,12 @@ impl Edits {
     /// Whether nothing that the writer read at a path remains.
     fn clear(&self, path: &str) -> bool {
         outer_paths(path).chain([path]).any(|outer| self.cleared.contains(outer))
+    }
+
+    /// Whether anything that the writer read at a path is changed.
+    fn touch(&self, path: &str) -> bool {
+        let mut others = self.cleared.iter().chain(self.amounts.keys()).chain(self.positions.keys());
+        self.clear(path) || self.put_within(path) || others.any(|other| is_within(other.as_str(), path))
     }
 
     /// Whether a value is put at a path or below it.
@@ -212,16 +227,20 @@ impl<'a> Draft<'a> {
                 Edits::new(replacing_shown(&self.context, document)?)
             }
             Operation::Patch(patch) | Operation::ResolveByPatch(patch) if self.is_plain => self.patch(patch)?,
-            Operation::Patch(patch) => self.stored(self.patch(patch)?, has_rule, false)?,
+            Operation::Patch(patch) => self.stored(self.patch(patch)?, Assumed::NOTHING, has_rule, false)?,
             Operation::ResolveByPatch(patch) => {
-                self.stored(self.resolution(self.patch_with_remnants(patch)?)?, has_rule, true)?
+                self.stored(self.resolution(self.patch_with_remnants(patch)?)?, Assumed::NOTHING, has_rule, true)?
             }
-            Operation::Fields(edits) | Operation::Resolve(edits) if self.is_plain && !edits.iter().any(is_addition) => {
-                Edits::new(checked(edits)?)
+            Operation::Fields(edits) => self.fields(edits, has_rule)?,
+            Operation::Resolve(edits) if self.is_plain => Edits::new(checked(edits)?),
+            Operation::Resolve(edits) => {
+                self.stored(self.resolution(self.leaves(edits)?)?, Assumed::NOTHING, has_rule, true)?
             }
-            Operation::Fields(edits) => self.stored(self.field_edits(edits)?, has_rule, false)?,
-            Operation::Resolve(edits) => self.stored(self.resolution(self.leaves(edits)?)?, has_rule, true)?,
+            Operation::Convert(edits) => self.conversion(&without_directives(edits))?,
         };
+        if matches!(operation, Operation::Resolve(_) | Operation::ResolveByPatch(_) | Operation::ResolveByPut(_)) {
+            self.keep_changes(&mut edits);
+        }
         edits.anchors = self.anchors(&edits);
         self.check_objects(&edits)?;
         Ok(edits)
@@ -238,6 +257,27 @@ impl<'a> Draft<'a> {
         Ok(edits)
     }
 
+    fn fields(&self, all: &[FieldEdit], has_rule: &dyn Fn(&FieldPath) -> bool) -> Result<Edits, DocumentError> {
+        let assumed = Assumed::of(all)?;
+        let fields = self.narrowed(without_directives(all))?;
+        if fields.is_empty() {
+            return Ok(Edits::default());
+        }
+        self.check_indexes(&fields)?;
+        let mut edits = if self.is_plain && !fields.iter().any(is_addition) {
+            Edits::new(checked(&fields)?)
+        } else {
+            self.stored(self.field_edits(&fields)?, &assumed, has_rule, false)?
+        };
+        self.mark_defaults(&mut edits, &assumed);
+        Ok(edits)
+    }
+
+    /// Whether the writer read another value at a path.
+    fn differs(&self, path: &str, value: &Value) -> bool {
+        self.comparison(&mut Edits::default()).differs(path, value)
+    }
+
     /// The leaves that a patch writes or removes.
     fn patch(&self, patch: &Value) -> Result<Edits, DocumentError> {
         Ok(Edits::new(patch_edits(&*self.patch_target(patch)?, patch)?))
@@ -249,6 +289,7 @@ impl<'a> Draft<'a> {
             node: self.node,
             record: self.record,
             read: &self.context,
+            assumed: Assumed::NOTHING,
             adds,
             forced: Vec::new(),
             bytes: 0,
@@ -311,7 +352,7 @@ impl<'a> Draft<'a> {
                 return Err(DocumentError::Outdated { path: path.to_owned() });
             }
         }
-        Ok(())
+        self.check_forms(edits)
     }
 
     /// Whether the node returns an object at a path, or an array of this form.
@@ -330,6 +371,10 @@ impl<'a> Draft<'a> {
         let mut dots = self.context.dots_within(path).chain(totals);
         dots.any(|(_, dot)| !self.node.applied.includes(dot)) && !seeded_bug("behind-is-deleted")
     }
+}
+
+fn without_directives(edits: &[FieldEdit]) -> Vec<FieldEdit> {
+    edits.iter().filter(|edit| Directive::of(edit).is_none()).cloned().collect()
 }
 
 fn is_addition(edit: &FieldEdit) -> bool {

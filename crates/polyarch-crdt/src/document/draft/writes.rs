@@ -10,7 +10,7 @@ use crate::context::structure::SeenTotals;
 use crate::document::elements::{self, clash};
 use crate::document::pointer::{is_within, outer_paths};
 use crate::document::sums::{self, Total};
-use crate::document::{EMPTY_OBJECT, FieldEdit, FieldWrite, Remnant, field_writes};
+use crate::document::{EMPTY_OBJECT, FieldEdit, FieldWrite, Remnant, defaults, field_writes};
 use crate::totals::{self, Amount};
 use crate::{Dot, FieldPath, Origin, Sibling, lww, seeded_bug};
 
@@ -43,7 +43,8 @@ impl Draft<'_> {
         let mut writes = Writes(writes.into_iter().map(|write| (write.path.clone(), write)).collect());
         if !self.is_plain {
             let mut resets = self.discard_remnants(edits, &mut writes);
-            let seen = self.context.totals().filter(|(number, _)| writes.0.contains_key(*number));
+            let is_reset = |number: &str| writes.0.contains_key(number) && !edits.rebased.contains(number);
+            let seen = self.context.totals().filter(|(number, _)| is_reset(number));
             seen.for_each(|(number, totals)| resets.entry(number).or_default().push(totals.clone()));
             resets.into_iter().for_each(|(number, totals)| self.reset(number, totals, &mut writes));
             self.add_amounts(edits, &mut writes);
@@ -66,6 +67,25 @@ impl Draft<'_> {
         found
     }
 
+    /// The paths at which the writes remove values of one shape and leave a conflicting one. The ledger recognizes only
+    /// a write that supersedes both, so the write set must name these.
+    pub fn removed_shapes(&self, edits: &Edits, writes: &[FieldWrite]) -> BTreeSet<FieldPath> {
+        let remains = |field: &FieldPath| {
+            let write = writes.binary_search_by(|write| write.path.cmp(field)).ok().map(|at| &writes[at]);
+            let yields = |dot: &Dot| {
+                let held = self.record.siblings(field).iter().find(|sibling| sibling.dot == *dot);
+                held.is_some_and(|held| held.value == EMPTY_OBJECT || self.kept().siblings(field).is_empty())
+            };
+            write.is_none_or(|write| write.supersedes.is_empty()) && !self.context.dots(field).iter().all(yields)
+        };
+        let has_other_shape = |path: &&FieldPath| {
+            elements::containers(path.as_str())
+                .any(|(outer, form)| remains(&outer.into()) || self.context.other_forms(outer, form).any(remains))
+        };
+        let was_read = |path: &&FieldPath| self.context.dots_within(path.as_str()).next().is_some();
+        edits.cleared.iter().filter(was_read).filter(has_other_shape).cloned().collect()
+    }
+
     /// Supersedes the remnants whose object, or a parent of it, the edits create or rewrite. Returns the totals that the
     /// node has in them.
     fn discard_remnants(&self, edits: &Edits, writes: &mut Writes) -> BTreeMap<&str, Vec<SeenTotals>> {
@@ -84,7 +104,8 @@ impl Draft<'_> {
         let is_discarded = |remnant: &&Remnant| is_created(&remnant.path) && !seeded_bug("own-remnant-leaks");
         for field in self.held.remnants.iter().filter(is_discarded).flat_map(|remnant| remnant.values.fields()) {
             let path = field.path();
-            field.siblings().iter().for_each(|sibling| writes.supersede(path, sibling.dot));
+            let defaults = self.record.siblings(path).iter().filter(|sibling| defaults::is_default(&sibling.value));
+            field.siblings().iter().chain(defaults).for_each(|sibling| writes.supersede(path, sibling.dot));
             resets.insert(path.as_str(), vec![SeenTotals::of(self.record, &self.held, path.as_str())]);
         }
         resets
@@ -127,7 +148,8 @@ impl Draft<'_> {
                 }
                 writes.supersede(&field, own.dot);
             }
-            writes.at(&field).put = Some(sums::encode(&total));
+            writes.at(&field).put =
+                Some(sums::encode_total(total.start, total.sum, self.node.declarations.has_defaults));
         }
     }
 

@@ -231,6 +231,7 @@ impl Refusal {
             }
             Self::NotHeld { .. } => class("not-held", Kind::Misdirected).retry(Retry::Elsewhere),
             Self::PlacementClosed(_) => class("placement-closed", Kind::Unavailable).retry(Retry::AnyNode),
+            Self::AlreadySaved => class("already-saved", Kind::Conflict),
             Self::DocumentsAffected { .. } => class("documents-affected", Kind::Conflict),
         }
     }

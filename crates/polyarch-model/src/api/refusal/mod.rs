@@ -609,6 +609,12 @@ pub enum Refusal {
         /// The key of one of them.
         key: Bytes,
     },
+    /// A stored read of a document was saved before, with other changes.
+    #[error(
+        "this read of the document was already saved with other changes, so nothing was written. Read the document again \
+         after each save, and apply further changes to that read"
+    )]
+    AlreadySaved,
 }
 
 impl From<ContextError> for Refusal {

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::cluster::bases::BasesReader;
 use crate::cluster::certification::{COPY_SUFFIX, certifier_key, leader_key};
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::{Boundary, Ownership};
 use crate::cluster::schema::level_key;
 use crate::cluster::topology::Topology;
@@ -161,6 +162,9 @@ impl Catalog {
         let is_copy = |id: &KeyspaceId| catalog.name_of(*id).ends_with(COPY_SUFFIX);
         let copies: Vec<KeyspaceId> = catalog.certification.databases().filter(is_copy).collect();
         catalog.certification.converting.extend(copies);
+        for declarations in catalog.declarations.values_mut() {
+            declarations.has_defaults = catalog.schema.supports(Feature::Defaults);
+        }
         let (bases, unreadable) = bases.finish();
         catalog.bases = bases;
         catalog.unreadable.extend(unreadable);

@@ -20,6 +20,7 @@ use polyarch_crdt::{ClusterKeys, Dot, FieldPath};
 use crate::cluster::bases::Bases;
 use crate::cluster::certification::Certification;
 use crate::cluster::directory::Directory;
+use crate::cluster::level::Feature;
 use crate::cluster::ownership::Ownership;
 pub use crate::cluster::restores::{RESTORE_KEY, RestoreMarks};
 use crate::cluster::schema::Schema;
@@ -209,7 +210,9 @@ impl Catalog {
     /// The declared forms and the required members of a keyspace.
     pub fn declarations(&self, keyspace: KeyspaceId) -> &Declarations {
         static NONE: Declarations = Declarations::NONE;
-        self.declarations.get(&keyspace).unwrap_or(&NONE)
+        static NONE_WITH_DEFAULTS: Declarations = Declarations::NONE_WITH_DEFAULTS;
+        let none = if self.schema.supports(Feature::Defaults) { &NONE_WITH_DEFAULTS } else { &NONE };
+        self.declarations.get(&keyspace).unwrap_or(none)
     }
 
     /// The paths of each index of a keyspace.

@@ -399,14 +399,19 @@ impl ConflictReader<'_> {
     fn take_record(&mut self, key: &RecordKey, record: &Record) -> Result<(), Refusal> {
         let record = redis::with_hidden_increments(record);
         let split = self.catalog.declarations(key.keyspace()).required.split(&record);
+        let presented = document::with_conflicting_arrays(&split.kept);
+        // No rule merges two forms of an array.
+        let is_array = |field: &Field| field.siblings().len() > split.kept.siblings(field.path()).len();
         // The index also has documents whose only other shape is `{}`, or that differ only as `20` and `20.0` do.
         let fields: Vec<&Field> = if is_of_a_document(&self.catalog, key) {
-            document::conflicting(&split.kept).collect()
+            document::conflicting(&presented).filter(|field| !is_array(field)).collect()
         } else {
             record.contested().collect()
         };
         let mut open: Vec<_> =
             fields.into_iter().filter_map(|field| Some((field, self.state_of(key.keyspace(), field)?))).collect();
+        let arrays = presented.fields().iter().filter(|field| is_array(field));
+        open.extend(arrays.map(|field| (field, (ConflictState::Open, None))));
         let omitted = split.remnants.iter().flat_map(|remnant| remnant.values.fields());
         open.extend(omitted.map(|field| (field, (ConflictState::Open, Some(REMNANT_RULE.to_owned())))));
         if open.is_empty() {
@@ -502,7 +507,13 @@ impl ConflictReader<'_> {
     }
 
     /// Adds a conflict if it matches the query and the client may read it.
-    fn collect_conflict(&mut self, conflict: ConflictView) {
+    fn collect_conflict(&mut self, mut conflict: ConflictView) {
+        if self.catalog.keyspace(&conflict.keyspace).is_some_and(|(_, definition)| definition.kind == KeyspaceKind::Doc)
+        {
+            for (_, stored) in conflict.values.iter_mut().filter_map(|value| value.known.as_mut()) {
+                stored.truncate(document::defaults::unmarked(stored).len());
+            }
+        }
         let timestamp = conflict.latest();
         let is_granted = self.permissions.allows(&conflict.keyspace, &conflict.key, Access::Read);
         if is_granted && self.query.may_be_for(&conflict) && timestamp.millis() >= self.query.since_ms {
@@ -538,7 +549,7 @@ fn document_fields(settled: &Settled) -> Vec<(&FieldPath, Vec<&Sibling>)> {
         superseded.add_siblings(path, values.into_iter().cloned());
     }
     let fields = settled.fields();
-    let is_conflict = |path| settled.is_of_remnant(path) || document::has_conflicting_shape(&superseded, path);
+    let is_conflict = |path| settled.is_marked(path) || document::has_conflicting_shape(&superseded, path);
     fields.filter(|(path, values)| values.len() > 1 || is_conflict(path)).collect()
 }
 

@@ -210,6 +210,7 @@ impl<T: Transport> Pipeline<T> {
         {
             return self.reject(id, refusal);
         }
+        self.service.prepare_directives(&mut request.request);
         let routes_writes = self.service.view.routes_writes();
         let start = match request.request.frozen() {
             _ if is_script_kill(&request.request) => Start::Defer,

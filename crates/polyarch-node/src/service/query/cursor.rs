@@ -85,6 +85,21 @@ impl Cursor {
     }
 }
 
+/// For fuzzing: reads the body of a cursor as if its checksum were valid, adds a document, and returns the next body.
+#[doc(hidden)]
+pub fn advance_forged_cursor(body: &[u8]) -> Option<Vec<u8>> {
+    let mut query = Query::new("fuzzed");
+    query.sort = Some("/a".to_owned());
+    query.after = Some([body, &checksum(&query, KeyspaceId::SYSTEM, body)].concat().into());
+    let mut cursor = Cursor::of(&query, KeyspaceId::SYSTEM).ok()?;
+    let value = polyarch_crdt::query::order_key(&body.len().into());
+    let ranking = cursor.ranking.get_or_insert_default();
+    ranking.add(Position { value: value.clone(), key: Bytes::new() }, 2, false);
+    cursor.after = ranking.peek(false).cloned();
+    cursor.groups.add(value, || None, Some(&Decimal::default())).ok()?;
+    Some(encode_unframed(&cursor).to_vec())
+}
+
 /// Whether the cursor of a query is the last key that was examined.
 fn is_key(query: &Query) -> bool {
     query.sort.is_none() && query.totals.is_none()

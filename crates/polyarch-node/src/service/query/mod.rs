@@ -4,7 +4,7 @@
 //! index changes the cost of a query and never its result.
 
 mod candidates;
-mod cursor;
+pub(crate) mod cursor;
 mod index;
 mod indexes;
 mod plan;

@@ -22,6 +22,7 @@ mod epoch;
 mod fixture;
 mod ids;
 pub(super) mod receipts;
+pub(super) mod saved_reads;
 pub(super) mod sizes;
 mod staged;
 mod steps;

@@ -6,10 +6,14 @@
 //! Clocks that were ahead leave the floor in the future, where it would reject every key. The clocks then decide which
 //! keys are too old. That repeats no write whose key is valid, because receipts are also aged by the monotonic clock.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
+use polyarch_crdt::document::ReadId;
 use polyarch_crdt::{FieldPath, append_encoded, seeded_bug};
 
 use super::ids::number_change;
+use super::saved_reads;
 use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
@@ -34,37 +38,47 @@ const FLOOR_KEY: &[u8] = &[0];
 
 /// A receipt that is not written yet.
 pub(super) struct Receipt {
-    key: Bytes,
+    key: Option<Bytes>,
+    /// The stored reads that the write saves.
+    reads: Vec<ReadId>,
     request: [u8; 16],
 }
 
 impl Receipt {
-    fn of(commit: &Commit, idempotency: Idempotency, client: &str) -> Self {
+    fn of(commit: &Commit, client: &str) -> Option<Self> {
+        let key = commit.idempotency.map(|idempotency| receipt_key(idempotency, client));
+        let reads: Vec<ReadId> = commit.edits.iter().filter_map(|edit| edit.action.read_id()).collect();
+        if key.is_none() && reads.is_empty() {
+            return None;
+        }
         let mut request = Vec::new();
         append_encoded(&(&commit.edits, &commit.conditions, &commit.expiries), &mut request);
         let request = *blake3::hash(&request).as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes");
-        Self { key: receipt_key(idempotency, client), request }
+        Some(Self { key, reads, request })
     }
 
-    /// Adds the receipt to the changes of its write, as the last one.
+    /// Adds the receipt to the changes of its write, at their end. Its value is the hash of the request (16), and whether
+    /// the write changed anything else (1).
     pub(super) fn append_to(self, changes: &mut Vec<Change>, view: WriteView<'_>) -> Result<(), Refusal> {
         let has_effect = !changes.is_empty();
-        changes.push(self.into_change(has_effect));
+        let value: Bytes = [&self.request[..], &[u8::from(has_effect)]].concat().into();
+        let mut saved = BTreeSet::new();
+        for read in self.reads.into_iter().filter(|_| has_effect) {
+            if !saved.insert(read.id) {
+                return Err(Refusal::AlreadySaved);
+            }
+            changes.push(record(saved_reads::key_by_id(read), value.clone()));
+            changes.push(record(saved_reads::key_by_time(read, view.state.wall_ms()), Bytes::new()));
+        }
+        changes.extend(self.key.map(|key| record(key, value)));
         check_wire_count(changes)?;
         view.check_length(changes)
     }
+}
 
-    /// The value is the hash of the request (16), and whether the write changed anything else (1).
-    fn into_change(self, has_effect: bool) -> Change {
-        let effect = Effect::Put([&self.request[..], &[u8::from(has_effect)]].concat().into());
-        Change {
-            keyspace: KeyspaceId::RECEIPTS,
-            key: self.key,
-            field: FieldPath::opaque(),
-            supersedes: Vec::new(),
-            effect,
-        }
-    }
+fn record(key: Bytes, value: Bytes) -> Change {
+    let effect = Effect::Put(value);
+    Change { keyspace: KeyspaceId::RECEIPTS, key, field: FieldPath::opaque(), supersedes: Vec::new(), effect }
 }
 
 /// A UUIDv7 begins with its time, so receipts are stored in order of age.
@@ -93,27 +107,37 @@ pub(in crate::replica) struct Receipts<'a, S> {
 impl<S: Storage> Receipts<'_, S> {
     /// The response to a commit that has already taken effect, if this node has its receipt.
     pub(in crate::replica) fn replay(&mut self, commit: &Commit, client: &str) -> Result<Option<Written>, Refusal> {
-        let Some(idempotency) = commit.idempotency else { return Ok(None) };
-        self.view.check_feature(Feature::Idempotency)?;
-        // A staged receipt may never reach the disk.
-        if let Some(reason) = self.faults.failure() {
-            return Err(Refusal::WritesStopped(reason.to_owned()));
+        let key =
+            commit.idempotency.map(|idempotency| (receipt_key(idempotency, client), Refusal::IdempotencyMismatch));
+        let reads = commit.edits.iter().filter_map(|edit| edit.action.read_id());
+        for (key, mismatch) in
+            key.into_iter().chain(reads.map(|read| (saved_reads::key_by_id(read), Refusal::AlreadySaved)))
+        {
+            self.view.check_feature(Feature::Idempotency)?;
+            // A staged receipt may never reach the disk.
+            if let Some(reason) = self.faults.failure() {
+                return Err(Refusal::WritesStopped(reason.to_owned()));
+            }
+            let record = self.staged.record(&RecordKey::new(KeyspaceId::RECEIPTS, &key))?;
+            let Some(held) = record.siblings(&FieldPath::opaque()).first() else { continue };
+            // The token is this node's applied-set: the old GTID does not imply what the session has seen since.
+            return match Receipt::of(commit, client).and_then(|receipt| held.value.strip_prefix(&receipt.request)) {
+                Some([0]) => Ok(Some(self.view.nothing_written())),
+                Some(_) => {
+                    Ok(Some(Written { dot: Some(held.dot), hlc: Some(held.hlc), ..self.view.nothing_written() }))
+                }
+                None => Err(mismatch),
+            };
         }
-        let record = self.staged.record(&RecordKey::new(KeyspaceId::RECEIPTS, &receipt_key(idempotency, client)))?;
-        let Some(held) = record.siblings(&FieldPath::opaque()).first() else { return Ok(None) };
-        // The token is this node's applied-set: the old GTID does not imply what the session has seen since.
-        match held.value.strip_prefix(&Receipt::of(commit, idempotency, client).request) {
-            Some([0]) => Ok(Some(self.view.nothing_written())),
-            Some(_) => Ok(Some(Written { dot: Some(held.dot), hlc: Some(held.hlc), ..self.view.nothing_written() })),
-            None => Err(Refusal::IdempotencyMismatch),
-        }
+        Ok(None)
     }
 
     /// The receipt for a commit that has none yet, unless its key's time rules that out.
     pub(super) fn new_receipt(&mut self, commit: &Commit, client: &str, now: Now) -> Result<Option<Receipt>, Refusal> {
-        let Some(idempotency) = commit.idempotency else { return Ok(None) };
-        self.check_receipt_time(idempotency.key, idempotency.is_retry, now)?;
-        Ok(Some(Receipt::of(commit, idempotency, client)))
+        if let Some(idempotency) = commit.idempotency {
+            self.check_receipt_time(idempotency.key, idempotency.is_retry, now)?;
+        }
+        Ok(Receipt::of(commit, client))
     }
 
     /// Rejects a key whose receipts may have been swept, or would stay too long.

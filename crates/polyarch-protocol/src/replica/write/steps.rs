@@ -1,5 +1,6 @@
 //! The steps that the replica takes for the handlers of the write path: write sets, proposals, responses and events.
 
+use polyarch_crdt::document::Directive;
 use polyarch_crdt::{AppliedSet, ClusterKey, Dot, Hlc, SessionToken};
 
 use super::admission::{Admission, Standing};
@@ -12,7 +13,7 @@ use super::sizes::check_wire_count;
 use super::staged::Staged;
 use super::view::WriteView;
 use crate::api::commit::{Commit, Condition, KeyExpiry};
-use crate::api::conflict::ReviewRequest;
+use crate::api::conflict::{ReviewAction, ReviewRequest};
 use crate::api::edit::EditRequest;
 use crate::api::event::Event;
 use crate::api::ranges::IdRequest;
@@ -236,10 +237,24 @@ impl<S: Storage> Replica<S> {
         now: Now,
     ) -> Result<Written, Refusal> {
         self.admission().check_writable()?;
+        self.check_conversion(&request.action)?;
         let (review, edit) = self.editor().accept_review(reviewer, request, now)?;
         let resolution = edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer));
         let changes = review.changes(resolution.transpose()?, self.write_view())?;
         self.write_unless_empty(changes, now)
+    }
+
+    /// The edits of a member that is cut off would conflict with a conversion, and its deletes would leave fragments.
+    fn check_conversion(&self, action: &ReviewAction) -> Result<(), Refusal> {
+        let ReviewAction::Resolve { action, .. } = action else { return Ok(()) };
+        if !action.directives().any(|directive| directive == Directive::Convert { is_forced: false }) {
+            return Ok(());
+        }
+        let own = self.config.server_id;
+        let writing =
+            self.catalog.members().filter(|member| member.status.takes_writes()).map(|member| member.server_id);
+        let missing: Vec<u32> = writing.filter(|id| *id != own && self.peers.route_to(own, *id).is_none()).collect();
+        if missing.is_empty() { Ok(()) } else { Err(Refusal::MembersMissing { missing }) }
     }
 
     pub(in crate::replica) fn check_id_request(&mut self, request: &IdRequest) -> Result<KeyspaceId, Refusal> {

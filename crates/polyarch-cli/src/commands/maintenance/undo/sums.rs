@@ -8,16 +8,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use polyarch_crdt::decimal::Decimal;
-use polyarch_crdt::document::sums;
-use polyarch_crdt::totals::{Amount, Total};
-use polyarch_crdt::{Dot, FieldChange, FieldPath, Origin, Record, Sibling, append_encoded};
+use polyarch_crdt::document::{defaults, sums};
+use polyarch_crdt::totals::Amount;
+use polyarch_crdt::{Dot, FieldChange, FieldPath, Origin, Record, Sibling};
 use polyarch_protocol::Change;
 use polyarch_redis::is_new_total;
 
 use super::cell::{Stamp, UNKNOWN};
-
-/// The first byte of a stored total.
-const TOTAL_VERSION: u8 = 1;
 
 /// The sums that reverted writes have touched, by the path of their number. All others equal the live ones.
 #[derive(Default)]
@@ -126,6 +123,7 @@ impl SumHistory {
             // The earlier total was reset before the first reverted write, and has a mark.
             None => sums::changes(live, number).into_iter().find(|(total, _)| total.dot == dot).map(|(_, added)| added),
         };
+        keep_default(wanted, live, &number.into());
         wanted.add_siblings(&change.field, amount.map(|amount| Sibling { dot, hlc, value: encoded(dot, amount) }));
     }
 
@@ -133,6 +131,17 @@ impl SumHistory {
     fn note_total(&mut self, dot: Dot, change: &Change) -> Option<Decimal> {
         let sum = stored_sum(sums::number_of_totals(&change.field)?, dot, change.effect.value()?)?;
         self.totals.insert(dot.origin, (dot, sum)).map(|(_, before)| before)
+    }
+}
+
+/// Without the reverted change that stored the default of a sum, the next change would have stored it.
+fn keep_default(wanted: &mut Record, live: &Record, number: &FieldPath) {
+    let bases = live.siblings(number);
+    let is_blank =
+        wanted.siblings(number).iter().all(|one| matches!(defaults::unmarked(&one.value), b"null" | b"\"\""));
+    if is_blank && !bases.is_empty() && bases.iter().all(|base| defaults::is_default(&base.value)) {
+        wanted.retain_siblings(|path, _| path != number);
+        wanted.add_siblings(number, bases.iter().cloned());
     }
 }
 
@@ -170,7 +179,5 @@ fn stored_sum(number: &str, dot: Dot, total: &Bytes) -> Option<Decimal> {
 }
 
 fn encoded(dot: Dot, sum: Decimal) -> Bytes {
-    let mut bytes = vec![TOTAL_VERSION];
-    append_encoded(&Total { start: dot.seq, sum }, &mut bytes);
-    bytes.into()
+    sums::encode_total(dot.seq, sum, true)
 }

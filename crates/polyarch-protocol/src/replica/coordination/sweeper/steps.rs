@@ -8,6 +8,7 @@ use crate::model::write_set::{Change, WriteSet};
 use crate::replica::coordination::Coordination;
 use crate::replica::coordination::barrier::Purpose;
 use crate::replica::write::receipts::receipt_ms;
+use crate::replica::write::saved_reads;
 use crate::replica::write::sizes::change_bytes;
 use crate::replica::{Now, Output, Replica};
 use crate::replication::call::{MemberReport, Report};
@@ -102,7 +103,8 @@ impl<S: Storage> Replica<S> {
             let Ok(floor) = self.receipts().floor_change(newest_ms) else { return false };
             changes.extend(floor);
         }
-        for key in keys {
+        let companions: Vec<_> = keys.iter().filter_map(saved_reads::companion).collect();
+        for key in companions.iter().chain(keys) {
             let Ok(record) = self.storage.record(key) else { continue };
             let key_bytes = key.key_bytes();
             for delete in self.sweeper().garbage(&record, job.range) {

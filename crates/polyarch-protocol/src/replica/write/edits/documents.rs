@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use polyarch_crdt::document::{
-    self, Basis, DocumentError, Draft, FieldWrite, Operation, ParsedWrite, WritingNode, sums,
+    self, Basis, Declarations, DocumentError, Draft, FieldWrite, Operation, ParsedWrite, WritingNode, sums,
 };
-use polyarch_crdt::{FieldPath, Record};
+use polyarch_crdt::{FieldPath, Record, seeded_bug};
 
 use super::conditions::current_dots;
 use super::resolve::{EditTarget, dots};
 use super::under_review::keep_conflicts_open;
-use super::{Editor, Writer};
+use super::{Editor, Writer, additions};
 use crate::api::edit::Action;
 use crate::api::{Refusal, Supersede};
 use crate::cluster::catalog::KeyspaceKind;
 use crate::cluster::level::Feature;
+use crate::ledger::remnants;
 use crate::model::keyspace::{KeyspaceId, RecordKey};
 use crate::model::write_set::Change;
 use crate::storage::Storage;
@@ -28,7 +29,7 @@ const RULES_OF_THE_LATEST: [&str; 3] = ["keep", "lww", REVIEW];
 pub(super) type Documents = BTreeMap<RecordKey, BTreeSet<FieldPath>>;
 
 impl<S: Storage> Editor<'_, S> {
-    /// Appends the changes of a document. Returns the paths of the remnants whose values they supersede.
+    /// Appends the changes of a document. Returns the paths that the write set must mark for the ledger.
     pub(super) fn resolve_document(
         &mut self,
         target: &EditTarget,
@@ -44,13 +45,24 @@ impl<S: Storage> Editor<'_, S> {
             Supersede::Shown(context) => Some(self.view.open_context(context, &target.record_key, usize::MAX)?),
             Supersede::Held | Supersede::Nothing => None,
         };
+        let declarations = self.view.catalog.declarations(target.keyspace);
+        let action = match action {
+            Action::SetFields(fields) if writer == Writer::Leader && fields.iter().any(additions::is_addition) => {
+                &Action::SetFields(additions::computed(fields, &declarations.required.split(&record).kept)?)
+            }
+            _ => action,
+        };
         let basis = match &context {
+            // The document may have changed since the survey.
+            _ if writer == Writer::Reviewer && action.is_conversion() && is_settled(declarations, &record) => {
+                Basis::Held
+            }
             Some(context) => Basis::Context(context),
             None if *supersede == Supersede::Held => Basis::Held,
             None => Basis::Nothing,
         };
         let node = WritingNode {
-            declarations: self.view.catalog.declarations(target.keyspace),
+            declarations,
             applied: self.view.applied,
             dot: self.view.next_dot(),
             now_ms: self.view.state.wall_ms(),
@@ -77,9 +89,8 @@ impl<S: Storage> Editor<'_, S> {
         }
         let operation = operation(action, parsed.as_ref(), writer);
         let first = changes.len();
-        for FieldWrite { path, mut supersedes, put } in
-            self.document_writes(&draft, target, &record, operation, writer)?
-        {
+        let (writes, shapes) = self.document_writes(&draft, target, &record, operation, writer)?;
+        for FieldWrite { path, mut supersedes, put } in writes {
             // A sum has a total for each process, and internal fields have no conflicts.
             if path.is_of_the_application() {
                 supersedes = self.superseding(supersedes, draft.context(), target, &record, &path);
@@ -90,9 +101,16 @@ impl<S: Storage> Editor<'_, S> {
             }
         }
         let superseding = changes[first..].iter().filter(|change| !change.supersedes.is_empty());
-        Ok(draft.remnants_of(superseding.map(|change| &change.field)))
+        let mut marked = draft.remnants_of(superseding.map(|change| &change.field));
+        for shape in shapes.into_iter().filter(|_| !seeded_bug("removed-shape-unnoted")) {
+            if marked.insert(shape.clone()) {
+                marked.insert(remnants::of_shape(&shape));
+            }
+        }
+        Ok(marked)
     }
 
+    /// Also returns the paths of the conflicting shapes that the writes remove.
     fn document_writes(
         &self,
         draft: &Draft<'_>,
@@ -100,7 +118,7 @@ impl<S: Storage> Editor<'_, S> {
         record: &Record,
         operation: Operation<'_>,
         writer: Writer,
-    ) -> Result<Vec<FieldWrite>, Refusal> {
+    ) -> Result<(Vec<FieldWrite>, BTreeSet<FieldPath>), Refusal> {
         let catalog = self.view.catalog;
         let rule = |path: &FieldPath| catalog.field_rule(target.keyspace, path).map(|rule| rule.rule.as_str());
         let has_rule = |path: &FieldPath| rule(path).is_some_and(|rule| !RULES_OF_THE_LATEST.contains(&rule));
@@ -111,7 +129,9 @@ impl<S: Storage> Editor<'_, S> {
         if has_review && writer == Writer::Application && !matches!(operation, Operation::Delete) {
             keep_conflicts_open(&mut writes, draft.kept(), draft.context(), |path| rule(path) == Some(REVIEW))?;
         }
-        Ok(draft.complete(&edits, writes))
+        let writes = draft.complete(&edits, writes);
+        let shapes = draft.removed_shapes(&edits, &writes);
+        Ok((writes, shapes))
     }
 
     fn refusal(&self, error: DocumentError, target: &EditTarget, record: &Record) -> Refusal {
@@ -128,6 +148,12 @@ impl<S: Storage> Editor<'_, S> {
     }
 }
 
+/// Whether a document has no remnant and no conflict, so that no merge rule affects it.
+fn is_settled(declarations: &Declarations, record: &Record) -> bool {
+    let split = declarations.required.split(record);
+    split.remnants.is_empty() && document::conflicting(&split.kept).next().is_none()
+}
+
 /// `parsed` is the text of a put or a patch.
 fn operation<'a>(action: &'a Action, parsed: Option<&'a ParsedWrite>, writer: Writer) -> Operation<'a> {
     match (action, parsed.map(ParsedWrite::value), writer) {
@@ -135,6 +161,7 @@ fn operation<'a>(action: &'a Action, parsed: Option<&'a ParsedWrite>, writer: Wr
         (Action::Put(_), Some(document), _) => Operation::Put(document),
         (_, Some(patch), Writer::Reviewer) => Operation::ResolveByPatch(patch),
         (_, Some(patch), _) => Operation::Patch(patch),
+        (Action::SetFields(edits), None, Writer::Reviewer) if action.is_conversion() => Operation::Convert(edits),
         (Action::SetFields(edits), None, Writer::Reviewer) => Operation::Resolve(edits),
         (Action::SetFields(edits), None, _) => Operation::Fields(edits),
         _ => Operation::Delete,

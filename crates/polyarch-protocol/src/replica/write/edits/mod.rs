@@ -1,5 +1,6 @@
 //! From a client's edits to the changes of a write set.
 
+mod additions;
 mod conditions;
 mod deadlines;
 mod document_size;
@@ -56,7 +57,7 @@ impl<S: Storage> Editor<'_, S> {
         let updates = self.deadline_updates(&edits, expiries, writer)?;
         let mut puts = 0;
         let mut documents = Documents::new();
-        for edit in edits {
+        for edit in additions::joined(edits) {
             let before = changes.len();
             self.resolve(edit, writer, &mut changes, &mut documents)?;
             // One edit can become many changes, so the limits are checked after each. Only puts count: concurrent

@@ -49,7 +49,10 @@ impl<S: Storage> Editor<'_, S> {
             return Err(Refusal::UnknownKeyspace(name));
         };
         let kind = definition.kind;
-        self.view.check_not_quiesced(keyspace)?;
+        // A conversion changes no document, and is safest while no other write runs.
+        if writer != Writer::Reviewer || !action.is_conversion() {
+            self.view.check_not_quiesced(keyspace)?;
+        }
         if self.view.catalog.certification().certifies(keyspace) && writer != Writer::Leader {
             return Err(Refusal::NotForCertified { keyspace: name, feature: "conflict resolution".to_owned() });
         }

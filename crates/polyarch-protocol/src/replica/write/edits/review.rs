@@ -46,7 +46,9 @@ impl<S: Storage> Editor<'_, S> {
             return Err(Refusal::UnknownKeyspace(keyspace));
         };
         self.view.check_key(&keyspace, &key)?;
-        self.view.check_not_quiesced(id)?;
+        if id.is_redis() || !matches!(&action, ReviewAction::Resolve { action, .. } if action.is_conversion()) {
+            self.view.check_not_quiesced(id)?;
+        }
         let review_key = Review::key(&RecordKey::new(id, &key));
         let reviews = self.staged.stored(&review_key)?;
         let (own, others): (Vec<_>, Vec<_>) =
