@@ -1,17 +1,21 @@
 """The handle of a keyspace of JSON documents."""
 
 import base64
+import contextlib
+import copy
 import json
+import secrets
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import asdict, dataclass, field
 from decimal import Decimal
-from typing import Any, Final, Generic, NoReturn, TypeAlias, cast
+from typing import Any, Final, Generic, NoReturn, Self, TypeAlias, cast
 
 from ._core import wire
 from ._core.amounts import Number, json_number
 from ._core.calls import Call
 from ._core.codec import T
+from ._core.defaults import default_number, default_numbers, with_defaults, with_emptied
 from ._core.effects import Steps
 from ._core.elements import differs_at, is_in_array, with_wildcards
 from ._core.fields import ABSENT, difference, dump, enters_array, field_edit, is_within, overlaps
@@ -76,6 +80,12 @@ class Document(Generic[T]):
     _before: Any = field(compare=False, repr=False)
     _is_saved: bool = field(default=False, compare=False, repr=False)
     _elements: tuple[Element, ...] = field(default=(), compare=False, repr=False)
+    # The JSON of the default from which an absent key has started.
+    _default: Any = field(default=ABSENT, compare=False, repr=False)
+    # The member that served the read, and the identity that the read gets when it is stored.
+    _server_id: int = field(default=0, compare=False, repr=False)
+    _read_id: str | None = field(default=None, compare=False, repr=False)
+    _is_of_view: bool = field(default=False, compare=False, repr=False)
     remnants: tuple[Remnant, ...] = field(default=(), kw_only=True)
     """The incomplete parts that `value` omits. An absent key can have one. Scans and live views do not have them."""
 
@@ -96,7 +106,29 @@ class Document(Generic[T]):
             item["document"] = self._stored
         if self.remnants:
             item["remnants"] = list(map(asdict, self.remnants))
-        return wire.to_stored(self._keyspace, {"item": item})
+        return wire.to_stored(self._keyspace, {"item": item, "read_id": self._identity()})
+
+    def __getstate__(self) -> dict[str, Any]:
+        """A pickle can be loaded twice, like the text of `to_json`."""
+        return vars(self) | {"_read_id": self._identity(), "_is_of_view": False}
+
+    def __copy__(self) -> Self:
+        """Unlike a pickle, a copy in memory creates no identity."""
+        copied = object.__new__(type(self))
+        vars(copied).update(vars(self))
+        return copied
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        copied = object.__new__(type(self))
+        vars(copied).update(copy.deepcopy(vars(self), memo))
+        return copied
+
+    def _identity(self) -> str:
+        identity = self._read_id or f"{self._server_id}:{secrets.token_hex(16)}"
+        # A view gives one object to all its readers, so each copy is a read of its own.
+        if not self._is_of_view:
+            self._read_id = identity
+        return identity
 
 
 class UnreadableDocument(Document[T]):
@@ -180,12 +212,17 @@ class Documents(Queries[F, T, Document[T]]):
         return self._save(document, ttl)
 
     def restore(self, text: str | bytes) -> Document[T]:
-        """The read that `Document.to_json` has stored, which can be changed and saved. This sends no request."""
+        """The read that `Document.to_json` has stored, which can be changed and saved. This sends no request.
+
+        If one text is saved twice, equal changes count once, and others raise `Rejected` with the code `already-saved`.
+        """
         stored = wire.from_stored(self.keyspace, text)
         try:
             if not isinstance(stored["item"]["context"], str):
                 raise TypeError("the context is not a string")
-            return self._decode_listed(stored["item"])
+            document = self._decode_listed(stored["item"])
+            document._read_id = stored.get("read_id")
+            return document
         except (AttributeError, KeyError, TypeError, Rejected) as error:
             raise ValueError(f"the stored document is damaged: {error!r}") from error
 
@@ -196,9 +233,9 @@ class Documents(Queries[F, T, Document[T]]):
 
     @operation
     def add(self, key: Key, path: str, amount: Number = 1) -> Steps[None]:
-        """Adds an amount, which can be negative, to a number that is declared as `@sum`. An absent number is 0.
+        """Adds an amount, which can be negative, to a number that is declared as `@sum`.
 
-        The amount counts once, as an exact decimal.
+        The amount counts once, as an exact decimal. An absent number is the default of the model, or 0.
         `path` is a name or a JSON Pointer, or begins with an `element_path`.
         """
         return self._write(key, self._addition(path, amount))
@@ -284,13 +321,14 @@ class Documents(Queries[F, T, Document[T]]):
         if document.exists:
             return document
         if default is not None:
-            document.value = self._codec.parse(dump(self._codec.to_valid_json(default)), document.key)
+            document._default = self._codec.to_valid_json(default)
+            document.value = self._codec.parse(dump(document._default), document.key)
             return document
         try:
             document.value = self._codec.parse("{}", document.key)
         except InvalidValue as error:
             raise Rejected(f"{document.key!r} does not exist; pass `default` to create it", "not-found") from error
-        document._before = self._codec.to_json(document.value)
+        document._before = document._default = self._codec.to_json(document.value)
         return document
 
     def _read_resolved(self, key: Key, resolvers: Resolvers, turn: Turn) -> Steps[Document[T]]:
@@ -329,13 +367,15 @@ class Documents(Queries[F, T, Document[T]]):
         The edit is then sent with the complete object, which becomes a conflict, as any other field would.
         """
         try:
-            yield from wire.commit_in_turn(self._scope, [edit], waited_seconds=waited_seconds)
+            if not (yield from wire.commit_reporting(self._scope, [edit], waited_seconds=waited_seconds)):
+                # No new version replaces the document in a view.
+                document._is_saved = False
         except ConditionFailed as error:
             try:
                 whole = yield from wire.whole_objects(self._scope, self.keyspace, document.key)
             except NoEffect:
                 whole = set()
-            fields = list(difference(document._stored, edited, whole=whole))
+            fields = self._fields(document, edited, whole)
             if fields == edit.get("fields", []):
                 message = f"the edit of {document.key!r} was not written: {error}"
                 raise ConditionFailed(message, error.code, error.status) from None
@@ -368,8 +408,8 @@ class Documents(Queries[F, T, Document[T]]):
 
     def _rebased(self, document: Document[T], value: T, after: Any) -> Any:
         """The JSON to store, from which a read returns `value`."""
-        stored = {} if document._stored is ABSENT else document._stored
-        if document._before is not ABSENT:
+        stored = document._stored
+        if stored is not ABSENT and document._before is not ABSENT:
             edited = Rebase(document._elements).apply(stored, document._before, after, value)
         elif isinstance(stored, dict) and isinstance(after, dict):
             edited = stored | after
@@ -388,7 +428,7 @@ class Documents(Queries[F, T, Document[T]]):
         return self._edits_to(document, self._edited(document), ttl)
 
     def _edits_to(self, document: Document[T], edited: Any, ttl: float | None) -> list[Json]:
-        fields = list(difference(document._stored, edited))
+        fields = self._fields(document, edited)
         touched = [path for path in document.conflicts if any(overlaps(path, one["path"]) for one in fields)]
         # An array is sent as one field, of which the node writes only the changed parts.
         blocked = [path for path in touched if not is_in_array(path) or differs_at(document._stored, edited, path)]
@@ -399,7 +439,16 @@ class Documents(Queries[F, T, Document[T]]):
         if fields:
             change |= {"fields": fields, "context": document._context}
             document._is_saved = True
+        # A save without changes can follow one with changes, which only a node knows.
+        if document._read_id:
+            change |= {"fields": fields, "read_id": document._read_id}
         return [wire.place(self.keyspace, document.key) | change] if change else []
+
+    def _fields(self, document: Document[T], edited: Any, whole: Collection[str] = ()) -> list[Json]:
+        assumed = document._before if document.exists else document._default
+        if assumed is ABSENT and not document.exists:
+            assumed = default_numbers(self._codec.model, edited) or ABSENT
+        return with_defaults(list(difference(document._stored, edited, whole=whole)), document._stored, assumed)
 
     def _put(self, value: T) -> Json:
         return {"value": dump(self._codec.to_valid_json(value))}
@@ -408,7 +457,10 @@ class Documents(Queries[F, T, Document[T]]):
         return {"patch": json.loads(dump(dict(patch)))}
 
     def _addition(self, path: str, amount: Number) -> Json:
-        return {"fields": [{"path": self._pointer(path), "add": json_number(amount)}]}
+        addition: Json = {"path": self._pointer(path), "add": json_number(amount)}
+        if default := default_number(self._codec.model, addition["path"]):
+            addition["default"] = dump(default)
+        return {"fields": [addition]}
 
     def _assignment(self, path: str, value: object) -> Json:
         plain = json_number(value) if isinstance(value, Decimal) else value
@@ -436,6 +488,11 @@ class Documents(Queries[F, T, Document[T]]):
             missing = missing_members(self._codec.model, document._stored, error.__cause__)
             if not missing:
                 raise
+            completed = with_emptied(self._codec.model, document._stored)
+            with contextlib.suppress(InvalidValue):
+                value = self._codec.parse(dump(completed), document.key)
+                document._stored = completed
+                return value
             command = shlex.join(["polyarch", "keyspace", "require", self.keyspace, *missing])
             remedy = f"A delete and a concurrent edit can leave such a document. To let the delete win, run `{command}`"
             raise InvalidValue(f"{error}\n{remedy}", error.code) from error.__cause__
@@ -461,7 +518,14 @@ class Documents(Queries[F, T, Document[T]]):
         exists = stored is not ABSENT
         key = wire.key_of(item)
         context = item.get("context")
-        return kind(key, None, exists, conflicts, self.keyspace, context, stored, ABSENT, remnants=remnants)
+        document = kind(key, None, exists, conflicts, self.keyspace, context, stored, ABSENT, remnants=remnants)
+        document._server_id = self._scope.nodes.last_server_id
+        return document
+
+    def _decode_viewed(self, item: Json) -> Document[T]:
+        document = self._decode_listed(item)
+        document._is_of_view = True
+        return document
 
 
 def check_completes(document: Document[Any], path: str) -> None:

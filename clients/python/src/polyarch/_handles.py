@@ -90,7 +90,7 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
         `in_place` saves a copy for each view, which is then read-only, and valid only until the next iteration.
         """
         selection = Selection(self.keyspace, prefix, self._form)
-        return Items(LiveView(self._scope, selection, self._decode_listed, stored, in_place).follow())
+        return Items(LiveView(self._scope, selection, self._decode_viewed, stored, in_place).follow())
 
     @iteration
     def watch(self, prefix: Key = "", *, after: str | None = None) -> Items[Event]:
@@ -103,6 +103,10 @@ class Handle(Bound[F], ABC, Generic[F, T, V]):
     def _decode_listed(self, item: Json) -> V:
         """Decodes one of several records."""
         return self._decode(item)
+
+    def _decode_viewed(self, item: Json) -> V:
+        """Like `_decode_listed`, for a live view."""
+        return self._decode_listed(item)
 
     def _values(self, item: Json) -> list[T]:
         distinct = dict.fromkeys(wire.bytes_of(sibling, "value") for sibling in item["siblings"])

@@ -183,7 +183,7 @@ class Queries(Register[F, T, V]):
         Successive views share unchanged documents. `context` is as for `scan`.
         """
         selection = self._selection(prefix, where, context)
-        return Items(LiveView(self._scope, selection, self._decode_listed, stored, in_place).follow())
+        return Items(LiveView(self._scope, selection, self._decode_viewed, stored, in_place).follow())
 
     @iteration
     def live_events(
@@ -191,7 +191,7 @@ class Queries(Register[F, T, V]):
     ) -> Items[LiveEvent[V]]:
         """Yields the events behind `live`, for a copy in another store. `after` is the cursor of that copy."""
         selection = self._selection(prefix, where, context)
-        return Items(LiveEvents(self._scope, selection, self._decode_listed, after).follow())
+        return Items(LiveEvents(self._scope, selection, self._decode_viewed, after).follow())
 
     def _find(self, results: Search) -> Steps[None]:
         while not results.is_done:

@@ -34,4 +34,4 @@ class AsJsonNumber:
 
 
 Amount: TypeAlias = Annotated[Decimal, AsJsonNumber()]
-"""A `Decimal` that a model stores as a JSON number, as a sum needs. Pydantic stores a plain `Decimal` as a string."""
+"""A `Decimal` that a model stores as a JSON number. Pydantic stores a plain `Decimal` as a string."""

@@ -253,7 +253,7 @@ class Call:
 
     def _check_retry(self, error: Error) -> None:
         """Raises the error of the call, unless another attempt is safe and can succeed."""
-        if isinstance(error, ConditionFailed | Unreplicated):
+        if isinstance(error, ConditionFailed | Unreplicated) or error.code == "already-saved":
             raise error
         if error.code in KEY_SPENT:
             self._idempotency = {}
@@ -345,6 +345,8 @@ class Call:
         node.record_response(response.headers.get("date"))
         if response.status != 401:
             self.scope.nodes.credentials.accept(self._bearer)
+        if (server_id := response.headers.get("polyarch-server-id") or "").isdecimal():
+            self.scope.nodes.last_server_id = int(server_id)
         if token := response.headers.get("polyarch-token"):
             session.record(token, request.headers["Polyarch-Token"] if response.is_success else None, resets)
         if response.is_success and (response.status == 204 or media_type(response) == self._expected_type()):

@@ -49,6 +49,11 @@ def pointer(parent: str, name: str) -> str:
     return parent + "/" + name.replace("~", "~0").replace("/", "~1")
 
 
+def names_of(path: str) -> list[str]:
+    """The names in a JSON Pointer."""
+    return [step.replace("~1", "/").replace("~0", "~") for step in path.split("/")[1:]]
+
+
 def field_edit(path: str, value: object) -> Json:
     return {"path": path} if value is ABSENT else {"path": path, "value": dump(value)}
 
@@ -60,10 +65,10 @@ def overlaps(one: str, other: str) -> bool:
 
 def enters_array(value: Any, path: str) -> bool:
     """Whether a JSON Pointer leads into an array of the value by an index. A node would read that as a name."""
-    for step in path.split("/")[1:]:
+    for step in names_of(path):
         if not isinstance(value, dict):
             return isinstance(value, list) and step.isdigit()
-        value = value.get(step.replace("~1", "/").replace("~0", "~"))
+        value = value.get(step)
     return False
 
 

@@ -54,6 +54,8 @@ class Nodes:
         self.outage: Error | None = None
         # The lanes whose last call waited in vain for other nodes.
         self.stalled: set[Lane] = set()
+        # The member that last read or wrote data, or 0.
+        self.last_server_id = 0
         self.headers: dict[str, str] = {}
         self.credentials = Credentials(token)
         if placement is not None:

@@ -36,7 +36,12 @@ def stored_names(model: Any) -> dict[str, str]:
             schema = schema["schema"]
         else:
             return {}
+    return {name: alias for name, alias, _ in stored_fields(schema)}
+
+
+def stored_fields(schema: Any) -> list[tuple[str, str, Any]]:
+    """The attribute, the stored name and the schema of each field in one of `FIELD_LISTS`."""
     fields = schema["fields"]
     if isinstance(fields, list):
         fields = {one["name"]: one for one in fields}
-    return {name: one.get("serialization_alias") or name for name, one in fields.items()}
+    return [(name, one.get("serialization_alias") or name, one) for name, one in fields.items()]

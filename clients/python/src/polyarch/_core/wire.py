@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 from urllib.parse import quote
 
-from .._errors import ConditionFailed, Unavailable
+from .._errors import ConditionFailed, Rejected, Unavailable
 from .calls import Call, Form, Scope
 from .effects import R, Steps, backoff
 from .queues import Name, Turn
@@ -162,11 +162,34 @@ def commuting_operation(edit: Json) -> str | None:
 def commit_in_turn(
     scope: Scope, edits: Sequence[Json], conditions: Sequence[Json] = (), local: bool = False, waited_seconds: float = 0
 ) -> Steps[None]:
-    if edits or conditions:
-        body = {"edits": edits, "conditions": conditions, "local": local}
-        keyspaces = {edit["keyspace"] for edit in (*edits, *conditions)}
-        call = Call(scope, "commit", "POST", "/v1/batch", body, keyspaces=keyspaces, waited_seconds=waited_seconds)
-        yield from call.send()
+    yield from commit_reporting(scope, edits, conditions, local, waited_seconds)
+
+
+def commit_reporting(
+    scope: Scope, edits: Sequence[Json], conditions: Sequence[Json] = (), local: bool = False, waited_seconds: float = 0
+) -> Steps[bool]:
+    """Like `commit_in_turn`, and returns whether anything has changed."""
+    if not edits and not conditions:
+        return False
+    body = {"edits": edits, "conditions": conditions, "local": local}
+    keyspaces = {edit["keyspace"] for edit in (*edits, *conditions)}
+    call = Call(scope, "commit", "POST", "/v1/batch", body, keyspaces=keyspaces, waited_seconds=waited_seconds)
+    try:
+        response = yield from call.send()
+    except Rejected as error:
+        older = list(map(for_older_node, edits))
+        if "unknown field" not in str(error) or older == list(edits):
+            raise
+        return (yield from commit_reporting(scope, older, conditions, local))
+    return b'"gtid":null' not in response.body
+
+
+def for_older_node(edit: Json) -> Json:
+    """The edit without the members that release 0.6 rejects."""
+    if "fields" not in edit:
+        return edit
+    fields = [{name: value for name, value in one.items() if name != "default"} for one in edit["fields"]]
+    return {name: value for name, value in edit.items() if name != "read_id"} | {"fields": fields}
 
 
 def until_unchanged(scope: Scope, attempt: Callable[[], Steps[R]]) -> Steps[R]:

@@ -1,0 +1,94 @@
+"""The values that a model or a program assumes where a document has none."""
+
+import contextlib
+import copy
+import functools
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from .codec import adapter, to_plain
+from .fields import ABSENT, dump, is_same, names_of, pointer
+from .paths import FIELD_LISTS, stored_fields
+from .wire import Json
+
+
+def with_defaults(fields: list[Json], stored: Any, assumed: Any) -> list[Json]:
+    """Adds to each field edit what the program started from, so that a sum counts only the difference."""
+    result = []
+    for edit in fields:
+        default = member_at(assumed, edit["path"])
+        is_needed = "value" in edit and default is not ABSENT and not is_same(default, member_at(stored, edit["path"]))
+        result.append(edit | {"default": dump(default)} if is_needed and default != {} else edit)
+    return result
+
+
+def member_at(value: Any, path: str) -> Any:
+    for name in names_of(path):
+        value = value.get(name, ABSENT) if isinstance(value, dict) else ABSENT
+    return value
+
+
+def schemas_along(model: Any, names: list[str]) -> Iterator[tuple[Any, list[str]]]:
+    """Each of Pydantic's core schemas on the way to a member, with the names that remain."""
+    schema = adapter(model).core_schema
+    definitions = {one["ref"]: one for one in schema.get("definitions", ())}
+    while isinstance(schema, dict):
+        yield schema, names
+        if schema["type"] == "definition-ref" or "schema" in schema:
+            schema = schema.get("schema") or definitions[schema["schema_ref"]]
+            continue
+        if not names:
+            return
+        if schema["type"] in FIELD_LISTS:
+            schema = next((one["schema"] for _, alias, one in stored_fields(schema) if alias == names[0]), None)
+        else:
+            schema = schema.get("items_schema") or schema.get("values_schema")
+        names = names[1:]
+
+
+def default_of(model: Any, path: str) -> Any:
+    """The JSON that a model reads at a path if the document has nothing there, or `ABSENT`."""
+    for schema, names in schemas_along(model, names_of(path)) if model else ():
+        if schema["type"] != "default" or schema.get("default_factory_takes_data"):
+            continue
+        default = schema["default"] if "default" in schema else schema["default_factory"]()
+        with contextlib.suppress(ValueError):
+            found = member_at(to_plain(Any, default), functools.reduce(pointer, names, ""))
+            if found is not ABSENT:
+                return found
+    return ABSENT
+
+
+def default_number(model: Any, path: str) -> str | None:
+    """The digits of a model's default at a JSON Pointer, if that is a number."""
+    digits = str(default_of(model, path))
+    return digits if re.fullmatch(r"-?\d+(\.\d+)?([eE][-+]?\d+)?", digits) else None
+
+
+def default_numbers(model: Any, value: Any, path: str = "") -> Any:
+    """A model's numeric defaults for the members of a new document."""
+    if not isinstance(value, dict):
+        return default_number(model, path)
+    members = {name: default_numbers(model, one, pointer(path, name)) for name, one in value.items()}
+    return {name: one for name, one in members.items() if one}
+
+
+def with_emptied(model: Any, stored: Any) -> Any:
+    """A copy with `{}` for each missing map. An object vanishes if two writers together remove all its members."""
+    from pydantic import ValidationError
+
+    completed = copy.deepcopy(stored)
+    try:
+        adapter(model).validate_json(dump(stored))
+    except ValidationError as error:
+        for *steps, name in (one["loc"] for one in error.errors() if one["type"] == "missing"):
+            parent = completed
+            for step in steps:
+                # Any other step is the choice of a union.
+                with contextlib.suppress(LookupError, TypeError):
+                    parent = parent[step]
+            schemas = schemas_along(model, [*map(str, steps), str(name)])
+            if isinstance(parent, dict) and any(schema["type"] == "dict" and not rest for schema, rest in schemas):
+                parent.setdefault(name, {})
+    return completed
