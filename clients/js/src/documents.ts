@@ -1,10 +1,11 @@
 // Documents, their edits and their conflicts.
 
+import { v4 as uuid4 } from 'uuid';
 import { type Data, keyOf, keyText, toBase64, toBytes } from './bytes.js';
 import { json } from './codecs.js';
 import { pathOf, type Where } from './conditions.js';
 import type { View } from './copy.js';
-import { difference, entersArray, isWithin, overlaps } from './difference.js';
+import { difference, entersArray, isEqual, isWithin, overlaps } from './difference.js';
 import { differsAt, isInArray, withWildcards } from './elements.js';
 import { ConditionFailedError, mayHaveWritten, OpenConflictError, RejectedError, WrongKind } from './errors.js';
 import { type Hold, nameOf, Register, type ScanOptions, type WriteOptions } from './handle.js';
@@ -17,7 +18,7 @@ import type { FindOptions, KeyRange, Plan, Total, TotalsOptions } from './querie
 import { readLane } from './queue.js';
 import type { Transport } from './transport.js';
 import type { CandidateObject, EditInput, FieldInput, KeyText, ListedKey, Record as KeyRecord } from './wire.js';
-import { claimOf, commitNow, hasCode, inOrder, untilUnchanged, writeOnce } from './writes.js';
+import { claimOf, commitNow, commitReporting, hasCode, inOrder, untilUnchanged, writeOnce } from './writes.js';
 
 const DUMP_VERSION = 1;
 const PAGE_DOCUMENTS_DEFAULT = 100;
@@ -74,6 +75,17 @@ export interface Page<T> extends Plan {
     next: string | null;
 }
 
+/** What a save sends about its read, in addition to the context. */
+interface Origin {
+    /** The member that served the read. */
+    serverId?: number;
+    /** The identity that the read gets when it is dumped. */
+    readId?: string;
+    isOfView?: boolean;
+    /** The JSON from which an absent key has started. */
+    default?: string;
+}
+
 /** One read of a document. */
 export class Document<T> {
     readonly key: Data;
@@ -97,6 +109,8 @@ export class Document<T> {
     readonly isReadOnly: boolean;
     /** @internal */
     isSaved = false;
+    /** @internal */
+    readonly origin: Origin = {};
 
     /** @internal */
     constructor(keyspace: string, item: KeyRecord, isReadOnly = false) {
@@ -122,7 +136,11 @@ export class Document<T> {
         checkWritable(this);
         const { keyspace, context, text, value, conflicts, remnants, isSaved } = this;
         const key = keyText(this.key);
-        return stringify({ version: DUMP_VERSION, keyspace, key, context, text, value, conflicts, remnants, isSaved });
+        const readId = this.origin.readId ?? `${this.origin.serverId ?? 0}:${uuid4().replaceAll('-', '')}`;
+        // A view gives one object to all its readers, so each dump is a read of its own.
+        if (!this.origin.isOfView) this.origin.readId = readId;
+        const read = { keyspace, key, context, text, value, conflicts, remnants, isSaved, readId };
+        return stringify({ version: DUMP_VERSION, ...read });
     }
 }
 
@@ -209,18 +227,26 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
             const initial = document.text ?? stringify(options.default ?? {});
             const draft = parse(initial, true) as T;
-            await hold.callBack(() => change(draft));
+            if (!document.exists && initial !== '{}') document.origin.default = initial;
+            checkEditedInPlace(await hold.callBack(() => change(draft)), draft, initial);
             const staysAbsent = !document.exists && initial === '{}' && stringify(draft) === '{}';
             if (!staysAbsent) await this.#save(hold.write, document, draft, { ttl });
         });
     }
 
-    /** Like `edit`, with a function that returns the new document. An absent key is `undefined`. */
-    update(key: Data, change: (current: T | undefined) => T | Promise<T>, options: UpdateOptions = {}): Promise<T> {
+    /** Like `edit`, with a function that returns the new document. An absent key is `default`, or `undefined`. */
+    update(key: Data, change: (current: T) => T | Promise<T>, options: UpdateOptions & { default: T }): Promise<T>;
+    update(key: Data, change: (current: T | undefined) => T | Promise<T>, options?: UpdateOptions): Promise<T>;
+    update(key: Data, change: (current: T) => T | Promise<T>, options: EditOptions<T> = {}): Promise<T> {
         return this.holding(key, async (hold) => {
             const { ttl, resolve } = checkOptions(options, OPTIONS.update);
+            if (typeof change !== 'function') throw new TypeError('`update` takes a function; `patch` takes fields');
             const document = await this.#getResolved(hold.key, hold.waitedMs, resolve);
-            const value = await hold.callBack(() => change(document.value));
+            if (!document.exists && options.default !== undefined) {
+                document.origin.default = stringify(options.default);
+                document.value = parse(document.origin.default) as T;
+            }
+            const value = await hold.callBack(() => change(document.value as T));
             await this.#save(hold.write, document, value, { ttl });
             return value;
         });
@@ -234,12 +260,16 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
         await this.#save((edit) => this.#commit(document, stringify(value), edit), document, value, options);
     }
 
-    /** The document whose `dump` returned this text, which can be saved as if it had been kept in memory. */
+    /**
+     * The document whose `dump` returned this text. If one text is saved twice, equal changes count once, and others
+     * throw `RejectedError` with the code `already-saved`.
+     */
     restore(dump: string): Document<T> {
         const stored = parseDump(dump);
         const item = { ...stored.key, context: stored.context, siblings: siblingsOf(stored.text), conflicts: {} };
-        const { value, conflicts, remnants = [], isSaved } = stored;
-        return this.own(Object.assign(new Document<T>(stored.keyspace, item), { value, conflicts, remnants, isSaved }));
+        const { value, conflicts, remnants = [], isSaved, readId } = stored;
+        const state = { value, conflicts, remnants, isSaved, origin: { readId } };
+        return this.own(Object.assign(new Document<T>(stored.keyspace, item), state));
     }
 
     /** Applies a JSON merge patch, in which `null` removes a field. It replaces all values of the fields it names. */
@@ -312,7 +342,16 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
 
     /** @internal */
     decode(item: ListedKey, form?: Form): Document<T> {
-        return new Document(this.keyspace, item, form === 'lean-without-context');
+        const document = new Document<T>(this.keyspace, item, form === 'lean-without-context');
+        document.origin.serverId = this.transport.connection.lastServerId;
+        return document;
+    }
+
+    /** @internal */
+    override decodeViewed(item: ListedKey): Document<T> {
+        const document = this.decode(item);
+        document.origin.isOfView = true;
+        return document;
     }
 
     /** @internal */
@@ -333,7 +372,7 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
     /** @internal */
     saving(document: Document<T>, value: T | undefined, options: WriteOptions = {}): EditInput | undefined {
         const { ttl } = checkOptions(options, OPTIONS.write);
-        const { key, context, text, conflicts, isSaved } = this.own(document);
+        const { key, context, text, conflicts, isSaved, origin } = this.own(document);
         // A second difference from the same read would add to a sum again, and omit a field that was changed back.
         if (isSaved) throw new TypeError('this read of the document was already saved; read it again, or use `edit`');
         const before = text === undefined ? undefined : parse(text);
@@ -346,9 +385,13 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
             const message = `${nameOf(keyText(key))} has an open conflict in ${JSON.stringify(open)}`;
             throw new OpenConflictError(open, `${message}, so nothing was written; resolve it first`);
         }
+        // A save without changes can follow one with changes, which only a node knows.
+        if (fields.length === 0 && origin.readId) return { ...this.place(key), fields, read_id: origin.readId, ttl };
         if (fields.length === 0) return ttl === undefined ? undefined : { ...this.place(key), ttl };
         document.isSaved = true;
-        return { ...this.place(key), context, fields, ttl };
+        // A new document is one field.
+        fields[0].default = origin.default;
+        return { ...this.place(key), context, fields, read_id: origin.readId, ttl };
     }
 
     /** @internal */
@@ -372,10 +415,12 @@ export class Documents<T = JsonObject> extends Register<T, Document<T>> {
      * Writes an edit that cannot run again. A node rejects single members of a whole object that was replaced since the
      * read. The edit is then sent with the complete object, which becomes a conflict, as any other field would.
      */
-    #commit({ text }: Document<T>, edited: string, edit: EditInput): Promise<void> {
+    #commit(document: Document<T>, edited: string, edit: EditInput): Promise<void> {
+        const { text } = document;
         return inOrder(this.transport, [claimOf(edit)], async (waitedMs) => {
             try {
-                await commitNow(this.transport, { edits: [edit] }, waitedMs);
+                // After a write without effect, no new version replaces the document in a view.
+                if (!(await commitReporting(this.transport, { edits: [edit] }, waitedMs))) document.isSaved = false;
             } catch (error) {
                 if (!(error instanceof ConditionFailedError) || text === undefined) throw error;
                 const whole = await this.#wholeObjects(keyOf(edit)).catch(() => []);
@@ -445,6 +490,16 @@ type Decision = { fields: FieldInput[] } | { discard: true };
 interface Dump extends Pick<Document<Json>, 'keyspace' | 'context' | 'text' | 'value' | 'conflicts' | 'isSaved'> {
     key: KeyText;
     remnants?: Remnant[];
+    readId?: string;
+}
+
+/** Rejects a function that leaves its draft unchanged and returns a changed copy of it, which would not be written. */
+function checkEditedInPlace(result: unknown, draft: unknown, initial: string): void {
+    if (!isObject(result) || !isObject(draft) || Object.getPrototypeOf(result) !== Object.prototype) return;
+    const isCopy = Object.keys(draft).every((name) => name in result) && !Object.values(draft).includes(result);
+    if (isCopy && isEqual(draft, parse(initial)) && !isEqual(result, draft)) {
+        throw new TypeError('the function of `edit` returned a new document, so nothing was written; use `update`');
+    }
 }
 
 /** The empty path is the whole document. The node rejects a name with a dot, which may mean a nested field. */

@@ -99,7 +99,7 @@ export abstract class Handle<R> {
     /** Yields a map of all matching keys, in no order, and a new one after changes. It can skip versions. */
     live(options: LiveOptions = {}): AsyncGenerator<View<R>> {
         checkOptions(options, OPTIONS.live);
-        return live(this.transport, this.keyspace, options, this.form, (item) => this.decode(item));
+        return live(this.transport, this.keyspace, options, this.form, (item) => this.decodeViewed(item));
     }
 
     /** Yields `ready`, and then each write once. */
@@ -117,6 +117,11 @@ export abstract class Handle<R> {
 
     /** @internal */
     abstract decode(item: ListedKey, form?: Form): R;
+
+    /** @internal */
+    decodeViewed(item: ListedKey): R {
+        return this.decode(item);
+    }
 
     /** @internal */
     async read(key: Data, waitedMs = 0): Promise<Record> {

@@ -40,7 +40,7 @@ export const OPTIONS = {
     read: { known: [] },
     change: { known: [], rejected: NOT_IN_WRITES },
     write: { known: ['ttl'], rejected: NOT_IN_WRITES },
-    update: { known: ['ttl', 'resolve'], rejected: { ...NOT_IN_WRITES, default: 'use `edit`' } },
+    update: { known: ['ttl', 'resolve', 'default'], rejected: NOT_IN_WRITES },
     delete: { known: ['ttl'], rejected: NOT_IN_WRITES },
     // These calls keep the other fields anyway.
     patch: { known: ['ttl', 'merge'], rejected: NOT_IN_WRITES },

@@ -48,6 +48,8 @@ export interface Connection {
     credentials: Credentials;
     headers: Record<string, string>;
     queue: Queue;
+    /** The member that last read or wrote data. */
+    lastServerId?: number;
     /** Why the last call found no node, unless a node has served a call since. */
     outage?: { failure: UnavailableError; session: Session };
     /** The lanes whose last call waited in vain for other nodes. */
@@ -260,6 +262,7 @@ export class Transport {
         node.respondedMs = performance.now();
         node.clockAheadMs = Date.parse(reply.header('date') ?? '') - Date.now() || 0;
         const sessionToken = isSessionless || request === PROBE ? undefined : reply.header('polyarch-token');
+        if (sessionToken) this.connection.lastServerId = Number(reply.header('polyarch-server-id')) || undefined;
         try {
             if (sessionToken) this.session.advance(carried, sessionToken, isSuccess(reply.status));
         } catch (cause) {

@@ -75,11 +75,13 @@ export interface FieldInput {
     path: string;
     value?: string;
     add?: number | bigint;
+    default?: string;
 }
 
 export interface EditInput extends KeyText, ValueText {
     keyspace: string;
     context?: string;
+    read_id?: string;
     fields?: FieldInput[];
     patch?: unknown;
     delete?: boolean;

@@ -55,6 +55,25 @@ export function claimOf(edit: EditInput): Claim {
 
 /** Writes keys atomically, with an idempotency key. The caller keeps the order of writes. */
 export async function commitNow(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<void> {
+    await commitReporting(transport, batch, waitedMs);
+}
+
+/** Like `commitNow`. Returns false if the write is known to have changed nothing. */
+export async function commitReporting(transport: Transport, batch: BatchInput, waitedMs = 0): Promise<boolean> {
+    try {
+        return await commitKeyed(transport, batch, waitedMs);
+    } catch (error) {
+        if (!hasCode(error, ['malformed']) || !/unknown field `(default|read_id)`/.test(error.message)) throw error;
+        return commitKeyed(transport, { ...batch, edits: batch.edits.map(forOlderNode) }, 0);
+    }
+}
+
+/** The edit without the members that release 0.6 rejects. */
+function forOlderNode(edit: EditInput): EditInput {
+    return { ...edit, read_id: undefined, fields: edit.fields?.map((field) => ({ ...field, default: undefined })) };
+}
+
+async function commitKeyed(transport: Transport, batch: BatchInput, waitedMs: number): Promise<boolean> {
     const { writeConcern } = transport.options;
     const lane = commitLane([...batch.edits, ...(batch.conditions ?? [])], writeConcern);
     const headers: Record<string, string> = {};
@@ -66,6 +85,7 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
     let key: string | undefined;
     let doubted: Request | undefined;
     let decidingMember: string | undefined;
+    let hasEffect = true;
     const attempt = async (turn: Turn) => {
         const serverId = String(await serverIdOf(transport, turn));
         const member = decidingMember ?? serverId;
@@ -73,7 +93,9 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
         key ??= uuid7({ msecs: Date.now() + turn.node.clockAheadMs });
         const keyed = withHeaders(plain, { 'Idempotency-Key': key, 'Polyarch-Deciding-Member': member });
         try {
-            await transport.send(turn, withHeaders(keyed, { 'Polyarch-First-Attempt': 'true' }));
+            const first = withHeaders(keyed, { 'Polyarch-First-Attempt': 'true' });
+            const written = await transport.send<{ gtid: string | null } | undefined>(turn, first);
+            hasEffect = written?.gtid !== null;
         } catch (error) {
             if (isTokenFailure(error)) throw error;
             if (error instanceof LostAttempt) return repeat(transport, lane, keyed);
@@ -93,6 +115,7 @@ export async function commitNow(transport: Transport, batch: BatchInput, waitedM
     };
     try {
         await transport.call({ lane, waitedMs }, attempt);
+        return hasEffect;
     } catch (error) {
         const keyed = doubted;
         if (!keyed || isOutcome(error) || error instanceof OutcomeUnknownError) throw error;
@@ -150,6 +173,7 @@ async function repeat(transport: Transport, lane: string, keyed: Request, isNewC
 
 /** Whether an error ends the doubt. The deciding member evaluates conditions only if it has no receipt of the write. */
 function isOutcome(error: unknown): boolean {
+    if (hasCode(error, ['already-saved'])) return true;
     return error instanceof ConditionFailedError || error instanceof UnreplicatedError;
 }
 
