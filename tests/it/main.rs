@@ -22,6 +22,7 @@ mod crash;
 mod declarations_cli;
 mod diff;
 mod disk_full;
+mod document_scenarios;
 mod durability;
 mod fault_injection;
 mod fields;
