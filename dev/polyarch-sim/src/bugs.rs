@@ -8,6 +8,7 @@ use polyarch_crdt::seeded_bug;
 use polyarch_store::StoreConfig;
 
 use crate::coordination::{self, invariants};
+use crate::documents::{self, no_write_is_lost_silently};
 use crate::ownership;
 use crate::redis;
 use crate::rules;
@@ -76,9 +77,13 @@ impl Bug {
         }
     }
 
-    /// The same for a bug that only rule scenarios expose.
+    /// The same for a bug that only rule or document scenarios expose.
     pub fn rule_invariant(self) -> Option<&'static str> {
-        (self.name == "lost-definition-unreported").then_some(rules::documents_follow_rules::NAME)
+        match self.name {
+            "lost-definition-unreported" => Some(rules::documents_follow_rules::NAME),
+            "removed-shape-unnoted" => Some(no_write_is_lost_silently::NAME),
+            _ => None,
+        }
     }
 
     /// The first seed of the scenarios that expose the bug. [`Bug::first_seed`] counts from it.
@@ -87,6 +92,7 @@ impl Bug {
             (Some(_), _) => coordination::SEEDS.start,
             (_, Some(_)) => ownership::SEEDS.start,
             _ if self.redis_invariant().is_some() => redis::SEEDS.start,
+            _ if self.rule_invariant() == Some(no_write_is_lost_silently::NAME) => documents::SEEDS.start,
             _ if self.rule_invariant().is_some() => rules::SEEDS.start,
             _ => 0,
         }
@@ -114,7 +120,7 @@ impl Bug {
 }
 
 /// All seeded bugs.
-pub const BUGS: [Bug; 88] = [
+pub const BUGS: [Bug; 89] = [
     Bug { name: "no-sync", what: "the log says that it is synced and is not" },
     Bug { name: "no-sync-at-recovery", what: "what a start finds in the page cache is taken for durable" },
     Bug {
@@ -229,6 +235,7 @@ pub const BUGS: [Bug; 88] = [
     Bug { name: "index-ignores-peers", what: "the write sets of peers do not update the indexes of collections" },
     Bug { name: "index-survives-snapshot", what: "the indexes of collections are kept when a snapshot is merged" },
     Bug { name: "single-group-cursor", what: "a consumer group skips an entry that arrives late from another site" },
+    Bug { name: "removed-shape-unnoted", what: "the ledger omits a conflicting shape that a write removes" },
     Bug { name: "lost-definition-unreported", what: "concurrent definitions of a merge rule raise no alarm" },
 ];
 

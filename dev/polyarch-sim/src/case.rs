@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bugs::{self, Bug};
 use crate::coordination;
+use crate::documents;
 use crate::ownership;
 use crate::quiet::{Quiet, leave_nodes};
 use crate::redis;
@@ -84,7 +85,8 @@ impl Case {
         if redis::SEEDS.contains(&self.seed) {
             scenario.draw_redis(&mut Rng::stream(self.seed, "redis", &[]));
         }
-        if rules::SEEDS.contains(&self.seed) {
+        scenario.has_documents = documents::SEEDS.contains(&self.seed);
+        if scenario.has_documents || rules::SEEDS.contains(&self.seed) {
             scenario.draw_rules(&mut Rng::stream(self.seed, "rules", &[]));
         }
         if let Some(nodes) = self.nodes {

@@ -116,7 +116,7 @@ pub(crate) fn counted(scenario: &Scenario, report: &Report) -> BTreeMap<Kind, Ti
     for outcome in redis::Outcome::ALL.iter().filter(|_| scenario.redis.is_some()) {
         add(Kind::new("outcome", outcome), times(report.redis_outcomes.get(outcome)));
     }
-    for outcome in rules::Outcome::ALL.iter().filter(|_| scenario.rules.is_some()) {
+    for outcome in rules::Outcome::ALL.iter().filter(|_| scenario.rules.is_some() && !scenario.has_documents) {
         add(Kind::new("outcome", outcome), times(report.rule_outcomes.get(outcome)));
     }
     add(Kind::new("machines", scenario.formation), 1);
@@ -164,6 +164,7 @@ impl Coverage {
             _ if coordination::SEEDS.contains(&seed) => Self::of_outcomes(&Outcome::ALL),
             _ if ownership::SEEDS.contains(&seed) => Self::of_outcomes(&ownership::Outcome::ALL),
             _ if redis::SEEDS.contains(&seed) => Self::of_outcomes(&redis::Outcome::ALL),
+            _ if crate::documents::SEEDS.contains(&seed) => Self::of_outcomes(&[(); 0]),
             _ if rules::SEEDS.contains(&seed) => Self::of_outcomes(&rules::Outcome::ALL),
             _ => Self::default(),
         }

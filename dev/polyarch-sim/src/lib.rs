@@ -14,6 +14,7 @@
 //! - [`redis`]: scenarios for the counters, collections and deadlines of Redis commands
 //! - [`fields`]: histories of one document with sums, sets, lists, whole objects and required members
 //! - [`rules`]: scenarios for merge rules in Lua
+//! - [`documents`]: scenarios for declared forms, shapes and resolutions
 //! - [`certified`]: scenarios for certified keyspaces and Redis databases, with their Raft voters
 //! - [`registers`], [`History`]: the expected state, derived from external observations
 //! - [`evidence`]: the permitted effects of disk corruption, derived in the same way
@@ -33,6 +34,7 @@ pub mod client_history;
 pub mod coordination;
 pub mod coverage;
 pub mod disk;
+pub mod documents;
 pub mod evidence;
 pub mod exhaustive;
 pub mod fault;

@@ -226,6 +226,8 @@ pub struct Scenario {
     pub redis: Option<redis::Settings>,
     /// The configuration of every node in a rule scenario.
     pub rules: Option<polyarch_protocol::CoordinationConfig>,
+    /// Whether the clients of that scenario are those of a [document scenario](crate::documents).
+    pub has_documents: bool,
 }
 
 impl Scenario {
@@ -331,6 +333,7 @@ impl Scenario {
             ownership: None,
             redis: None,
             rules: None,
+            has_documents: false,
         };
         if is_mixed && scenario.reach.is_some() {
             // Links of version 1 do not report that a removed member was readmitted. A member that reaches only such
@@ -439,6 +442,7 @@ impl Scenario {
             ownership: None,
             redis: None,
             rules: None,
+            has_documents: false,
         }
     }
 }

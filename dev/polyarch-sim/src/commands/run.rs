@@ -9,7 +9,7 @@ use clap::Args;
 use polyarch_sim::bugs::Bug;
 use polyarch_sim::run::{Plan, TWICE_EACH, Totals, capture_panics};
 use polyarch_sim::run_history::{self, Entry};
-use polyarch_sim::{coordination, ownership, redis, rules};
+use polyarch_sim::{coordination, documents, ownership, redis, rules};
 
 use super::{cases, clear_progress, outside, processors, show_progress};
 
@@ -34,6 +34,9 @@ pub(crate) struct Seeds {
     /// Run scenarios of merge rules: the seeds count from 6000000000.
     #[arg(long, conflicts_with_all = ["coordination", "ownership", "redis"])]
     rules: bool,
+    /// Run document scenarios: the seeds count from 5000000000.
+    #[arg(long, conflicts_with_all = ["coordination", "ownership", "redis", "rules"])]
+    documents: bool,
     /// Start no new seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
@@ -105,6 +108,7 @@ fn seeds_of(asked: &Seeds) -> Range<u64> {
         (asked.ownership, ownership::SEEDS),
         (asked.redis, redis::SEEDS),
         (asked.rules, rules::SEEDS),
+        (asked.documents, documents::SEEDS),
     ];
     if let Some((_, Range { start, end })) = families.into_iter().find(|(is_asked, _)| *is_asked) {
         let first = start + seeds.start % (end - start);

@@ -10,6 +10,7 @@ mod clones;
 mod coordination;
 mod counted;
 mod damage;
+mod documents;
 mod faults;
 mod handovers;
 mod happened;
@@ -243,6 +244,7 @@ pub struct World {
     meter: Option<Meter>,
     report: Report,
     requests_made: u64,
+    document_reads: documents::Reads,
     fetches_made: u64,
 }
 
@@ -435,6 +437,7 @@ impl World {
             operators: Operators::default(),
             meter: None,
             requests_made: 0,
+            document_reads: documents::Reads::default(),
             fetches_made: 0,
         }
     }
@@ -696,6 +699,7 @@ impl World {
         for at in 0..self.members() {
             self.inspect(at)?;
             self.check_rules(at, &crate::rules::workload::KEYS)?;
+            self.check_documents(at)?;
             let server_id = self.nodes[at].server_id;
             let is_full = self.nodes[at].process.as_ref().is_some_and(|process| process.replica.is_full());
             full_disk_is_survived::check_end(server_id, is_full)?;

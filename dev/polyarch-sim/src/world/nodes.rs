@@ -534,7 +534,7 @@ impl World {
                 } else if tag.connection == super::redis::CONNECTION {
                     self.observe_redis_answer(tag.request, &result)?;
                 } else if tag.connection == super::rules::CONNECTION {
-                    self.observe_rules_answer(&result);
+                    self.observe_rules_answer(tag, &result);
                 } else if CONNECTIONS.contains(&tag.connection) {
                     self.observe_ownership_answer(at, &ClientResponse { id: tag.request, result })?;
                 } else {

@@ -24,15 +24,23 @@ impl World {
         self.report.operations += 1;
         let key = KEYS[self.rng.index(KEYS.len())];
         let tag = RequestTag { connection: CONNECTION, request: self.requests_made };
-        let input = workload::request(tag, key, is_upgraded, &mut self.rng);
+        let input = if self.scenario.has_documents {
+            self.document_request(at, tag)
+        } else {
+            Some(workload::request(tag, key, is_upgraded, &mut self.rng))
+        };
+        let Some(input) = input else { return Ok(()) };
         self.has_happened(Drawn::Step(self.step_of(client)), format!("client {client}, node {}: {input:?}", at + 1));
         self.push_input(at, input, None);
         self.check_rules(at, &[key])
     }
 
-    pub(super) fn observe_rules_answer(&mut self, answer: &Answer) {
-        if let Ok(Response::Written(written)) = answer {
-            written.dot.into_iter().for_each(|dot| self.history.acked(dot));
+    pub(super) fn observe_rules_answer(&mut self, tag: RequestTag, answer: &Answer) {
+        if let Ok(Response::Written(written)) = answer
+            && let Some(dot) = written.dot
+        {
+            self.history.acked(dot);
+            self.document_reads.acknowledge(tag, dot);
         }
     }
 

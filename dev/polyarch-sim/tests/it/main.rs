@@ -3,6 +3,7 @@
 mod certified;
 mod commands;
 mod coordination;
+mod document_seeds;
 mod exhaustive;
 mod fields;
 mod ownership_seeds;
