@@ -155,6 +155,32 @@ pub fn documents() -> Vec<Vec<u8>> {
     (1..=lines.len()).map(|len| lines[..len].join("\n").into_bytes()).collect()
 }
 
+/// The same for the paths that `declared_forms` declares.
+pub fn declared_forms() -> Vec<Vec<u8>> {
+    let lines = [
+        r#"0{"n":"1.5","s":[2,"a"],"l":[{"i":1,"n":2},{"i":"b"}],"w":{"a":1},"r":{"i":1}}"#,
+        r#"3{}"#,
+        r#"4{"+/n":0.1,"/l/~[i]1/n":5,"/d":7,"?/d":7}"#,
+        r#"1{"r":null,"s":{"a":1},"n":50}"#,
+        r#"6{"l":[{"i":"b"},{"i":1,"n":3}],"w":{"b":2},"d":{"e":1}}"#,
+        r#"5{"/n":4,"/s":[1]}"#,
+        r#"7{}"#,
+    ];
+    (1..=lines.len()).map(|len| lines[..len].join("\n").into_bytes()).collect()
+}
+
+/// A document, a path and a value.
+pub fn conditions() -> Vec<Vec<u8>> {
+    let document = r#"{"a":{"b":1.5,"":null},"l":[{"n":9007199254740993},"x"],"t":"2026-03-01T00:00:00Z"}"#;
+    let conditions = [("/a/b", "1.50"), ("/l/*/n", "[1,2]"), ("/l/1", r#""x""#), ("/*", "{}"), ("/t", r#""2026-03""#)];
+    conditions.iter().map(|(path, value)| format!("{document}\n{path}\n{value}").into_bytes()).collect()
+}
+
+/// An empty cursor, and those that follow it.
+pub fn query_cursors() -> Vec<Vec<u8>> {
+    std::iter::successors(Some(vec![0; 16]), |cursor| polyarch_node::advance_forged_cursor(cursor)).take(4).collect()
+}
+
 /// Lines of `batch` and `import`.
 pub fn command_lines() -> Vec<Vec<u8>> {
     let context = "AQEAAAAAAAAAAAAAAAAAAAAAAAAAAA==";

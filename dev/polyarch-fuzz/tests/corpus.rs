@@ -51,6 +51,9 @@ replayed! {
     contexts_and_tokens
     histories
     documents
+    declared_forms
+    conditions
+    query_cursors
     log_recovery
     snapshot_parts
     snapshot_requests

@@ -1,6 +1,6 @@
 //! Documents and their edits, as JSON text.
 
-use polyarch_crdt::document::{self, DocumentError, FieldEdit, field_writes, latest};
+use polyarch_crdt::document::{self, Basis, Declarations, Directive, Draft, FieldEdit, Operation, WritingNode, latest};
 use polyarch_crdt::merge::{MergeRules, Merged};
 use polyarch_crdt::{AppliedSet, CausalContext, Dot, FieldChange, Hlc, Origin, Record};
 use serde_json::{Map, Value};
@@ -12,17 +12,36 @@ const CHANGES_MAX: usize = 64;
 /// reads back equal, whatever other writers left. A patch follows RFC 7396. Every built-in rule gives a result for
 /// concurrent writes.
 pub fn documents(data: &[u8]) {
-    let mut writer = Writer::default();
+    run(data, Declarations::NONE_WITH_DEFAULTS);
+}
+
+/// The same operations with every declared form. Each printed document equals the assembled one, has its required
+/// members, and can be written back without a change.
+pub fn declared_forms(data: &[u8]) {
+    let mut declarations = Declarations::NONE_WITH_DEFAULTS;
+    let forms = [("/n", "@sum"), ("/s", "@set"), ("/l", "@list:i"), ("/*/*/n", "@sum"), ("/w", "@whole")];
+    declarations.forms = forms.iter().filter_map(|(path, form)| path.parse().ok().zip(form.parse().ok())).collect();
+    declarations.required = std::iter::once("/r/i".to_owned()).collect();
+    run(data, declarations);
+}
+
+fn run(data: &[u8], declarations: Declarations) {
+    let mut writer = Writer { declarations, ..Writer::default() };
     for line in data.split(|byte| *byte == b'\n').take(CHANGES_MAX) {
         let Some((how, text)) = line.split_first() else { continue };
         let Ok(value) = document::parse(text) else { continue };
-        match how % 4 {
+        match how % 8 {
             0 => writer.put(&value),
             1 => writer.patch(&value),
-            2 => writer.put_over_what_was_shown(&value),
-            _ => writer.look(),
+            2 => writer.write_over_what_was_shown(Operation::Put(&value)),
+            3 => writer.look(),
+            4 => writer.write_over_what_was_shown(Operation::Fields(&field_edits(&value))),
+            5 => writer.write_over_what_was_shown(Operation::Resolve(&field_edits(&value))),
+            6 => writer.write_over_what_was_shown(Operation::Patch(&value)),
+            _ => _ = writer.write(Operation::Convert(&[Directive::Convert { is_forced: true }.into()]), Basis::Held),
         }
     }
+    writer.look();
     let rules = MergeRules::default();
     for field in writer.record.fields() {
         for rule in rules.names().filter_map(|name| rules.rule(name)) {
@@ -33,6 +52,7 @@ pub fn documents(data: &[u8]) {
 
 #[derive(Default)]
 struct Writer {
+    declarations: Declarations,
     record: Record,
     applied: AppliedSet,
     /// The context that a client has read and retained.
@@ -43,12 +63,12 @@ struct Writer {
 
 impl Writer {
     fn shown(&self) -> Option<Value> {
-        document::show(&self.record, |_, siblings| latest(siblings)).map(|shown| shown.value)
+        let kept = self.declarations.required.split(&self.record).kept;
+        document::show(&kept, |_, siblings| latest(siblings)).map(|shown| shown.value)
     }
 
     fn put(&mut self, value: &Value) {
-        let edits = document::replacing_held(&self.record, value);
-        if self.write(edits, &CausalContext::of(&self.record)) {
+        if self.write(Operation::Put(value), Basis::Held) && self.declarations.is_empty() {
             assert_eq!(self.shown().map(document::normalized), Some(document::normalized(value.clone())));
             self.is_settled = true;
         }
@@ -56,32 +76,38 @@ impl Writer {
 
     fn patch(&mut self, patch: &Value) {
         let before = self.shown().unwrap_or_default();
-        let edits = document::patching(&self.record, patch);
-        if self.write(edits, &CausalContext::of(&self.record)) && self.is_settled {
+        if self.write(Operation::Patch(patch), Basis::Held) && self.is_settled {
             assert_eq!(self.shown(), Some(patched(before, patch)));
         }
     }
 
-    fn put_over_what_was_shown(&mut self, value: &Value) {
-        let seen = self.seen.clone();
-        self.write(document::replacing_shown(&seen, value), &seen);
+    fn write_over_what_was_shown(&mut self, operation: Operation<'_>) {
+        self.write(operation, Basis::Context(&self.seen.clone()));
         self.is_settled = false;
     }
 
     fn look(&mut self) {
-        let context = CausalContext::of(&self.record);
-        self.seen = match self.shown() {
-            Some(shown) => context.with_document(&shown).expect("it was taken as a document"),
-            None => context,
-        };
+        let split = self.declarations.required.split(&self.record);
+        let shown = document::show(&split.kept, |_, siblings| latest(siblings));
+        self.seen = CausalContext::of(&self.record).with_read(&self.declarations, &self.record, &split, shown.as_ref());
+        let Some(shown) = shown else { return };
+        if let Some(printed) = document::print(&split.kept, |_, siblings| latest(siblings)) {
+            assert_eq!(printed.text, document::text(&shown.value));
+        }
+        assert_eq!(self.declarations.required.missing("", &shown.value), None);
+        let before = self.record.clone();
+        self.write(Operation::Put(&shown.value), Basis::Context(&self.seen.clone()));
+        assert_eq!(self.record, before);
     }
 
-    /// Applies the edits if they are within the limits, and returns whether they were.
-    fn write(&mut self, edits: Result<Vec<FieldEdit>, DocumentError>, seen: &CausalContext) -> bool {
-        let Ok(edits) = edits else { return false };
+    /// Applies the operation if it is valid, and returns whether it was.
+    fn write(&mut self, operation: Operation<'_>, basis: Basis<'_>) -> bool {
         let origin = Origin::new(1, 1);
         let dot = Dot::new(origin, self.applied.seq(origin) + 1);
-        for write in field_writes(edits, seen.fields()) {
+        let node = WritingNode { declarations: &self.declarations, applied: &self.applied, dot, now_ms: dot.seq };
+        let draft = Draft::new(node, &self.record, basis);
+        let Ok(edits) = draft.edits(operation, &|_| false) else { return false };
+        for write in draft.complete(&edits, draft.field_writes(&edits)) {
             let change = FieldChange { path: &write.path, supersedes: &write.supersedes, put: write.put.as_ref() };
             let _outcome = self.record.apply(dot, Hlc::new(dot.seq, 0), &change, &self.applied);
         }
@@ -89,6 +115,17 @@ impl Writer {
         assert_eq!(self.record.validate(), Ok(()));
         true
     }
+}
+
+/// The names of an object are paths, including those of additions and directives. `null` removes a field.
+fn field_edits(value: &Value) -> Vec<FieldEdit> {
+    let members = value.as_object().into_iter().flatten();
+    members
+        .map(|(path, value)| FieldEdit {
+            path: path.as_str().into(),
+            put: (!value.is_null()).then(|| document::text(value)),
+        })
+        .collect()
 }
 
 /// The algorithm of RFC 7396, section 2.
