@@ -93,7 +93,7 @@ describe('documents at three sites', () => {
     });
 
     async function converge() {
-        for (const site of sites) await site.withOptions({ writeConcern: 'all' }).counters('counter').increment('n', 1);
+        for (const site of sites) await site.withOptions({ writeConcern: 'all' }).counters('counter').add('n', 1);
     }
 
     /** Runs all scenarios together, and yields each with the read of each site. */

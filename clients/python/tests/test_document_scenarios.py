@@ -62,7 +62,7 @@ def sites(dev):
 
 def converge(sites):
     for site in sites:
-        site.with_options(write_concern="all").counters("counter").increment("scenarios")
+        site.with_options(write_concern="all").counters("counter").add("scenarios")
 
 
 def place(value, path):
