@@ -88,7 +88,6 @@ describe('documents at three sites', () => {
     });
 
     after(async () => {
-        for (const site of sites) await site.close();
         await cluster.remove();
     });
 

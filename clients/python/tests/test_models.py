@@ -146,7 +146,9 @@ class Job:
     parts: list[str] = field(default_factory=list)
 
 
-@pytest.mark.parametrize(("model", "stored"), [(Job, {}), (Account, {"stage": "new"})])
+@pytest.mark.parametrize(
+    ("model", "stored"), [(Job, {"stage": "new", "parts": []}), (Account, {"stage": "new", "logins": []})]
+)
 def test_assigning_a_default_creates_an_absent_key(db, key, model, stored):
     documents = db.documents("doc", model)
     with documents.edit(key) as value:

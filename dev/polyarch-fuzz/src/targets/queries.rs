@@ -21,11 +21,8 @@ const OPERATORS: [Operator; 10] = [
 /// The lines of an input are a document, a path and a value. Each operator gives the same result whether the document is
 /// stored by its leaves or as one value, and the operators agree with each other.
 pub fn conditions(data: &[u8]) {
-    let Some([stored, path, value]) =
-        str::from_utf8(data).ok().and_then(|text| text.lines().collect::<Vec<_>>().try_into().ok())
-    else {
-        return;
-    };
+    let lines: Vec<&str> = str::from_utf8(data).unwrap_or_default().lines().collect();
+    let [stored, path, value] = lines[..] else { return };
     let parse = |text: &str| document::parse(text.as_bytes());
     let (Ok(stored), Ok(value)) = (parse(stored), parse(value)) else { return };
     let Ok(leaves) = document::leaves(&stored) else { return };
