@@ -77,6 +77,11 @@ impl Filter {
         self.condition(path, Operator::Absent, None)
     }
 
+    /// The field has a value that does not fit its [declared type](crate::Client::set_type).
+    pub fn mistyped(self, path: &str) -> Self {
+        self.condition(path, Operator::Mistyped, None)
+    }
+
     /// Any condition, with the JSON text of its value if the operator takes one. The node checks it.
     pub fn condition(mut self, path: &str, operator: Operator, json: Option<Bytes>) -> Self {
         self.conditions.push(Condition::of_text(pointer(path), operator, json));

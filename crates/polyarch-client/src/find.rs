@@ -1,12 +1,13 @@
 //! Queries of documents by their content.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
+use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use polyarch_model::client::{RequestV3, ResponseV3};
-use polyarch_model::query::{GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryPage, Totals};
+use polyarch_model::query::{GroupTotal, PAGE_DOCUMENTS_MAX, Query, QueryPage, QueryWarning, Totals, WarningCause};
 use serde::de::DeserializeOwned;
 
 use crate::client::Client;
@@ -38,6 +39,8 @@ pub struct QueryPlan {
     pub index: Option<Vec<String>>,
     /// The number of documents that all requests have read.
     pub examined: u64,
+    /// What the query could not compare or add. Each is also logged once with `tracing`.
+    pub warnings: Vec<QueryWarning>,
 }
 
 /// The part of a query that does not depend on the type of its documents.
@@ -266,6 +269,23 @@ impl Pages {
         let page = self.client.read(RequestV3::Query(Box::new(query)), page).await?;
         self.plan.index.clone_from(&page.index);
         self.plan.examined = self.plan.examined.saturating_add(page.examined);
+        for new in &page.warnings {
+            log_once(&self.query.keyspace, new);
+            match self.plan.warnings.iter_mut().find(|one| one.path == new.path && one.cause == new.cause) {
+                Some(known) => known.count = known.count.saturating_add(new.count),
+                None => self.plan.warnings.push(new.clone()),
+            }
+        }
         Ok(page)
+    }
+}
+
+fn log_once(keyspace: &str, warning: &QueryWarning) {
+    /// Paths can come from a program's input, so their number needs a limit.
+    const LOGGED_MAX: usize = 1_000;
+    static LOGGED: Mutex<BTreeSet<(String, String, WarningCause)>> = Mutex::new(BTreeSet::new());
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    if logged.len() < LOGGED_MAX && logged.insert((keyspace.to_owned(), warning.path.clone(), warning.cause)) {
+        tracing::warn!("{}", warning.message(keyspace));
     }
 }

@@ -114,6 +114,7 @@ mod snapshot;
 mod state;
 mod transaction;
 mod typed;
+mod types;
 mod users;
 mod value_search;
 mod watch;
@@ -151,7 +152,7 @@ pub use futures_util::stream::{Stream, StreamExt, TryStreamExt};
 pub use serde_json;
 pub use uuid::Uuid;
 
-pub use polyarch_crdt::document::{ArrayForm, FieldEdit, Remnant};
+pub use polyarch_crdt::document::{ArrayForm, FieldEdit, Remnant, ValueType};
 pub use polyarch_crdt::merge::{Candidate, FieldMerge, MergeRules, RegisterError};
 pub use polyarch_crdt::{AppliedSet, Dot, FieldPath, Hlc, Origin, ParseDotError, SealedContext, TokenError};
 pub use polyarch_model::admin::MemberReport;
@@ -180,7 +181,9 @@ pub use polyarch_model::disk::DiskView;
 pub use polyarch_model::edit::{Action, Edit, ExplainedField, Explanation, FieldOutcome};
 pub use polyarch_model::history::{AuditEntry, AuditPage, AuditQuery, FoundWrite, LogPage, LogQuery, WriteKind};
 pub use polyarch_model::placements::{HolderView, PlacementView};
-pub use polyarch_model::query::{GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Operator};
+pub use polyarch_model::query::{
+    GroupTotal, IndexReport, IndexState, IndexSuggestion, IndexView, Misfits, Operator, QueryWarning, WarningCause,
+};
 pub use polyarch_model::range::{KeyOrder, KeyRange, Owner, RangeError, RoutingPolicy};
 pub use polyarch_model::ranges::{RangesView, RoutingCounts};
 pub use polyarch_model::rules::{RuleCheck, RuleTrial, StoredRuleView};

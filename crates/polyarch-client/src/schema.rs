@@ -2,7 +2,7 @@
 
 use polyarch_model::admin::{Command, CoordinationView, KeyspaceStats};
 use polyarch_model::catalog::KeyspaceKind;
-use polyarch_model::client::{Request, Response, Written};
+use polyarch_model::client::{Request, RequestV3, Response, ResponseV3, Written};
 
 use crate::batch::written;
 use crate::call::UNTIL_DEADLINE;
@@ -11,6 +11,15 @@ use crate::error::Error;
 
 /// Administration. A keyspace is given by its name or id. All but the two reports need the `admin` role.
 impl Client {
+    /// Returns the id settings of a keyspace.
+    ///
+    /// # Errors
+    /// As [`Client::get`].
+    pub async fn sequence(&self, keyspace: &str) -> Result<crate::Sequence, Error> {
+        let settings = |response| if let ResponseV3::Sequence(settings) = response { Some(settings) } else { None };
+        self.read(RequestV3::Sequence { keyspace: keyspace.to_owned() }, settings).await
+    }
+
     /// Removes a keyspace. Its name is free immediately, and its records are deleted in the background. Writes that other
     /// members accept before they learn of the drop are deleted too.
     ///

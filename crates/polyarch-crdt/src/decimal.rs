@@ -48,6 +48,16 @@ impl Decimal {
         text.parse().ok().and_then(Number::from_i128).or_else(nearest).expect("a decimal is finite")
     }
 
+    pub(crate) fn is_integer(&self) -> bool {
+        self.0.is_integer()
+    }
+
+    /// The digits with their sign and without trailing zeros, and how many of them follow the decimal point.
+    pub(crate) fn digits(&self) -> (String, i64) {
+        let (digits, places) = self.0.normalized().into_bigint_and_exponent();
+        (digits.to_string(), places)
+    }
+
     /// The number with at most this many decimal places.
     #[must_use]
     pub fn rounded(self, places: i64) -> Self {

@@ -25,6 +25,7 @@ mod required;
 pub mod sums;
 mod text;
 mod tree;
+mod types;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,7 @@ pub use self::required::{REQUIRED_MAX, Remnant, Required, RequiredError, Split};
 pub use self::text::text;
 pub(crate) use self::tree::show_fields;
 pub use self::tree::{ShownDocument, StoredForm, show};
+pub use self::types::{Types, UnknownType, ValueType};
 pub use crate::duplicates::duplicate_name;
 pub use crate::number::{have_one_value, is_same_text, is_same_value, normalized};
 use crate::{CausalContext, Dot, Field, FieldPath, Record, Sibling, seeded_bug};
@@ -167,6 +169,16 @@ pub enum DocumentError {
     Outdated {
         /// The JSON Pointer of the object.
         path: String,
+    },
+    /// A changed value does not fit the declared type of its path.
+    #[error("`{}` has the type {expected}, so it must be {}; found {found}", printable(path), expected.description())]
+    WrongType {
+        /// The JSON Pointer of the value.
+        path: String,
+        /// The declared type.
+        expected: ValueType,
+        /// The first 48 characters of the value, or its kind.
+        found: String,
     },
     /// The write changes a sum inside a value that is stored as one field.
     #[error(

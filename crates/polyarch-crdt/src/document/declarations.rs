@@ -5,7 +5,7 @@
 use serde_json::Value;
 
 use super::pointer::below;
-use super::{ArrayForm, FieldEdit, Required, ShownDocument, StoredForm, sums, text};
+use super::{ArrayForm, FieldEdit, Required, ShownDocument, StoredForm, Types, ValueType, sums, text};
 use crate::merge::PathPattern;
 use crate::{FieldPath, Record};
 
@@ -64,15 +64,19 @@ pub struct Declarations {
     pub forms: Vec<(PathPattern, Form)>,
     /// Whether writes store [defaults](super::defaults), and add to numbers in strings. Release 0.6 reads neither.
     pub has_defaults: bool,
+    /// The declared types.
+    pub types: Types,
 }
 
 impl Declarations {
     /// Those of a keyspace that declares nothing.
-    pub const NONE: Self = Self { required: Required::NONE, forms: Vec::new(), has_defaults: false };
+    pub const NONE: Self =
+        Self { required: Required::NONE, forms: Vec::new(), has_defaults: false, types: Types::NONE };
     /// The same in a cluster whose members all read defaults.
-    pub const NONE_WITH_DEFAULTS: Self = Self { required: Required::NONE, forms: Vec::new(), has_defaults: true };
+    pub const NONE_WITH_DEFAULTS: Self =
+        Self { required: Required::NONE, forms: Vec::new(), has_defaults: true, types: Types::NONE };
 
-    /// Whether nothing is declared.
+    /// Whether nothing is declared that affects how documents are stored or read. Types do not.
     pub fn is_empty(&self) -> bool {
         self.required.is_empty() && self.forms.is_empty()
     }
@@ -80,6 +84,11 @@ impl Declarations {
     /// The declared form of a path.
     pub fn form(&self, path: &str) -> Option<&Form> {
         self.forms.iter().find(|(pattern, _)| pattern.matches_text(path)).map(|(_, form)| form)
+    }
+
+    /// The type by which queries compare a path. A sum is a number.
+    pub fn type_of(&self, path: &str) -> Option<ValueType> {
+        self.types.at(path).or_else(|| self.is_sum(path).then_some(ValueType::Number))
     }
 
     pub(super) fn is_whole(&self, path: &str) -> bool {

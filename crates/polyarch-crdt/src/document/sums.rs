@@ -84,6 +84,11 @@ pub fn encode_total(start: u64, sum: Decimal, counts_strings: bool) -> Bytes {
     if counts_strings { encode(&(total, true)) } else { encode(&total) }
 }
 
+/// Whether a stored total has no fraction.
+pub fn is_integer_total(stored: &[u8]) -> bool {
+    decode::<Total>(stored).is_some_and(|total| total.sum.is_integer())
+}
+
 fn counts_strings(total: &Sibling) -> bool {
     decode::<(Total, bool)>(&total.value).is_some()
 }

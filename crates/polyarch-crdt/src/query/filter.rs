@@ -1,19 +1,15 @@
 //! Conditions, and their evaluation.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::order::{ABSENT, PRESENT, order_key, successor};
-use super::{Document, QueryPath};
-use crate::document::{self, printable};
+use super::order::ABSENT;
+use super::{Document, QueryPath, Test};
+use crate::document::{self, Declarations, printable};
 
 /// The most conditions of a query.
 pub const CONDITIONS_MAX: usize = 32;
-/// The most values of [`Operator::OneOf`].
-const VALUES_MAX: usize = 1_000;
 /// The most bytes of the values of all conditions.
 const VALUES_BYTES_MAX: usize = 1 << 20;
 
@@ -41,6 +37,8 @@ pub enum Operator {
     Exists,
     /// The field does not exist.
     Absent,
+    /// The field has a value that does not fit its declared type.
+    Mistyped,
 }
 
 /// A condition on a document. If its path has a `*`, it holds if it holds for any of the values.
@@ -90,61 +88,6 @@ pub enum QueryError {
     TooLarge,
 }
 
-/// A condition in terms of [order keys](order_key).
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Test {
-    /// One of these keys, which are sorted and distinct.
-    OneOf(Vec<Vec<u8>>),
-    /// A key in this range.
-    Within(Range<Vec<u8>>),
-    /// Any key but this one and [`ABSENT`].
-    Other(Vec<u8>),
-}
-
-impl Test {
-    fn of(Condition { operator, value, .. }: &Condition) -> Result<Self, String> {
-        let value = value.as_ref().map(|text| document::parse(text)).transpose().map_err(|error| error.to_string())?;
-        let value = match (operator, value) {
-            (Operator::Exists, None) => return Ok(Self::Within(vec![PRESENT[0]]..vec![PRESENT[1]])),
-            (Operator::Absent, None) => return Ok(Self::OneOf(vec![ABSENT.to_vec()])),
-            (Operator::Exists | Operator::Absent, Some(_)) => return Err("its operator takes no value".to_owned()),
-            (_, None) => return Err("its operator needs a value".to_owned()),
-            (_, Some(value)) => value,
-        };
-        let key = order_key(&value);
-        let kind = key[0];
-        Ok(match (operator, &value) {
-            (Operator::NotEqual, _) => Self::Other(key),
-            (Operator::Less, _) => Self::Within(vec![kind]..key),
-            (Operator::AtMost, _) => Self::Within(vec![kind]..successor(&key)),
-            (Operator::Greater, _) => Self::Within(successor(&key)..vec![kind + 1]),
-            (Operator::AtLeast, _) => Self::Within(key..vec![kind + 1]),
-            (Operator::OneOf, Value::Array(values)) if values.len() <= VALUES_MAX => {
-                let mut keys: Vec<Vec<u8>> = values.iter().map(order_key).collect();
-                keys.sort_unstable();
-                keys.dedup();
-                Self::OneOf(keys)
-            }
-            (Operator::OneOf, _) => return Err(format!("its value must be an array of at most {VALUES_MAX} values")),
-            (Operator::StartsWith, Value::String(_)) => {
-                let start = &key[..key.len() - 1];
-                Self::Within(start.to_vec()..successor(start))
-            }
-            (Operator::StartsWith, _) => return Err("its value must be a string".to_owned()),
-            _ => Self::OneOf(vec![key]),
-        })
-    }
-
-    fn holds(&self, key: &[u8]) -> bool {
-        match self {
-            Self::OneOf(keys) => keys.binary_search_by(|one| one.as_slice().cmp(key)).is_ok(),
-            Self::Within(range) => (range.start.as_slice()..range.end.as_slice()).contains(&key),
-            Self::Other(other) => key != other && key != ABSENT,
-        }
-    }
-}
-
 /// Checked conditions, all of which must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
@@ -155,15 +98,23 @@ impl Filter {
     /// # Errors
     /// If a condition is invalid, or there are too many.
     pub fn new(conditions: &[Condition]) -> Result<Self, QueryError> {
+        Self::typed(conditions, &Declarations::NONE)
+    }
+
+    /// Like [`Filter::new`], with the types of a keyspace.
+    ///
+    /// # Errors
+    /// Also if a value does not fit the type of its path.
+    pub fn typed(conditions: &[Condition], declarations: &Declarations) -> Result<Self, QueryError> {
         let bytes: usize = conditions.iter().filter_map(|condition| condition.value.as_ref()).map(Bytes::len).sum();
         if conditions.len() > CONDITIONS_MAX || bytes > VALUES_BYTES_MAX {
             return Err(QueryError::TooLarge);
         }
         let mut tests = Vec::with_capacity(conditions.len());
         for condition in conditions {
-            let path = QueryPath::parse(&condition.path)?;
-            let test =
-                Test::of(condition).map_err(|reason| QueryError::Value { path: condition.path.clone(), reason })?;
+            let path = QueryPath::parse(&condition.path)?.typed(declarations);
+            let test = Test::of(condition, &path, declarations.types.at(&condition.path))
+                .map_err(|reason| QueryError::Value { path: condition.path.clone(), reason })?;
             tests.push((path, test));
         }
         Ok(Self { tests })
@@ -176,11 +127,24 @@ impl Filter {
 
     /// Whether a document exists, and all conditions hold for it.
     pub fn matches(&self, document: Document<'_>) -> bool {
-        let holds = |(path, test): &(QueryPath, Test)| match &path.values(document)[..] {
-            [] => test.holds(ABSENT),
-            values => values.iter().any(|value| test.holds(&order_key(value))),
+        self.matches_observed(document, &mut |_, _, _| {})
+    }
+
+    /// Like [`Filter::matches`]. `observe` receives each comparison, with the key of the document's value.
+    pub fn matches_observed(&self, document: Document<'_>, observe: &mut dyn FnMut(&QueryPath, &Test, &[u8])) -> bool {
+        let holds = |(path, test): &(QueryPath, Test)| {
+            let values = path.values(document);
+            if values.is_empty() {
+                observe(path, test, ABSENT);
+                return test.holds(ABSENT);
+            }
+            values.iter().any(|value| {
+                let key = path.key(value);
+                observe(path, test, &key);
+                test.holds_for(value, &key)
+            })
         };
-        self.tests.iter().all(holds) && document.exists()
+        document.exists() && self.tests.iter().all(holds)
     }
 }
 

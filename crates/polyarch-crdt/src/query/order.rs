@@ -3,11 +3,33 @@
 //! No key is the beginning of another, so keys can be concatenated. A key begins with its type: absent, null, booleans,
 //! numbers, strings, arrays and objects.
 
+use caseless::Caseless as _;
 use serde_json::{Number, Value};
+use unicode_normalization::UnicodeNormalization as _;
 
-use crate::document::{normalized, text};
+use super::instant;
+use crate::decimal::Decimal;
+use crate::document::{ValueType, normalized, sums, text};
 use crate::number::as_integer;
 
+/// The first byte of a key.
+pub mod kind {
+    /// That of `null`.
+    pub const NULL: u8 = 1;
+    /// That of a boolean.
+    pub const BOOLEAN: u8 = 2;
+    /// That of a number.
+    pub const NUMBER: u8 = 3;
+    /// That of a string.
+    pub const STRING: u8 = 4;
+    /// That of an array.
+    pub const ARRAY: u8 = 5;
+    /// That of an object.
+    pub const OBJECT: u8 = 6;
+}
+
+/// What the key of a declared number begins with. No finite float has these bits.
+const DECIMAL: [u8; 3] = [kind::NUMBER, u8::MAX, u8::MAX];
 /// The key of a missing value. It precedes all others.
 pub const ABSENT: &[u8] = &[0];
 /// The first key of a value that exists, and the end of all keys.
@@ -15,23 +37,88 @@ pub(super) const PRESENT: [u8; 2] = [1, 7];
 /// From this magnitude on, one float stands for several integers.
 const FLOAT_EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
-/// The key of a value. Values that differ only in the spelling of their numbers have the same key.
+/// The key of a value. Values that differ only in the spelling of their numbers have the same key, and so
+/// do the spellings of one time in UTC.
 pub fn order_key(value: &Value) -> Vec<u8> {
     match value {
         Value::Null => vec![1],
         Value::Bool(value) => vec![2, u8::from(*value)],
         Value::Number(number) => number_key(number),
-        Value::String(value) => text_key(4, value.as_bytes()),
-        Value::Array(_) => text_key(5, &text(&normalized(value.clone()))),
-        Value::Object(_) => text_key(6, &text(&normalized(value.clone()))),
+        Value::String(value)
+            if instant::may_be_utc(value)
+                && let Some(time) = instant::fixed_width(value) =>
+        {
+            text_key(kind::STRING, time.as_bytes())
+        }
+        Value::String(value) => text_key(kind::STRING, value.as_bytes()),
+        Value::Array(_) => text_key(kind::ARRAY, &text(&normalized(value.clone()))),
+        Value::Object(_) => text_key(kind::OBJECT, &text(&normalized(value.clone()))),
     }
+}
+
+/// The key of a value at a path with a type. A value that does not fit has its [`order_key`].
+pub(super) fn typed_key(declared: Option<ValueType>, value: &Value) -> Vec<u8> {
+    let string = |text: String| text_key(kind::STRING, text.as_bytes());
+    let key = match declared {
+        Some(ValueType::Number | ValueType::Integer) => sums::amount_of(value).as_ref().map(decimal_key),
+        Some(ValueType::Time) => value.as_str().and_then(instant::fixed_width).map(string),
+        Some(ValueType::Text) => value.as_str().map(folded).map(string),
+        Some(ValueType::String) => value.as_str().map(|text| text_key(kind::STRING, text.as_bytes())),
+        Some(ValueType::Boolean) | None => None,
+    };
+    key.unwrap_or_else(|| order_key(value))
+}
+
+/// The string in a key, or in its [`successor`].
+pub fn string_of_key(key: &[u8]) -> Option<String> {
+    let [kind::STRING, text @ .., _] = key else { return None };
+    String::from_utf8(text.iter().map(|byte| byte.wrapping_sub(1)).collect()).ok()
+}
+
+/// A text without case and accents. The marks of scripts in which they are letters, such as Devanagari, remain.
+pub(super) fn folded(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    // Unicode does not decompose these.
+    let plain = |letter| match letter {
+        'ø' => 'o',
+        'ł' => 'l',
+        'đ' => 'd',
+        'ı' => 'i',
+        other => other,
+    };
+    text.nfkd().default_case_fold().nfkd().filter(|c| !('\u{300}'..='\u{36f}').contains(c)).map(plain).nfc().collect()
+}
+
+/// The sign, the magnitude and the digits. Those of a negative number are complemented.
+fn decimal_key(number: &Decimal) -> Vec<u8> {
+    let (signed, places) = number.digits();
+    let digits = signed.trim_start_matches('-');
+    let magnitude = format!("{:04}{digits}", 5_000 + digits.len() as i64 - places);
+    let mut key = DECIMAL.to_vec();
+    if signed.starts_with('-') {
+        key.push(1);
+        key.extend(magnitude.bytes().map(|digit| b'9' - (digit - b'0')));
+        key.push(b'9' + 1);
+    } else if digits == "0" {
+        key.push(2);
+    } else {
+        key.push(3);
+        key.extend(magnitude.bytes());
+    }
+    key.push(0);
+    key
 }
 
 /// The length of the key that these bytes begin with, or of all of them if they end within it.
 pub fn key_len(bytes: &[u8]) -> usize {
     let len = match bytes {
         [2, ..] => 2,
-        [3, rest @ ..] if let Some(bits) = rest.first_chunk() => {
+        [3, rest @ ..]
+            if !bytes.starts_with(&DECIMAL)
+                && let Some(bits) = rest.first_chunk() =>
+        {
             let bits = u64::from_be_bytes(*bits);
             let magnitude = f64::from_bits(if bits >> 63 == 0 { !bits } else { bits }).abs();
             if magnitude >= FLOAT_EXACT_MAX { 11 } else { 9 }
@@ -49,7 +136,7 @@ pub fn successor(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// UTF-8 has no byte 255, so adding 1 to each byte frees 0 for the end.
-fn text_key(kind: u8, text: &[u8]) -> Vec<u8> {
+pub(super) fn text_key(kind: u8, text: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(text.len() + 2);
     key.push(kind);
     key.extend(text.iter().map(|byte| byte + 1));
@@ -71,6 +158,16 @@ fn number_key(number: &Number) -> Vec<u8> {
     key
 }
 
+/// The inverse of [`number_key`].
+pub(super) fn number_of_key(key: &[u8]) -> Option<Number> {
+    let (bits, rest) = key.strip_prefix(&[kind::NUMBER])?.split_first_chunk()?;
+    let bits = u64::from_be_bytes(*bits);
+    let float = f64::from_bits(if bits >> 63 == 0 { !bits } else { bits ^ 1 << 63 });
+    let distance = rest.first_chunk().map(|bytes| (u16::from_be_bytes(*bytes) ^ 1 << 15).cast_signed());
+    let integer = distance.and_then(|distance| Number::from_i128((float as i128).checked_add(distance.into())?));
+    integer.or_else(|| Number::from_f64(float))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -88,6 +185,28 @@ mod tests {
         for pair in keys.windows(2) {
             assert!(successor(&pair[0]) <= pair[1], "{pair:?}");
             assert_eq!(key_len(&pair.concat()), pair[0].len(), "{pair:?}");
+        }
+    }
+
+    /// `=` joins the values that are equal.
+    #[test]
+    fn typed_keys_rise_with_what_their_values_mean() {
+        let numbers = r#"true -1e300 "-10" -9.99 "-9.9" -1e-300 0="-0.00" "0.001" 9="9.0"
+            "12"="1.2e1" "12.00000000000000000001" 1e300 "x""#;
+        let times = r#""0001-01-01" "1969-12-31T23:59:59Z" "2026-03-01T00:30:00+01:00"
+            "2026-03-01"="2026-02-28T19:00:00-05:00" "2026-03-01T00:00:00.25Z""#;
+        let utc = r#""2026-03" "2026-03-01T00:00:00Z"="2026-03-01T00:00:00.000+00:00" "2026-03-01T00:00:00.250000Z""#;
+        let texts =
+            r#""a" "Émile"="e\u0301MILE" "İz"="iz" "Łódź"="lodz" "Straße"="STRASSE" "Z" "ΟΔΌΣ"="οδος" "か" "が""#;
+        for (name, rising) in [("number", numbers), ("time", times), ("none", utc), ("text", texts)] {
+            let mut before = ABSENT.to_vec();
+            for equal in rising.split_whitespace() {
+                let keys: Vec<_> =
+                    equal.split('=').map(|one| typed_key(name.parse().ok(), &one.parse().unwrap())).collect();
+                assert!(successor(&before) <= keys[0] && keys.iter().all(|key| *key == keys[0]), "{equal}");
+                assert_eq!(key_len(&keys[0].repeat(2)), keys[0].len(), "{equal}");
+                before.clone_from(&keys[0]);
+            }
         }
     }
 

@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-use super::QueryError;
-use crate::document::{self, DOCUMENT_DEPTH_MAX, FIELD_BYTES_MAX, unescaped};
+use super::order::{kind, number_of_key, string_of_key, typed_key};
+use super::{QueryError, instant};
+use crate::document::{self, DOCUMENT_DEPTH_MAX, Declarations, FIELD_BYTES_MAX, ValueType, unescaped};
 use crate::{Field, FieldPath, Record, Sibling};
 
 /// Any element or member.
@@ -25,6 +26,7 @@ pub struct QueryPath {
     names: Vec<String>,
     /// The document and each member on the way to the first `*`.
     stems: Vec<Stem>,
+    value_type: Option<ValueType>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +56,40 @@ impl QueryPath {
             len += 1 + part.len();
             stems.push(stem(&text[..len]));
         }
-        Ok(Self { text: text.to_owned(), names: parts().map(unescaped).collect(), stems })
+        Ok(Self { text: text.to_owned(), names: parts().map(unescaped).collect(), stems, value_type: None })
+    }
+
+    /// The path with the type that a keyspace declares for it.
+    #[must_use]
+    pub fn typed(self, declarations: &Declarations) -> Self {
+        Self { value_type: declarations.type_of(&self.text), ..self }
+    }
+
+    /// The type by which its values are compared.
+    pub fn value_type(&self) -> Option<ValueType> {
+        self.value_type
+    }
+
+    /// The order key of a value at this path.
+    pub fn key(&self, value: &Value) -> Vec<u8> {
+        typed_key(self.value_type, value)
+    }
+
+    /// The key of the number or string that had this key in release 0.6, if it differs.
+    pub fn respelled(&self, old: &[u8]) -> Option<Vec<u8>> {
+        let value = string_of_key(old).map(Value::from).or_else(|| number_of_key(old).map(Value::from))?;
+        Some(self.key(&value)).filter(|new| new != old)
+    }
+
+    /// Whether the value with this key is compared by the path's type.
+    pub fn fits_key(&self, key: &[u8]) -> bool {
+        match self.value_type {
+            None => true,
+            Some(ValueType::Number | ValueType::Integer) => key[0] == kind::NUMBER,
+            Some(ValueType::Time) => string_of_key(key).is_some_and(|text| instant::may_be_utc(&text)),
+            Some(ValueType::Text | ValueType::String) => key[0] == kind::STRING,
+            Some(ValueType::Boolean) => key[0] == kind::BOOLEAN,
+        }
     }
 
     /// The path as it was given.

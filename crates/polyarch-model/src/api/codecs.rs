@@ -46,6 +46,10 @@ impl NodeCodec {
             Ok(ResponseV3::Remnants(record, conflicts, _)) if self.version == V3 => {
                 return v3::encode_response(response.id, ResponseV3::Documents(record, vec![conflicts]));
             }
+            Ok(ResponseV3::Query(mut page)) if (V3..5).contains(&self.version) => {
+                page.warnings.clear();
+                return v3::encode_response(response.id, ResponseV3::Query(page));
+            }
             Ok(result) if self.version >= V3 => return v3::encode_response(response.id, result),
             Ok(result) => Ok(result.into_frozen()),
             Err(refusal) => Err(self.errors.adapt(refusal, self.server_id)),

@@ -73,6 +73,16 @@ impl From<Vec<Edit>> for Commit {
 }
 
 impl Commit {
+    /// The bytes 6 and 7 of the idempotency keys of `polyarch undo`. They give it version 8, so no UUIDv7 has them.
+    #[doc(hidden)]
+    pub const UNDO_MARK: [u8; 2] = [0x8e, 0xd0];
+
+    /// Whether an undo writes it. That needs the role `admin`, and may restore values that do not fit their types.
+    #[doc(hidden)]
+    pub fn is_undo(&self) -> bool {
+        self.idempotency.is_some_and(|idempotency| idempotency.key.to_be_bytes()[6..8] == Self::UNDO_MARK)
+    }
+
     /// Whether the commit can only remove data.
     #[doc(hidden)]
     #[inline]

@@ -21,6 +21,7 @@ impl RequestV3 {
             | Self::Audit(_)
             | Self::LogStart
             | Self::Required { .. }
+            | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
             | Self::Indexes { .. }
@@ -43,6 +44,7 @@ impl RequestV3 {
             | Self::Audit(_)
             | Self::LogStart
             | Self::Required { .. }
+            | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
             | Self::Indexes { .. }
@@ -66,6 +68,7 @@ impl RequestV3 {
             | Self::Audit(_)
             | Self::LogStart
             | Self::Required { .. }
+            | Self::Sequence { .. }
             | Self::Survey(_)
             | Self::Query(_)
             | Self::Indexes { .. }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Refusal;
 use crate::api::documents::RecordRead;
+pub use crate::api::query_warning::{QueryWarning, WarningCause};
 use crate::codec;
 
 /// The most documents of a page.
@@ -105,6 +106,29 @@ pub struct QueryPage {
     pub examined: u64,
     /// A session token for reads that must include this page.
     pub token: Bytes,
+    /// What this request could not compare or add. Client protocol 5 encodes these separately.
+    #[serde(skip)]
+    pub warnings: Vec<QueryWarning>,
+}
+
+/// The stored documents with a value that does not fit the type of its path.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Misfits {
+    /// Their number on one node.
+    pub count: u64,
+    /// The keys of the first few.
+    pub keys: Vec<Bytes>,
+}
+
+impl Misfits {
+    /// The most keys that are named.
+    pub const KEYS_MAX: u32 = 5;
+}
+
+/// The first client protocol that has all these conditions.
+pub(super) fn since(conditions: &[Condition]) -> u8 {
+    if conditions.iter().any(|condition| condition.operator as u8 > Operator::Absent as u8) { 5 } else { 4 }
 }
 
 /// The totals of one group.
@@ -208,9 +232,14 @@ pub fn index_paths(paths: &[String]) -> Result<Vec<QueryPath>, Refusal> {
 
 /// The shell command that adds an index.
 pub fn index_command(keyspace: &str, paths: &[String]) -> String {
-    let mut command = "polyarch index add".to_owned();
-    for word in std::iter::once(keyspace).chain(paths.iter().map(String::as_str)) {
-        let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '/' | '_' | '-' | '.' | ':');
+    format!("polyarch index add{}", shell_words(std::iter::once(keyspace).chain(paths.iter().map(String::as_str))))
+}
+
+/// The arguments of a shell command, each after a space.
+pub(super) fn shell_words<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
+    let mut command = String::new();
+    for word in words {
+        let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '/' | '_' | '-' | '.' | ':' | '=');
         if !word.is_empty() && word.chars().all(is_plain) {
             command += &format!(" {word}");
         } else {

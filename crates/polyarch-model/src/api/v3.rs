@@ -15,7 +15,7 @@ use crate::api::commit::AuditedCommit;
 use crate::api::documents::{OpenConflict, PageRead, RecordRead};
 use crate::api::history::{AuditPage, AuditQuery, LogPage, LogQuery};
 use crate::api::placements::PlacementView;
-use crate::api::query::{Condition, IndexReport, Query, QueryPage};
+use crate::api::query::{Condition, IndexReport, Query, QueryPage, QueryWarning};
 use crate::api::redis::{Commands, DatabaseId, Mode, Replies, decode_value};
 use crate::api::rules::{RuleQuery, RuleReport};
 use crate::api::state::{StatePage, StateRequest};
@@ -23,6 +23,7 @@ use crate::api::survey::{Survey, SurveyPage};
 use crate::api::{ClientRequest, ClientResponse, Request, Response, ScanRequest, Written};
 use crate::codec::{self, CodecError, Kind};
 use crate::model::chain::ChainHeads;
+use crate::model::sequence::Sequence;
 
 /// A request of client protocol 3 or later. [`RequestV3::class`] has the first version of each.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +73,11 @@ pub enum RequestV3 {
         /// The keyspace's name, or its id as text. `None` means all keyspaces.
         keyspace: Option<String>,
     },
+    /// Reads the id settings of a keyspace.
+    Sequence {
+        /// The keyspace's name, or its id as text.
+        keyspace: String,
+    },
 }
 
 /// A response of client protocol 3 or later.
@@ -108,6 +114,8 @@ pub enum ResponseV3 {
     Query(Box<QueryPage>),
     /// To [`RequestV3::Indexes`].
     Indexes(IndexReport),
+    /// To [`RequestV3::Sequence`].
+    Sequence(Sequence),
 }
 
 /// The request in a frame of [`Kind::RequestV3`]. Variants are appended only.
@@ -129,6 +137,7 @@ enum EncodedRequest<'a> {
     Query(Cow<'a, Query>),
     Indexes(Option<String>),
     FilteredState(Box<StateRequest>, #[serde(deserialize_with = "codec::changes")] Vec<Condition>),
+    Sequence(String),
 }
 
 /// The response in a frame of [`Kind::ResponseV3`]. Variants are appended only.
@@ -158,6 +167,8 @@ enum EncodedResponse {
     Survey(Box<SurveyPage>),
     Query(Box<QueryPage>),
     Indexes(IndexReport),
+    Sequence(Sequence),
+    WarnedQuery(Box<QueryPage>, #[serde(deserialize_with = "codec::changes")] Vec<QueryWarning>),
 }
 
 impl RequestV3 {
@@ -248,6 +259,9 @@ pub(super) fn encode_request(request: &ClientRequest<RequestV3>) -> Vec<u8> {
         }
         RequestV3::LogStart => frame(Kind::RequestV3, request, &EncodedRequest::LogStart),
         RequestV3::AuditUndo(text) => frame(Kind::RequestV3, request, &EncodedRequest::AuditUndo(text.into())),
+        RequestV3::Sequence { keyspace } => {
+            frame(Kind::RequestV3, request, &EncodedRequest::Sequence(keyspace.clone()))
+        }
         RequestV3::Required { keyspace } => frame(Kind::RequestV3, request, &EncodedRequest::Required(keyspace.into())),
         RequestV3::Survey(survey) => frame(Kind::RequestV3, request, &EncodedRequest::Survey(survey.clone())),
         RequestV3::SizeLimit { keyspace } => {
@@ -282,6 +296,7 @@ pub(super) fn decode_request(frame: &[u8]) -> Result<ClientRequest<RequestV3>, C
         EncodedRequest::AuditedCommit(audited) => RequestV3::AuditedCommit(Box::new(audited.into_owned())),
         EncodedRequest::LogStart => RequestV3::LogStart,
         EncodedRequest::AuditUndo(text) => RequestV3::AuditUndo(text.into_owned()),
+        EncodedRequest::Sequence(keyspace) => RequestV3::Sequence { keyspace },
         EncodedRequest::Required(keyspace) => RequestV3::Required { keyspace: keyspace.into_owned() },
         EncodedRequest::Survey(survey) => RequestV3::Survey(survey),
         EncodedRequest::Query(query) => RequestV3::Query(Box::new(query.into_owned())),
@@ -307,6 +322,11 @@ pub(super) fn encode_response(id: u64, response: ResponseV3) -> Vec<u8> {
         ResponseV3::Remnants(record, conflicts, remnants) => EncodedResponse::Remnants(record, conflicts, remnants),
         ResponseV3::Required(members) => EncodedResponse::Required(members),
         ResponseV3::Survey(page) => EncodedResponse::Survey(page),
+        ResponseV3::Sequence(sequence) => EncodedResponse::Sequence(sequence),
+        ResponseV3::Query(mut page) if !page.warnings.is_empty() => {
+            let warnings = take(&mut page.warnings);
+            EncodedResponse::WarnedQuery(page, warnings)
+        }
         ResponseV3::Query(page) => EncodedResponse::Query(page),
         ResponseV3::Indexes(report) => EncodedResponse::Indexes(report),
         ResponseV3::Frozen(Response::Replies(Replies { values, is_aborted, written, .. })) if !values.is_empty() => {
@@ -342,6 +362,8 @@ pub(super) fn decode_response(frame: &[u8]) -> Result<ClientResponse<ResponseV3>
         EncodedResponse::Remnants(record, conflicts, remnants) => ResponseV3::Remnants(record, conflicts, remnants),
         EncodedResponse::Required(members) => ResponseV3::Required(members),
         EncodedResponse::Survey(page) => ResponseV3::Survey(page),
+        EncodedResponse::Sequence(sequence) => ResponseV3::Sequence(sequence),
+        EncodedResponse::WarnedQuery(page, warnings) => ResponseV3::Query(Box::new(QueryPage { warnings, ..*page })),
         EncodedResponse::Query(page) => ResponseV3::Query(page),
         EncodedResponse::Indexes(report) => ResponseV3::Indexes(report),
         EncodedResponse::Values { values, is_aborted, written } => {

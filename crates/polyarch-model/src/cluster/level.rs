@@ -142,6 +142,8 @@ pub enum Feature {
     Defaults,
     /// The receipts of saved reads, which an older member would neither check nor delete.
     SavedReads,
+    /// The types of paths, which an older member would ignore.
+    Types,
 }
 
 impl Feature {
@@ -198,6 +200,7 @@ impl Feature {
             Self::CertifiedKeyEvents => (Level::V6, "the events of certified commands"),
             Self::AgreeingNumbers => (Level::V6, "merging equal numbers without their rule"),
             Self::Defaults => (Level::V7, "a default that yields"),
+            Self::Types => (Level::V7, "the type of a path"),
             Self::SavedReads => (Level::V7, "the identity of a read"),
             Self::DeadlineHistories => (Level::V4, "the history of a deadline"),
             Self::LifetimeConditions => (Level::V4, "a condition on a lifetime"),

@@ -46,6 +46,7 @@ impl Action {
             RequestV3::Placements
             | RequestV3::LogStart
             | RequestV3::Required { .. }
+            | RequestV3::Sequence { .. }
             | RequestV3::Survey(_)
             | RequestV3::Query(_)
             | RequestV3::Indexes { .. }

@@ -90,6 +90,8 @@ impl Merging {
         let Some(rule) = is_contested.then(|| catalog.field_rule(keyspace, path)).flatten() else {
             return FieldMerged { merged: unmerged, obstacle: None };
         };
+        let types = &catalog.declarations(keyspace).types;
+        let fits = |candidate: &Candidate| types.check(path.as_str(), &candidate.value).is_ok();
         match self.apply(catalog, &rule.rule, path, candidates(siblings)) {
             Ok(Some(value))
                 if let Some(missing) = catalog.declarations(keyspace).required.missing(path.as_str(), &value) =>
@@ -97,6 +99,12 @@ impl Merging {
                 let obstacle =
                     format!("its result is missing the required member `{}`", missing.as_str().escape_debug());
                 FieldMerged { merged: unmerged, obstacle: Some(obstacle) }
+            }
+            Ok(Some(value))
+                if let Err(error) = types.check(path.as_str(), &value)
+                    && candidates(siblings).iter().all(fits) =>
+            {
+                FieldMerged { merged: unmerged, obstacle: Some(format!("its result does not fit: {error}")) }
             }
             Ok(Some(value)) if is_field_result(&value, &candidates(siblings)) => {
                 self.merged.fetch_add(1, Ordering::Relaxed);

@@ -79,6 +79,7 @@ impl Service {
             | RequestV3::Audit(_)
             | RequestV3::LogStart
             | RequestV3::Required { .. }
+            | RequestV3::Sequence { .. }
             | RequestV3::Survey(_)
             | RequestV3::Query(_)
             | RequestV3::Indexes { .. }

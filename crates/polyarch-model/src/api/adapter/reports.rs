@@ -28,7 +28,11 @@ impl RequestV3 {
             Self::SizeLimit { keyspace } => Command::GetSizeLimit { keyspace },
             Self::Rules(_) | Self::State(_) | Self::Query(_) | Self::Indexes { .. } => return None,
             Self::FindWrites(_) | Self::Audit(_) | Self::LogStart | Self::AuditUndo(_) => return None,
-            Self::ReverseScan { .. } | Self::AuditedCommit(_) | Self::Required { .. } | Self::Survey(_) => return None,
+            Self::ReverseScan { .. }
+            | Self::AuditedCommit(_)
+            | Self::Required { .. }
+            | Self::Sequence { .. }
+            | Self::Survey(_) => return None,
         };
         // Neither command waits for other members.
         Some(Request::Administer { command, timeout_ms: 0 })
@@ -47,7 +51,7 @@ impl ResponseV3 {
                 Response::KeyspaceStats { stats, next: None }
             }
             // No request of protocol 2 has this response.
-            Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Survey(_) => Response::Done,
+            Self::Rules(_) | Self::State(_) | Self::Required(_) | Self::Sequence(_) | Self::Survey(_) => Response::Done,
             Self::FoundWrites(_) | Self::Audit(_) | Self::LogStart(_) | Self::Query(_) | Self::Indexes(_) => {
                 Response::Done
             }
@@ -66,7 +70,11 @@ impl ResponseV3 {
             (RequestV3::FindWrites(_) | RequestV3::Audit(_) | RequestV3::LogStart | RequestV3::AuditUndo(_), _) => None,
             (RequestV3::ReverseScan { .. } | RequestV3::AuditedCommit(_), _) => None,
             (
-                RequestV3::Required { .. } | RequestV3::Survey(_) | RequestV3::Query(_) | RequestV3::Indexes { .. },
+                RequestV3::Required { .. }
+                | RequestV3::Sequence { .. }
+                | RequestV3::Survey(_)
+                | RequestV3::Query(_)
+                | RequestV3::Indexes { .. },
                 _,
             ) => None,
         }

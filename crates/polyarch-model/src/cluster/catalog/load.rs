@@ -123,6 +123,8 @@ impl Catalog {
                         let lost = siblings.iter().filter(|sibling| sibling.value != winner.value);
                         catalog.field_rules_losers.extend(lost.map(|sibling| (sibling.dot, id)));
                         catalog.declarations.entry(id).or_default().forms = rules.forms();
+                        catalog.declarations.entry(id).or_default().types = rules.types().collect();
+                        catalog.has_types |= rules.types().next().is_some();
                         catalog.field_rules.insert(id, (winner.dot, rules));
                     }
                     None => catalog.unreadable.push(key.key_bytes()),

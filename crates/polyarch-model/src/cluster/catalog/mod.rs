@@ -60,6 +60,7 @@ pub struct Catalog {
     field_rules_losers: Vec<(Dot, KeyspaceId)>,
     /// The required members of each keyspace, and the declarations among its rules.
     declarations: BTreeMap<KeyspaceId, Declarations>,
+    has_types: bool,
     indexes: BTreeMap<KeyspaceId, BTreeSet<Vec<String>>>,
     member_rules: BTreeMap<u32, BTreeMap<String, u32>>,
     stored_rules: BTreeMap<String, StoredRule>,
@@ -213,6 +214,11 @@ impl Catalog {
         static NONE_WITH_DEFAULTS: Declarations = Declarations::NONE_WITH_DEFAULTS;
         let none = if self.schema.supports(Feature::Defaults) { &NONE_WITH_DEFAULTS } else { &NONE };
         self.declarations.get(&keyspace).unwrap_or(none)
+    }
+
+    /// Whether any keyspace declares a type.
+    pub fn has_types(&self) -> bool {
+        self.has_types
     }
 
     /// The paths of each index of a keyspace.

@@ -2,13 +2,16 @@
 
 use bytes::Bytes;
 use polyarch_crdt::Dot;
-use polyarch_crdt::document::Form;
+use polyarch_crdt::document::{Form, ValueType};
 use polyarch_crdt::merge::PathPattern;
 use polyarch_crdt::merge::law::SAMPLES_MAX;
 use serde::{Deserialize, Serialize};
 
 use super::SystemRecord;
 use crate::codec;
+
+/// The assignment that removes a type. It is never stored.
+const NO_TYPE: &str = "@any";
 
 /// The merge rules of a document keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,20 +29,51 @@ impl FieldRules {
     }
 
     /// Adds an assignment, or replaces the one with the same pattern. A new one comes before the first pattern that
-    /// would hide it, and otherwise last. Declarations and merge rules neither replace nor hide each other.
+    /// would hide it, and otherwise last. Forms, types and merge rules neither replace nor hide each other.
     #[doc(hidden)]
     pub fn assign(&mut self, pattern: &PathPattern, assignment: FieldRule) {
-        let is_alike = |other: &FieldRule| other.is_declaration() == assignment.is_declaration();
+        let is_alike = |other: &FieldRule| other.is_alike(&assignment);
         let covers = |other: &FieldRule| other.pattern.parse().is_ok_and(|other: PathPattern| other.covers(pattern));
         // A pattern covers itself, so no assignment before this position is removed.
         let position = self.rules.iter().position(|other| is_alike(other) && covers(other));
         self.rules.retain(|other| !(is_alike(other) && other.has_pattern(pattern)));
-        self.rules.insert(position.unwrap_or(self.rules.len()), assignment);
+        if assignment.rule != NO_TYPE {
+            self.rules.insert(position.unwrap_or(self.rules.len()), assignment);
+        }
     }
 
     /// The declarations among the assignments.
     pub(super) fn forms(&self) -> Vec<(PathPattern, Form)> {
         self.rules.iter().filter_map(|rule| Some((rule.pattern.parse().ok()?, rule.rule.parse().ok()?))).collect()
+    }
+
+    /// Checks that an assignment of a type names values, and that no declared form contradicts it.
+    ///
+    /// # Errors
+    /// The reason.
+    #[doc(hidden)]
+    pub fn check_type(&self, assignment: &FieldRule, declared: ValueType) -> Result<(), String> {
+        let path = assignment.pattern.escape_debug();
+        if assignment.pattern.is_empty() || assignment.pattern.ends_with("**") {
+            return Err(format!("`{path}` cannot have a type; expected a path such as `/total` or `/items/*/qty`"));
+        }
+        let contradicts = |other: &&FieldRule| {
+            other.pattern == assignment.pattern
+                && other.rule.parse().is_ok_and(|form: Form| form != Form::Sum || !declared.is_numeric())
+        };
+        match self.rules.iter().find(contradicts) {
+            Some(other) => Err(format!(
+                "`{path}` cannot be both `{}` and {declared}. A sum is a number, and `{path}/*` names the parts of \
+                 an array or an object",
+                other.rule.escape_debug()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The types among the assignments.
+    pub fn types(&self) -> impl Iterator<Item = (PathPattern, ValueType)> {
+        self.rules.iter().filter_map(|rule| Some((rule.pattern.parse().ok()?, rule.value_type()?)))
     }
 
     /// The assignments that `other` does not have.
@@ -70,7 +104,23 @@ impl FieldRule {
         Self { pattern: pattern.into(), rule: rule.into(), is_unlawful: false }
     }
 
-    /// Whether it declares the form of values, instead of assigning a merge rule.
+    /// The assignment that declares the type of a path, such as `@number`, or removes it.
+    pub fn of_type(path: &str, declared: Option<ValueType>) -> Self {
+        Self::new(path, declared.map_or_else(|| NO_TYPE.to_owned(), |declared| format!("@{declared}")))
+    }
+
+    /// The type that it declares.
+    pub fn value_type(&self) -> Option<ValueType> {
+        self.rule.strip_prefix('@')?.parse().ok()
+    }
+
+    /// Whether both are merge rules, forms or types. A pattern can have one of each.
+    pub fn is_alike(&self, other: &Self) -> bool {
+        let class = |one: &Self| (one.is_declaration(), one.rule == NO_TYPE || one.value_type().is_some());
+        class(self) == class(other)
+    }
+
+    /// Whether it declares the form or the type of values, instead of assigning a merge rule.
     pub fn is_declaration(&self) -> bool {
         Form::is_named_by(&self.rule)
     }

@@ -140,7 +140,9 @@ impl Permissions {
             RequestV3::Frozen(request) => self.check(request),
             RequestV3::Placements => Ok(()),
             RequestV3::ReverseScan { scan, .. } => self.require_some(&scan.keyspace, Access::Read),
-            RequestV3::Required { keyspace } => self.require_some(keyspace, Access::Read),
+            RequestV3::Required { keyspace } | RequestV3::Sequence { keyspace } => {
+                self.require_some(keyspace, Access::Read)
+            }
             // The query reads only the granted keys.
             RequestV3::Query(query) => self.require_some(&query.keyspace, Access::Read),
             RequestV3::Indexes { keyspace: Some(keyspace) } if self.allows_some(keyspace, Access::Read) => Ok(()),

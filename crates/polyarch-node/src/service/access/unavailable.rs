@@ -11,6 +11,9 @@ use crate::service::authorize::Verb;
 impl Service {
     /// Authorizes a request of any client protocol.
     pub(crate) fn authorize_v3(&self, permissions: &Permissions, request: &RequestV3) -> Result<(), Refusal> {
+        if request.commit().is_some_and(polyarch_protocol::commit::Commit::is_undo) {
+            permissions.require_role(crate::Verb::Administer)?;
+        }
         if let Some(request) = request.frozen() {
             return self.authorize(permissions, request);
         }

@@ -112,6 +112,10 @@ impl<T: Transport> Pipeline<T> {
                 Ok(ResponseV3::FoundWrites(Box::new(page)))
             }
             RequestV3::LogStart => Ok(ResponseV3::LogStart(self.service.donor.log.complete_after().into())),
+            RequestV3::Sequence { keyspace } => {
+                let found = self.service.resolve(&keyspace)?;
+                Ok(ResponseV3::Sequence(found.catalog.sequence(found.keyspace)))
+            }
             RequestV3::Required { keyspace } => {
                 let found = self.service.resolve(&keyspace)?;
                 Ok(ResponseV3::Required(found.declarations().required.patterns().to_vec()))

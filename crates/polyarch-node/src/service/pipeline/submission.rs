@@ -34,6 +34,7 @@ pub(super) fn input(tag: RequestTag, request: ClientRequest<RequestV3>, client: 
         | RequestV3::Audit(_)
         | RequestV3::LogStart
         | RequestV3::Required { .. }
+        | RequestV3::Sequence { .. }
         | RequestV3::Survey(_)
         | RequestV3::Query(_)
         | RequestV3::Indexes { .. }

@@ -54,14 +54,14 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn of(query: &Query, keyspace: KeyspaceId) -> Result<Self, Refusal> {
+    pub(super) fn of(query: &Query, keyspace: KeyspaceId, types: &str) -> Result<Self, Refusal> {
         let Some(after) = &query.after else { return Ok(Self::default()) };
         if is_key(query) {
             return Ok(Self { after: Some(Position { value: Vec::new(), key: after.clone() }), ..Self::default() });
         }
         let checked = after
             .split_last_chunk()
-            .filter(|(body, sum)| body.len() <= CURSOR_BYTES_MAX && **sum == checksum(query, keyspace, body));
+            .filter(|(body, sum)| body.len() <= CURSOR_BYTES_MAX && **sum == checksum(query, keyspace, types, body));
         let cursor: Option<Self> = checked.and_then(|(body, _)| postcard::from_bytes(body).ok());
         // Every order key begins with its type.
         let is_typed = |value: &Vec<u8>| value.first().is_some_and(|kind| *kind < u8::MAX);
@@ -72,16 +72,20 @@ impl Cursor {
             query.sort.is_none() || (values.all(is_typed) && window.is_none_or(is_typed))
         };
         cursor.filter(is_valid).ok_or_else(|| {
-            Refusal::Malformed("the cursor is not from this query; pass `next` of its previous page".to_owned())
+            Refusal::Malformed(
+                "the cursor is not from this query; pass `next` of its previous page, or start again if a type \
+                 has changed"
+                    .to_owned(),
+            )
         })
     }
 
-    pub(super) fn into_bytes(self, query: &Query, keyspace: KeyspaceId) -> Bytes {
+    pub(super) fn into_bytes(self, query: &Query, keyspace: KeyspaceId, types: &str) -> Bytes {
         if is_key(query) {
             return self.after.unwrap_or_default().key;
         }
         let body = encode_unframed(&self);
-        [&body[..], &checksum(query, keyspace, &body)].concat().into()
+        [&body[..], &checksum(query, keyspace, types, &body)].concat().into()
     }
 }
 
@@ -90,8 +94,8 @@ impl Cursor {
 pub fn advance_forged_cursor(body: &[u8]) -> Option<Vec<u8>> {
     let mut query = Query::new("fuzzed");
     query.sort = Some("/a".to_owned());
-    query.after = Some([body, &checksum(&query, KeyspaceId::SYSTEM, body)].concat().into());
-    let mut cursor = Cursor::of(&query, KeyspaceId::SYSTEM).ok()?;
+    query.after = Some([body, &checksum(&query, KeyspaceId::SYSTEM, "", body)].concat().into());
+    let mut cursor = Cursor::of(&query, KeyspaceId::SYSTEM, "").ok()?;
     let value = polyarch_crdt::query::order_key(&body.len().into());
     let ranking = cursor.ranking.get_or_insert_default();
     ranking.add(Position { value: value.clone(), key: Bytes::new() }, 2, false);
@@ -106,11 +110,12 @@ fn is_key(query: &Query) -> bool {
 }
 
 /// Detects mistakes. A forged cursor only changes its sender's result.
-fn checksum(query: &Query, keyspace: KeyspaceId, body: &[u8]) -> [u8; 8] {
+fn checksum(query: &Query, keyspace: KeyspaceId, types: &str, body: &[u8]) -> [u8; 8] {
     let Query { conditions, prefix, start, end, sort, is_reverse, totals, .. } = query;
     let mut hasher = blake3::Hasher::new();
     hasher
         .update(&encode_unframed(&(VERSION, keyspace, conditions, prefix, start, end, sort, is_reverse, totals)))
+        .update(types.as_bytes())
         .update(body);
     *hasher.finalize().as_bytes().first_chunk().expect("a BLAKE3 hash has 32 bytes")
 }

@@ -7,7 +7,7 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use polyarch_crdt::query::{ABSENT, Document, QueryPath, order_key};
+use polyarch_crdt::query::{ABSENT, Document, QueryPath};
 
 /// The part of a value's order key that an index keeps. Values that share it are ordered by reading their documents.
 pub(super) const COLUMN_BYTES_MAX: usize = 63;
@@ -36,7 +36,7 @@ impl Index {
         }
         let mut rows = vec![Vec::new()];
         for path in &self.paths {
-            let keys: Vec<Vec<u8>> = path.values(document).iter().map(order_key).collect();
+            let keys: Vec<Vec<u8>> = path.values(document).iter().map(|value| path.key(value)).collect();
             match &keys[..] {
                 [] => rows.iter_mut().for_each(|row| row.extend_from_slice(ABSENT)),
                 [only] => rows.iter_mut().for_each(|row| row.extend_from_slice(column(only))),

@@ -252,7 +252,8 @@ impl KeyspaceIndexes {
         self.slots.extract_if(.., is_removed).for_each(|(_, slot)| discard(slot));
         for paths in defined {
             if !self.slots.contains_key(paths) {
-                let index = Index::new(index_paths(paths).expect("the catalog has only valid indexes"));
+                let parsed = index_paths(paths).expect("the catalog has only valid indexes");
+                let index = Index::new(parsed.into_iter().map(|path| path.typed(self.found.declarations())).collect());
                 self.slots.insert(paths.clone(), Slot::Building(Arc::new(index), None));
                 backlog.changed.notify_one();
             }

@@ -13,6 +13,7 @@ mod scans;
 mod selection;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -73,6 +74,10 @@ impl Service {
             let service = self.clone();
             (run, is_done) =
                 self.in_slice(move |slice| run.advance(&service, slice).map(|is_done| (run, is_done))).await?;
+        }
+        if run.misses_paths() {
+            let service = self.clone();
+            run = self.in_slice(move |_| run.sample_paths(&service).map(|()| run)).await?;
         }
         let mut page = run.into_page(&self.scans);
         page.token = self.view.published().token;

@@ -5,16 +5,21 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use polyarch_crdt::query::{Filter, QueryPath, Test, key_len, successor};
+use polyarch_crdt::query::{Filter, QueryPath, Test, key_len, kind, successor};
 use polyarch_protocol::query::INDEX_PATHS_MAX;
 
 use super::index::{COLUMN_BYTES_MAX, Entries, Entry, Index, column};
 use super::selection::KeyRange;
+use super::warnings::{Usage, Warnings};
 
 /// The most combinations of values that are looked up.
 const PREFIXES_MAX: usize = 1_000;
 /// The entries that one search visits in the order of their values, in addition to four for each wanted key.
 const VISITS_MAX: usize = 16_384;
+/// The most entries of one type that a query inspects for its warnings.
+const INSPECTED_MAX: usize = 1_000;
+/// The entries of other keys that a sample passes before it visits the allowed keys instead.
+const SAMPLE_VISITS_MAX: usize = 256;
 /// A range with every column.
 const ALL: Range<u8> = 0..u8::MAX;
 
@@ -113,10 +118,28 @@ impl Plan {
                 }
             }
             let entry = entries.range(&span, is_reverse).find(|entry| allowed.contains(entry.key()))?;
-            let rest = column(&entry.columns()[prefix.len()..]);
-            Some(&rest[..key_len(rest)])
+            Some(first_column(&entry.columns()[prefix.len()..]))
         });
         (if is_reverse { windows.max() } else { windows.min() }).map(<[u8]>::to_vec)
+    }
+
+    /// Shows `warnings` the values that the plan excludes by their type, and one of each other type.
+    pub(super) fn inspect(&self, filter: &Filter, allowed: &KeyRange, warnings: &mut Warnings) {
+        let entries = self.index.entries.read();
+        let Some(combination) = self.prefixes.first() else { return };
+        let mut start = 0;
+        for path in self.index.paths.iter().take(self.equalities + usize::from(self.range.is_some())) {
+            if let Some(test) = tests_of(filter, path).find(|test| !test.is_about_presence()) {
+                for own in 0..=kind::OBJECT {
+                    let spans = vec![starting_with([&combination[..start], &[own]].concat())];
+                    let limit = if own <= kind::NULL || test.compares(own) { 1 } else { INSPECTED_MAX };
+                    for entry in (Search { spans, allowed, after: None, is_reverse: false, limit }).sample(&entries) {
+                        warnings.observe(path, Usage::Test(test), first_column(&entry.columns()[start..]));
+                    }
+                }
+            }
+            start += first_column(&combination[start..]).len();
+        }
     }
 
     /// The entries with a prefix whose next column is in the range.
@@ -168,18 +191,48 @@ impl Search<'_> {
         Some(keys)
     }
 
+    /// The first entries of allowed keys, in the order of their values. Other keys affect only the cost.
+    fn sample<'e>(&self, entries: &'e Entries) -> Vec<&'e Entry> {
+        let is_allowed = |entry: &&Entry| self.allowed.contains(entry.key());
+        let mut rest = self.spans.iter().flat_map(|span| entries.range(span, false)).peekable();
+        let mut found: Vec<&Entry> =
+            rest.by_ref().take(SAMPLE_VISITS_MAX + self.limit).filter(is_allowed).take(self.limit).collect();
+        if found.len() == self.limit || rest.peek().is_none() {
+            return found;
+        }
+        // If few keys are allowed, they are quicker to visit than the others.
+        let parts = self.allowed.parts(None, false, entries.last_key());
+        let mut own: Vec<&Entry> =
+            parts.iter().flat_map(|part| entries.of_keys(part, false)).take(VISITS_MAX).collect();
+        if own.len() == VISITS_MAX {
+            found.extend(rest.filter(is_allowed).take(self.limit - found.len()));
+            return found;
+        }
+        own.retain(|entry| is_in(&self.spans, entry));
+        own.sort_unstable();
+        own.truncate(self.limit);
+        own
+    }
+
     /// Visits the allowed keys.
     fn by_key<'e>(&self, entries: &'e Entries) -> Vec<&'e [u8]> {
-        let is_selected = |entry: &&Entry| {
-            let bytes: &[u8] = Borrow::<[u8]>::borrow(*entry);
-            let span = self.spans.get(self.spans.partition_point(|span| *span.end <= *bytes));
-            span.is_some_and(|span| *span.start <= *bytes)
-        };
+        let is_selected = |entry: &&Entry| is_in(&self.spans, entry);
         let parts = self.allowed.parts(self.after, self.is_reverse, entries.last_key());
         let selected = parts.iter().flat_map(|part| entries.of_keys(part, self.is_reverse)).filter(is_selected);
         let mut last = None;
         selected.map(Entry::key).filter(|key| last.replace(*key) != Some(key)).take(self.limit).collect()
     }
+}
+
+/// `spans` are in order, and without overlaps.
+fn is_in(spans: &[Range<Vec<u8>>], entry: &Entry) -> bool {
+    let bytes: &[u8] = entry.borrow();
+    spans.get(spans.partition_point(|span| *span.end <= *bytes)).is_some_and(|span| *span.start <= *bytes)
+}
+
+fn first_column(columns: &[u8]) -> &[u8] {
+    let rest = column(columns);
+    &rest[..key_len(rest)]
 }
 
 fn starting_with(prefix: Vec<u8>) -> Range<Vec<u8>> {

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use polyarch_crdt::decimal::Decimal;
-use polyarch_crdt::query::{ABSENT, Document, order_key};
+use polyarch_crdt::document::sums;
+use polyarch_crdt::query::{ABSENT, Document, QueryPath, kind};
 use polyarch_crdt::totals::Amount as _;
 use polyarch_crdt::{Record, document};
 use polyarch_protocol::RecordKey;
@@ -22,12 +22,15 @@ use super::index::{COLUMN_BYTES_MAX, column};
 use super::plan::{Plan, ideal_index};
 use super::scans::Scans;
 use super::selection::Selection;
+use super::warnings::{Usage, Warnings};
 use super::{Documents, Slice};
 use crate::service::Service;
 use crate::service::reads::{PAGE_BYTES, RESPONSE_BYTES_MAX, bytes_of, check_fits, too_long};
 
 /// The most results of a sort without an index. Each page of those reads all candidates.
 const RANKED_MAX: u32 = 10_000;
+/// The documents that are read before a path is reported as missing.
+const SAMPLED_MAX: usize = 64;
 
 pub(super) struct Run {
     selection: Selection,
@@ -42,6 +45,7 @@ pub(super) struct Run {
     page: QueryPage,
     page_bytes: usize,
     matches: u64,
+    warnings: Warnings,
     has_begun: bool,
     is_finished: bool,
 }
@@ -59,7 +63,7 @@ impl Run {
             return Err(Refusal::Malformed(format!("the limit of a page is from 1 to {PAGE_DOCUMENTS_MAX}")));
         }
         Ok(Self {
-            cursor: Cursor::of(&query, selection.found.keyspace)?,
+            cursor: selection.cursor(&query)?,
             selection,
             query,
             backlog_target: None,
@@ -69,6 +73,7 @@ impl Run {
             page: QueryPage::default(),
             page_bytes: 0,
             matches: 0,
+            warnings: Warnings::default(),
             has_begun: false,
             is_finished: false,
         })
@@ -89,6 +94,9 @@ impl Run {
                 };
                 self.plan = Plan::best(indexes, filter, sort.as_ref(), self.cursor.ranked >= RANKED_MAX);
             }
+            if let Some(plan) = self.plan.as_ref().filter(|_| self.query.after.is_none()) {
+                plan.inspect(filter, &self.selection.range, &mut self.warnings);
+            }
             self.is_planned = true;
         }
         while self.step(service)? == Flow::Continue {
@@ -99,6 +107,31 @@ impl Run {
         Ok(true)
     }
 
+    /// Whether the examined documents were all without one of the query's paths.
+    pub(super) fn misses_paths(&self) -> bool {
+        !self.warnings.missing_paths().is_empty()
+    }
+
+    /// Looks for those paths in a few other documents, because the examined ones may just not use an optional member. A
+    /// later page does not know what the earlier ones had. It blocks.
+    pub(super) fn sample_paths(&mut self, service: &Service) -> Result<(), Refusal> {
+        let documents = Documents { merging: &service.merging, found: &self.selection.found };
+        let mut candidates = Candidates::new(None, None, false, 1);
+        for _ in 0..SAMPLED_MAX {
+            let missing = self.warnings.missing_paths();
+            if missing.is_empty() {
+                break;
+            }
+            let Some((_, record)) = candidates.next(service, &self.selection, None).map_err(unreadable)? else { break };
+            documents.inspect(&record.visible(service.view.expiry_clock()), |document| {
+                let found =
+                    missing.iter().filter(|path| self.query.after.is_some() || !path.values(document).is_empty());
+                found.for_each(|path| self.warnings.confirm(path));
+            });
+        }
+        Ok(())
+    }
+
     pub(super) fn into_page(self, scans: &Scans) -> QueryPage {
         let Self { selection, query, plan, cursor, mut page, .. } = self;
         let is_wasteful = selection.sort.is_some() || page.examined >= 10 * self.matches;
@@ -107,9 +140,10 @@ impl Run {
                 ideal_index(&selection.filter, selection.sort.as_ref())
             });
         }
+        page.warnings = self.warnings.into_list();
         page.index = plan.map(|plan| plan.index.paths.iter().map(|path| path.as_str().to_owned()).collect());
         if !self.is_finished {
-            page.next = Some(cursor.into_bytes(&query, selection.found.keyspace));
+            page.next = Some(cursor.into_bytes(&query, selection.found.keyspace, &selection.types()));
         } else if query.totals.is_some() {
             page.totals = cursor.groups.into_totals(selection.by.is_some(), selection.sum.is_some());
         }
@@ -201,7 +235,7 @@ impl Run {
         }
         let documents = Documents { merging: &service.merging, found: &self.selection.found };
         let is_counted = documents.inspect(&record.visible(service.view.expiry_clock()), |document| {
-            count(&self.selection, document, &mut self.cursor)
+            count(&self.selection, document, &mut self.cursor, &mut self.warnings)
         });
         self.matches += u64::from(is_counted?);
         self.cursor.after = Some(position);
@@ -239,7 +273,9 @@ impl Run {
         ranking.after = Some(key.clone());
         let documents = Documents { merging: &service.merging, found: &self.selection.found };
         let visible = record.visible(service.view.expiry_clock());
-        if let Some(value) = documents.inspect(&visible, |document| self.selection.sort_value(document)) {
+        if let Some(value) =
+            documents.inspect(&visible, |document| self.selection.sort_value(document, &mut self.warnings))
+        {
             let position = Position { value, key };
             let is_in_window = ranking.window.as_ref().is_none_or(|window| window == column(&position.value));
             if is_in_window && self.cursor.after.as_ref().is_none_or(|after| position.follows(after, is_reverse)) {
@@ -280,9 +316,11 @@ impl Run {
         let Selection { found, filter, sort, .. } = &self.selection;
         let visible = record.visible(service.view.expiry_clock());
         let documents = Documents { merging: &service.merging, found };
+        // A ranking has observed its documents.
+        let warnings = if self.cursor.ranking.is_some() { &mut Warnings::default() } else { &mut self.warnings };
         let is_listing = filter.tests().is_empty() && sort.is_none();
         if is_listing
-            || documents.inspect(&visible, |document| self.selection.sort_value(document)).as_ref()
+            || documents.inspect(&visible, |document| self.selection.sort_value(document, warnings)).as_ref()
                 == Some(&position.value)
         {
             let len = bytes_of(&visible);
@@ -307,14 +345,25 @@ impl Run {
 }
 
 /// Adds a document to its groups, and returns whether it matches.
-fn count(selection: &Selection, document: Document<'_>, cursor: &mut Cursor) -> Result<bool, Refusal> {
-    if !selection.filter.matches(document) {
+fn count(
+    selection: &Selection,
+    document: Document<'_>,
+    cursor: &mut Cursor,
+    warnings: &mut Warnings,
+) -> Result<bool, Refusal> {
+    if !selection.matches(document, warnings) {
         return Ok(false);
     }
-    let summed: Vec<Value> = selection.sum.iter().flat_map(|path| path.values(document)).collect();
-    let sum = summed.iter().filter_map(Value::as_number).map(Decimal::of_json).reduce(|sum, next| sum.plus(&next));
-    let values = selection.by.iter().flat_map(|path| path.values(document));
-    let groups: BTreeMap<Vec<u8>, Value> = values.map(|value| (order_key(&value), value)).collect();
+    let mut keyed = |path: Option<&QueryPath>, usage| {
+        let Some(path) = path else { return Vec::new() };
+        let keyed: Vec<_> = path.values(document).into_iter().map(|value| (path.key(&value), value)).collect();
+        let keys = keyed.iter().map(|(key, _)| &key[..]).chain(keyed.is_empty().then_some(ABSENT));
+        keys.for_each(|key| warnings.observe(path, usage, key));
+        keyed
+    };
+    let numbers = keyed(selection.sum.as_ref(), Usage::Sum).into_iter().filter(|(key, _)| key[0] == kind::NUMBER);
+    let sum = numbers.filter_map(|(_, value)| sums::amount_of(&value)).reduce(|sum, next| sum.plus(&next));
+    let groups: BTreeMap<Vec<u8>, Value> = keyed(selection.by.as_ref(), Usage::Group).into_iter().collect();
     if groups.is_empty() {
         cursor.groups.add(ABSENT.to_vec(), || None::<Bytes>, sum.as_ref())?;
     }

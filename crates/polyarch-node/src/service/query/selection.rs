@@ -3,12 +3,14 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use polyarch_crdt::query::{ABSENT, Condition, Document, Filter, QueryPath, order_key, successor};
+use polyarch_crdt::query::{ABSENT, Condition, Document, Filter, QueryPath, successor};
 use polyarch_crdt::{FieldPath, Record, Sibling};
 use polyarch_protocol::catalog::KeyspaceKind;
 use polyarch_protocol::client::Refusal;
 use polyarch_protocol::query::Query;
 
+use super::cursor::Cursor;
+use super::warnings::{Usage, Warnings};
 use crate::service::merge::Merging;
 use crate::service::reads::Found;
 
@@ -60,7 +62,8 @@ impl Selection {
     pub(super) fn new(found: Found, query: &Query, prefixes: Vec<Bytes>) -> Result<Self, Refusal> {
         let filter = parse_filter(&found, &query.keyspace, &query.conditions)?;
         let path = |text: Option<&String>| {
-            let parsed = text.map(|text| QueryPath::parse(text)).transpose();
+            let parsed =
+                text.map(|text| QueryPath::parse(text).map(|path| path.typed(found.declarations()))).transpose();
             parsed.map_err(|error| Refusal::Malformed(error.to_string()))
         };
         let sort = path(query.sort.as_ref())?;
@@ -80,13 +83,47 @@ impl Selection {
         Err(Refusal::Malformed(fault.to_owned()))
     }
 
+    pub(super) fn matches(&self, document: Document<'_>, warnings: &mut Warnings) -> bool {
+        self.filter.matches_observed(document, &mut |path, test, key| warnings.observe(path, Usage::Test(test), key))
+    }
+
     /// The value by which a matching document is ordered. It is empty without a sort.
-    pub(super) fn sort_value(&self, document: Document<'_>) -> Option<Vec<u8>> {
-        if !self.filter.matches(document) {
+    pub(super) fn sort_value(&self, document: Document<'_>, warnings: &mut Warnings) -> Option<Vec<u8>> {
+        if !self.matches(document, warnings) {
             return None;
         }
-        let key_of = |path: &QueryPath| path.values(document).first().map_or_else(|| ABSENT.to_vec(), order_key);
+        let key_of = |path: &QueryPath| {
+            let key = path.values(document).first().map_or_else(|| ABSENT.to_vec(), |value| path.key(value));
+            warnings.observe(path, Usage::Sort, &key);
+            key
+        };
         Some(self.sort.as_ref().map(key_of).unwrap_or_default())
+    }
+
+    /// The types on which the content of a cursor depends. It is empty if there are none.
+    pub(super) fn types(&self) -> String {
+        let declared = self.sum.iter().filter(|path| self.found.declarations().types.at(path.as_str()).is_some());
+        let paths = self.sort.iter().chain(&self.by).chain(declared);
+        paths.filter_map(|path| Some(format!("{}={}", path.as_str(), path.value_type()?))).collect()
+    }
+
+    /// Reads the cursor of a query. One of release 0.6 has other order keys for sums and for times in UTC.
+    pub(super) fn cursor(&self, query: &Query) -> Result<Cursor, Refusal> {
+        let read = |types: &str| Cursor::of(query, self.found.keyspace, types);
+        let Some(sort) = self.sort.as_ref().filter(|path| self.found.declarations().types.at(path.as_str()).is_none())
+        else {
+            return read(&self.types());
+        };
+        let Ok(mut cursor) = read("") else { return read(&self.types()) };
+        let respelled = cursor.after.as_ref().and_then(|after| sort.respelled(&after.value));
+        if respelled.is_some() || sort.value_type().is_some() {
+            cursor.finished = None;
+            cursor.ranking = None;
+        }
+        if let Some((after, value)) = cursor.after.as_mut().zip(respelled) {
+            after.value = value;
+        }
+        Ok(cursor)
     }
 }
 
@@ -95,7 +132,7 @@ pub(in crate::service) fn parse_filter(found: &Found, name: &str, conditions: &[
     if found.kind != KeyspaceKind::Doc {
         return Err(Refusal::WrongKind { keyspace: name.to_owned(), kind: found.kind, action: "a query".to_owned() });
     }
-    Filter::new(conditions).map_err(|error| Refusal::Malformed(error.to_string()))
+    Filter::typed(conditions, found.declarations()).map_err(|error| Refusal::Malformed(error.to_string()))
 }
 
 /// Presents the records of a keyspace as reads see them.

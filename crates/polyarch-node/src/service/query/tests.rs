@@ -39,10 +39,10 @@ fn a_cursor_belongs_to_its_query_whatever_the_size_of_the_page() {
     let mut query = Query::new("orders");
     query.sort = Some("/total".to_owned());
     let cursor = || Cursor { after: Some(position(3)), ranked: 7, ..Cursor::default() };
-    query.after = Some(cursor().into_bytes(&query, KeyspaceId::SYSTEM));
+    query.after = Some(cursor().into_bytes(&query, KeyspaceId::SYSTEM, ""));
     query.limit = 5;
-    assert_eq!(Cursor::of(&query, KeyspaceId::SYSTEM), Ok(cursor()));
-    assert!(Cursor::of(&query, KeyspaceId::OPEN).is_err());
+    assert_eq!(Cursor::of(&query, KeyspaceId::SYSTEM, ""), Ok(cursor()));
+    assert!(Cursor::of(&query, KeyspaceId::OPEN, "").is_err());
     let changes: [fn(&mut Query); 3] = [
         |query| query.is_reverse = true,
         |query| query.totals = Some(Totals::default()),
@@ -51,7 +51,7 @@ fn a_cursor_belongs_to_its_query_whatever_the_size_of_the_page() {
     for change in changes {
         let mut other = query.clone();
         change(&mut other);
-        assert!(Cursor::of(&other, KeyspaceId::SYSTEM).is_err());
+        assert!(Cursor::of(&other, KeyspaceId::SYSTEM, "").is_err());
     }
 }
 

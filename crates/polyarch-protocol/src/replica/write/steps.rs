@@ -136,6 +136,7 @@ impl<S: Storage> Replica<S> {
 
     pub(in crate::replica) fn edit(&mut self, request: EditRequest, now: Now) -> Result<Written, Refusal> {
         let changes = self.changes_of(request, &[], Writer::Application)?;
+        self.editor().check_types(&changes)?;
         self.write_unless_empty(changes, now)
     }
 
@@ -183,7 +184,11 @@ impl<S: Storage> Replica<S> {
             edits::contexts_to_conditions(&mut commit);
         }
         self.check_conditions(&commit.conditions)?;
+        let is_undo = commit.is_undo();
         let mut changes = self.changes_of(EditRequest { edits: commit.edits }, &commit.expiries, writer)?;
+        if !is_undo {
+            self.editor().check_types(&changes)?;
+        }
         let has_effect = !changes.is_empty();
         if let Some(receipt) = receipt {
             receipt.append_to(&mut changes, self.write_view())?;
@@ -241,6 +246,7 @@ impl<S: Storage> Replica<S> {
         let (review, edit) = self.editor().accept_review(reviewer, request, now)?;
         let resolution = edit.map(|edit| self.changes_of(EditRequest { edits: vec![edit] }, &[], Writer::Reviewer));
         let changes = review.changes(resolution.transpose()?, self.write_view())?;
+        self.editor().check_types(&changes)?;
         self.write_unless_empty(changes, now)
     }
 

@@ -22,7 +22,9 @@ const FIELD_RULES_MAX: usize = 256;
 impl<S: Storage> CatalogEditor<'_, S> {
     pub(in crate::replica) fn set_field_rules(&mut self, name: &str, rules: FieldRules) -> Result<Decision, Refusal> {
         self.admission.check_administrable()?;
-        self.view.check_not_certified(name, "a merge rule")?;
+        if rules.rules.iter().any(|rule| rule.value_type().is_none()) {
+            self.view.check_not_certified(name, "a merge rule")?;
+        }
         let Some((id, definition)) = self.view.catalog.keyspace(name) else {
             return Err(Refusal::UnknownKeyspace(name.to_owned()));
         };
@@ -37,7 +39,10 @@ impl<S: Storage> CatalogEditor<'_, S> {
         }
         for rule in &rules.rules {
             parse_pattern(&rule.pattern)?;
-            if rule.is_declaration() {
+            if let Some(declared) = rule.value_type() {
+                self.view.check_feature(Feature::Types)?;
+                rules.check_type(rule, declared).map_err(Refusal::FieldRules)?;
+            } else if rule.is_declaration() {
                 rule.rule.parse::<Form>().map_err(|error| Refusal::FieldRules(error.to_string()))?;
                 self.view.check_feature(Feature::Declarations)?;
             }
@@ -61,17 +66,17 @@ impl<S: Storage> CatalogEditor<'_, S> {
         self.set_field_rules(name, rules)
     }
 
-    /// Removes the merge rule with a pattern, or else its declaration, and keeps the other assignments.
+    /// Removes the merge rule with a pattern, or else its form, or else its type, and keeps the other assignments.
     pub(in crate::replica) fn unassign_rule(&mut self, name: &str, fields: &str) -> Result<Decision, Refusal> {
         let pattern = parse_pattern(fields)?;
         let mut rules = self.rules_of(name)?;
-        if !rules.rules.iter().any(|rule| rule.has_pattern(&pattern)) {
+        let assigned = rules.rules.iter().filter(|rule| rule.has_pattern(&pattern));
+        let Some(first) = assigned.min_by_key(|rule| (rule.is_declaration(), rule.value_type())).cloned() else {
             return Err(Refusal::FieldRules(format!(
                 "keyspace `{name}` has no merge rule with the pattern `{fields}`"
             )));
-        }
-        let has_merge_rule = rules.rules.iter().any(|rule| rule.has_pattern(&pattern) && !rule.is_declaration());
-        rules.rules.retain(|rule| !rule.has_pattern(&pattern) || (has_merge_rule && rule.is_declaration()));
+        };
+        rules.rules.retain(|rule| !rule.has_pattern(&pattern) || !rule.is_alike(&first));
         self.set_field_rules(name, rules)
     }
 

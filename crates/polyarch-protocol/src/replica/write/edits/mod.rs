@@ -10,6 +10,7 @@ mod resolve;
 mod review;
 #[cfg(test)]
 mod tests;
+mod types;
 mod under_review;
 
 use self::documents::Documents;

@@ -1,0 +1,112 @@
+//! What a query could not compare or add.
+
+use polyarch_crdt::document::printable;
+use serde::{Deserialize, Serialize};
+
+use crate::api::query::shell_words;
+
+/// A reason why the result of a query may differ from what its author meant. It depends only on the keys that the client
+/// may read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueryWarning {
+    /// The path of a condition, a sort or a total.
+    pub path: String,
+    /// What the query found there.
+    pub cause: WarningCause,
+    /// The number of such values that it met. There can be more.
+    pub count: u64,
+}
+
+/// The cause of a [`QueryWarning`]. Variants are appended only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum WarningCause {
+    /// No examined document has the path.
+    MissingPath,
+    /// Numbers are stored as strings.
+    NumberAsString,
+    /// Times with offsets were compared as text.
+    TimeAsString,
+    /// Durations were compared as text.
+    DurationAsString,
+    /// The values are arrays, and the query expects single values.
+    Array,
+    /// The values have another type than the query expects.
+    OtherType,
+    /// The condition has an array or an object, and the values are neither.
+    NestedOperand,
+    /// The values do not fit their declared type.
+    Mistyped,
+}
+
+impl WarningCause {
+    /// Its name in JSON.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::MissingPath => "missing-path",
+            Self::NumberAsString => "number-as-string",
+            Self::TimeAsString => "time-as-string",
+            Self::DurationAsString => "duration-as-string",
+            Self::Array => "array",
+            Self::OtherType => "other-type",
+            Self::NestedOperand => "nested-operand",
+            Self::Mistyped => "mistyped",
+        }
+    }
+}
+
+impl QueryWarning {
+    /// A warning about `count` values.
+    pub fn new(path: impl Into<String>, cause: WarningCause, count: u64) -> Self {
+        Self { path: path.into(), cause, count }
+    }
+
+    /// One line with the cause and the remedy.
+    pub fn message(&self, keyspace: &str) -> String {
+        let path = printable(&self.path);
+        let values = format!("{} examined value{} of `{path}`", self.count, if self.count == 1 { "" } else { "s" });
+        let declare = |name: &str| {
+            format!("`polyarch keyspace type{}`", shell_words([keyspace, &format!("{}={name}", self.path)]))
+        };
+        match self.cause {
+            WarningCause::MissingPath => format!("no examined document has `{path}`{}", spelling_advice(&path)),
+            WarningCause::NumberAsString => format!(
+                "{values} had a number in a string, which is not compared or added as a number; run {}, or declare the \
+                 type `string` for codes",
+                declare("number")
+            ),
+            WarningCause::TimeAsString => {
+                format!("{values} had a time that was compared as text, without its offset; run {}", declare("time"))
+            }
+            WarningCause::DurationAsString => {
+                format!("{values} had a duration that was compared as text; store seconds")
+            }
+            WarningCause::Array => format!("{values} had an array; name its elements with `{path}/*`"),
+            WarningCause::OtherType => format!(
+                "{values} had another type than the query needs. {} makes conditions and writes agree",
+                declare("TYPE")
+            ),
+            WarningCause::NestedOperand => format!(
+                "{values} had a single value, and the condition has an array or an object; use an operator, and pass \
+                 alternatives one by one"
+            ),
+            WarningCause::Mistyped => format!(
+                "{values} did not fit the declared type; `polyarch find{}` lists the documents",
+                shell_words([keyspace, &format!("{} mistyped", self.path)])
+            ),
+        }
+    }
+}
+
+fn spelling_advice(path: &str) -> String {
+    if path.starts_with("/-") {
+        "; for a descending order, use the option `reverse`".to_owned()
+    } else if path.contains(',') {
+        "; a comma does not separate paths".to_owned()
+    } else if path.contains('.') {
+        format!("; a nested member is named `{}`", path.replace('.', "/"))
+    } else {
+        "; check its spelling".to_owned()
+    }
+}
