@@ -3,13 +3,15 @@
 /** Single quotes group text as in a shell. Double quotes enclose a JSON string, and remain. */
 const WORD = /(?:'[^']*'|"(?:[^"\\]|\\.)*"|\S)+/g;
 const QUOTED = /'([^']*)'|"(?:[^"\\]|\\.)*"/g;
-const COMPARISON = /^(\/.*?)(!=|<=|>=|\^=|@=|=|<|>)(.*)$/s;
+const COMPARISON = /^(\/.*?)(<>|==|!=|<=|>=|\^=|@=|=|<|>)(.*)$/s;
 /** The operators that the command line writes as words, in quotes. */
-const WORDS = /^(\/[^=<>]*?) (?:(exists|absent)|(one-of|starts-with) (.*))$/s;
+const WORDS = /^(\/[^=<>]*?) (?:(exists|absent|mistyped)|(one-of|starts-with) (.*))$/s;
 /** @type {Record<string, string>} */
 const OPERATORS = {
     '=': 'eq',
+    '==': 'eq',
     '!=': 'ne',
+    '<>': 'ne',
     '<': 'lt',
     '<=': 'lte',
     '>': 'gt',
@@ -48,6 +50,7 @@ function conditionJson(word) {
     const comparison = COMPARISON.exec(word);
     if (comparison) {
         const [, path, sign, text] = comparison;
+        if (/^[=<>~]/.test(text)) throw new Error(`\`${word}\` has no known operator. Use =, !=, <, <=, > or >=.`);
         const op = OPERATORS[sign];
         return `{"path":${JSON.stringify(path)},"op":"${op}","value":${valueJson(word, op, text)}}`;
     }

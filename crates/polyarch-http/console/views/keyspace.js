@@ -24,6 +24,15 @@ const FORMS = {
     '@set': 'Elements are added and removed independently. Reads return them sorted and without duplicates.',
     [LIST]: 'The elements are objects with distinct ids. They are added, edited, moved and removed independently.',
 };
+/** @type {Record<string, string>} */
+const TYPES = {
+    number: 'A number or a decimal string, which queries compare and add by its exact value.',
+    integer: 'A number without a fraction.',
+    time: 'A date, or a time with an offset, which queries compare as an instant.',
+    text: 'A string, which queries compare without case and accents.',
+    string: 'A string, which queries compare as it is.',
+    boolean: 'True or false.',
+};
 
 /** @type {OpenView} */
 export async function keyspaceView(session, params, signal) {
@@ -38,7 +47,10 @@ export async function keyspaceView(session, params, signal) {
         const members = await requiredMembers(target);
         const declarations = (await assignments(target)).filter(({ rule }) => isDeclaration(rule));
         const startConversion = () => convert(target, progress, signal);
-        update(cards, requiredCard(target, members), declarationsCard(target, declarations, startConversion));
+        const types = declarations.filter(({ rule }) => Object.hasOwn(TYPES, rule.slice(1)));
+        const forms = declarations.filter((one) => !types.includes(one));
+        update(cards, requiredCard(target, members), declarationsCard(target, forms, startConversion),
+            typesCard(target, types, progress));
     }
     /** @param {string} outcome */
     async function changed(outcome) {
@@ -98,6 +110,36 @@ async function addRequired(target, member, force) {
 async function changeRequired(target, change, force) {
     await send('PUT', `${target.path}/required`, { members: change(await requiredMembers(target)), force });
     await target.changed('The required members are saved.');
+}
+
+/** @type {(target: Target, types: Pattern[], outcome: HTMLElement) => HTMLElement} */
+function typesCard(target, types, outcome) {
+    /** @type {(path: string, type: string | null) => Promise<void>} */
+    async function declare(path, type) {
+        /** @type {{ count: number, keys: string[], complete: boolean }} */
+        const { count, keys, complete } = await send('POST', `${target.path}/types`, { path, type });
+        const documents = `${complete ? '' : 'at least '}${counted(count, 'document')}`;
+        const text = `${path} does not fit its type in ${documents}, such as ${keys.join(', ')}.`;
+        const rest = `Not all documents were checked. The filter '${path} mistyped' finds those that do not fit.`;
+        show(outcome, (count > 0 || !complete) && notice('warn', count > 0 ? text : rest));
+        await target.changed(type ? 'The type is saved.' : 'The type is removed.');
+    }
+    function add() {
+        const path = input({ required: true, placeholder: '/total' });
+        const details = h('div', {}, hint(TYPES.number));
+        const options = Object.keys(TYPES).map((name) => [name, name]);
+        const type = select(options, 'number', { onchange: () => show(details, hint(TYPES[type.value])) });
+        dialog('Add a type', 'Declare', () => declare(path.value, type.value), labelled('Path', path),
+            hint('A JSON Pointer, in which * matches one name or element.'), labelled('Type', type), details);
+    }
+    /** @param {Pattern} declaration */
+    function remove({ fields }) {
+        dialog('Remove this type?', 'Remove', () => declare(fields, null),
+            h('p', {}, 'Any value can then be written to ', h('code', {}, visible(fields)), '.'));
+    }
+    return card('Types', target.isAdmin && button('Add a type', add),
+        hint('Queries compare by the type, and writes of other values are rejected. No stored value changes.'),
+        patternList(target, types, remove));
 }
 
 /** @type {(target: Target, declarations: Pattern[], startConversion: () => unknown) => HTMLElement} */

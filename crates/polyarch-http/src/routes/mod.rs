@@ -20,6 +20,7 @@ mod redis;
 mod rules;
 mod scans;
 mod state;
+mod types;
 mod unresolved;
 mod users;
 mod writes;
@@ -68,7 +69,7 @@ pub(crate) fn all() -> (Router, OpenApi) {
     let routers = data
         .into_iter()
         .chain(administration)
-        .chain([declarations::router(), queries::router(), indexes::router()])
+        .chain([declarations::router(), types::router(), queries::router(), indexes::router()])
         .chain(browsing);
     let (router, document) = routers.fold(api, OpenApiRouter::merge).split_for_parts();
     let router = router.route("/", get(console_file)).route("/console/{*path}", get(console_file));

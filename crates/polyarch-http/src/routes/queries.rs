@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use polyarch_model::client::{RequestV3, ResponseV3};
-use polyarch_model::query::{Condition, Operator, Query, QueryPage, Totals};
+use polyarch_model::query::{Condition, Operator, Query, QueryPage, QueryWarning, Totals};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -31,7 +31,8 @@ struct FilterInput {
     path: String,
     #[serde(default)]
     op: OperatorInput,
-    /// Any JSON value, including null. `in` takes an array and `prefix` a string. `exists` and `absent` take none.
+    /// Any JSON value, including null. `in` takes an array and `prefix` a string. `exists`, `absent` and
+    /// `mistyped` take none.
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Value, required = false)]
     value: Option<Box<RawValue>>,
@@ -52,6 +53,7 @@ enum OperatorInput {
     Prefix,
     Exists,
     Absent,
+    Mistyped,
 }
 
 /// Reads null as a value.
@@ -72,6 +74,7 @@ impl From<FilterInput> for Condition {
             OperatorInput::Prefix => Operator::StartsWith,
             OperatorInput::Exists => Operator::Exists,
             OperatorInput::Absent => Operator::Absent,
+            OperatorInput::Mistyped => Operator::Mistyped,
         };
         Self::of_text(path, operator, value.map(|value| Bytes::copy_from_slice(value.get().as_bytes())))
     }
@@ -159,11 +162,32 @@ struct QueryProgress {
     index: Option<Vec<String>>,
     /// The records that this request has read.
     examined: u64,
+    /// What this request could not compare or add. Omitted if there is nothing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<WarningObject>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct WarningObject {
+    path: String,
+    /// Such as `missing-path`, `number-as-string` or `other-type`.
+    code: &'static str,
+    /// The number of such values that the request met.
+    count: u64,
+    /// The cause and the remedy.
+    message: String,
 }
 
 impl QueryProgress {
-    fn of(page: &QueryPage) -> Self {
+    fn of(page: &QueryPage, keyspace: &str) -> Self {
+        let object = |one: &QueryWarning| WarningObject {
+            path: one.path.clone(),
+            code: one.cause.code(),
+            count: one.count,
+            message: one.message(keyspace),
+        };
         Self {
+            warnings: page.warnings.iter().map(object).collect(),
             next: page.next.as_deref().map(edits::position_text),
             index: page.index.clone(),
             examined: page.examined,
@@ -202,7 +226,7 @@ async fn find_documents(call: Call) -> Reply {
     for (key, read) in &page.documents {
         items.push_document(key, read, Form { is_lean: true, has_contexts: true })?;
     }
-    items.into_object(Some(&QueryProgress::of(&page))).map(json_text)
+    items.into_object(Some(&QueryProgress::of(&page, &call.keyspace()?))).map(json_text)
 }
 
 #[derive(Serialize, ToSchema)]
@@ -227,7 +251,7 @@ async fn total_documents(call: Call) -> Reply {
     query.totals = Some(Totals::new(input.sum, input.by));
     let page = send(&call, query).await?;
     let totals = page.next.is_none().then(|| page.totals.iter().map(TotalObject::from).collect());
-    json(&TotalsPage { totals, progress: QueryProgress::of(&page) })
+    json(&TotalsPage { totals, progress: QueryProgress::of(&page, &call.keyspace()?) })
 }
 
 pub(super) async fn send(call: &Call, query: Query) -> Result<QueryPage, Problem> {

@@ -11,7 +11,7 @@ import { bytesOf, encoded, keyOf } from '../../lib/bytes.js';
 import { h, update } from '../../lib/dom.js';
 import { counted, visible } from '../../lib/format.js';
 import { button, dialog, input, labelled, select } from '../../widgets/controls.js';
-import { card, empty, failure, loading } from '../../widgets/layout.js';
+import { card, empty, failure, loading, notice } from '../../widgets/layout.js';
 import { Pager } from '../../widgets/pager.js';
 import { documentCount } from './count.js';
 import { findPage, likelySeparator, loadPage } from './pages.js';
@@ -114,7 +114,7 @@ export async function keyList(session, keyspace, signal) {
         showStatus('Searching…');
         update(footer);
         const found = await findPage(keyspace, prefix, listing.query, pager.after, { signal, report });
-        showStatus(found.index ? `Uses the index ${visible(found.index.join(' '))}` : undefined);
+        showStatus(found.index ? `Uses the index ${visible(found.index.join(' '))}` : undefined, found.warnings);
         return found;
     }
     /** @type {(loaded: Page, isPartial: boolean, error?: HTMLElement) => void} */
@@ -155,11 +155,12 @@ export async function keyList(session, keyspace, signal) {
         update(list, failure(error, reload));
         update(footer, pager.controls(null));
     }
-    /** @param {string} [text] */
-    function showStatus(text) {
+    /** @type {(text?: string, warnings?: Page['warnings']) => void} */
+    function showStatus(text, warnings = []) {
         const { where, sort, reverse } = listing.query;
         const unsort = h('a', { href: linkTo({ ...NO_QUERY, where }) }, 'Remove the sort');
-        update(status, text && h('span', {}, text), (sort !== '' || reverse) && unsort);
+        update(status, text && h('span', {}, text), (sort !== '' || reverse) && unsort,
+            ...warnings.map((warning) => notice('warn', warning.message)));
     }
     /** @param {HTMLElement} [error] */
     function render(error) {

@@ -10,6 +10,7 @@
  * @property {string | null} next
  * @property {Previews} [previews] Only a query returns the values with the keys.
  * @property {string[] | null} [index] The index that the query has used.
+ * @property {{ message: string }[]} [warnings] What the query could not compare.
  */
 import { get, sendText, withQuery } from '../../lib/api.js';
 import { bytesOf, keyOf, percentEncoded } from '../../lib/bytes.js';
@@ -82,6 +83,7 @@ export async function findPage({ name }, prefix, { where, sort, reverse }, after
         page.items = [...previews.keys()].map(keyOf);
         page.next = part.next;
         page.index = part.index;
+        page.warnings ??= part.warnings;
         examined += part.examined;
         if (page.next === null || page.items.length >= PAGE_ENTRIES || bytes >= PAGE_BYTES) return page;
         report(page, examined);
